@@ -1,0 +1,28 @@
+package host
+
+import (
+	"runtime"
+	"runtime/debug"
+
+	"golang.org/x/sys/unix"
+)
+
+// HugeHeap asks the kernel to back the next bytes of this process's heap with transparent huge pages. Many distributions give them
+// only to those who ask, and Go does not. They pay where a large heap is read at random, and most in a virtual machine, where each
+// miss of the TLB walks two page tables.
+//
+// It takes addresses and no memory. Call it once, when the process starts. It does nothing where the kernel has no huge pages or
+// refuses that many addresses.
+func HugeHeap(bytes int) {
+	// Go ends the process when it is refused memory, so the kernel is asked first.
+	probe, err := unix.Mmap(-1, 0, bytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	if err != nil {
+		return
+	}
+	_ = unix.Munmap(probe)
+	// The advice stays with the addresses when the slice is collected, and Go uses its lowest free addresses first.
+	room := make([]byte, bytes)
+	_ = unix.Madvise(room, unix.MADV_HUGEPAGE)
+	runtime.KeepAlive(room)
+	debug.FreeOSMemory() // else the untouched slice would count against a memory limit
+}

@@ -1,0 +1,36 @@
+package host
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"strings"
+	"testing"
+	"unsafe"
+)
+
+// What is allocated after HugeHeap lies at addresses that have the advice, and a size that the kernel refuses does not end the process.
+func TestHugeHeap(t *testing.T) {
+	if _, err := os.Stat("/sys/kernel/mm/transparent_hugepage"); err != nil {
+		t.Skip("this kernel has no transparent huge pages")
+	}
+	HugeHeap(math.MaxInt)
+	HugeHeap(256 << 20)
+	later := make([]byte, 128<<20)
+	address := uintptr(unsafe.Pointer(&later[len(later)-1]))
+	maps, err := os.ReadFile("/proc/self/smaps")
+	if err != nil {
+		t.Fatal(err)
+	}
+	inside := false
+	for line := range strings.Lines(string(maps)) {
+		var from, to uintptr
+		if n, _ := fmt.Sscanf(line, "%x-%x", &from, &to); n == 2 {
+			inside = from <= address && address < to
+		}
+		if inside && strings.HasPrefix(line, "VmFlags:") && strings.Contains(line, " hg") {
+			return
+		}
+	}
+	t.Errorf("address %x has no advice of huge pages", address)
+}
