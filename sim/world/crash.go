@@ -6,11 +6,12 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/sim/memfs"
 )
 
 // A disk writes what was not synced when it likes: at a crash some of it has reached the platter and some has not. Which
 // is the seed's choice, block by block, and the tree is walked in the order of its names, so that one seed has one outcome.
-// (Pebble's CrashClone can choose too, but walks maps.)
 //
 // INV-1: what was synced is there. INV-2: what is there besides was written by somebody at that place. INV-3: a rename is
 // there or not, whole: a file is never lost between two names, and one that replaces another is never mixed with it.
@@ -29,10 +30,10 @@ const tornBlock = 4096
 
 // crash takes the disk back to what a crash leaves.
 func (d *disk) crash() {
-	after := d.mem.CrashClone(vfs.CrashCloneCfg{}) // all that was synced and nothing else
+	after := d.mem.Synced() // all that was synced and nothing else
 	c := &crash{d: d, before: d.mem, after: after, luck: d.rng.IntN(101), asWas: map[string]bool{}, fresh: map[string]bool{}}
 	c.syncDirectories("")
-	c.durable = c.before.CrashClone(vfs.CrashCloneCfg{})
+	c.durable = c.before.Synced()
 	c.rename(d.renames)
 	c.directory("")
 	c.sync(c.after.OpenDir("")) // what is there now is on the platter: the next crash leaves it
@@ -47,9 +48,9 @@ func (d *disk) crash() {
 // which finds more than a coin for each block would.
 type crash struct {
 	d       *disk
-	before  *vfs.MemFS
-	durable *vfs.MemFS
-	after   *vfs.MemFS      // what the next life will see
+	before  *memfs.FS
+	durable *memfs.FS
+	after   *memfs.FS       // what the next life will see
 	luck    int             // percent of what was not synced that is there all the same
 	asWas   map[string]bool // names of renames that did not happen
 	fresh   map[string]bool // names that renames gave to files which had no synced name
@@ -126,7 +127,6 @@ func names(fs vfs.FS, dir string) []string {
 	if err != nil {
 		return nil // it is not there
 	}
-	slices.Sort(all)
 	return all
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/sim/memfs"
 )
 
 // DiskConfig is a disk's speed. Zero values mean the defaults, a data centre's NVMe disk.
@@ -50,7 +52,7 @@ type DiskCPU struct {
 type disk struct {
 	vfs.FS
 	w      *World
-	mem    *vfs.MemFS
+	mem    *memfs.FS
 	rng    *rand.Rand
 	cfg    DiskConfig
 	n      *Node
@@ -69,7 +71,7 @@ type renamed struct{ from, to string }
 const maxRenames = 1000
 
 func newDisk(n *Node, cfg DiskConfig, shared bool) *disk {
-	d := &disk{w: n.w, n: n, shared: shared, cfg: cfg.withDefaults(), rng: n.w.stream("disk of " + n.name), mem: vfs.NewCrashableMem()}
+	d := &disk{w: n.w, n: n, shared: shared, cfg: cfg.withDefaults(), rng: n.w.stream("disk of " + n.name), mem: memfs.New()}
 	d.FS = d.mem
 	return d
 }
@@ -122,14 +124,6 @@ func (d *disk) wrap(f vfs.File, err error) (vfs.File, error) {
 // path is a name as crash.go writes it.
 func (d *disk) path(name string) string { return strings.TrimPrefix(d.PathJoin("/", name), "/") }
 
-// List implements vfs.FS: in the order of the names, since a map's would not follow from the seed.
-// It costs no time, and neither do the other operations on names.
-func (d *disk) List(dir string) ([]string, error) {
-	all, err := d.FS.List(dir)
-	slices.Sort(all)
-	return all, err
-}
-
 // Rename implements vfs.FS.
 // It is atomic for those who look, and durable once a directory of it was synced: see confirm and crash.go.
 func (d *disk) Rename(oldname, newname string) error {
@@ -171,7 +165,8 @@ func (d *disk) OpenDir(name string) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &diskFile{File: f, d: d, directory: d.path(name), isDirectory: true}, nil
+	path := d.path(name)
+	return &diskFile{File: f, d: d, directory: &path}, nil
 }
 
 // ReuseForWrite implements vfs.FS.
@@ -193,8 +188,7 @@ type diskFile struct {
 	d        *disk
 	unsynced int
 
-	directory   string // its path when it was opened
-	isDirectory bool
+	directory *string // its path when it was opened; nil: it is a file
 }
 
 // Read implements vfs.File.
@@ -261,9 +255,9 @@ func (f *diskFile) Sync() error {
 func (f *diskFile) confirm() {
 	d := f.d
 	here := func(r renamed) bool {
-		return d.parent(r.to) == f.directory || r.from != "" && d.parent(r.from) == f.directory
+		return d.parent(r.to) == *f.directory || r.from != "" && d.parent(r.from) == *f.directory
 	}
-	if !f.isDirectory || !slices.ContainsFunc(d.renames, here) {
+	if f.directory == nil || !slices.ContainsFunc(d.renames, here) {
 		return
 	}
 	if !slices.ContainsFunc(d.renames, func(r renamed) bool { return r.from != "" && here(r) }) { // only creations

@@ -2,7 +2,6 @@ package world
 
 import (
 	"math/rand/v2"
-	"slices"
 	"time"
 )
 
@@ -51,13 +50,14 @@ type Net struct {
 	cuts     uint64
 	sessions []*session // open connections, oldest first
 	// pairs are the same by the two nodes, whose names are in order: a cut of many ways looks each of them up.
+	// It is nil until a cut needs it, since 3,000 workers that all call each other have millions.
 	pairs    map[[2]string][]*session
 	Messages uint64
 	Bytes    uint64
 }
 
 func newNet(w *World) *Net {
-	return &Net{w: w, rng: w.stream("network"), Topology: DefaultTopology, cut: map[[2]string]uint64{}, pairs: map[[2]string][]*session{}}
+	return &Net{w: w, rng: w.stream("network"), Topology: DefaultTopology, cut: map[[2]string]uint64{}}
 }
 
 // Cut stops what goes from one node to another, one way. Connections hold on for a while, as they do, and break when it
@@ -82,7 +82,7 @@ func (n *Net) stop(way [2]string) {
 		if n.cut[way] != mark {
 			return
 		}
-		for _, s := range slices.Clone(n.pairs[pairOf(way[0], way[1])]) {
+		for _, s := range n.between(way[0], way[1]) {
 			s.broke("the peer was not reached for 15 s")
 		}
 	})
@@ -155,16 +155,17 @@ func (n *Net) latency(from, to *nic) time.Duration {
 // INV-1: exactly one timer is set while the queue is not empty, for its first parcel; what comes behind never
 // arrives before it (head-of-line blocking, as in TCP). INV-2: after closed nothing arrives.
 type pipe struct {
-	net      *Net
-	from, to *nic
-	queue    []parcel // sent and not arrived; the first has a timer
-	tries    int      // of the first
-	closed   bool     // what still flies arrives nowhere
+	net         *Net
+	from, to    *nic
+	first, last *parcel // the queue: sent and not arrived; the first has a timer
+	tries       int32   // of the first
+	closed      bool    // what still flies arrives nowhere
 }
 
 type parcel struct {
 	at     int64
 	arrive func()
+	next   *parcel
 }
 
 // send carries size bytes and then calls arrive, on the scheduler's stack.
@@ -176,10 +177,14 @@ func (p *pipe) send(size int, arrive func()) {
 	if n.Loss > 0 && n.rng.Float64() < n.Loss {
 		at += int64(firstRetransmit)
 	}
-	p.queue = append(p.queue, parcel{at, arrive})
-	if len(p.queue) == 1 {
+	sent := &parcel{at: at, arrive: arrive}
+	if p.first == nil {
+		p.first = sent
 		p.wait(at)
+	} else {
+		p.last.next = sent
 	}
+	p.last = sent
 }
 
 // wait sets the timer of the first parcel.
@@ -193,7 +198,7 @@ func (p *pipe) wait(at int64) {
 // session.
 func (p *pipe) arrived() {
 	if p.closed {
-		p.queue = nil
+		p.first, p.last = nil, nil
 		return
 	}
 	now := int64(p.net.w.Sched.Elapsed())
@@ -203,13 +208,11 @@ func (p *pipe) arrived() {
 		return
 	}
 	p.tries = 0
-	first := p.queue[0]
-	p.queue[0] = parcel{}
-	p.queue = p.queue[1:]
-	if len(p.queue) == 0 {
-		p.queue = nil
+	first := p.first
+	if p.first = first.next; p.first == nil {
+		p.last = nil
 	} else {
-		p.wait(max(now, p.queue[0].at))
+		p.wait(max(now, p.first.at))
 	}
 	first.arrive()
 }

@@ -15,7 +15,7 @@ type session struct {
 	client   *Node
 	server   *server
 	lives    [2]int // of the two nodes when it was made
-	c2s, s2c *pipe
+	c2s, s2c pipe
 	calls    []*call // open ones, in the order in which they began
 	ended    bool    // the client begins no more calls on it
 	gone     bool    // neither end knows it any more
@@ -24,10 +24,23 @@ type session struct {
 // connect makes the connection at both ends at once: the round trip that it takes was waited for by conn.connect.
 func (n *Net) connect(client *Node, s *server) *session {
 	x := &session{client: client, server: s, lives: [2]int{client.life, s.node.life},
-		c2s: &pipe{net: n, from: client.nic, to: s.node.nic}, s2c: &pipe{net: n, from: s.node.nic, to: client.nic}}
+		c2s: pipe{net: n, from: client.nic, to: s.node.nic}, s2c: pipe{net: n, from: s.node.nic, to: client.nic}}
 	n.sessions = append(n.sessions, x)
-	n.pairs[x.pair()] = append(n.pairs[x.pair()], x)
+	if n.pairs != nil {
+		n.pairs[x.pair()] = append(n.pairs[x.pair()], x)
+	}
 	return x
+}
+
+// between lists the open connections of two nodes, oldest first.
+func (n *Net) between(a, b string) []*session {
+	if n.pairs == nil {
+		n.pairs = map[[2]string][]*session{}
+		for _, x := range n.sessions {
+			n.pairs[x.pair()] = append(n.pairs[x.pair()], x)
+		}
+	}
+	return slices.Clone(n.pairs[pairOf(a, b)])
 }
 
 // pair is the two nodes that the connection is between, in either role.

@@ -39,6 +39,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/forebay/forebay/sim/memfs"
 	"github.com/forebay/forebay/sim/sched"
 	"github.com/forebay/forebay/system/host"
 )
@@ -270,7 +271,7 @@ func (n *Node) Wipe() {
 	if n.Alive() {
 		panic(fmt.Sprintf("world: node %q is alive, and its disk is in use", n.name))
 	}
-	n.disk.mem = vfs.NewCrashableMem()
+	n.disk.mem = memfs.New()
 	n.disk.FS, n.disk.renames = n.disk.mem, nil
 	n.w.Note(n.name, "disk", "its disk is empty")
 }

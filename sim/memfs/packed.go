@@ -1,0 +1,76 @@
+package memfs
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/forebay/forebay/sim/store/content"
+)
+
+// packed is a file's bytes in little room, without loss: a wrong byte that is written is read back. "" is an empty file.
+// Others begin with their form (1 byte) and size (4 bytes). Then comes, by form:
+//
+//	generated  the content.ID from which all bytes follow: a worker's copy of a simulated file
+//	sparse     for each word that is not zero its number (1 byte) and value (uvarint): a worker's meta file
+type packed string
+
+const (
+	generated = 'g'
+	sparse    = 's'
+
+	headBytes      = 5
+	wordBytes      = 8
+	maxSparseBytes = 256 * wordBytes
+)
+
+func (k packed) size() int {
+	if k == "" {
+		return 0
+	}
+	return int(binary.LittleEndian.Uint32([]byte(k[1:headBytes])))
+}
+
+// read fills p, which lies within the file.
+func (k packed) read(p []byte, offset int) {
+	if k == "" {
+		return
+	}
+	rest := []byte(k[headBytes:])
+	if k[0] == generated {
+		content.ID(binary.LittleEndian.Uint64(rest)).Fill(p, int64(offset))
+		return
+	}
+	clear(p)
+	for len(rest) > 0 {
+		value, n := binary.Uvarint(rest[1:])
+		if at := int(rest[0])*wordBytes - offset; at > -wordBytes && at < len(p) {
+			var word [wordBytes]byte
+			binary.LittleEndian.PutUint64(word[:], value)
+			copy(p[max(at, 0):], word[max(-at, 0):])
+		}
+		rest = rest[1+n:]
+	}
+}
+
+// with is the file after p was written at offset; false when that has neither form.
+func (k packed) with(p []byte, offset int) (packed, bool) {
+	size := max(k.size(), offset+len(p))
+	out := binary.LittleEndian.AppendUint32(make([]byte, 1, 128), uint32(size))
+	if id, ok := content.Begins(p); ok && len(p) == size && size <= math.MaxInt32 && id.Wrong(p, 0) < 0 {
+		out[0] = generated
+		return packed(binary.LittleEndian.AppendUint64(out, uint64(id))), true
+	}
+	if size > maxSparseBytes {
+		return "", false
+	}
+	var all [maxSparseBytes]byte
+	k.read(all[:k.size()], 0)
+	copy(all[offset:], p)
+	out[0] = sparse
+	for at := 0; at < size; at += wordBytes {
+		if value := binary.LittleEndian.Uint64(all[at:]); value != 0 {
+			out = binary.AppendUvarint(append(out, byte(at/wordBytes)), value)
+		}
+	}
+	return packed(out), true
+}
