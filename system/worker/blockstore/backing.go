@@ -2,7 +2,10 @@ package blockstore
 
 import (
 	"context"
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -30,9 +33,14 @@ func (s *Store) dirOf(tierIndex int, sub byte) string {
 	return t.FS().PathJoin(t.Dir(), fmt.Sprintf("%02x", sub))
 }
 
-// nameOf is the path of a pair without its ending.
+// nameOf is the path of a pair without its ending: "%02x/%016x-%08x" of subdirectory, inode and version, in the tier's directory.
 func (s *Store) nameOf(tierIndex int, id dfs.FileVersion) string {
-	return s.tiers[tierIndex].FS().PathJoin(s.dirOf(tierIndex, subdir(id)), fmt.Sprintf("%016x-%08x", uint64(id.Inode), id.Version))
+	var number [8]byte
+	name := append(hex.AppendEncode(make([]byte, 0, 32), []byte{subdir(id)}), '/')
+	name = append(hex.AppendEncode(name, binary.BigEndian.AppendUint64(number[:0], uint64(id.Inode))), '-')
+	name = hex.AppendEncode(name, binary.BigEndian.AppendUint32(number[:0], id.Version))
+	t := s.tiers[tierIndex]
+	return t.FS().PathJoin(t.Dir(), string(name))
 }
 
 const (
@@ -48,10 +56,10 @@ func (s *Store) use(ctx context.Context, f *file, tierIndex int) (*backing, erro
 	if b := s.useOpen(f, tierIndex); b != nil {
 		return b, nil
 	}
-	if err := f.lock.Lock(ctx); err != nil {
+	if err := s.lockFile(ctx, f); err != nil {
 		return nil, dfs.Wrap(err, "open backing file", f.id.String())
 	}
-	defer f.lock.Unlock()
+	defer s.unlockFile(f)
 	if b := s.useOpen(f, tierIndex); b != nil {
 		return b, nil
 	}
@@ -174,11 +182,15 @@ func (s *Store) openPair(f *file, tierIndex int) (data, meta diskFile, sequence 
 	return data, meta, sequence, nil
 }
 
+// slotBuffers take the header slots, which are read whenever a pair is opened.
+var slotBuffers = sync.Pool{New: func() any { return new([recordsStart]byte) }}
+
 // initHeader writes the first header of a new meta file, or tells the sequence number of an existing one.
 // It is not synced here: a commit that must last syncs the pair itself, and without a header a crash leaves
 // nothing that counts.
 func (s *Store) initHeader(f *file, meta diskFile) (uint64, error) {
-	var slots [recordsStart]byte
+	slots := slotBuffers.Get().(*[recordsStart]byte)
+	defer slotBuffers.Put(slots)
 	n, _ := meta.ReadAt(slots[:], 0) // a short or failed read shows as no header
 	if h, ok := newestHeader(slots[:n]); ok && h.id == f.id {
 		return h.sequence, nil
@@ -203,10 +215,10 @@ func (s *Store) headerOf(f *file) header {
 // it in memory only once it has succeeded). It goes to the slot that does not hold the newest one, so that a torn write
 // leaves that.
 func (s *Store) writeHeader(ctx context.Context, b *backing, persisted bool) error {
-	if err := b.file.lock.Lock(ctx); err != nil {
+	if err := s.lockFile(ctx, b.file); err != nil {
 		return dfs.Wrap(err, "write header", b.file.id.String()) // the caller's time, not the disk
 	}
-	defer b.file.lock.Unlock()
+	defer s.unlockFile(b.file)
 	s.mu.Lock()
 	b.sequence++
 	h := s.headerOf(b.file)

@@ -3,13 +3,13 @@ package blockstore
 // forgetBlock takes a block out of memory's view. Its bytes are still on the disk. The caller holds mu.
 // Its room stays reserved until vacate has settled it. A block that was forgotten already is left.
 func (s *Store) forgetBlock(f *file, b *block) {
-	if f.blocks[b.index] != b {
+	if f.blocks.get(b.index) != b {
 		return
 	}
 	if s.complete(f, b) {
 		s.note(f, b.index, false)
 	}
-	delete(f.blocks, b.index)
+	f.blocks.remove(b.index)
 	s.policies[b.tier].Remove(b.id(f))
 	b.dead = true
 }

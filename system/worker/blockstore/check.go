@@ -16,7 +16,7 @@ type CheckResult struct{ Pages, BadPages, Bytes int64 }
 // and that only this worker has ends it with the disk's error, with what was found until then.
 func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, err error) {
 	s.mu.Lock()
-	f, ok := s.files.Get(&file{id: id})
+	f, ok := s.files.get(id)
 	var indexes []uint32
 	if ok {
 		indexes = f.indexes()
@@ -35,7 +35,7 @@ func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, e
 func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, pace *host.Ticker, r *CheckResult) error {
 	s.mu.Lock()
 	var pages []int
-	if b := f.blocks[index]; b != nil {
+	if b := f.blocks.get(index); b != nil {
 		pages = b.pageList()
 	}
 	s.mu.Unlock()
@@ -59,7 +59,7 @@ func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, pace *hos
 // The page is looked up anew under mu, since the block may have been dropped, moved or written anew since its list was made.
 func (s *Store) checkPage(ctx context.Context, f *file, index uint32, page int, r *CheckResult) error {
 	s.mu.Lock()
-	b := f.blocks[index]
+	b := f.blocks.get(index)
 	if b == nil || f.busy[index] != nil || !b.has(page) {
 		s.mu.Unlock()
 		return nil

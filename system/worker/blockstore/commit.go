@@ -68,7 +68,7 @@ func (w *Writer) endFile() error {
 		}
 	}
 	for _, index := range f.indexes() {
-		if b := f.blocks[index]; index > last && s.drop(f, b) {
+		if b := f.blocks.get(index); index > last && s.drop(f, b) {
 			idle = append(idle, held{f, b})
 		}
 	}
@@ -196,7 +196,7 @@ func (w *Writer) install(persisted bool) (complete []uint32, err error) {
 	}
 	var wake []func()
 	for _, b := range blocks {
-		w.file.blocks[b.index] = b
+		w.file.blocks.put(b)
 		s.policies[b.tier].Add(b.id(w.file), b.used)
 		if s.complete(w.file, b) {
 			s.note(w.file, b.index, true)

@@ -56,7 +56,7 @@ func (s *Store) failTier(tierIndex int, cause error) {
 	var idle []held
 	for _, f := range s.allFiles() {
 		for _, index := range f.indexes() {
-			b := f.blocks[index]
+			b := f.blocks.get(index)
 			switch {
 			case b.tier != tierIndex:
 			case f.busy[index] != nil: // the owner of the busy entry finds it dead

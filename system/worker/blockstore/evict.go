@@ -73,8 +73,8 @@ func (s *Store) evictOne(tierIndex int) bool {
 		s.mu.Unlock()
 		return false
 	}
-	f, _ := s.files.Get(&file{id: key.File})
-	b := f.blocks[key.Index]
+	f, _ := s.files.get(key.File)
+	b := f.blocks.get(key.Index)
 	if below := s.demoteTo(tierIndex, b.used); below >= 0 {
 		f.setBusy(b.index, &busy{done: s.h.NewEvent()})
 		s.mu.Unlock()
@@ -84,7 +84,7 @@ func (s *Store) evictOne(tierIndex int) bool {
 		}
 		s.mu.Lock()
 	}
-	if f.blocks[key.Index] != b || !s.evictable(key) {
+	if f.blocks.get(key.Index) != b || !s.evictable(key) {
 		s.mu.Unlock()
 		return true // during the attempt to move it, it went by itself, is used again or was pinned: look for another
 	}
@@ -99,11 +99,11 @@ func (s *Store) evictOne(tierIndex int) bool {
 
 // evictable is INV-4. The caller holds mu.
 func (s *Store) evictable(key dfs.BlockID) bool {
-	f, ok := s.files.Get(&file{id: key.File})
+	f, ok := s.files.get(key.File)
 	if !ok || f.pinned || !f.persisted || f.busy[key.Index] != nil {
 		return false
 	}
-	b := f.blocks[key.Index]
+	b := f.blocks.get(key.Index)
 	return b != nil && b.pins == 0 && f.backings[b.tier].lent == 0
 }
 

@@ -58,7 +58,7 @@ func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int
 			s.mu.Unlock()
 			return x, false
 		}
-		b := f.blocks[index]
+		b := f.blocks.get(index)
 		switch {
 		case f.busy[index] != nil:
 			s.release(f)
@@ -73,7 +73,7 @@ func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int
 		if reserved {
 			if b == nil {
 				b = s.newBlock(f, index, tierIndex)
-				f.blocks[index] = b
+				f.blocks.put(b)
 			}
 			b.pins++
 			b.used += bytes
@@ -131,13 +131,17 @@ func (s *Store) writeData(b *backing, start int64, data []byte) error {
 		return dfs.Errorf(dfs.Unavailable, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix, "a mount of this machine has lent the file to its kernel: another worker can take the data")
 	}
 	defer end()
-	_, err := b.data.WriteAt(data, start)
-	return s.diskErrorOrNil(b.tier, err, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix)
+	if _, err := b.data.WriteAt(data, start); err != nil {
+		return s.diskError(b.tier, err, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix)
+	}
+	return nil
 }
 
 // writeRecord writes the record of the page [start, start+length) at its place in the meta file.
 func (s *Store) writeRecord(b *backing, at, start, length int64, sums *pageSums) error {
 	r := record(b.file.id, start, length, sums)
-	_, err := b.meta.WriteAt(r[:], at)
-	return s.diskErrorOrNil(b.tier, err, "write page", s.nameOf(b.tier, b.file.id)+metaSuffix)
+	if _, err := b.meta.WriteAt(r[:], at); err != nil {
+		return s.diskError(b.tier, err, "write page", s.nameOf(b.tier, b.file.id)+metaSuffix)
+	}
+	return nil
 }

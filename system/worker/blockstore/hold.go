@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"context"
 	"math"
 
 	"github.com/forebay/forebay/system/host"
@@ -10,14 +11,14 @@ import (
 // reference disagrees with what is held (another block size, or with create another length): such a file is not cached
 // twice. Readers do not change the length: theirs may be old, or a lie.
 func (s *Store) hold(ref *Ref, create bool) *file {
-	f, ok := s.files.Get(&file{id: ref.File})
+	f, ok := s.files.get(ref.File)
 	if !ok {
 		if !create {
 			return nil
 		}
 		f = &file{id: ref.File, geometry: geometry{blockSize: ref.BlockSize}, persisted: ref.Persisted, pinned: ref.Pinned,
-			blocks: map[uint32]*block{}, backings: make([]*backing, len(s.tiers)), lock: host.NewMutex(s.h)}
-		s.files.Set(f)
+			backings: make([]*backing, len(s.tiers))}
+		s.files.put(f)
 	}
 	if f.geometry.blockSize != ref.BlockSize {
 		return nil
@@ -43,7 +44,7 @@ func (s *Store) extend(f *file, length int64) bool {
 	if length == old || length == 0 {
 		return true
 	}
-	if len(f.blocks) == 0 && len(f.busy) == 0 {
+	if f.blocks.empty() && len(f.busy) == 0 {
 		f.geometry.length = length
 		return true
 	}
@@ -52,7 +53,7 @@ func (s *Store) extend(f *file, length int64) bool {
 		return length > old
 	}
 	index, page := f.geometry.locate(old - 1)
-	b := f.blocks[index]
+	b := f.blocks.get(index)
 	_, full := geometry{f.geometry.blockSize, math.MaxInt64}.span(index, page)
 	if b != nil && b.end == old && old < full {
 		return false
@@ -76,7 +77,7 @@ func (s *Store) release(f *file) {
 // The panic guards INV-7: with two files of one id in memory each would have a lock of its own, and one could remove the names
 // of the pair that the other has just made.
 func (s *Store) forgetIfEmpty(f *file) {
-	if f.refs > 0 || len(f.blocks) > 0 || len(f.busy) > 0 {
+	if f.refs > 0 || !f.blocks.empty() || len(f.busy) > 0 {
 		return
 	}
 	for _, b := range f.backings {
@@ -84,8 +85,44 @@ func (s *Store) forgetIfEmpty(f *file) {
 			return
 		}
 	}
-	if now, _ := s.files.Get(f); now != f {
+	if now, _ := s.files.get(f.id); now != f {
 		panic("blockstore: a file left the tree while it was in use")
 	}
-	s.files.Delete(f)
+	s.files.remove(f)
+}
+
+// fileLock is a file's lock while it is needed. Of millions of files a few are locked at a time.
+type fileLock struct {
+	*host.Mutex
+	users int // that hold it or wait for it; the store's mu guards it
+}
+
+// lockFile waits for file.lock, or returns ctx.Err(). The caller does not hold mu.
+func (s *Store) lockFile(ctx context.Context, f *file) error {
+	s.mu.Lock()
+	if f.lock == nil {
+		f.lock = &fileLock{Mutex: host.NewMutex(s.h)}
+	}
+	l := f.lock
+	l.users++
+	s.mu.Unlock()
+	err := l.Lock(ctx)
+	if err != nil {
+		s.leaveLock(f)
+	}
+	return err
+}
+
+// unlockFile undoes lockFile. The caller does not hold mu.
+func (s *Store) unlockFile(f *file) { s.leaveLock(f).Unlock() }
+
+// leaveLock counts a user of f's lock out. The last one takes it off the file.
+func (s *Store) leaveLock(f *file) *fileLock {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := f.lock
+	if l.users--; l.users == 0 {
+		f.lock = nil
+	}
+	return l
 }

@@ -40,7 +40,7 @@ func (s *Store) Lend(ref *Ref) (path string, ok bool) {
 	if !ok || again != tierIndex {
 		return "", false
 	}
-	f, _ := s.files.Get(&file{id: ref.File})
+	f, _ := s.files.get(ref.File)
 	b := f.backings[tierIndex]
 	if b.lent == 0 && s.lentOn(tierIndex)+ref.Length > s.tiers[tierIndex].Capacity()/2 {
 		return "", false
@@ -48,26 +48,26 @@ func (s *Store) Lend(ref *Ref) (path string, ok bool) {
 	b.lent++
 	b.told = true
 	s.lent[b] = ref.Length
-	for _, block := range f.blocks {
-		s.policies[tierIndex].Touch(block.id(f))
+	for _, index := range f.indexes() {
+		s.policies[tierIndex].Touch(dfs.BlockID{File: f.id, Index: index})
 	}
 	return s.nameOf(tierIndex, f.id) + dataSuffix, true
 }
 
 // wholeOn is the tier that holds all of a file version that can be fetched again. The caller holds mu.
 func (s *Store) wholeOn(ref *Ref) (tierIndex int, ok bool) {
-	f, found := s.files.Get(&file{id: ref.File})
+	f, found := s.files.get(ref.File)
 	if !found || !f.persisted || f.geometry != ref.geometry() || ref.Length == 0 || len(f.busy) > 0 {
 		return 0, false
 	}
 	last, _ := f.geometry.locate(ref.Length - 1)
 	for index := range last + 1 {
-		b := f.blocks[index]
-		if b == nil || !s.complete(f, b) || b.tier != f.blocks[0].tier {
+		b := f.blocks.get(index)
+		if b == nil || !s.complete(f, b) || b.tier != f.blocks.get(0).tier {
 			return 0, false
 		}
 	}
-	return f.blocks[0].tier, true
+	return f.blocks.get(0).tier, true
 }
 
 // lentOn is how many bytes of a tier may be lent. The caller holds mu.
@@ -118,7 +118,7 @@ func (s *Store) recall(tierIndex int) {
 // GiveUp drops what is held of a file version that a mount has lent and is about to write to. What is not in the under store stays.
 func (s *Store) GiveUp(id dfs.FileVersion) (given bool) {
 	s.mu.Lock()
-	f, ok := s.files.Get(&file{id: id})
+	f, ok := s.files.get(id)
 	given = !ok || f.persisted
 	s.mu.Unlock()
 	if given {
@@ -131,7 +131,7 @@ func (s *Store) GiveUp(id dfs.FileVersion) (given bool) {
 func (s *Store) CloseFile(id dfs.FileVersion) {
 	s.mu.Lock()
 	var idle []diskFile
-	if f, ok := s.files.Get(&file{id: id}); ok {
+	if f, ok := s.files.get(id); ok {
 		for _, b := range f.backings {
 			if b != nil {
 				idle = append(idle, b.takeIdle()...)

@@ -25,7 +25,7 @@ func (s *Store) Local(ref *Ref, offset int64) (part Part, ok bool) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, found := s.files.Get(&file{id: ref.File})
+	f, found := s.files.get(ref.File)
 	if !found || f.geometry.blockSize != ref.BlockSize {
 		return part, false
 	}
@@ -33,7 +33,7 @@ func (s *Store) Local(ref *Ref, offset int64) (part Part, ok bool) {
 	var last *block
 	for at := offset / dfs.PageSizeBytes * dfs.PageSizeBytes; at < ref.Length && part.Length < maxPartPages*dfs.PageSizeBytes; at += dfs.PageSizeBytes {
 		index, page := ref.geometry().locate(at)
-		b := f.blocks[index]
+		b := f.blocks.get(index)
 		if w := f.busy[index]; w != nil && !w.writing || !b.covers(ref, page) || on >= 0 && b.tier != on {
 			break
 		}

@@ -10,7 +10,7 @@ import (
 // They are in ascending order of versions. The list is the caller's; files may leave the tree as soon as mu is
 // released.
 func (s *Store) versions(inode dfs.InodeID, version uint32) (files []*file) {
-	s.files.Ascend(&file{id: dfs.FileVersion{Inode: inode, Version: version}}, func(f *file) bool {
+	s.files.ascend(dfs.FileVersion{Inode: inode, Version: version}, func(f *file) bool {
 		if f.id.Inode != inode || (version != 0 && f.id.Version != version) {
 			return false
 		}
@@ -28,7 +28,7 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 	var idle []held
 	for _, f := range s.versions(inode, version) {
 		for _, index := range f.indexes() {
-			b := f.blocks[index]
+			b := f.blocks.get(index)
 			if f.busy[index] == nil && s.drop(f, b) {
 				idle = append(idle, held{f, b})
 			} else if w := f.busy[index]; w != nil && !b.dead {

@@ -12,12 +12,12 @@ import (
 func (s *Store) Promote(ref *Ref, offset int64) bool {
 	index, _ := ref.geometry().locate(offset)
 	s.mu.Lock()
-	f, ok := s.files.Get(&file{id: ref.File})
+	f, ok := s.files.get(ref.File)
 	if !ok || f.geometry.blockSize != ref.BlockSize {
 		s.mu.Unlock()
 		return false
 	}
-	b := f.blocks[index]
+	b := f.blocks.get(index)
 	if b == nil || b.tier == 0 || b.pins > 0 || f.backings[b.tier].lent > 0 || !f.persisted || f.busy[index] != nil || s.tiers[0].Writable() != nil {
 		s.mu.Unlock()
 		return false

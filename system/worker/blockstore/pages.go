@@ -90,8 +90,11 @@ func (b *block) pageList() (pages []int) {
 
 // indexes lists the blocks that are held, ascending, whole or not. The caller holds mu.
 func (f *file) indexes() []uint32 {
-	indexes := make([]uint32, 0, len(f.blocks))
-	for index := range f.blocks {
+	indexes := make([]uint32, 0, 1+len(f.blocks.rest))
+	if f.blocks.first != nil {
+		indexes = append(indexes, 0)
+	}
+	for index := range f.blocks.rest {
 		indexes = append(indexes, index)
 	}
 	slices.Sort(indexes)
@@ -103,12 +106,12 @@ func (f *file) indexes() []uint32 {
 func (s *Store) Has(ref *Ref, offset int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, ok := s.files.Get(&file{id: ref.File})
+	f, ok := s.files.get(ref.File)
 	if !ok || f.geometry.blockSize != ref.BlockSize {
 		return false
 	}
 	index, page := ref.geometry().locate(offset)
-	return f.blocks[index].covers(ref, page)
+	return f.blocks.get(index).covers(ref, page)
 }
 
 // TierOf is the index of the tier that holds the page at offset, or -1.
@@ -116,12 +119,12 @@ func (s *Store) Has(ref *Ref, offset int64) bool {
 func (s *Store) TierOf(ref *Ref, offset int64) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, ok := s.files.Get(&file{id: ref.File})
+	f, ok := s.files.get(ref.File)
 	if !ok || f.geometry.blockSize != ref.BlockSize {
 		return -1
 	}
 	index, page := ref.geometry().locate(offset)
-	if b := f.blocks[index]; b.covers(ref, page) {
+	if b := f.blocks.get(index); b.covers(ref, page) {
 		return b.tier
 	}
 	return -1

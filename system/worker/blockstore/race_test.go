@@ -48,7 +48,7 @@ func smallRef(inode dfs.InodeID, length int64) *Ref {
 func (s *Store) fileOf(inode dfs.InodeID) *file {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, _ := s.files.Get(&file{id: dfs.FileVersion{Inode: inode, Version: 1}})
+	f, _ := s.files.get(dfs.FileVersion{Inode: inode, Version: 1})
 	return f
 }
 
@@ -66,13 +66,13 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := s.fileOf(1)
-		if err := f.lock.Lock(t.Context()); err != nil {
+		if err := s.lockFile(t.Context(), f); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		_, err = w.Commit(ctx, persisted)
 		cancel()
-		f.lock.Unlock()
+		s.unlockFile(f)
 		if !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			t.Errorf("the commit: %v", err)
 		}
@@ -107,10 +107,10 @@ func TestFailedCommitDoesNotPersist(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := s.fileOf(1)
-	_ = f.lock.Lock(t.Context())
+	_ = s.lockFile(t.Context(), f)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	err := write(ctx, 4*dfs.PageSizeBytes, true, f.lock.Unlock)
+	err := write(ctx, 4*dfs.PageSizeBytes, true, func() { s.unlockFile(f) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil || f.persisted {
@@ -159,7 +159,7 @@ func TestLeaveTogether(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	if n := s.files.Len(); n != 0 {
+	if n := s.files.len(); n != 0 {
 		t.Errorf("%d files in memory", n)
 	}
 	subs, _ := fs.List("/MEM")
@@ -308,11 +308,11 @@ func TestStrays(t *testing.T) {
 	s := openInside(t, fs, 64<<20, 64<<20)
 	fillBoth(s)
 	s.mu.Lock()
-	f, _ := s.files.Get(&file{id: ref.File})
-	b := f.blocks[1]
+	f, _ := s.files.get(ref.File)
+	b := f.blocks.get(1)
 	s.backingOf(f, 1).blocks += 2 // as if blocks 0 and 1 were being moved
 	s.mu.Unlock()
-	for _, b := range []*block{f.blocks[0], b} {
+	for _, b := range []*block{f.blocks.get(0), b} {
 		if err := s.copyBlock(t.Context(), held{f, b}, 1, true); err != nil {
 			t.Fatal(err)
 		}
@@ -320,7 +320,7 @@ func TestStrays(t *testing.T) {
 	s.mu.Lock()
 	f.busy = map[uint32]*busy{0: {done: s.h.NewEvent()}}
 	s.mu.Unlock()
-	s.eraseBlock(f, f.blocks[0], 0) // block 0's move got to its end, block 1's did not
+	s.eraseBlock(f, f.blocks.get(0), 0) // block 0's move got to its end, block 1's did not
 	s.Close()
 	again := openInside(t, fs, 64<<20, 64<<20)
 	if a, b := again.TierOf(ref, 0), again.TierOf(ref, 4*dfs.PageSizeBytes); a != 1 || b != 0 {

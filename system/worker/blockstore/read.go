@@ -98,7 +98,7 @@ func (s *Store) pinPage(ctx context.Context, ref *Ref, offset int64) (x held, pa
 			}
 			continue
 		}
-		b := f.blocks[index]
+		b := f.blocks.get(index)
 		if !b.covers(ref, page) {
 			s.release(f)
 			s.mu.Unlock()

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 )
 
 // readBytes is how much of a meta file is read at a time.
@@ -117,7 +116,7 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 
 // eraseStrays gives the space of blocks back that another tier has. Their pair stays, for its other blocks.
 func (s *Store) eraseStrays(tierIndex int, id dfs.FileVersion, strays []*block) {
-	f, _ := s.files.Get(&file{id: id})
+	f, _ := s.files.get(id)
 	for _, b := range strays {
 		s.eraseBlock(f, b, tierIndex)
 	}
@@ -173,24 +172,24 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []found, err error) 
 func (s *Store) adopt(tierIndex int, h header, pages []found) (kept bool, strays []*block) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, ok := s.files.Get(&file{id: h.id})
+	f, ok := s.files.get(h.id)
 	if !ok {
-		f = &file{id: h.id, geometry: h.geometry, persisted: h.persisted, pinned: h.pinned, blocks: map[uint32]*block{},
-			backings: make([]*backing, len(s.config.Tiers)), lock: host.NewMutex(s.h)}
-		s.files.Set(f)
+		f = &file{id: h.id, geometry: h.geometry, persisted: h.persisted, pinned: h.pinned,
+			backings: make([]*backing, len(s.config.Tiers))}
+		s.files.put(f)
 	}
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
 	f.persisted = f.persisted && h.persisted
 	for i := range pages {
 		p := &pages[i]
-		b := f.blocks[p.block]
+		b := f.blocks.get(p.block)
 		if b != nil && b.tier != tierIndex {
 			strays = noteStray(strays, p, f.geometry)
 			continue
 		}
 		if b == nil {
 			b = s.newBlock(f, p.block, tierIndex)
-			f.blocks[p.block] = b
+			f.blocks.put(b)
 			s.Counters.RecoveredBlocks.Add(1)
 		}
 		b.set(f.geometry, p.page, &p.sums, p.bytes)

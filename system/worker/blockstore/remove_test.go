@@ -58,8 +58,8 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 	s.Free(1, 0)
 	close(fs.goOn)
 	<-done
-	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || fs.left() != 0 || s.files.Len() != 0 {
-		t.Errorf("%d and %d bytes used, %d files on the disks, %d in memory", a, b, fs.left(), s.files.Len())
+	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || fs.left() != 0 || s.files.len() != 0 {
+		t.Errorf("%d and %d bytes used, %d files on the disks, %d in memory", a, b, fs.left(), s.files.len())
 	}
 }
 
@@ -138,7 +138,7 @@ func TestFreedAtTheEndOfACommit(t *testing.T) {
 		t.Fatalf("%v complete, %v", complete, err)
 	}
 	w.Abort()
-	if used := s.tiers[0].Used(); used != 0 || fs.left() != 0 || s.files.Len() != 0 {
-		t.Errorf("%d bytes used, %d files on the disk, %d in memory", used, fs.left(), s.files.Len())
+	if used := s.tiers[0].Used(); used != 0 || fs.left() != 0 || s.files.len() != 0 {
+		t.Errorf("%d bytes used, %d files on the disk, %d in memory", used, fs.left(), s.files.len())
 	}
 }

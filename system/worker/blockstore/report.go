@@ -38,7 +38,7 @@ func (s *Store) note(f *file, index uint32, added bool) {
 // It costs a walk through the file's blocks under mu, and happens once or twice in a file's life.
 func (s *Store) noteAll(f *file) {
 	for _, index := range f.indexes() {
-		if s.complete(f, f.blocks[index]) {
+		if s.complete(f, f.blocks.get(index)) {
 			s.note(f, index, true)
 		}
 	}
@@ -64,7 +64,7 @@ func (s *Store) TakeChanges() (added, removed []Held, overflow bool) {
 			list = &added
 		}
 		if n := len(*list); n == 0 || (*list)[n-1].File != id.File {
-			f, ok := s.files.Get(&file{id: id.File})
+			f, ok := s.files.get(id.File)
 			*list = append(*list, Held{File: id.File, Unpersisted: ok && !f.persisted})
 		}
 		last := &(*list)[len(*list)-1]
@@ -109,10 +109,10 @@ func (s *Store) HeldBatch(from Cursor, most int) (batch []Held, next Cursor, mor
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	count := 0
-	s.files.Ascend(&file{id: from.File}, func(f *file) bool {
+	s.files.ascend(from.File, func(f *file) bool {
 		var indexes []uint32
 		for _, index := range f.indexes() {
-			if (f.id == from.File && index < from.Index) || !s.complete(f, f.blocks[index]) {
+			if (f.id == from.File && index < from.Index) || !s.complete(f, f.blocks.get(index)) {
 				continue
 			}
 			if count == most {
@@ -144,7 +144,7 @@ func (s *Store) Blocks() (n int) {
 
 // allFiles copies the list of files, for work that may remove some. The caller holds mu.
 func (s *Store) allFiles() []*file {
-	files := make([]*file, 0, s.files.Len())
-	s.files.Scan(func(f *file) bool { files = append(files, f); return true })
+	files := make([]*file, 0, s.files.len())
+	s.files.ascend(dfs.FileVersion{}, func(f *file) bool { files = append(files, f); return true })
 	return files
 }

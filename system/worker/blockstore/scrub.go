@@ -39,7 +39,7 @@ func (s *Store) scrubLoop() {
 func (s *Store) nextFile(id dfs.FileVersion) (next *file, indexes []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.files.Ascend(&file{id: id}, func(f *file) bool {
+	s.files.ascend(id, func(f *file) bool {
 		if f.id != id {
 			next, indexes = f, f.indexes()
 		}

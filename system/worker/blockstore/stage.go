@@ -116,7 +116,7 @@ func (w *Writer) claim(ctx context.Context, index uint32) error {
 	for {
 		s.mu.Lock()
 		other := w.file.busy[index]
-		old := w.file.blocks[index]
+		old := w.file.blocks.get(index)
 		switch {
 		case other != nil:
 			s.mu.Unlock()

@@ -77,8 +77,6 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/tidwall/btree"
-
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
@@ -101,7 +99,7 @@ type Store struct {
 	Counters Counters
 
 	mu       sync.Mutex
-	files    *btree.BTreeG[*file] // by inode and version: ordered, so that reports and scrubs are
+	files    fileTree // by inode and version: ordered, so that reports and scrubs are
 	policies []eviction.Policy[dfs.BlockID]
 	demand   []int64            // bytes that writers wait for, by tier
 	room     host.Event         // set, and replaced, when something was evicted
@@ -114,7 +112,7 @@ type Store struct {
 	closed   bool
 }
 
-// file is one file version. The store's mu guards it, except lock.
+// file is one file version. The store's mu guards it.
 // INV-7: it is in the tree exactly while something needs it: refs, a block, a busy entry, or a pair that counts a
 // block. There is one file in memory for an id at a time, and so one lock.
 type file struct {
@@ -122,11 +120,11 @@ type file struct {
 	geometry  geometry
 	persisted bool
 	pinned    bool
-	refs      int // operations that hold it: it stays in the store's tree
-	blocks    map[uint32]*block
+	refs      int32 // operations that hold it: it stays in the store's tree
+	blocks    blockSet
 	busy      map[uint32]*busy // INV-5
 	backings  []*backing       // by tier
-	lock      *host.Mutex
+	lock      *fileLock        // nil while nobody holds it or waits for it
 }
 
 // busy marks a block index under exclusive work.
@@ -138,6 +136,7 @@ type busy struct {
 // block is the pages of one block that are held. The store's mu guards it.
 type block struct {
 	index uint32
+	dead  bool // dropped; the last unpin cleans up
 	tier  int
 	valid []uint64 // bitmap of pages
 	sums  []uint32 // chunk sums, chunksPerPage for each page, the last page's only as many as it has
@@ -146,7 +145,6 @@ type block struct {
 	reach int64    // in the file: behind what was ever written, which is what erasing has to cover
 	used  int64    // bytes reserved on the tier
 	pins  int
-	dead  bool // dropped; the last unpin cleans up
 }
 
 // backing is a pair of files on one tier. The store's mu guards it; file.lock its making and removal.
@@ -154,22 +152,13 @@ type backing struct {
 	file       *file
 	tier       int
 	data, meta diskFile // nil when not open
-	users      int      // of the open files
-	blocks     int      // that lie on it or are written to it
+	users      int32    // of the open files
+	blocks     int32    // that lie on it or are written to it
 	sequence   uint64   // of its newest header
 	recent     bool     // used since the clock's hand passed
 	dropped    bool     // its names are gone
 	told       bool     // clients may have its data open, past this store (Local)
 	lent       int      // times that it was lent since it was last found not to be any more (Lend)
-}
-
-// lessFile orders the tree by inode, then version: the versions of an inode lie together (Free of all of them is one
-// range).
-func lessFile(a, b *file) bool {
-	if a.id.Inode != b.id.Inode {
-		return a.id.Inode < b.id.Inode
-	}
-	return a.id.Version < b.id.Version
 }
 
 // Open recovers what the tiers hold and starts the background work. A tier whose disk does not work is marked as failed;
@@ -180,7 +169,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", "", "no tiers: configure at least one directory")
 	}
 	s := &Store{h: h, config: c, log: c.Logger, tasks: host.NewGroup(h, 0), kick: host.NewQueue[struct{}](h, 1),
-		room: h.NewEvent(), lent: make(map[*backing]int64), files: btree.NewBTreeGOptions(lessFile, btree.Options{NoLocks: true})}
+		room: h.NewEvent(), lent: make(map[*backing]int64), files: newFileTree()}
 	s.ctx, s.cancel = h.WithCancel(context.Background())
 	s.changes.reset()
 	var failure error

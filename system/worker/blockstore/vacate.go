@@ -56,10 +56,10 @@ func (s *Store) leave(f *file, tierIndex int, erase func()) {
 // same names. It is false, too, when the store closes.
 // A pair that is still open, for a reader whose block was the last, loses its names now and its files with the last close.
 func (s *Store) removeIfLast(f *file, tierIndex int) bool {
-	if f.lock.Lock(s.ctx) != nil {
+	if s.lockFile(s.ctx, f) != nil {
 		return false
 	}
-	defer f.lock.Unlock()
+	defer s.unlockFile(f)
 	s.mu.Lock()
 	b := f.backings[tierIndex]
 	if b.blocks > 1 {
