@@ -97,6 +97,7 @@ type Cluster struct {
 	quorum  *simjournal.Quorum
 	Masters []*world.Node
 	masters []*master.Master
+	stores  inodestore.Heaps
 	Workers []*world.Node
 	workers []*worker.Worker
 	machine *world.Machine // of all nodes; nil: each has its own
@@ -184,7 +185,7 @@ func (c *Cluster) startMaster(i int) error {
 	if err != nil {
 		return err
 	}
-	state, err := inodestore.OpenHeap(n, "state")
+	state, err := c.stores.Open(n, "state")
 	if err != nil {
 		return err
 	}

@@ -102,6 +102,15 @@ type set struct {
 	file   pattern
 }
 
+// content is Content without package fmt, which would cost more than all else of a request.
+func (s *set) content(i int) content.ID {
+	dir := s.parent
+	if s.dirs.width > 0 {
+		dir = ufs.Join(dir, s.dirs.name(i/s.PerDir))
+	}
+	return content.Of("/"+ufs.Join(dir, s.file.name(i)), 0)
+}
+
 // check tells all that is wrong with a dataset at once.
 func (d Dataset) check() (*set, error) {
 	s := &set{Dataset: d, parent: d.Dir}
@@ -177,7 +186,7 @@ func (l *level) node(i int) *node {
 		files := &level{set: l.set, first: first, count: min(l.set.PerDir, l.set.Files-first)}
 		return &node{dir: true, mode: 0o755, modTime: before, below: files}
 	}
-	id := l.set.Content(i)
+	id := l.set.content(i)
 	return &node{id: id, size: l.set.Size, mode: 0o644, modTime: before, print: uint64(id)}
 }
 

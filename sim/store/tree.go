@@ -40,7 +40,7 @@ type node struct {
 }
 
 // before is the time of what was there before the run.
-var before = time.Unix(sched.Epoch, 0).Add(-time.Hour)
+var before = time.Unix(sched.Epoch, 0).Add(-time.Hour).UTC() // as masters decode it, so that they can share inodes
 
 func newTree() tree { return tree{root: &node{dir: true, mode: 0o755, modTime: before}} }
 

@@ -15,8 +15,9 @@ import (
 // simulator's store at sizes where Pebble's own goroutines would cost too much. It is durable only in Flush and
 // Checkpoint, which write everything to one file.
 type heapStore struct {
-	fs  fileSystem
-	dir string
+	fs    fileSystem
+	dir   string
+	among *Heaps // nil: it shares no inodes
 
 	mu      sync.RWMutex // guards what follows; never held over disk I/O or a caller's function
 	state   heapState
@@ -55,8 +56,10 @@ func newHeapState() heapState {
 
 // OpenHeap opens or makes the store whose file lies in dir on the host's disk. With dir "" it lives in memory alone: a
 // restart finds nothing, and FlushedIndex stays 0.
-func OpenHeap(h host.Host, dir string) (Store, error) {
-	s := &heapStore{fs: fileSystem{h.FS()}, dir: dir, state: newHeapState()}
+func OpenHeap(h host.Host, dir string) (Store, error) { return openHeap(h, dir, nil) }
+
+func openHeap(h host.Host, dir string, among *Heaps) (Store, error) {
+	s := &heapStore{among: among, fs: fileSystem{h.FS()}, dir: dir, state: newHeapState()}
 	if dir == "" {
 		return s, nil
 	}
@@ -69,12 +72,18 @@ func OpenHeap(h host.Host, dir string) (Store, error) {
 	return s, nil
 }
 
+// probes are inodes to search the tree with: a new one for each name of each path would be most of what a lookup allocates.
+var probes = sync.Pool{New: func() any { return new(Inode) }}
+
 // Child implements Reader.
 // It cannot fail: everything is in memory.
 func (s *heapStore) Child(parent dfs.InodeID, name string) (*Inode, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	n, _ := s.state.inodes.Get(&Inode{Parent: parent, Name: name})
+	probe := probes.Get().(*Inode)
+	defer probes.Put(probe)
+	probe.Parent, probe.Name = parent, name
+	n, _ := s.state.inodes.Get(probe)
 	return n, nil
 }
 

@@ -56,7 +56,11 @@ func (s *heapStore) Apply(index uint64, fill func(Batch)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range b.effects {
-		s.state.apply(&b.effects[i])
+		e := &b.effects[i]
+		if s.among != nil && e.inode != nil && !e.remove {
+			e.inode = s.among.share(e.inode)
+		}
+		s.state.apply(e)
 	}
 	s.applied.Store(index)
 	return nil
