@@ -209,7 +209,8 @@ func (r *ring) rank(b dfs.BlockID, n int) []*Worker {
 func (r *ring) rankAnew(block uint64, n int) []*Worker {
 	n = min(n, len(r.workers))
 	best := make([]ranked, 0, n+1)
-	for i := range r.workers {
+	var least uint64 // draws below it cannot be among the best
+	for i := 0; i < len(r.seeds); i = r.nextDraw(i+1, block, least) {
 		one := ranked{i, r.score(i, block)}
 		if len(best) == n && (n == 0 || !r.before(one, best[n-1])) {
 			continue
@@ -222,8 +223,25 @@ func (r *ring) rankAnew(block uint64, n int) []*Worker {
 		})
 		best = slices.Insert(best, at, one)
 		best = best[:min(len(best), n)]
+		if r.even && len(best) == n {
+			least = uint64(max(best[n-1].score*(1<<32)-1, 0)) << 32 // a little less, so that ties are still looked at
+		}
 	}
 	return r.listed(best)
+}
+
+// nextDraw is the first worker from i on whose draw for a block is least or more; behind the last when there is none. Among
+// thousands of equal weight nearly all are passed over here, for a fraction of what their scores would cost.
+func (r *ring) nextDraw(i int, block, least uint64) int {
+	if least == 0 {
+		return i
+	}
+	for k, seed := range r.seeds[i:] {
+		if mix(seed^block) >= least {
+			return i + k
+		}
+	}
+	return len(r.seeds)
 }
 
 // rankOnly lists those of ids that are in the ring, in the order of rank.
