@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"runtime"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -104,9 +106,7 @@ func (r *Report) finish(x *run) {
 	}
 	r.Simulated, r.Wall = w.Sched.Elapsed(), r.clock().Sub(r.began)
 	r.Events, r.Messages, r.Bytes = w.Sched.Events(), w.Net.Messages, w.Net.Bytes
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	r.PeakMemory = m.Sys // what was ever taken from the system
+	r.PeakMemory = peakMemory()
 	r.History = fmt.Sprintf("%016x", w.Sched.History())
 	r.Series = x.sampler.series
 	r.Totals = r.Series.totals()
@@ -151,4 +151,18 @@ func short(d time.Duration) time.Duration {
 		return d.Round(10 * time.Millisecond)
 	}
 	return d.Round(time.Microsecond)
+}
+
+// peakMemory is the most bytes that the process had resident. Where the system does not tell, it is what Go has taken from it,
+// which also counts addresses that were never touched.
+func peakMemory() uint64 {
+	status, _ := os.ReadFile("/proc/self/status") // without it nothing is found below
+	_, peak, _ := strings.Cut(string(status), "VmHWM:")
+	var kib uint64
+	if _, err := fmt.Sscan(peak, &kib); err == nil {
+		return kib << 10
+	}
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.Sys
 }

@@ -68,7 +68,8 @@ func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) er
 	// Made before the run, so that its time is that of the beginning.
 	manifest := record.New(dir, io.Discard).Manifest
 	manifest.Notes = []string{fmt.Sprintf("seed %d; all times but wallNs are simulated", seed)}
-	report, err := scenario.Run(cmd.Context(), s, scenario.Options{Seed: seed})
+	tune(s)
+	report, err := scenario.Run(cmd.Context(), s, scenario.Options{Seed: seed, Progress: cmd.ErrOrStderr()})
 	if err != nil {
 		return fmt.Errorf("results of %s: %w", name, err)
 	}

@@ -1,9 +1,9 @@
-description: As load-job, with one and a half million very small files.
+description: As load-job, with ten million files of 1 KiB. It takes 17 GB.
 workers: 3000
 clients: 30
 racks: 30
-duration: 230s
-files: 1500000
+duration: 1450s
+files: 10000000
 fileSize: 1KiB
 store: {model: object}
 jobs:
