@@ -3,6 +3,14 @@
 //
 // It behaves as Pebble's crashable vfs.MemFS does, and a test compares the two. It exists because a run may have twenty million
 // small files, which it packs (packed.go). It has no locks, since one task runs at a moment, and files have no times.
+//
+// # What lasts
+//
+//	INV-1  A sync of a file makes its bytes last, under whatever name it has, and not its name.
+//	INV-2  A sync of a directory makes its entries last, and neither their bytes nor the entries of directories in it.
+//	INV-3  Nothing else lasts. What a real disk may have written by itself, package world adds.
+//
+// Left out: permissions, symbolic links, "..", and holes in large files, which take memory as zeros.
 package memfs
 
 import (
@@ -63,6 +71,7 @@ func (fs *FS) place(name string) (dir *node, base string, err error) {
 	return dir, base, err
 }
 
+// find is the node at a path. Errors are as package os has them, so that os.IsNotExist understands them.
 func (fs *FS) find(name string) (*node, error) {
 	n, base, err := fs.parent(name)
 	if err != nil || base == "" {
@@ -210,6 +219,7 @@ func (fs *FS) Lock(name string) (io.Closer, error) {
 	return &lock{fs.locked, name}, nil
 }
 
+// lock is a name that is held in FS.locked.
 type lock struct {
 	among map[string]bool // nil once it is closed
 	name  string

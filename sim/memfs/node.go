@@ -70,13 +70,14 @@ func (n *node) write(p []byte, offset int) {
 	n.data = append(n.data, p[over:]...)
 }
 
+// unpack gives a packed file a body, for good. Nothing of it is synced yet.
 func (n *node) unpack() {
 	data := make([]byte, n.size())
 	n.read(data, 0)
 	*n = node{body: &body{data: data}}
 }
 
-// sync makes a file's bytes or a directory's entries last, and nothing below those.
+// sync makes a file's bytes or a directory's entries last, and nothing below those (INV-1, INV-2).
 func (n *node) sync() {
 	if n.isDir() {
 		n.undo = map[string]*node{}
@@ -89,6 +90,7 @@ func (n *node) sync() {
 }
 
 // syncedCopy is what lasts of the node and all below it. All of the copy is synced.
+// A packed file was never synced, and is empty (INV-3). The order in which maps are walked here shows nowhere.
 func (n *node) syncedCopy() *node {
 	if n.body == nil {
 		return &node{}

@@ -20,7 +20,7 @@ const (
 
 	headBytes      = 5
 	wordBytes      = 8
-	maxSparseBytes = 256 * wordBytes
+	maxSparseBytes = 256 * wordBytes // as many words as one byte can number
 )
 
 func (k packed) size() int {
@@ -53,6 +53,8 @@ func (k packed) read(p []byte, offset int) {
 }
 
 // with is the file after p was written at offset; false when that has neither form.
+// Only a write of the whole file can make it generated, and each of its bytes is compared. A sparse file is packed anew with
+// every write, which its bound keeps cheap.
 func (k packed) with(p []byte, offset int) (packed, bool) {
 	size := max(k.size(), offset+len(p))
 	out := binary.LittleEndian.AppendUint32(make([]byte, 1, 128), uint32(size))

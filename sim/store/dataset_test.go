@@ -230,3 +230,19 @@ func TestPutIsAnotherVersion(t *testing.T) {
 		}
 	}
 }
+
+// TestSetContent: the store's fast way to a file's content agrees with the one that readers check by.
+func TestSetContent(t *testing.T) {
+	for _, dir := range []string{"", "flat", "%03d", "a/b/part-%03d.d"} {
+		d := Dataset{Dir: dir, File: "f%04d.bin", Files: 100, PerDir: 7}
+		s, err := d.check()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range d.Files {
+			if s.content(i) != d.Content(i) {
+				t.Fatalf("%s has two contents", d.Path(i))
+			}
+		}
+	}
+}

@@ -134,3 +134,14 @@ func BenchmarkRank3000(b *testing.B) {
 		r.first(testBlock(i))
 	}
 }
+
+// TestRankPassesOverLosersOnly: the first few of many equal workers are the head of the order of all.
+func TestRankPassesOverLosersOnly(t *testing.T) {
+	r := newRing(testWorkers(slices.Repeat([]int64{1 << 30}, 300)...))
+	for i := range 500 {
+		n := i % 5
+		if !slices.Equal(r.rank(testBlock(i), n), r.rank(testBlock(i), 300)[:n]) {
+			t.Fatalf("block %d: the first %d are others", i, n)
+		}
+	}
+}

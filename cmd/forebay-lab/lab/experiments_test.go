@@ -156,3 +156,16 @@ func TestExitCodes(t *testing.T) {
 		}
 	}
 }
+
+// TestPace: only a run that touches millions of files collects by a limit of memory.
+func TestPace(t *testing.T) {
+	for name, want := range map[string]bool{"load-ten-million": true, "zone-repair-large": true, "load-job": false, "training-epoch": false} {
+		s, err := scenario.Load(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if percent, limit := pace(s); (percent < 0) != want || (limit == manyFilesBytes) != want {
+			t.Errorf("%s: at %d%%, limit %d", name, percent, limit)
+		}
+	}
+}

@@ -114,6 +114,7 @@ func (s *Store) lockFile(ctx context.Context, f *file) error {
 }
 
 // unlockFile undoes lockFile. The caller does not hold mu.
+// The next caller may make a new lock before the old one is unlocked: its holder is done by then, and nobody waits for it.
 func (s *Store) unlockFile(f *file) { s.leaveLock(f).Unlock() }
 
 // leaveLock counts a user of f's lock out. The last one takes it off the file.

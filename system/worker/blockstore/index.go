@@ -7,6 +7,7 @@ import (
 )
 
 // fileTree has files by inode, then version: the versions of an inode lie together (Free of all of them is one range).
+// The store's mu guards it.
 type fileTree struct{ tree *btree.BTreeG[fileEntry] }
 
 // fileEntry repeats its file's id, so that a search neither allocates nor touches the files that it passes.
@@ -41,6 +42,7 @@ func (t fileTree) ascend(from dfs.FileVersion, visit func(*file) bool) {
 }
 
 // blockSet is the blocks that are held of a file, by index. Most files have one block, and a map would be larger than it.
+// The zero value is empty. The store's mu guards it.
 type blockSet struct {
 	first *block            // of index 0
 	rest  map[uint32]*block // nil until there is one
@@ -54,6 +56,7 @@ func (s *blockSet) get(index uint32) *block {
 	return s.rest[index]
 }
 
+// put replaces the block of the same index, if there is one.
 func (s *blockSet) put(b *block) {
 	switch {
 	case b.index == 0:

@@ -1,0 +1,54 @@
+package world
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestBetween: the index by pairs has the connections from before its making and from after it, in either role, until they close.
+func TestBetween(t *testing.T) {
+	w := New(1)
+	defer w.Close()
+	a, b, c := w.NewNode("a", NodeConfig{}), w.NewNode("b", NodeConfig{}), w.NewNode("c", NodeConfig{})
+	want := func(open ...*session) {
+		t.Helper()
+		if got := w.Net.between("b", "a"); !slices.Equal(got, open) {
+			t.Errorf("%v, want %v", got, open)
+		}
+	}
+	early := w.Net.connect(a, &server{node: b})
+	w.Net.connect(a, &server{node: c})
+	w.Net.connect(a, &server{node: b}).close(w.Net)
+	if w.Net.pairs != nil {
+		t.Error("there is an index that nobody has asked for")
+	}
+	want(early)
+	late := w.Net.connect(b, &server{node: a})
+	want(early, late)
+	early.close(w.Net)
+	want(late)
+}
+
+// TestPipeKeepsOrder: parcels arrive in order whatever the jitter, also one that is sent as the queue runs empty.
+func TestPipeKeepsOrder(t *testing.T) {
+	w := New(1)
+	defer w.Close()
+	p := &pipe{net: w.Net, from: &nic{}, to: &nic{}}
+	var got []int
+	for i := range 20 {
+		p.send(1, func() { got = append(got, i) })
+	}
+	p.send(1, func() {
+		p.send(1, func() { got = append(got, 20) })
+	})
+	if err := w.Sched.Run(time.Second); err != nil {
+		t.Fatal(err)
+	}
+	if len(got) != 21 || !slices.IsSorted(got) {
+		t.Errorf("arrived: %v", got)
+	}
+	if p.first != nil || p.last != nil {
+		t.Error("an idle pipe keeps a parcel, and with it a call")
+	}
+}
