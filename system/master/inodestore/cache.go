@@ -93,7 +93,8 @@ func (c *cache) fill(version uint64, parent dfs.InodeID, name string, n *Inode) 
 	}
 }
 
-// apply records what Apply has written (nil: a delete). The store has it already.
+// apply records what Apply has written (nil: a delete). The store has it already. Only readers bring entries in (write-around): most
+// of a million new files are not read soon, and would take the place of what is, and the collector's time.
 func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	if c == nil {
 		return
@@ -103,7 +104,9 @@ func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.version++
-	s.put(hash, key, n)
+	if _, _, cached := s.index.find(hash, s.slots, key); cached {
+		s.put(hash, key, n)
+	}
 }
 
 // forget is apply of a value that is not at hand: the next reader takes it from the store.

@@ -19,8 +19,8 @@ func TestCacheRefusesStaleFill(t *testing.T) {
 	}
 	c.apply(1, "a", current)
 	c.fill(version, 1, "a", old)
-	if n, _, hit := c.get(1, "a"); !hit || n != current {
-		t.Fatalf("got %v %v, want the applied one", n, hit)
+	if n, _, hit := c.get(1, "a"); hit {
+		t.Fatalf("a fill from before the Apply was taken: %v", n)
 	}
 	_, version, _ = c.get(1, "b")
 	c.clear()
@@ -41,7 +41,7 @@ func TestCacheBound(t *testing.T) {
 		if rng.IntN(3) > 0 {
 			n = &Inode{Name: name, Fingerprint: string(make([]byte, rng.IntN(300)))}
 		}
-		c.apply(dfs.InodeID(i%7), name, n)
+		c.keep(dfs.InodeID(i%7), name, n)
 		c.forget(dfs.InodeID(i%5), name) // most are not there
 		if i%1000 == 0 {
 			var st Stats
@@ -66,11 +66,11 @@ func TestCacheKeepsHot(t *testing.T) {
 	c := newCache(cacheShardCount * 8000)
 	hot := func(i int) string { return fmt.Sprintf("hot%d", i) }
 	for i := range 1000 {
-		c.apply(1, hot(i), &Inode{Name: hot(i)})
+		c.keep(1, hot(i), &Inode{Name: hot(i)})
 	}
 	for i := range 50_000 {
 		name := fmt.Sprintf("cold%d", i)
-		c.apply(2, name, &Inode{Name: name})
+		c.keep(2, name, &Inode{Name: name})
 		c.get(1, hot(i%1000))
 		c.get(1, hot(i*7%1000))
 	}
@@ -97,7 +97,7 @@ func benchmarkHit(b *testing.B, entries int) {
 	names := make([]string, entries)
 	for i := range names {
 		names[i] = fmt.Sprintf("part-%05d.parquet", i)
-		c.apply(dfs.InodeID(i%16), names[i], &Inode{Name: names[i]})
+		c.keep(dfs.InodeID(i%16), names[i], &Inode{Name: names[i]})
 	}
 	b.ReportAllocs()
 	b.ResetTimer()
@@ -114,7 +114,7 @@ func benchmarkHit(b *testing.B, entries int) {
 
 func TestCacheHitDoesNotAllocate(t *testing.T) {
 	c := newCache(1 << 20)
-	c.apply(1, "a", &Inode{Name: "a"})
+	c.keep(1, "a", &Inode{Name: "a"})
 	if n := testing.AllocsPerRun(1000, func() { c.get(1, "a") }); n > 0 {
 		t.Errorf("%v allocations a hit", n)
 	}
@@ -177,7 +177,7 @@ func TestNoCache(t *testing.T) {
 // TestCacheTooLargeEntry: an entry that is larger than a shard is not kept, and does not take the others' place for long.
 func TestCacheTooLargeEntry(t *testing.T) {
 	c := newCache(cacheShardCount * 1000)
-	c.apply(1, "big", &Inode{Name: "big", Fingerprint: string(make([]byte, 5000))})
+	c.keep(1, "big", &Inode{Name: "big", Fingerprint: string(make([]byte, 5000))})
 	if _, _, hit := c.get(1, "big"); hit {
 		t.Error("kept beyond the limit")
 	}
@@ -185,7 +185,7 @@ func TestCacheTooLargeEntry(t *testing.T) {
 	if c.stats(&st); st.CacheBytes != 0 {
 		t.Errorf("%d bytes are accounted for nothing", st.CacheBytes)
 	}
-	c.apply(1, "small", &Inode{Name: "small"})
+	c.keep(1, "small", &Inode{Name: "small"})
 	if n, _, hit := c.get(1, "small"); !hit || n.Name != "small" {
 		t.Error("a small one is not kept afterwards")
 	}
@@ -199,7 +199,7 @@ func TestCacheCountsAbsence(t *testing.T) {
 	if n, _, hit := c.get(1, "a"); !hit || n != nil {
 		t.Errorf("absence: %v, hit %v", n, hit)
 	}
-	c.apply(1, "a", &Inode{Name: "a"})
+	c.keep(1, "a", &Inode{Name: "a"})
 	if n, _, hit := c.get(1, "a"); !hit || n == nil {
 		t.Error("the absence outlived the entry")
 	}
@@ -241,7 +241,7 @@ func TestCacheModel(t *testing.T) {
 				c.apply(1, name, store[name])
 				delete(halfway, name)
 			}
-		case k < 7:
+		case k < 7 && len(readers) < 30: // with more, nearly every fill would come too late
 			n, version, hit := c.get(1, name)
 			if !hit {
 				readers = append(readers, reader{name: name, version: version})
@@ -269,5 +269,25 @@ func TestCacheModel(t *testing.T) {
 	}
 	if hits < 1000 {
 		t.Errorf("%d hits: the test shows little", hits)
+	}
+}
+
+// keep brings an entry in as a reader does, without counting a miss.
+func (c *cache) keep(parent dfs.InodeID, name string, n *Inode) {
+	s, _ := c.locate(cacheKey{parent, name})
+	c.fill(s.version, parent, name, n)
+}
+
+// What is only written takes no room; what was read follows its writes.
+func TestCacheIsWrittenAround(t *testing.T) {
+	c, n := newCache(1<<20), &Inode{Name: "a"}
+	c.apply(1, "a", n)
+	if _, _, hit := c.get(1, "a"); hit {
+		t.Error("an entry that nobody has read is cached")
+	}
+	c.keep(1, "a", nil)
+	c.apply(1, "a", n)
+	if got, _, _ := c.get(1, "a"); got != n {
+		t.Errorf("a cached absence became %v", got)
 	}
 }

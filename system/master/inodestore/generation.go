@@ -31,6 +31,8 @@ type generation struct {
 	number  uint64
 	dir     string
 	db      *pebble.DB
+	buffer  writeBuffer
+	aside   atomic.Bool // a task is to drain the buffer
 	users   atomic.Int64
 	retired atomic.Bool // remove it from the disk, too
 	closed  chan error  // gets the result of closing
@@ -41,15 +43,38 @@ type generation struct {
 func (s *pebbleStore) acquire() *generation {
 	for {
 		g := s.current.Load()
-		for n := g.users.Load(); n > 0; n = g.users.Load() {
-			if g.users.CompareAndSwap(n, n+1) {
-				return g
-			}
+		if g.use() {
+			return g
 		}
 		if s.current.Load() == g {
 			panic("inodestore: used after Close")
 		}
 	}
+}
+
+// use counts one more user, unless the generation is closed.
+func (g *generation) use() bool {
+	for n := g.users.Load(); n > 0; n = g.users.Load() {
+		if g.users.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+	return false
+}
+
+// drainAside has a task drain the write buffer, unless one does. The task becomes a user only when it runs: Close waits for users, and on
+// a simulated host no task starts while it does.
+func (g *generation) drainAside() {
+	if !g.aside.CompareAndSwap(false, true) {
+		return
+	}
+	g.store.h.Go("inode-store-drain", func() {
+		defer g.aside.Store(false)
+		if g.use() {
+			defer g.release()
+			_ = g.buffer.drain(g.db) // the buffer keeps its error for the next Apply
+		}
+	})
 }
 
 // release ends a use. The last one closes the database, and removes it when another has taken its place. It must not

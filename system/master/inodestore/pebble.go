@@ -28,14 +28,16 @@ var keyApplied = []byte{prefixPrivate, 'a'} // -> applied index, 8 bytes big end
 // INV-1: what tables hold is the state after exactly the entries up to the applied index that they hold. A batch is never
 // split between memtables, and memtables reach tables in order.
 type pebbleStore struct {
+	h     host.Host
 	fs    fileSystem
 	dir   string
 	opts  Options
 	cache *cache
 	block *pebble.Cache
 
-	lock    io.Closer  // of dir
-	applyMu sync.Mutex // Apply against the short end of a checkpoint; never held while waiting for anything but the disk
+	lock    io.Closer   // of dir
+	applyMu sync.Mutex  // Apply against the short end of a checkpoint; never held while waiting for anything but the disk
+	batch   pebbleBatch // of Apply, whose calls are serial
 	applied atomic.Uint64
 	current atomic.Pointer[generation]
 
@@ -47,7 +49,7 @@ type pebbleStore struct {
 // cannot be read gives dfs.Corrupted with what to do about it.
 func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	opts = opts.withDefaults()
-	s := &pebbleStore{fs: fileSystem{h.FS()}, dir: dir, opts: opts, cache: newCache(opts.InodeCacheBytes)}
+	s := &pebbleStore{h: h, fs: fileSystem{h.FS()}, dir: dir, opts: opts, cache: newCache(opts.InodeCacheBytes)}
 	if err := s.fs.makeDir(dir); err != nil {
 		return nil, diskError(err, "open inode store", dir)
 	}

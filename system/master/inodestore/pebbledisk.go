@@ -37,6 +37,9 @@ func (s *pebbleStore) Flush() error {
 	}
 	g := s.acquire()
 	defer g.release()
+	if err := g.buffer.drain(g.db); err != nil {
+		return diskError(err, "flush inode store", s.dir)
+	}
 	return diskError(g.db.Flush(), "flush inode store", s.dir)
 }
 

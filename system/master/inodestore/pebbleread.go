@@ -33,6 +33,11 @@ func (s *pebbleStore) readChild(parent dfs.InodeID, name string) (*Inode, error)
 	*buf = inodeKey((*buf)[:0], parent, name)
 	g := s.acquire()
 	defer g.release()
+	if record, written := g.buffer.get(*buf); record != nil {
+		return decodeInode(parent, name, record)
+	} else if written {
+		return nil, nil
+	}
 	if s.opts.LastLevelFilterBits > 0 {
 		return s.seekChild(g.db, *buf, parent, name)
 	}
@@ -85,7 +90,11 @@ func (s *pebbleStore) List(parent dfs.InodeID, after string, yield func(*Inode) 
 func (s *pebbleStore) Record(t Table, key []byte) ([]byte, error) {
 	g := s.acquire()
 	defer g.release()
-	value, done, err := g.db.Get(recordKey(nil, t, key))
+	key = recordKey(nil, t, key)
+	if value, written := g.buffer.get(key); written {
+		return value, nil
+	}
+	value, done, err := g.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	}
@@ -116,6 +125,9 @@ func (s *pebbleStore) Records(t Table, prefix, from []byte, yield func(key, valu
 func (s *pebbleStore) scan(opts *pebble.IterOptions, op string, each func(key, value []byte) (bool, error)) error {
 	g := s.acquire()
 	defer g.release()
+	if err := g.buffer.drain(g.db); err != nil { // the buffer has no order to scan in
+		return diskError(err, op, s.dir)
+	}
 	it, err := g.db.NewIter(opts)
 	if err != nil {
 		return diskError(err, op, s.dir)

@@ -24,8 +24,8 @@
 // # Concurrency
 //
 // Apply, Flush, Checkpoint, Replace and Close have one caller or callers that keep out of each other's way, as Store
-// says; readers come at any time from any task. A reader never waits for a disk write of Apply, and Apply never for a
-// reader. Inodes are shared between readers, caches and trees without copies, which is why they are immutable.
+// says; readers come at any time from any task. A lookup never waits for a disk write, and a scan only while Pebble stalls writes
+// (writeBuffer). Apply never waits for a scan. Inodes are shared between readers, caches and trees without copies, which is why they are immutable.
 package inodestore
 
 import (

@@ -1,0 +1,153 @@
+package inodestore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/host"
+)
+
+// A writeSet answers as a map does, through growth, overwrites, deletions, empty values and being used again.
+func TestWriteSetIsAMap(t *testing.T) {
+	var s writeSet
+	r := rand.New(rand.NewPCG(1, 2))
+	for _, keys := range []int{1, 3000, 3000, 5, 200} {
+		want := map[string][]byte{}
+		for range 3 * keys {
+			key, value := fmt.Sprint(r.IntN(keys)), [][]byte{nil, {}, fmt.Append(nil, r.Int())}[r.IntN(3)]
+			s.set([]byte(key), value, value == nil)
+			want[key] = value
+		}
+		for i := range keys + 10 {
+			value, known := want[fmt.Sprint(i)]
+			if got, written := s.get(fmt.Append(nil, i)); written != known || !bytes.Equal(got, value) || (got == nil) != (value == nil) {
+				t.Fatalf("key %d is %#v, %v; want %#v, %v", i, got, written, value, known)
+			}
+		}
+		var order []string
+		for _, w := range s.sorted(nil) {
+			order = append(order, string(s.keyOf(w)))
+		}
+		if !slices.Equal(order, slices.Sorted(maps.Keys(want))) {
+			t.Fatalf("%d keys are not sorted, or not there once each", keys)
+		}
+		s.reset()
+	}
+}
+
+// stamp applies an entry of about 10 KiB whose records all begin with its index.
+func stamp(t *testing.T, s Store, index uint64) {
+	t.Helper()
+	value := append(binary.BigEndian.AppendUint64(nil, index), make([]byte, 100)...)
+	err := s.Apply(index, func(b Batch) {
+		for key := range byte(100) {
+			b.PutRecord(TableJob, []byte{key}, value)
+		}
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// While writes move from the buffer to the database no lookup goes back in time (INV-1), and no scan sees half an entry (INV-2).
+func TestReadersBesideDrains(t *testing.T) {
+	const last = 2000
+	s := openMem(t, vfs.NewMem())
+	defer s.Close()
+	stamp(t, s, 1)
+	var readers sync.WaitGroup
+	readers.Go(func() {
+		for applied := uint64(1); applied < last && !t.Failed(); applied = s.AppliedIndex() {
+			if value, err := s.Record(TableJob, []byte{99}); len(value) == 0 || binary.BigEndian.Uint64(value) < applied {
+				t.Errorf("after entry %d a lookup gave %.8x, %v", applied, value, err)
+			}
+		}
+	})
+	readers.Go(func() {
+		for applied := uint64(1); applied < last/2 && !t.Failed(); applied = s.AppliedIndex() {
+			var seen []uint64
+			err := s.Records(TableJob, nil, nil, func(_, value []byte) bool {
+				seen = append(seen, binary.BigEndian.Uint64(value))
+				return true
+			})
+			if len(seen) != 100 || seen[0] < applied || len(slices.Compact(seen)) != 1 {
+				t.Errorf("after entry %d a scan gave %v, %v", applied, seen, err)
+			}
+		}
+	})
+	for index := uint64(2); index <= last; index++ {
+		stamp(t, s, index)
+	}
+	readers.Wait()
+}
+
+// lateHost starts no task: the test runs them.
+type lateHost struct {
+	memHost
+	tasks []func()
+}
+
+func (h *lateHost) Go(_ string, task func()) { h.tasks = append(h.tasks, task) }
+
+// With a draining task that does not get to run, the buffer stays bounded, Close loses nothing, and the task is harmless afterwards.
+func TestDrainThatComesLate(t *testing.T) {
+	const last = 350
+	h := &lateHost{memHost: memHost{host.NewReal(), vfs.NewMem()}}
+	s, err := OpenPebble(h, "/s", Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for index := uint64(1); index <= last; index++ {
+		stamp(t, s, index)
+		if held := len(s.(*pebbleStore).current.Load().buffer.filling.data); held >= bufferLimitBytes {
+			t.Fatalf("the buffer holds %d bytes", held)
+		}
+	}
+	if err := s.Close(); err != nil || len(h.tasks) != 1 {
+		t.Fatalf("closed with %v and %d tasks, want one", err, len(h.tasks))
+	}
+	h.tasks[0]()
+	again := openMem(t, h.fs)
+	defer again.Close()
+	if got := again.AppliedIndex(); got != last {
+		t.Errorf("reopened at %d, want %d", got, last)
+	}
+}
+
+// What a database has refused can still be read, and nothing is taken behind it: the database would have a gap.
+func TestDrainThatFails(t *testing.T) {
+	fs := vfs.NewMem()
+	s := openMem(t, fs)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	db, err := pebble.Open(s.generationDir(firstGeneration), &pebble.Options{FS: fs, ReadOnly: true, Logger: silentLogger{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	var b writeBuffer
+	var l writeList
+	l.add([]byte("key"), []byte("value"), false)
+	if _, err := b.add(&l); err != nil {
+		t.Fatal(err)
+	}
+	if b.drain(db) == nil || b.drain(db) == nil {
+		t.Error("a drain into a read-only database succeeded")
+	}
+	if _, err := b.add(&l); err == nil {
+		t.Error("writes were taken after a failed drain")
+	}
+	if got, _ := b.get([]byte("key")); string(got) != "value" {
+		t.Errorf("read %q", got)
+	}
+}
