@@ -50,6 +50,9 @@ func (x *execution) run(ops []*proto.Operation) {
 	for i, op := range ops {
 		x.start(i, op, len(ops) == 1)
 	}
+	for _, w := range x.tickets {
+		w.ticket.Propose()
+	}
 	x.prepareAnswers(ops)
 	x.awaitMutations()
 	x.answerReads(ops)
@@ -71,19 +74,17 @@ func (x *execution) start(i int, op *proto.Operation, alone bool) {
 		x.fail(i, dfs.Errorf(dfs.InvalidArgument, "execute operation", "", "operation %d of the batch says nothing to do", i))
 		return
 	}
-	req := x.req
-	req.Sequence = op.Sequence
 	if isRead(op) {
 		x.reads = append(x.reads, i)
 		return
 	}
 	itself, file := x.l.itself(&x.req, op)
 	if f := x.l.fast(itself); f != nil {
-		req := req
-		req.File = file
+		req := x.req
+		req.Sequence, req.File, req.More = op.Sequence, file, len(x.results)-1-i
 		ticket, answer, err := f(x.ctx, req)
 		if err == nil {
-			x.tickets = append(x.tickets, waiting{index: i, ticket: ticket, answer: answer})
+			x.tickets = append(slices.Grow(x.tickets, 1+req.More), waiting{index: i, ticket: ticket, answer: answer})
 			return
 		}
 		if !errors.Is(err, namespace.ErrNeedsStore) && !errors.Is(err, namespace.ErrElsewhere) && !errors.Is(err, namespace.ErrFirstName) {
@@ -92,6 +93,13 @@ func (x *execution) start(i int, op *proto.Operation, alone bool) {
 			return
 		}
 	}
+	x.startSlow(i, op, alone)
+}
+
+// startSlow is start for what may wait.
+func (x *execution) startSlow(i int, op *proto.Operation, alone bool) {
+	req := x.req
+	req.Sequence = op.Sequence
 	task := func() error {
 		x.results[i] = x.l.runSlow(x.ctx, req, op)
 		return nil

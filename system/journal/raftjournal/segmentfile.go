@@ -12,6 +12,8 @@ import (
 // (docs/decisions/2026-11-25-segments-zeroed-ahead.md).
 const zeroAheadBytes = 512 << 10
 
+var zeros = sync.OnceValue(func() []byte { return make([]byte, zeroAheadBytes) })
+
 // segmentFile syncs its directory with its first sync, as raft-wal expects of a file that may be new, and zeroes ahead.
 //
 // INV-1: zeros go only behind everything that was written through it, and within the file's size, where a new segment
@@ -57,7 +59,7 @@ func (f *segmentFile) zeroAhead() {
 	if room <= 0 {
 		return
 	}
-	_, _ = f.File.WriteAt(make([]byte, room), f.end)
+	_, _ = f.File.WriteAt(zeros()[:room], f.end)
 	f.zeroed = f.end + room
 }
 

@@ -24,6 +24,7 @@ func (m *Machine) Apply(entries []journal.Entry) []error {
 	applied := m.store.AppliedIndex()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	defer m.forgetDecoded()
 	for i, entry := range entries {
 		if entry.Index <= applied {
 			continue
@@ -63,6 +64,14 @@ func (m *Machine) Apply(entries []journal.Entry) []error {
 	return answers
 }
 
+// forgetDecoded lets go of the entries of one Apply, and of a list that catching up has made long. m.mu is held for writing.
+func (m *Machine) forgetDecoded() {
+	clear(m.decoded)
+	if m.decoded = m.decoded[:0]; cap(m.decoded) > maxInFlight*maxBatchEffects {
+		m.decoded = nil
+	}
+}
+
 // admit decodes an entry and holds INV-2. The effects of an entry that this process proposed are taken from memory:
 // decoding them again would cost as much as the rest of applying. m.mu is held for writing.
 // An epoch begins with its entry 1, whatever came before: a leader that took over without having seen the last entries
@@ -82,8 +91,12 @@ func (m *Machine) admit(entry journal.Entry) ([]effect, error) {
 	var effects []effect
 	if ours {
 		effects = local.([]effect)
-	} else if _, effects, err = decodeEntry(entry.Data); err != nil {
-		return nil, err
+	} else {
+		_, all, err := decodeEntry(m.decoded, entry.Data)
+		if err != nil {
+			return nil, err
+		}
+		effects, m.decoded = all[len(m.decoded):], all
 	}
 	m.epoch, m.sequence = h.epoch, h.sequence
 	return effects, nil

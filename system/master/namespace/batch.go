@@ -15,10 +15,13 @@ type batch struct {
 	effects  []effect
 	answers  map[dfs.SessionID]*sessionAnswers
 	nonces   []uint64
-	after    []func() // the leader's soft state, once applied
+	after    []func()   // the leader's soft state, once applied
+	due      host.Event // set when it is to be proposed, which it never is while it is empty
 	done     host.Event
 	err      error // valid once done
 }
+
+func (b *batch) empty() bool { return len(b.effects) == 0 && len(b.answers) == 0 }
 
 // Ticket is a mutation that was evaluated: its answer holds once Wait returns nil.
 type Ticket struct {
@@ -41,6 +44,13 @@ func (t *Ticket) Wait(ctx context.Context) error {
 	return t.told(ctx)
 }
 
+// Propose sends the mutation on its way without waiting for it, with all that were evaluated before it. Only requests with More need it.
+func (t *Ticket) Propose() {
+	if t.batch != nil {
+		t.batch.due.Set()
+	}
+}
+
 // applied is Wait for what no status tells of.
 func (t *Ticket) applied(ctx context.Context) error {
 	if t.batch == nil {
@@ -52,6 +62,7 @@ func (t *Ticket) applied(ctx context.Context) error {
 // wait returns when the batch is applied, with the error of the leadership's end when it may not be. A ctx that ends
 // tells nothing of the batch: it goes on.
 func (b *batch) wait(ctx context.Context) error {
+	b.due.Set()
 	if err := b.done.Wait(ctx); err != nil {
 		return err
 	}
@@ -64,12 +75,11 @@ func (b *batch) wait(ctx context.Context) error {
 func (e *Evaluator) Settle(ctx context.Context) error {
 	e.mu.Lock()
 	b := e.open
-	empty := len(b.effects) == 0 && len(b.answers) == 0
+	empty := b.empty()
 	idle := empty && e.idleLocked()
 	if empty && !idle {
 		// Nothing is open, but earlier entries are under way: an empty one behind them marks the end.
 		b.effects = append(b.effects, e.markEffect())
-		e.wake.Set()
 	}
 	failed := e.failed
 	e.mu.Unlock()

@@ -145,3 +145,37 @@ func TestClaimOutlivesItsCaller(t *testing.T) {
 		t.Errorf("after the claim there is no directory: %v", err)
 	}
 }
+
+// TestRequestsThatComeTogether: a request with More is held for those behind it, and goes as soon as anybody would wait for it.
+func TestRequestsThatComeTogether(t *testing.T) {
+	over, cancel := context.WithCancel(background)
+	cancel()
+	for name, release := range map[string]func(*Evaluator, *Ticket){
+		"the last request": func(e *Evaluator, _ *Ticket) {
+			_, _ = e.MakeDirectory(background, asRoot, "/last", &proto.MakeDirectory{}, false)
+		},
+		"Propose": func(_ *Evaluator, first *Ticket) { first.Propose() },
+		"Wait":    func(_ *Evaluator, first *Ticket) { _ = first.Wait(over) },
+		"Settle":  func(e *Evaluator, _ *Ticket) { _ = e.Settle(over) },
+		"a request that meets a claim": func(e *Evaluator, _ *Ticket) {
+			_, _ = e.Claim(background, "/claimed")
+			_, _ = e.MakeDirectory(over, asRoot, "/claimed", &proto.MakeDirectory{}, false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e, j := hanging(t)
+			defer e.Close()
+			close(j.pass)
+			r := asRoot
+			r.More = 1
+			first, err := e.MakeDirectory(background, r, "/first", &proto.MakeDirectory{}, false)
+			if err != nil || first.Ticket.batch.due.IsSet() {
+				t.Fatalf("it is not held: %v", err)
+			}
+			if release(e, first.Ticket); !first.Ticket.batch.due.IsSet() {
+				t.Fatal("it is still held")
+			}
+			done(t, first, nil)
+		})
+	}
+}

@@ -26,9 +26,9 @@ func (e *Evaluator) commitLoop() {
 	buf := make([]byte, 0, initialEntryBuffer)
 	for {
 		e.mu.Lock()
-		wake := e.wake
+		due := e.open.due
 		e.mu.Unlock()
-		if wake.Wait(e.ctx) != nil || e.slots.Acquire(e.ctx, 1) != nil {
+		if due.Wait(e.ctx) != nil || e.slots.Acquire(e.ctx, 1) != nil {
 			return
 		}
 		if pathLateEntry.Taken(e.h) {
@@ -36,8 +36,7 @@ func (e *Evaluator) commitLoop() {
 		}
 		b, header, ok := e.closeBatch()
 		if !ok {
-			e.slots.Release(1)
-			continue
+			return
 		}
 		buf = appendEntry(buf[:0], header, b.effects)
 		e.m.local.Store(entryKey{e.epoch, b.sequence}, b.effects)
@@ -48,14 +47,13 @@ func (e *Evaluator) commitLoop() {
 
 // closeBatch takes the open batch and starts the next. Both happen under the lock, so the sequences of batches are the
 // order in which their operations were evaluated, which is what INV-2 rests on. The answers of each session become one
-// effect, in the order of session ids, so that equal batches have equal entries. ok is false when there is nothing to
-// propose or the leadership has ended.
+// effect, in the order of session ids, so that equal batches have equal entries. ok is false when the
+// leadership has ended.
 func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	b := e.open
-	e.wake = e.h.NewEvent()
-	if e.failed != nil || len(b.effects) == 0 && len(b.answers) == 0 {
+	if e.failed != nil {
 		return nil, entryHeader{}, false
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.answers)) {

@@ -7,22 +7,18 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// usualEffectBytes is less than most effects take in an entry, so that their list seldom has to grow.
-const usualEffectBytes = 40
-
-// decodeEntry reads an entry whole. Corrupted for bytes that no version wrote, UnsupportedFeature for a newer format.
+// decodeEntry reads an entry whole, and appends to effects. Corrupted for bytes that no version wrote, UnsupportedFeature for a newer format.
 // Effects share memory with b, which the journal leaves alone.
 // It is for entries that this process did not propose itself: a follower's, and those of a replay. Its caller refuses
 // the entry as a whole after an error, so a half decoded list of effects is never applied. The order of effects is
 // kept, since a later one may overwrite an earlier one.
-func decodeEntry(b []byte) (entryHeader, []effect, error) {
+func decodeEntry(effects []effect, b []byte) (entryHeader, []effect, error) {
 	d := decoder{b: b}
 	if format := d.byte(); d.err == nil && format != entryFormat {
 		return entryHeader{}, nil, dfs.Errorf(dfs.UnsupportedFeature, "decode journal entry", "",
 			"format %d was written by a newer version: upgrade this master", format)
 	}
 	h := entryHeader{epoch: d.uint64(), sequence: d.uvarint(), timeNs: d.varint()}
-	effects := make([]effect, 0, len(d.b)/usualEffectBytes+1)
 	for len(d.b) > 0 && d.err == nil {
 		effects = append(effects, d.effect())
 	}

@@ -49,8 +49,7 @@ type Evaluator struct {
 	failed    error
 	pending   map[pendingKey]pendingAnswer
 	nonces    map[uint64]dfs.SessionID // proposed and not yet applied
-	wake      host.Event               // set when the open batch has something
-	scratch   []effect                 // of the next txn, so that gathering effects allocates nothing
+	txn       txn                      // there is one at a time: used again, gathering effects allocates nothing
 	flying    map[uint64]*batch        // closed and not yet applied, by sequence
 	claims    []*Claim
 	locks     *lockTable
@@ -80,7 +79,7 @@ func NewEvaluator(h host.Host, m *Machine, j journal.Journal, onFatal func(error
 	e := &Evaluator{
 		h: h, m: m, j: j, epoch: h.Rand().Uint64() | 1, onFatal: onFatal,
 		slots: host.NewSemaphore(h, maxInFlight), view: newOverlay(m.store),
-		pending: map[pendingKey]pendingAnswer{}, nonces: map[uint64]dfs.SessionID{}, wake: h.NewEvent(),
+		pending: map[pendingKey]pendingAnswer{}, nonces: map[uint64]dfs.SessionID{},
 		flying: map[uint64]*batch{}, doubts: map[dfs.InodeID]bool{}, stopped: h.NewEvent(),
 	}
 	next, err := m.store.Record(inodestore.TableMeta, metaNextID)
@@ -126,5 +125,6 @@ func (e *Evaluator) newBatch() *batch {
 	if e.open != nil {
 		room = len(e.open.effects)
 	}
-	return &batch{sequence: e.sequence, effects: make([]effect, 0, room), answers: map[dfs.SessionID]*sessionAnswers{}, done: e.h.NewEvent()}
+	return &batch{sequence: e.sequence, effects: make([]effect, 0, room), answers: map[dfs.SessionID]*sessionAnswers{},
+		due: e.h.NewEvent(), done: e.h.NewEvent()}
 }

@@ -237,7 +237,7 @@ func TestTruncatedEntries(t *testing.T) {
 		ends[len(appendEntry(nil, entryHeader{1, 2, 3}, effects[:i]))] = i
 	}
 	for cut := range len(whole) + 1 {
-		_, got, err := decodeEntry(whole[:cut])
+		_, got, err := decodeEntry(nil, whole[:cut])
 		want, boundary := ends[cut]
 		if boundary != (err == nil) || boundary && len(got) != want {
 			t.Errorf("%d of %d bytes: %d effects, %v", cut, len(whole), len(got), err)
@@ -247,7 +247,7 @@ func TestTruncatedEntries(t *testing.T) {
 		}
 	}
 	for name, b := range map[string][]byte{"an unknown effect": append(whole[:len(whole):len(whole)], 99), "a newer format": {entryFormat + 1}} {
-		if _, _, err := decodeEntry(b); err == nil {
+		if _, _, err := decodeEntry(nil, b); err == nil {
 			t.Errorf("%s was read", name)
 		}
 	}

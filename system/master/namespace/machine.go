@@ -23,6 +23,7 @@ type Machine struct {
 	mounts   atomic.Pointer[mounttable.Table]
 	epoch    uint64
 	sequence uint64
+	decoded  []effect // of the entries that are being applied; used again
 
 	waitMu  sync.Mutex
 	waiting []applyWaiter

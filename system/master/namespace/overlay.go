@@ -16,7 +16,11 @@ type overlay struct {
 	dirs    map[dfs.InodeID]map[string]pendingInode
 	records map[recordKey]pendingRecord
 	absent  *absence
+	spare   []map[string]pendingInode // empty, of directories that had something pending; at most spareDirs
 }
+
+// spareDirs bounds the maps that are kept, so that a busy directory does not grow one anew for each entry.
+const spareDirs = 16
 
 // pendingInode is a proposed value (nil: deleted), and the entry that proposed it last.
 type pendingInode struct {
@@ -120,7 +124,11 @@ func (o *overlay) note(e *effect, sequence uint64) {
 func (o *overlay) put(parent dfs.InodeID, name string, p pendingInode) {
 	names := o.dirs[parent]
 	if names == nil {
-		names = map[string]pendingInode{}
+		if last := len(o.spare) - 1; last >= 0 {
+			names, o.spare = o.spare[last], o.spare[:last]
+		} else {
+			names = map[string]pendingInode{}
+		}
 		o.dirs[parent] = names
 	}
 	names[name] = p
@@ -150,5 +158,8 @@ func (o *overlay) drop(parent dfs.InodeID, name string, sequence uint64) {
 	delete(names, name)
 	if len(names) == 0 {
 		delete(o.dirs, parent)
+		if len(o.spare) < spareDirs {
+			o.spare = append(o.spare, names)
+		}
 	}
 }

@@ -88,7 +88,7 @@ type openWrite struct {
 
 // The name is last here, too. Fields before it are fixed for good, since records of older versions are read by newer ones.
 func (w openWrite) encode() []byte {
-	dst := make([]byte, 0, 4*binary.MaxVarintLen64+len(w.name))
+	dst := make([]byte, 0, 12+len(w.name)) // enough for ids of four bytes
 	dst = binary.AppendUvarint(dst, uint64(w.version))
 	dst = binary.AppendUvarint(dst, uint64(w.session))
 	dst = append(dst, byte(w.writeType))

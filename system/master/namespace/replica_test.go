@@ -269,7 +269,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{entryFormat})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		h, effects, err := decodeEntry(b)
+		h, effects, err := decodeEntry(nil, b)
 		if err != nil {
 			return
 		}
@@ -280,7 +280,7 @@ func FuzzDecodeEntry(f *testing.F) {
 				}
 			}
 		}
-		again, effects2, err := decodeEntry(appendEntry(nil, h, effects))
+		again, effects2, err := decodeEntry(nil, appendEntry(nil, h, effects))
 		if err != nil || again != h || len(effects2) != len(effects) {
 			t.Fatalf("not a fixed point: %v, %d and %d effects", err, len(effects), len(effects2))
 		}
@@ -291,7 +291,7 @@ func FuzzDecodeEntry(f *testing.F) {
 func TestLargeInodeInEntry(t *testing.T) {
 	for _, size := range []int{0, 100, 1 << 14, 1<<14 + 1, 200_000} {
 		n := &inodestore.Inode{ID: 5, Parent: 1, Name: "n", Xattr: map[string][]byte{"user.x": bytes.Repeat([]byte{7}, size)}}
-		_, effects, err := decodeEntry(appendEntry(nil, entryHeader{1, 1, 1}, []effect{{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, name: "after"}}))
+		_, effects, err := decodeEntry(nil, appendEntry(nil, entryHeader{1, 1, 1}, []effect{{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, name: "after"}}))
 		if err != nil || len(effects) != 2 || effects[1].name != "after" {
 			t.Fatalf("xattr of %d bytes: %v, %d effects", size, err, len(effects))
 		}

@@ -22,6 +22,9 @@ type Request struct {
 	Unstored   bool        // only what no under store has is renamed or removed; else the answer is ErrNeedsStore
 	File       dfs.InodeID // the file that the path has to lead to, else the answer is ErrElsewhere; 0: any
 	Leaving    dfs.Path    // a directory that is about to go: a file that is removed there moves to a name elsewhere, if it has one
+	// More is how many requests the caller evaluates right after this one. With any, its entry is not proposed for its sake before
+	// the ticket's Propose or Wait: the first few would get a sync of their own, and the others wait for two.
+	More int
 	// OnlyIf, if set, is asked of the inode that the path leads to when the mutation is evaluated. The leader's own upkeep
 	// decides on a list that is old by then: another file may have the path, or the same file a new life.
 	OnlyIf func(*inodestore.Inode) bool
@@ -51,6 +54,9 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 		if wait == nil {
 			break
 		}
+		if !e.open.empty() {
+			e.open.due.Set() // what was held for this request's sake (More) does not wait with it
+		}
 		e.mu.Unlock()
 		if r.Unstored { // a claim may last as long as a store's patience
 			return nil, ErrNeedsStore
@@ -70,7 +76,9 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 	if e.triedInStore(&r) {
 		return nil, ErrNeedsStore
 	}
-	t := &txn{e: e, effects: e.scratch[:0]}
+	t := &e.txn
+	clear(t.effects)
+	*t = txn{e: e, effects: t.effects[:0]}
 	nextID, reserved := e.nextID, e.reserved
 	err := f(t)
 	if err == nil {

@@ -2,6 +2,7 @@ package namespace
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -45,7 +46,7 @@ func (t *txn) deleteRecord(table inodestore.Table, key []byte) {
 
 // then runs f on the leader once the effects are applied. f runs before the callers are answered, in batches' order of
 // being noticed, without any lock of the evaluator. It does not run when the leadership ends first, so only soft state
-// may rest on it.
+// may rest on it. It must not use t, which is another operation's by then.
 func (t *txn) then(f func()) { t.after = append(t.after, f) }
 
 // newID gives out the next inode, session or mount id, reserving a range in the log first. Ids are never used again,
@@ -81,16 +82,17 @@ func (t *txn) commit(r Request) *Ticket {
 		}
 		b.bytes += t.effects[i].size()
 	}
+	if first+len(t.effects) > cap(b.effects) {
+		b.effects = slices.Grow(b.effects, 2*first) // append grows long lists by a quarter, and so copies each effect four times
+	}
 	b.effects = append(b.effects, t.effects...)
 	end := len(b.effects)
-	clear(t.effects)
-	e.scratch = t.effects[:0]
 	b.after = append(b.after, t.after...)
 	t.answer.sequence = r.Sequence
 	if r.Session != 0 && r.Sequence != 0 {
 		s := b.answers[r.Session]
 		if s == nil {
-			s = &sessionAnswers{session: r.Session}
+			s = &sessionAnswers{session: r.Session, answers: make([]answer, 0, 1+r.More)}
 			b.answers[r.Session] = s
 		}
 		// A client cannot have the answer of what it asks now: a larger claim would drop this answer at once, and a
@@ -99,12 +101,14 @@ func (t *txn) commit(r Request) *Ticket {
 		s.answers = append(s.answers, t.answer)
 		e.pending[pendingKey{r.Session, r.Sequence}] = pendingAnswer{t.answer, b}
 	}
-	if len(b.effects) == 0 && len(b.answers) == 0 {
+	if b.empty() {
 		if e.idleLocked() {
 			return &Ticket{answer: t.answer, e: e} // nothing to do, and nothing pending that it could rest on
 		}
 		b.effects = append(b.effects, e.markEffect())
 	}
-	e.wake.Set()
+	if r.More == 0 {
+		b.due.Set()
+	}
 	return &Ticket{batch: b, answer: t.answer, e: e, first: first, end: end}
 }
