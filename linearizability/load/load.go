@@ -16,7 +16,7 @@
 // # Habits
 //
 // While a leader hangs or is cut off, some must go on asking it, and others find its successor and change what the first must not
-// be told any more. So of four clients in a group two are patient. One is restless: it gives up soon, and begins anew at another
+// be told any more. So of four clients in a group two are patient, of which one reads at followers. One is restless: it gives up soon, and begins anew at another
 // master, as a program does that is started again. And one is stubborn: it only reads, gives up even sooner, and asks the same
 // master again.
 package load
@@ -102,10 +102,11 @@ const (
 	patient habit = iota
 	restless
 	stubborn
+	following // patient, and reads at followers
 )
 
 // habits are those of a group, by its clients' places in it.
-var habits = []habit{patient, restless, stubborn, patient}
+var habits = []habit{patient, restless, stubborn, following}
 
 // worker is one client: one operation after the other.
 type worker struct {
@@ -208,6 +209,9 @@ func (w *worker) connect(first int) error {
 	}
 	if w.c != nil {
 		_ = w.c.Close() // nothing is under way
+	}
+	if w.habit == following {
+		c = c.Reading(client.Followers)
 	}
 	w.c = c
 	return nil

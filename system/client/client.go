@@ -15,9 +15,10 @@ import (
 // A view holds nothing that must be given back, beside what all views share. mu guards memory, and is not held while
 // anything waits.
 type Client struct {
-	core  *core
-	who   dfs.Identity
-	reads *rpc.Caller // without a session
+	core      *core
+	who       dfs.Identity
+	reads     *rpc.Caller // without a session
+	anyMaster *rpc.Caller // the same for followers; nil: the leader gets all reads
 
 	mu        sync.Mutex
 	mutations [routes]*rpc.Caller // of the current sessions; nil before the first mutation
@@ -86,7 +87,7 @@ func (c *Client) As(who dfs.Identity) *Client { return c.core.as(who) }
 // Consistency is what the answers to metadata reads rest on. Changes are the same with all of them.
 type Consistency int
 
-// The consistencies, the strictest first.
+// The consistencies.
 const (
 	// Linearizable reads see every change that was acknowledged before they began, by whomever. The leader proves to each that a
 	// quorum still follows it, once for all reads that wait.
@@ -97,13 +98,21 @@ const (
 	// Stale reads are answered by whoever believes that it leads, without any proof. A leader that was cut off goes on believing for
 	// 200 ms, and one whose machine stood still until it looks at its clock.
 	Stale = Consistency(pb.Consistency_STALE)
+	// Followers is Linearizable with statuses and listings answered by a master that does not lead, which takes that work off the leader. A read takes one
+	// more round trip, and up to 40 ms right after the last change of a quiet cluster. What a follower cannot answer goes to the leader. A follower
+	// does not know which files are hot, so files that are opened this way are not read from their further copies.
+	Followers Consistency = -1
 )
 
 // Reading is this client with metadata reads of another consistency. It shares everything else, as As does, whose views are
 // Linearizable again. Keep it.
 func (c *Client) Reading(consistency Consistency) *Client {
 	view := c.core.as(c.who)
-	view.reads.Consistency = pb.Consistency(consistency)
+	if consistency == Followers {
+		view.anyMaster = &rpc.Caller{Identity: view.reads.Identity, AnyMaster: true}
+	} else {
+		view.reads.Consistency = pb.Consistency(consistency)
+	}
 	return view
 }
 
@@ -140,6 +149,11 @@ func (c *Client) caller(s *session, way route) *rpc.Caller {
 // have no path of the caller's yet.
 // It may be answered by any execution of it, and is never in doubt.
 func (c *Client) read(ctx context.Context, operation *pb.Operation, way route) (*pb.Result, error) {
+	if c.anyMaster != nil && rpc.ForAnyMaster(operation) {
+		if result, answered, err := c.readAtFollower(ctx, operation, way); answered {
+			return result, err
+		}
+	}
 	result, _, err := c.core.execute(ctx, c.reads, operation, way)
 	return result, err
 }

@@ -32,6 +32,9 @@ type masters struct {
 	known     map[string]*master
 	closed    bool
 	asked     int // counts the questions of replaced, so that each goes to another master
+
+	followerTurn   int // which of those behind current gets reads; 0: not chosen yet
+	followerFailed time.Time
 }
 
 // master is one master as this client reaches it. It stays for the client's life, whether it leads or not: a stream that
@@ -173,7 +176,7 @@ func (m *master) do(ctx context.Context, caller *rpc.Caller, operation *pb.Opera
 	}
 	batch := &pb.OperationBatch{
 		Session: caller.Session, Identity: caller.Identity, TimeoutNs: timeoutNs, Operations: []*pb.Operation{operation},
-		Consistency: caller.Consistency,
+		Consistency: caller.Consistency, AnyMaster: caller.AnyMaster,
 	}
 	if caller.AckedBelow != nil {
 		batch.AckedBelow = caller.AckedBelow()

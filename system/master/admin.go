@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -27,6 +28,7 @@ func (m *Master) Report(context.Context, *proto.ReportRequest) (*proto.ReportRes
 		Blocks: m.blocks.Len(), StoreBytes: stats.DiskBytes, JournalBytes: j.LogBytes, CacheBytes: stats.CacheBytes,
 		CacheHits: stats.CacheHits, CacheMisses: stats.CacheMisses, Mounts: m.mounts(nil, false),
 		Started: m.started.UnixNano(), Version: m.cfg.Version,
+		ClusterVersion: uint32(m.machine.Version()), LatestVersion: uint32(namespace.LatestVersion),
 	}
 	if j.Fault != nil {
 		out.Problems = append(out.Problems, "the journal cannot be written: "+j.Fault.Error())
@@ -86,6 +88,9 @@ func (l *leadership) problems() []string {
 		if w.Problem != "" {
 			out = append(out, fmt.Sprintf("worker %s at %s is to leave, and cannot: %s", w.Id, w.Address, w.Problem))
 		}
+	}
+	if v := l.m.machine.Version(); v < namespace.LatestVersion {
+		out = append(out, fmt.Sprintf("the cluster version is %d and this build knows %d, whose commands are refused: run 'forebay admin upgrade' once all masters have the new build", v, namespace.LatestVersion))
 	}
 	if live == 0 {
 		out = append(out, "no worker is live: data cannot be read or written; start 'forebay worker'")

@@ -23,6 +23,8 @@ func (m *Master) Gauges() map[string]func() float64 {
 		"cache_bytes":           func() float64 { return float64(store.Stats().CacheBytes) },
 		"cache_hits_total":      func() float64 { return float64(store.Stats().CacheHits) },
 		"cache_misses_total":    func() float64 { return float64(store.Stats().CacheMisses) },
+		"follower_reads_total":  func() float64 { return float64(m.follower.answered.Load()) },
+		"cluster_version":       func() float64 { return float64(m.machine.Version()) },
 		"sessions":              func() float64 { return float64(m.machine.Sessions()) },
 		"blocks":                func() float64 { return float64(m.blocks.Len()) },
 		"block_copies":          func() float64 { return float64(m.blocks.Copies()) },

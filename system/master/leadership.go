@@ -22,13 +22,13 @@ const (
 
 // leadership is everything that lives while this master leads.
 type leadership struct {
+	reader
 	m      *Master
 	term   uint64
 	since  time.Time
 	e      *namespace.Evaluator
 	reads  *readIndex
 	sync   *metasync.Syncer
-	pages  pages
 	ctx    context.Context
 	cancel context.CancelFunc
 	slow   *host.Semaphore // under-store operations and walks of this leader's clients
@@ -182,6 +182,7 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 		slow: host.NewSemaphore(m.h, maxSlowOperations), lastSeen: map[dfs.SessionID]time.Time{},
 		running: map[runKey]*slowRun{}, promises: promises,
 	}
+	l.reader = reader{m: m, leading: l}
 	e.OnUnfinished(l.unfinished)
 	l.sync = metasync.New(m.h, m.machine, e, m.stores.get, l.forget)
 	l.persist = newPersister(l)

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 	"github.com/forebay/forebay/system/master/workerregistry"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"google.golang.org/grpc"
 )
 
@@ -25,16 +26,18 @@ type Master struct {
 	proto.UnimplementedMetadataServer
 	proto.UnimplementedBlocksServer
 	proto.UnimplementedAdminServer
+	proto.UnimplementedFollowersServer
 
-	cfg     Config
-	h       host.Host
-	log     *slog.Logger
-	machine *namespace.Machine
-	journal journal.Journal
-	stores  *stores
-	blocks  *blockmap.Map
-	workers *workerregistry.Registry
-	started time.Time
+	cfg      Config
+	h        host.Host
+	log      *slog.Logger
+	machine  *namespace.Machine
+	journal  journal.Journal
+	stores   *stores
+	blocks   *blockmap.Map
+	workers  *workerregistry.Registry
+	follower *follower
+	started  time.Time
 	// promised is counted over all leaderships of this process.
 	promised promise.Counts
 
@@ -69,6 +72,7 @@ func New(cfg Config) (*Master, error) {
 		tasks:       host.NewGroup(cfg.Host, 0),
 		leading:     host.NewMutex(cfg.Host),
 	}
+	m.follower = &follower{reader: reader{m: m}, leaders: rpc.NewPool(m.h, 0)}
 	m.ctx, m.cancel = m.h.WithCancel(context.Background())
 	return m, nil
 }
@@ -79,6 +83,7 @@ func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
 	proto.RegisterMetadataServer(s, m)
 	proto.RegisterBlocksServer(s, m)
 	proto.RegisterAdminServer(s, m)
+	proto.RegisterFollowersServer(s, m)
 	proto.RegisterJobsServer(s, &jobsServer{m: m})
 	proto.RegisterWatchesServer(s, &watchesServer{m: m})
 }
@@ -107,6 +112,7 @@ func (m *Master) Stop(ctx context.Context) error {
 		err = e
 	}
 	m.stores.close()
+	_ = m.follower.leaders.Close() // it has no state to lose
 	if e := m.cfg.Store.Close(); err == nil {
 		err = e
 	}

@@ -34,7 +34,7 @@ func (m *Master) Stream(stream rpc.OperationStream) error {
 	return rpc.ServeStream(m.h, &leadersStream{OperationStream: stream, m: m}, maxBatchesInFlight, m.execute)
 }
 
-// leadersStream is a stream of which the batch that comes while another master leads is the last. Without a leader it stays: whoever
+// leadersStream is a stream of which the batch that comes while another master leads is the last, unless it is for any master. Without a leader it stays: whoever
 // asks again is to hear why there is none.
 type leadersStream struct {
 	rpc.OperationStream
@@ -48,7 +48,7 @@ func (s *leadersStream) Recv() (*proto.OperationBatch, error) {
 		return nil, io.EOF
 	}
 	b, err := s.OperationStream.Recv()
-	if !s.m.Serving() {
+	if !s.m.Serving() && !b.GetAnyMaster() {
 		leader := s.m.journal.Leader()
 		s.last = leader != "" && leader != s.m.cfg.ID
 	}
@@ -61,16 +61,20 @@ func (s *leadersStream) Recv() (*proto.OperationBatch, error) {
 func (m *Master) execute(ctx context.Context, b *proto.OperationBatch) *proto.ResultBatch {
 	l := m.leader.Load()
 	switch {
-	case l == nil:
+	case l == nil && !b.AnyMaster:
 		return refuse(m.notLeader("execute batch"))
 	case len(b.Operations) > maxOperationsInBatch:
 		return refuse(dfs.Errorf(dfs.InvalidArgument, "execute batch", "", "%d operations, the limit is %d", len(b.Operations), maxOperationsInBatch))
 	}
-	l.heard(dfs.SessionID(b.Session))
-	x := &execution{l: l, ctx: ctx, consistency: b.Consistency, results: make([]*proto.Result, len(b.Operations)), req: namespace.Request{
+	req := namespace.Request{
 		Identity: rpc.IdentityFromProto(b.Identity), Superuser: m.cfg.Superuser,
 		Session: dfs.SessionID(b.Session), AckedBelow: b.AckedBelow,
-	}}
+	}
+	if l == nil {
+		return m.follower.execute(ctx, req, b.Operations)
+	}
+	l.heard(req.Session)
+	x := &execution{l: l, ctx: ctx, consistency: b.Consistency, results: make([]*proto.Result, len(b.Operations)), req: req}
 	x.run(b.Operations)
 	return &proto.ResultBatch{Results: x.results, WorkersVersion: l.workersVersion()}
 }

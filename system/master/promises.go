@@ -111,7 +111,7 @@ func (l *leadership) hear(ctx context.Context, stream watchStream, w *promise.Wa
 // inside View, after the status was found to need no look there.
 // Not promised is what is not in the table of inodes: where a file is cached, and what the store would say now.
 func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n *inodestore.Inode) time.Duration {
-	if op.Watch == 0 || op.Locations || op.SyncOverride {
+	if op.Locations || op.SyncOverride {
 		return 0
 	}
 	rest := maxPromised

@@ -15,17 +15,14 @@ import (
 const readProofTimeout = 3 * time.Second
 
 // readIndex makes reads linearizable (contract C1, raft dissertation section 6.4): each round notes the commit index,
-// proves leadership once for all reads that wait, and waits until that index is applied. A read joins the next round,
-// never one under way, whose proof may be older than the read.
+// proves leadership once for all reads that wait, and waits until that index is applied.
 type readIndex struct {
 	h host.Host
 	j journal.Journal
 	m *namespace.Machine
 
-	mu      sync.Mutex
-	next    *readRound
-	running bool
-	proved  time.Time // when the newest proof that succeeded began
+	rounds
+	proved time.Time // when the newest proof that succeeded began; guarded by mu
 }
 
 // leaseAge is how old a proof may be for reads that are content with a lease. A leader gives up by itself after twice that without a
@@ -49,35 +46,48 @@ func (r *readIndex) Await(ctx context.Context, consistency proto.Consistency) er
 	return r.Wait(ctx)
 }
 
-// readRound is one proof and the readers who wait for it; err is valid once done.
-// err is written once, before done is set, and read after.
+// readRound is one proof and the readers who wait for it; index and err are written once, before done is set.
 type readRound struct {
-	done host.Event
-	err  error
+	done  host.Event
+	index uint64
+	err   error
 }
 
 // Wait returns when the applied state may be read. The error is ctx's, or why leadership could not be proved: then
 // nothing may be answered from here.
 func (r *readIndex) Wait(ctx context.Context) error {
+	_, err := r.join(ctx, r.h, func() (uint64, error) { return 0, r.prove() })
+	return err
+}
+
+// rounds has all reads that wait share one proof. A read joins the next round, never one under way, whose proof may be older than the read.
+type rounds struct {
+	mu      sync.Mutex
+	next    *readRound
+	running bool
+}
+
+// join returns what a call of prove returns that begins after this one has. All callers give the same prove.
+func (r *rounds) join(ctx context.Context, h host.Host, prove func() (uint64, error)) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {
-		r.next = &readRound{done: r.h.NewEvent()}
+		r.next = &readRound{done: h.NewEvent()}
 	}
 	round := r.next
 	if !r.running {
 		r.running = true
-		r.h.Go("read-index", r.run)
+		h.Go("read-index", func() { r.run(prove) })
 	}
 	r.mu.Unlock()
 	if err := round.done.Wait(ctx); err != nil {
-		return err
+		return 0, err
 	}
-	return round.err
+	return round.index, round.err
 }
 
 // run serves rounds until nobody waits. One task at a time runs (INV: running is true exactly while it does), so that
 // under load rounds grow instead of proofs piling up.
-func (r *readIndex) run() {
+func (r *rounds) run(prove func() (uint64, error)) {
 	for {
 		r.mu.Lock()
 		round := r.next
@@ -87,7 +97,7 @@ func (r *readIndex) run() {
 		if round == nil {
 			return
 		}
-		round.err = r.prove()
+		round.index, round.err = prove()
 		round.done.Set()
 	}
 }

@@ -8,6 +8,13 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
+// reader answers statuses and listings from the applied state, for the leader or for a follower.
+type reader struct {
+	m       *Master
+	leading *leadership // nil at a follower, who is asked only what is rpc.ForAnyMaster
+	pages   pages
+}
+
 // read answers a read from the applied state. sync tells that the under store must be asked before the answer counts.
 // It is called inside View, after a proof of leadership, and must not wait. With sync the result is what the namespace
 // knows now: readSynced falls back on it when the store is away. Kinds that are no reads give nil; isRead keeps them
@@ -39,35 +46,37 @@ func (l *leadership) read(r inodestore.Reader, req *namespace.Request, op *proto
 // status answers for one path, and tells whether the answer counts only after a look at the store. It is called inside
 // View, so it asks nobody.
 // Cached bytes are counted only when they are asked for: it costs a look into the block map for each block.
-func (l *leadership) status(r inodestore.Reader, req *namespace.Request, op *proto.GetStatus) (*proto.Result, bool, error) {
+func (rd *reader) status(r inodestore.Reader, req *namespace.Request, op *proto.GetStatus) (*proto.Result, bool, error) {
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return nil, false, err
 	}
-	n, at, err := l.m.machine.Status(r, req, p)
-	sync := l.mustSync(at, n, err, interval(op.SyncOverride, op.SyncInterval), false)
+	n, at, err := rd.m.machine.Status(r, req, p)
+	sync := rd.mustSync(at, n, err, interval(op.SyncOverride, op.SyncInterval), false)
 	if err != nil {
 		return nil, sync, err
 	}
 	res := &proto.Result{}
-	if !sync && at == p { // what is promised is a place, and the file lies at another one
-		res.PromisedNs = int64(l.promise(r, op, p, n))
+	if op.Watch != 0 && !sync && at == p { // what is promised is a place, and the file lies at another one
+		res.PromisedNs = int64(rd.leading.promise(r, op, p, n))
 	}
-	s := statusFor(r, req, n, at, l.m.machine.Mounts())
+	s := statusFor(r, req, n, at, rd.m.machine.Mounts())
 	s.Path = string(p)
-	s.HotCopies = l.heat.copies(n.ID) // behind the promise, which a change of it breaks
+	if rd.leading != nil {
+		s.HotCopies = rd.leading.heat.copies(n.ID) // behind the promise, which a change of it breaks
+	}
 	if op.Locations && !n.IsDir() {
-		s.CachedBytes = l.cachedBytes(n)
+		s.CachedBytes = rd.leading.cachedBytes(n)
 	}
 	if op.Access {
-		err = l.addAccess(r, n, s)
+		err = rd.addAccess(r, n, s)
 	}
 	res.Status = s
 	return res, sync, err
 }
 
 // addAccess adds when a file was last read to its status. Directories have no such time.
-func (l *leadership) addAccess(r inodestore.Reader, n *inodestore.Inode, s *proto.FileStatus) error {
+func (rd *reader) addAccess(r inodestore.Reader, n *inodestore.Inode, s *proto.FileStatus) error {
 	if n.IsDir() {
 		return nil
 	}
@@ -97,56 +106,56 @@ func statusFor(r inodestore.Reader, req *namespace.Request, n *inodestore.Inode,
 // The directory's own status comes with each page, so that a client which lists need not ask twice. A file lists
 // itself, at its own path. limit and the bound on bytes are Machine.List's; what they cut off begins at next, and a
 // page that was bounded is no error.
-func (l *leadership) list(r inodestore.Reader, req *namespace.Request, op *proto.ListStatus) (*proto.Result, bool, error) {
+func (rd *reader) list(r inodestore.Reader, req *namespace.Request, op *proto.ListStatus) (*proto.Result, bool, error) {
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return nil, false, err
 	}
 	every := interval(op.SyncOverride, op.SyncInterval)
-	dir, at, err := l.m.machine.Status(r, req, p)
-	sync := l.mustSync(at, dir, err, every, true) && op.StartAfter == ""
+	dir, at, err := rd.m.machine.Status(r, req, p)
+	sync := rd.mustSync(at, dir, err, every, true) && op.StartAfter == ""
 	if err != nil || sync && !dir.Loaded {
 		return &proto.Result{}, sync, err
 	}
-	index, key := l.m.machine.AppliedIndex(), keyOf(req, op)
-	listed, known := l.pages.get(index, key)
+	index, key := rd.m.machine.AppliedIndex(), keyOf(req, op)
+	listed, known := rd.pages.get(index, key)
 	if extra := op.Locations || op.Access; !known || extra { // blocks move all the time, and few ask for accesses
-		if listed, err = l.page(r, req, p, dir, op); err != nil {
+		if listed, err = rd.page(r, req, p, dir, op); err != nil {
 			return nil, false, err
 		}
 		if !extra {
-			l.pages.put(index, key, listed)
+			rd.pages.put(index, key, listed)
 		}
 	}
-	s := statusFor(r, req, dir, at, l.m.machine.Mounts())
+	s := statusFor(r, req, dir, at, rd.m.machine.Mounts())
 	s.Path = string(p)
 	return &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}, sync, nil
 }
 
 // page is what list answers of the entries of dir, which is at p.
-func (l *leadership) page(r inodestore.Reader, req *namespace.Request, p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus) (page, error) {
-	entries, next, err := l.m.machine.List(r, req, p, op.StartAfter, int(op.Limit))
+func (rd *reader) page(r inodestore.Reader, req *namespace.Request, p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus) (page, error) {
+	entries, next, err := rd.m.machine.List(r, req, p, op.StartAfter, int(op.Limit))
 	if err != nil {
 		return page{}, err
 	}
-	mounts := l.m.machine.Mounts()
+	mounts := rd.m.machine.Mounts()
 	out := page{make([]*proto.FileStatus, 0, len(entries)), next}
 	for _, n := range entries {
 		name := p
 		if dir.IsDir() {
 			name = p.Join(n.Name)
 		}
-		n, at := l.m.machine.Itself(r, n, name)
+		n, at := rd.m.machine.Itself(r, n, name)
 		if n == nil {
 			continue
 		}
 		s := statusFor(r, req, n, at, mounts)
 		s.Path = string(name)
 		if op.Locations && !n.IsDir() {
-			s.CachedBytes = l.cachedBytes(n)
+			s.CachedBytes = rd.leading.cachedBytes(n)
 		}
 		if op.Access {
-			if err := l.addAccess(r, n, s); err != nil {
+			if err := rd.addAccess(r, n, s); err != nil {
 				return page{}, err
 			}
 		}

@@ -123,8 +123,8 @@ func interval(override bool, ns int64) *time.Duration {
 // It errs on the side of asking when the namespace does not know, and on the side of not asking for what the store
 // cannot know better: files that are not persisted, the root of a mount, paths outside of mounts. A denied path is not
 // compared either, or a user could make the master look at what he may not see.
-func (l *leadership) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *time.Duration, children bool) bool {
-	mount, rel := l.m.machine.Mounts().Resolve(p)
+func (rd *reader) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *time.Duration, children bool) bool {
+	mount, rel := rd.m.machine.Mounts().Resolve(p)
 	if mount == nil || err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
 		return false
 	}
@@ -133,10 +133,10 @@ func (l *leadership) mustSync(p dfs.Path, n *inodestore.Inode, err error, overri
 		every = *override
 	}
 	if dfs.IsKind(err, dfs.NotDirectory) { // the file on the way may be a directory by now
-		return rel != "" && l.sync.Due(p, false, every)
+		return rel != "" && rd.due(p, false, every)
 	}
 	if n == nil {
-		return rel != "" && (l.sync.Due(p, false, every) || !l.absenceKnown(p))
+		return rel != "" && (rd.due(p, false, every) || !rd.absenceKnown(p))
 	}
 	if children && n.IsDir() && !n.Loaded {
 		return true
@@ -144,12 +144,20 @@ func (l *leadership) mustSync(p dfs.Path, n *inodestore.Inode, err error, overri
 	if n.Persist != dfs.Persisted {
 		return false
 	}
-	return (rel != "" || children) && l.sync.Due(p, children, every)
+	return (rel != "" || children) && rd.due(p, children, every)
+}
+
+// due is metasync's Due. A follower does not know when the leader has looked, so to it every interval is over.
+func (rd *reader) due(p dfs.Path, children bool, every time.Duration) bool {
+	if rd.leading == nil {
+		return every >= 0
+	}
+	return rd.leading.sync.Due(p, children, every)
 }
 
 // absenceKnown tells whether p's deepest existing ancestor was wholly listed, so that what it lacks is absent.
 // An error counts as "not known": the store is asked, and the error comes up again there if it lasts.
-func (l *leadership) absenceKnown(p dfs.Path) bool {
-	_, known, _, err := l.m.machine.PeekLocked(p)
+func (rd *reader) absenceKnown(p dfs.Path) bool {
+	_, known, _, err := rd.m.machine.PeekLocked(p)
 	return err == nil && known != nil && known.Loaded
 }

@@ -58,30 +58,32 @@ func (*ReportRequest) Descriptor() ([]byte, []int) {
 }
 
 type ReportResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Leader        string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`    // address for clients; empty when unknown
-	Serving       bool                   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"` // this master leads and has passed its barrier
-	AppliedIndex  uint64                 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	FlushedIndex  uint64                 `protobuf:"varint,5,opt,name=flushed_index,json=flushedIndex,proto3" json:"flushed_index,omitempty"`
-	CommitIndex   uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	FirstLogIndex uint64                 `protobuf:"varint,7,opt,name=first_log_index,json=firstLogIndex,proto3" json:"first_log_index,omitempty"`
-	Inodes        int64                  `protobuf:"varint,8,opt,name=inodes,proto3" json:"inodes,omitempty"`
-	Sessions      int64                  `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
-	Blocks        int64                  `protobuf:"varint,10,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	StoreBytes    int64                  `protobuf:"varint,11,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"`
-	JournalBytes  int64                  `protobuf:"varint,12,opt,name=journal_bytes,json=journalBytes,proto3" json:"journal_bytes,omitempty"`
-	CacheBytes    int64                  `protobuf:"varint,13,opt,name=cache_bytes,json=cacheBytes,proto3" json:"cache_bytes,omitempty"`
-	CacheHits     int64                  `protobuf:"varint,14,opt,name=cache_hits,json=cacheHits,proto3" json:"cache_hits,omitempty"`
-	CacheMisses   int64                  `protobuf:"varint,15,opt,name=cache_misses,json=cacheMisses,proto3" json:"cache_misses,omitempty"`
-	Workers       []*WorkerInfo          `protobuf:"bytes,16,rep,name=workers,proto3" json:"workers,omitempty"`
-	Mounts        []*Mount               `protobuf:"bytes,17,rep,name=mounts,proto3" json:"mounts,omitempty"`
-	Started       int64                  `protobuf:"varint,18,opt,name=started,proto3" json:"started,omitempty"`
-	Version       string                 `protobuf:"bytes,19,opt,name=version,proto3" json:"version,omitempty"`
-	ToPersist     int64                  `protobuf:"varint,20,opt,name=to_persist,json=toPersist,proto3" json:"to_persist,omitempty"`
-	Problems      []string               `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"` // what a doctor would say, each with its remedy
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Node           string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Leader         string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`    // address for clients; empty when unknown
+	Serving        bool                   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"` // this master leads and has passed its barrier
+	AppliedIndex   uint64                 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	FlushedIndex   uint64                 `protobuf:"varint,5,opt,name=flushed_index,json=flushedIndex,proto3" json:"flushed_index,omitempty"`
+	CommitIndex    uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
+	FirstLogIndex  uint64                 `protobuf:"varint,7,opt,name=first_log_index,json=firstLogIndex,proto3" json:"first_log_index,omitempty"`
+	Inodes         int64                  `protobuf:"varint,8,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	Sessions       int64                  `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	Blocks         int64                  `protobuf:"varint,10,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	StoreBytes     int64                  `protobuf:"varint,11,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"`
+	JournalBytes   int64                  `protobuf:"varint,12,opt,name=journal_bytes,json=journalBytes,proto3" json:"journal_bytes,omitempty"`
+	CacheBytes     int64                  `protobuf:"varint,13,opt,name=cache_bytes,json=cacheBytes,proto3" json:"cache_bytes,omitempty"`
+	CacheHits      int64                  `protobuf:"varint,14,opt,name=cache_hits,json=cacheHits,proto3" json:"cache_hits,omitempty"`
+	CacheMisses    int64                  `protobuf:"varint,15,opt,name=cache_misses,json=cacheMisses,proto3" json:"cache_misses,omitempty"`
+	Workers        []*WorkerInfo          `protobuf:"bytes,16,rep,name=workers,proto3" json:"workers,omitempty"`
+	Mounts         []*Mount               `protobuf:"bytes,17,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	Started        int64                  `protobuf:"varint,18,opt,name=started,proto3" json:"started,omitempty"`
+	Version        string                 `protobuf:"bytes,19,opt,name=version,proto3" json:"version,omitempty"`
+	ToPersist      int64                  `protobuf:"varint,20,opt,name=to_persist,json=toPersist,proto3" json:"to_persist,omitempty"`
+	Problems       []string               `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`                                    // what a doctor would say, each with its remedy
+	ClusterVersion uint32                 `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"` // what the journal may hold
+	LatestVersion  uint32                 `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"`    // the highest cluster version that this master's build knows; 0: it knows of none
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
@@ -261,6 +263,116 @@ func (x *ReportResponse) GetProblems() []string {
 	return nil
 }
 
+func (x *ReportResponse) GetClusterVersion() uint32 {
+	if x != nil {
+		return x.ClusterVersion
+	}
+	return 0
+}
+
+func (x *ReportResponse) GetLatestVersion() uint32 {
+	if x != nil {
+		return x.LatestVersion
+	}
+	return 0
+}
+
+type UpgradeRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	LatestVersions map[string]uint32      `protobuf:"bytes,1,rep,name=latest_versions,json=latestVersions,proto3" json:"latest_versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member id, as their reports have just said
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *UpgradeRequest) Reset() {
+	*x = UpgradeRequest{}
+	mi := &file_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeRequest) ProtoMessage() {}
+
+func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
+func (*UpgradeRequest) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *UpgradeRequest) GetLatestVersions() map[string]uint32 {
+	if x != nil {
+		return x.LatestVersions
+	}
+	return nil
+}
+
+type UpgradeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint32                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            uint32                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeResponse) Reset() {
+	*x = UpgradeResponse{}
+	mi := &file_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeResponse) ProtoMessage() {}
+
+func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
+func (*UpgradeResponse) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *UpgradeResponse) GetFrom() uint32 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *UpgradeResponse) GetTo() uint32 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
 type QuorumRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -269,7 +381,7 @@ type QuorumRequest struct {
 
 func (x *QuorumRequest) Reset() {
 	*x = QuorumRequest{}
-	mi := &file_admin_proto_msgTypes[2]
+	mi := &file_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -281,7 +393,7 @@ func (x *QuorumRequest) String() string {
 func (*QuorumRequest) ProtoMessage() {}
 
 func (x *QuorumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[2]
+	mi := &file_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -294,7 +406,7 @@ func (x *QuorumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumRequest.ProtoReflect.Descriptor instead.
 func (*QuorumRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{2}
+	return file_admin_proto_rawDescGZIP(), []int{4}
 }
 
 type QuorumMember struct {
@@ -309,7 +421,7 @@ type QuorumMember struct {
 
 func (x *QuorumMember) Reset() {
 	*x = QuorumMember{}
-	mi := &file_admin_proto_msgTypes[3]
+	mi := &file_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -321,7 +433,7 @@ func (x *QuorumMember) String() string {
 func (*QuorumMember) ProtoMessage() {}
 
 func (x *QuorumMember) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[3]
+	mi := &file_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -334,7 +446,7 @@ func (x *QuorumMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumMember.ProtoReflect.Descriptor instead.
 func (*QuorumMember) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{3}
+	return file_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *QuorumMember) GetId() string {
@@ -376,7 +488,7 @@ type QuorumResponse struct {
 
 func (x *QuorumResponse) Reset() {
 	*x = QuorumResponse{}
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -388,7 +500,7 @@ func (x *QuorumResponse) String() string {
 func (*QuorumResponse) ProtoMessage() {}
 
 func (x *QuorumResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -401,7 +513,7 @@ func (x *QuorumResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumResponse.ProtoReflect.Descriptor instead.
 func (*QuorumResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{4}
+	return file_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *QuorumResponse) GetMembers() []*QuorumMember {
@@ -439,7 +551,7 @@ type ChangeQuorumRequest struct {
 
 func (x *ChangeQuorumRequest) Reset() {
 	*x = ChangeQuorumRequest{}
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +563,7 @@ func (x *ChangeQuorumRequest) String() string {
 func (*ChangeQuorumRequest) ProtoMessage() {}
 
 func (x *ChangeQuorumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +576,7 @@ func (x *ChangeQuorumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeQuorumRequest.ProtoReflect.Descriptor instead.
 func (*ChangeQuorumRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{5}
+	return file_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ChangeQuorumRequest) GetChange() isChangeQuorumRequest_Change {
@@ -531,7 +643,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +655,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +668,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{6}
+	return file_admin_proto_rawDescGZIP(), []int{8}
 }
 
 type CheckpointResponse struct {
@@ -568,7 +680,7 @@ type CheckpointResponse struct {
 
 func (x *CheckpointResponse) Reset() {
 	*x = CheckpointResponse{}
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +692,7 @@ func (x *CheckpointResponse) String() string {
 func (*CheckpointResponse) ProtoMessage() {}
 
 func (x *CheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +705,7 @@ func (x *CheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointResponse.ProtoReflect.Descriptor instead.
 func (*CheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{7}
+	return file_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CheckpointResponse) GetIndex() uint64 {
@@ -612,7 +724,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -624,7 +736,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -637,7 +749,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{8}
+	return file_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BackupRequest) GetAny() bool {
@@ -658,7 +770,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +782,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +795,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{9}
+	return file_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BackupChunk) GetIndex() uint64 {
@@ -713,7 +825,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"\vadmin.proto\x12\n" +
 	"forebay.v1\x1a\fcommon.proto\"\x0f\n" +
-	"\rReportRequest\"\xac\x05\n" +
+	"\rReportRequest\"\xfc\x05\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x18\n" +
@@ -740,7 +852,17 @@ const file_admin_proto_rawDesc = "" +
 	"\aversion\x18\x13 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"to_persist\x18\x14 \x01(\x03R\ttoPersist\x12\x1a\n" +
-	"\bproblems\x18\x15 \x03(\tR\bproblems\"\x0f\n" +
+	"\bproblems\x18\x15 \x03(\tR\bproblems\x12'\n" +
+	"\x0fcluster_version\x18\x16 \x01(\rR\x0eclusterVersion\x12%\n" +
+	"\x0elatest_version\x18\x17 \x01(\rR\rlatestVersion\"\xac\x01\n" +
+	"\x0eUpgradeRequest\x12W\n" +
+	"\x0flatest_versions\x18\x01 \x03(\v2..forebay.v1.UpgradeRequest.LatestVersionsEntryR\x0elatestVersions\x1aA\n" +
+	"\x13LatestVersionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"5\n" +
+	"\x0fUpgradeResponse\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\rR\x02to\"\x0f\n" +
 	"\rQuorumRequest\"f\n" +
 	"\fQuorumMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -765,14 +887,15 @@ const file_admin_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
 	"totalBytes\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data2\xe3\x02\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data2\xa7\x03\n" +
 	"\x05Admin\x12?\n" +
 	"\x06Report\x12\x19.forebay.v1.ReportRequest\x1a\x1a.forebay.v1.ReportResponse\x12?\n" +
 	"\x06Quorum\x12\x19.forebay.v1.QuorumRequest\x1a\x1a.forebay.v1.QuorumResponse\x12K\n" +
 	"\fChangeQuorum\x12\x1f.forebay.v1.ChangeQuorumRequest\x1a\x1a.forebay.v1.QuorumResponse\x12K\n" +
 	"\n" +
 	"Checkpoint\x12\x1d.forebay.v1.CheckpointRequest\x1a\x1e.forebay.v1.CheckpointResponse\x12>\n" +
-	"\x06Backup\x12\x19.forebay.v1.BackupRequest\x1a\x17.forebay.v1.BackupChunk0\x01B)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x06Backup\x12\x19.forebay.v1.BackupRequest\x1a\x17.forebay.v1.BackupChunk0\x01\x12B\n" +
+	"\aUpgrade\x12\x1a.forebay.v1.UpgradeRequest\x1a\x1b.forebay.v1.UpgradeResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_admin_proto_rawDescOnce sync.Once
@@ -786,41 +909,47 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_admin_proto_goTypes = []any{
 	(*ReportRequest)(nil),       // 0: forebay.v1.ReportRequest
 	(*ReportResponse)(nil),      // 1: forebay.v1.ReportResponse
-	(*QuorumRequest)(nil),       // 2: forebay.v1.QuorumRequest
-	(*QuorumMember)(nil),        // 3: forebay.v1.QuorumMember
-	(*QuorumResponse)(nil),      // 4: forebay.v1.QuorumResponse
-	(*ChangeQuorumRequest)(nil), // 5: forebay.v1.ChangeQuorumRequest
-	(*CheckpointRequest)(nil),   // 6: forebay.v1.CheckpointRequest
-	(*CheckpointResponse)(nil),  // 7: forebay.v1.CheckpointResponse
-	(*BackupRequest)(nil),       // 8: forebay.v1.BackupRequest
-	(*BackupChunk)(nil),         // 9: forebay.v1.BackupChunk
-	(*WorkerInfo)(nil),          // 10: forebay.v1.WorkerInfo
-	(*Mount)(nil),               // 11: forebay.v1.Mount
+	(*UpgradeRequest)(nil),      // 2: forebay.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),     // 3: forebay.v1.UpgradeResponse
+	(*QuorumRequest)(nil),       // 4: forebay.v1.QuorumRequest
+	(*QuorumMember)(nil),        // 5: forebay.v1.QuorumMember
+	(*QuorumResponse)(nil),      // 6: forebay.v1.QuorumResponse
+	(*ChangeQuorumRequest)(nil), // 7: forebay.v1.ChangeQuorumRequest
+	(*CheckpointRequest)(nil),   // 8: forebay.v1.CheckpointRequest
+	(*CheckpointResponse)(nil),  // 9: forebay.v1.CheckpointResponse
+	(*BackupRequest)(nil),       // 10: forebay.v1.BackupRequest
+	(*BackupChunk)(nil),         // 11: forebay.v1.BackupChunk
+	nil,                         // 12: forebay.v1.UpgradeRequest.LatestVersionsEntry
+	(*WorkerInfo)(nil),          // 13: forebay.v1.WorkerInfo
+	(*Mount)(nil),               // 14: forebay.v1.Mount
 }
 var file_admin_proto_depIdxs = []int32{
-	10, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
-	11, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
-	3,  // 2: forebay.v1.QuorumResponse.members:type_name -> forebay.v1.QuorumMember
-	3,  // 3: forebay.v1.ChangeQuorumRequest.add:type_name -> forebay.v1.QuorumMember
-	0,  // 4: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
-	2,  // 5: forebay.v1.Admin.Quorum:input_type -> forebay.v1.QuorumRequest
-	5,  // 6: forebay.v1.Admin.ChangeQuorum:input_type -> forebay.v1.ChangeQuorumRequest
-	6,  // 7: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
-	8,  // 8: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
-	1,  // 9: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
-	4,  // 10: forebay.v1.Admin.Quorum:output_type -> forebay.v1.QuorumResponse
-	4,  // 11: forebay.v1.Admin.ChangeQuorum:output_type -> forebay.v1.QuorumResponse
-	7,  // 12: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
-	9,  // 13: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
-	9,  // [9:14] is the sub-list for method output_type
-	4,  // [4:9] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	13, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
+	14, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
+	12, // 2: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
+	5,  // 3: forebay.v1.QuorumResponse.members:type_name -> forebay.v1.QuorumMember
+	5,  // 4: forebay.v1.ChangeQuorumRequest.add:type_name -> forebay.v1.QuorumMember
+	0,  // 5: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
+	4,  // 6: forebay.v1.Admin.Quorum:input_type -> forebay.v1.QuorumRequest
+	7,  // 7: forebay.v1.Admin.ChangeQuorum:input_type -> forebay.v1.ChangeQuorumRequest
+	8,  // 8: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
+	10, // 9: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
+	2,  // 10: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
+	1,  // 11: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
+	6,  // 12: forebay.v1.Admin.Quorum:output_type -> forebay.v1.QuorumResponse
+	6,  // 13: forebay.v1.Admin.ChangeQuorum:output_type -> forebay.v1.QuorumResponse
+	9,  // 14: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
+	11, // 15: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
+	3,  // 16: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
+	11, // [11:17] is the sub-list for method output_type
+	5,  // [5:11] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_admin_proto_init() }
@@ -829,7 +958,7 @@ func file_admin_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_admin_proto_msgTypes[5].OneofWrappers = []any{
+	file_admin_proto_msgTypes[7].OneofWrappers = []any{
 		(*ChangeQuorumRequest_Add)(nil),
 		(*ChangeQuorumRequest_Remove)(nil),
 		(*ChangeQuorumRequest_Transfer)(nil),
@@ -840,7 +969,7 @@ func file_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -71,6 +71,86 @@ func (Consistency) EnumDescriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{0}
 }
 
+type ReadIndexRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadIndexRequest) Reset() {
+	*x = ReadIndexRequest{}
+	mi := &file_metadata_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadIndexRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadIndexRequest) ProtoMessage() {}
+
+func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
+func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{0}
+}
+
+type ReadIndexResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadIndexResponse) Reset() {
+	*x = ReadIndexResponse{}
+	mi := &file_metadata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadIndexResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadIndexResponse) ProtoMessage() {}
+
+func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
+func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ReadIndexResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type WatchRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`           // in the first one
@@ -82,7 +162,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_metadata_proto_msgTypes[0]
+	mi := &file_metadata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -94,7 +174,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[0]
+	mi := &file_metadata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -107,7 +187,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{0}
+	return file_metadata_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *WatchRequest) GetSession() uint64 {
@@ -147,7 +227,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_metadata_proto_msgTypes[1]
+	mi := &file_metadata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -159,7 +239,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[1]
+	mi := &file_metadata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -172,7 +252,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{1}
+	return file_metadata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WatchResponse) GetWatch() uint64 {
@@ -225,21 +305,23 @@ func (x *WatchResponse) GetLocks() []uint64 {
 }
 
 type OperationBatch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	BatchId       uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
-	Session       uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`                         // 0 when there are only reads
-	AckedBelow    uint64                 `protobuf:"varint,3,opt,name=acked_below,json=ackedBelow,proto3" json:"acked_below,omitempty"` // every mutation of this session with a smaller sequence has been answered
-	Identity      *Identity              `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
-	TimeoutNs     int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // what is left of the caller's deadline; must be positive
-	Operations    []*Operation           `protobuf:"bytes,6,rep,name=operations,proto3" json:"operations,omitempty"`
-	Consistency   Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // of the reads among them
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	BatchId     uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
+	Session     uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`                         // 0 when there are only reads
+	AckedBelow  uint64                 `protobuf:"varint,3,opt,name=acked_below,json=ackedBelow,proto3" json:"acked_below,omitempty"` // every mutation of this session with a smaller sequence has been answered
+	Identity    *Identity              `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
+	TimeoutNs   int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // what is left of the caller's deadline; must be positive
+	Operations  []*Operation           `protobuf:"bytes,6,rep,name=operations,proto3" json:"operations,omitempty"`
+	Consistency Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // of the reads among them
+	// A follower may answer its statuses and listings, linearizably. What only the leader can answer gets NotLeader, each by itself.
+	AnyMaster     bool `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OperationBatch) Reset() {
 	*x = OperationBatch{}
-	mi := &file_metadata_proto_msgTypes[2]
+	mi := &file_metadata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -251,7 +333,7 @@ func (x *OperationBatch) String() string {
 func (*OperationBatch) ProtoMessage() {}
 
 func (x *OperationBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[2]
+	mi := &file_metadata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -264,7 +346,7 @@ func (x *OperationBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationBatch.ProtoReflect.Descriptor instead.
 func (*OperationBatch) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{2}
+	return file_metadata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *OperationBatch) GetBatchId() uint64 {
@@ -316,6 +398,13 @@ func (x *OperationBatch) GetConsistency() Consistency {
 	return Consistency_LINEARIZABLE
 }
 
+func (x *OperationBatch) GetAnyMaster() bool {
+	if x != nil {
+		return x.AnyMaster
+	}
+	return false
+}
+
 type ResultBatch struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	BatchId uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
@@ -329,7 +418,7 @@ type ResultBatch struct {
 
 func (x *ResultBatch) Reset() {
 	*x = ResultBatch{}
-	mi := &file_metadata_proto_msgTypes[3]
+	mi := &file_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -341,7 +430,7 @@ func (x *ResultBatch) String() string {
 func (*ResultBatch) ProtoMessage() {}
 
 func (x *ResultBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[3]
+	mi := &file_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -354,7 +443,7 @@ func (x *ResultBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultBatch.ProtoReflect.Descriptor instead.
 func (*ResultBatch) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{3}
+	return file_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ResultBatch) GetBatchId() uint64 {
@@ -422,7 +511,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_metadata_proto_msgTypes[4]
+	mi := &file_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -434,7 +523,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[4]
+	mi := &file_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -447,7 +536,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{4}
+	return file_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Operation) GetSequence() uint64 {
@@ -868,7 +957,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_metadata_proto_msgTypes[5]
+	mi := &file_metadata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -880,7 +969,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[5]
+	mi := &file_metadata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -893,7 +982,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{5}
+	return file_metadata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Result) GetError() *Error {
@@ -1008,7 +1097,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[6]
+	mi := &file_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1109,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[6]
+	mi := &file_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1122,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{6}
+	return file_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -1093,7 +1182,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[7]
+	mi := &file_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1194,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[7]
+	mi := &file_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1207,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{7}
+	return file_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -1182,7 +1271,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1283,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1296,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{8}
+	return file_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -1238,7 +1327,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1339,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1352,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -1311,7 +1400,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1412,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1425,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -1361,7 +1450,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1462,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1475,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 type ListWorkers struct {
@@ -1399,7 +1488,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1500,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1513,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListWorkers) GetKnown() uint64 {
@@ -1451,7 +1540,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1552,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1565,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -1498,7 +1587,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1599,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1612,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -1564,7 +1653,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1665,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1678,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -1614,7 +1703,7 @@ type KeepSession struct {
 
 func (x *KeepSession) Reset() {
 	*x = KeepSession{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1626,7 +1715,7 @@ func (x *KeepSession) String() string {
 func (*KeepSession) ProtoMessage() {}
 
 func (x *KeepSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1639,7 +1728,7 @@ func (x *KeepSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepSession.ProtoReflect.Descriptor instead.
 func (*KeepSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 type CreateFile struct {
@@ -1664,7 +1753,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1765,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1778,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -1807,7 +1896,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1819,7 +1908,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1832,7 +1921,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -1901,7 +1990,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1913,7 +2002,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1926,7 +2015,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -1955,7 +2044,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2056,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2069,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -2024,7 +2113,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2125,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2138,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Rename) GetSource() string {
@@ -2098,7 +2187,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2199,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2212,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -2155,7 +2244,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2256,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2269,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Remove) GetPath() string {
@@ -2252,7 +2341,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2353,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2366,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -2371,7 +2460,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2472,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2485,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -2455,7 +2544,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2467,7 +2556,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2480,7 +2569,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -2534,7 +2623,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2546,7 +2635,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2559,7 +2648,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -2582,7 +2671,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2594,7 +2683,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2607,7 +2696,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -2642,7 +2731,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2654,7 +2743,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2667,7 +2756,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Free) GetPath() string {
@@ -2701,7 +2790,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +2802,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2726,7 +2815,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Persist) GetPath() string {
@@ -2754,7 +2843,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2766,7 +2855,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2779,7 +2868,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Load) GetPath() string {
@@ -2811,7 +2900,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2823,7 +2912,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2836,7 +2925,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LockFile) GetPath() string {
@@ -2888,7 +2977,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +2989,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3002,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -2967,7 +3056,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3068,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3081,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -3013,7 +3102,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3025,7 +3114,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3038,7 +3127,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -3067,7 +3156,10 @@ var File_metadata_proto protoreflect.FileDescriptor
 const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"\x0emetadata.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"`\n" +
+	"forebay.v1\x1a\fcommon.proto\"\x12\n" +
+	"\x10ReadIndexRequest\")\n" +
+	"\x11ReadIndexResponse\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"`\n" +
 	"\fWatchRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04ping\x18\x02 \x01(\x04R\x04ping\x12\"\n" +
@@ -3079,7 +3171,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05paths\x18\x04 \x03(\tR\x05paths\x12\x14\n" +
 	"\x05trees\x18\x05 \x03(\tR\x05trees\x12\x12\n" +
 	"\x04pong\x18\x06 \x01(\x04R\x04pong\x12\x14\n" +
-	"\x05locks\x18\a \x03(\x04R\x05locks\"\xa9\x02\n" +
+	"\x05locks\x18\a \x03(\x04R\x05locks\"\xc8\x02\n" +
 	"\x0eOperationBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1f\n" +
@@ -3091,7 +3183,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"operations\x18\x06 \x03(\v2\x15.forebay.v1.OperationR\n" +
 	"operations\x129\n" +
-	"\vconsistency\x18\a \x01(\x0e2\x17.forebay.v1.ConsistencyR\vconsistency\"\xa8\x01\n" +
+	"\vconsistency\x18\a \x01(\x0e2\x17.forebay.v1.ConsistencyR\vconsistency\x12\x1d\n" +
+	"\n" +
+	"any_master\x18\b \x01(\bR\tanyMaster\"\xa8\x01\n" +
 	"\vResultBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
@@ -3336,7 +3430,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05STALE\x10\x022\x8d\x01\n" +
 	"\bMetadata\x12>\n" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
-	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012K\n" +
+	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
+	"\tFollowers\x12H\n" +
+	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse2K\n" +
 	"\aWatches\x12@\n" +
 	"\x05Watch\x12\x18.forebay.v1.WatchRequest\x1a\x19.forebay.v1.WatchResponse(\x010\x01B)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
@@ -3353,105 +3449,109 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_metadata_proto_goTypes = []any{
-	(Consistency)(0),       // 0: forebay.v1.Consistency
-	(*WatchRequest)(nil),   // 1: forebay.v1.WatchRequest
-	(*WatchResponse)(nil),  // 2: forebay.v1.WatchResponse
-	(*OperationBatch)(nil), // 3: forebay.v1.OperationBatch
-	(*ResultBatch)(nil),    // 4: forebay.v1.ResultBatch
-	(*Operation)(nil),      // 5: forebay.v1.Operation
-	(*Result)(nil),         // 6: forebay.v1.Result
-	(*GetStatus)(nil),      // 7: forebay.v1.GetStatus
-	(*ListStatus)(nil),     // 8: forebay.v1.ListStatus
-	(*NoteAccess)(nil),     // 9: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),   // 10: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil), // 11: forebay.v1.BlockLocations
-	(*ListMounts)(nil),     // 12: forebay.v1.ListMounts
-	(*ListWorkers)(nil),    // 13: forebay.v1.ListWorkers
-	(*Placement)(nil),      // 14: forebay.v1.Placement
-	(*PlacedWorker)(nil),   // 15: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),    // 16: forebay.v1.OpenSession
-	(*KeepSession)(nil),    // 17: forebay.v1.KeepSession
-	(*CreateFile)(nil),     // 18: forebay.v1.CreateFile
-	(*CompleteFile)(nil),   // 19: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),    // 20: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),  // 21: forebay.v1.MakeDirectory
-	(*Rename)(nil),         // 22: forebay.v1.Rename
-	(*LinkFile)(nil),       // 23: forebay.v1.LinkFile
-	(*Remove)(nil),         // 24: forebay.v1.Remove
-	(*SetAttribute)(nil),   // 25: forebay.v1.SetAttribute
-	(*SetXattr)(nil),       // 26: forebay.v1.SetXattr
-	(*MountUfs)(nil),       // 27: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),     // 28: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),    // 29: forebay.v1.ChangeMount
-	(*Free)(nil),           // 30: forebay.v1.Free
-	(*Persist)(nil),        // 31: forebay.v1.Persist
-	(*Load)(nil),           // 32: forebay.v1.Load
-	(*LockFile)(nil),       // 33: forebay.v1.LockFile
-	(*FileLock)(nil),       // 34: forebay.v1.FileLock
-	(*ListLocks)(nil),      // 35: forebay.v1.ListLocks
-	(*HeldLock)(nil),       // 36: forebay.v1.HeldLock
-	nil,                    // 37: forebay.v1.MountUfs.OptionsEntry
-	(*Identity)(nil),       // 38: forebay.v1.Identity
-	(*Error)(nil),          // 39: forebay.v1.Error
-	(*FileStatus)(nil),     // 40: forebay.v1.FileStatus
-	(*Mount)(nil),          // 41: forebay.v1.Mount
-	(*WorkerInfo)(nil),     // 42: forebay.v1.WorkerInfo
-	(*FileAccess)(nil),     // 43: forebay.v1.FileAccess
+	(Consistency)(0),          // 0: forebay.v1.Consistency
+	(*ReadIndexRequest)(nil),  // 1: forebay.v1.ReadIndexRequest
+	(*ReadIndexResponse)(nil), // 2: forebay.v1.ReadIndexResponse
+	(*WatchRequest)(nil),      // 3: forebay.v1.WatchRequest
+	(*WatchResponse)(nil),     // 4: forebay.v1.WatchResponse
+	(*OperationBatch)(nil),    // 5: forebay.v1.OperationBatch
+	(*ResultBatch)(nil),       // 6: forebay.v1.ResultBatch
+	(*Operation)(nil),         // 7: forebay.v1.Operation
+	(*Result)(nil),            // 8: forebay.v1.Result
+	(*GetStatus)(nil),         // 9: forebay.v1.GetStatus
+	(*ListStatus)(nil),        // 10: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 11: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 12: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 13: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 14: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 15: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 16: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 17: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 18: forebay.v1.OpenSession
+	(*KeepSession)(nil),       // 19: forebay.v1.KeepSession
+	(*CreateFile)(nil),        // 20: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 21: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 22: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 23: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 24: forebay.v1.Rename
+	(*LinkFile)(nil),          // 25: forebay.v1.LinkFile
+	(*Remove)(nil),            // 26: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 27: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 28: forebay.v1.SetXattr
+	(*MountUfs)(nil),          // 29: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 30: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 31: forebay.v1.ChangeMount
+	(*Free)(nil),              // 32: forebay.v1.Free
+	(*Persist)(nil),           // 33: forebay.v1.Persist
+	(*Load)(nil),              // 34: forebay.v1.Load
+	(*LockFile)(nil),          // 35: forebay.v1.LockFile
+	(*FileLock)(nil),          // 36: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 37: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 38: forebay.v1.HeldLock
+	nil,                       // 39: forebay.v1.MountUfs.OptionsEntry
+	(*Identity)(nil),          // 40: forebay.v1.Identity
+	(*Error)(nil),             // 41: forebay.v1.Error
+	(*FileStatus)(nil),        // 42: forebay.v1.FileStatus
+	(*Mount)(nil),             // 43: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 44: forebay.v1.WorkerInfo
+	(*FileAccess)(nil),        // 45: forebay.v1.FileAccess
 }
 var file_metadata_proto_depIdxs = []int32{
-	38, // 0: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
-	5,  // 1: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
+	40, // 0: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	7,  // 1: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 2: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	6,  // 3: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	39, // 4: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	7,  // 5: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	8,  // 6: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	10, // 7: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	12, // 8: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	13, // 9: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	35, // 10: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	9,  // 11: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	16, // 12: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	17, // 13: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
-	18, // 14: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	19, // 15: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	21, // 16: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	22, // 17: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	24, // 18: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	25, // 19: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	26, // 20: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	27, // 21: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	28, // 22: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	30, // 23: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	31, // 24: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	32, // 25: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	20, // 26: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	29, // 27: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	33, // 28: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	23, // 29: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	39, // 30: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	40, // 31: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	40, // 32: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	11, // 33: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	41, // 34: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	42, // 35: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	36, // 36: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	43, // 37: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	15, // 38: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	11, // 39: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	37, // 40: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	34, // 41: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	34, // 42: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	3,  // 43: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	3,  // 44: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 45: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
-	4,  // 46: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	4,  // 47: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 48: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
-	46, // [46:49] is the sub-list for method output_type
-	43, // [43:46] is the sub-list for method input_type
+	8,  // 3: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	41, // 4: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	9,  // 5: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	10, // 6: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	12, // 7: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	14, // 8: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	15, // 9: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	37, // 10: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	11, // 11: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	18, // 12: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	19, // 13: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
+	20, // 14: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	21, // 15: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	23, // 16: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	24, // 17: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	26, // 18: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	27, // 19: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	28, // 20: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	29, // 21: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	30, // 22: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	32, // 23: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	33, // 24: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	34, // 25: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	22, // 26: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	31, // 27: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	35, // 28: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	25, // 29: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	41, // 30: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	42, // 31: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	42, // 32: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	13, // 33: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	43, // 34: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	44, // 35: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	38, // 36: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	45, // 37: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	17, // 38: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	13, // 39: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	39, // 40: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	36, // 41: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	36, // 42: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	5,  // 43: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	5,  // 44: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	1,  // 45: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,  // 46: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
+	6,  // 47: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	6,  // 48: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	2,  // 49: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,  // 50: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
+	47, // [47:51] is the sub-list for method output_type
+	43, // [43:47] is the sub-list for method input_type
 	43, // [43:43] is the sub-list for extension type_name
 	43, // [43:43] is the sub-list for extension extendee
 	0,  // [0:43] is the sub-list for field type_name
@@ -3463,7 +3563,7 @@ func file_metadata_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_metadata_proto_msgTypes[4].OneofWrappers = []any{
+	file_metadata_proto_msgTypes[6].OneofWrappers = []any{
 		(*Operation_GetStatus)(nil),
 		(*Operation_ListStatus)(nil),
 		(*Operation_LocateBlocks)(nil),
@@ -3490,16 +3590,16 @@ func file_metadata_proto_init() {
 		(*Operation_LockFile)(nil),
 		(*Operation_LinkFile)(nil),
 	}
-	file_metadata_proto_msgTypes[24].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[26].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_metadata_proto_goTypes,
 		DependencyIndexes: file_metadata_proto_depIdxs,

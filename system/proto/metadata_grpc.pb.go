@@ -162,6 +162,116 @@ var Metadata_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
+	Followers_ReadIndex_FullMethodName = "/forebay.v1.Followers/ReadIndex"
+)
+
+// FollowersClient is the client API for Followers service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Followers is what other masters ask of the leader.
+type FollowersClient interface {
+	// ReadIndex proves leadership, and gives an index that has all that was committed before the call, and of whose changes every client
+	// that keeps statuses has heard.
+	ReadIndex(ctx context.Context, in *ReadIndexRequest, opts ...grpc.CallOption) (*ReadIndexResponse, error)
+}
+
+type followersClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewFollowersClient(cc grpc.ClientConnInterface) FollowersClient {
+	return &followersClient{cc}
+}
+
+func (c *followersClient) ReadIndex(ctx context.Context, in *ReadIndexRequest, opts ...grpc.CallOption) (*ReadIndexResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadIndexResponse)
+	err := c.cc.Invoke(ctx, Followers_ReadIndex_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// FollowersServer is the server API for Followers service.
+// All implementations must embed UnimplementedFollowersServer
+// for forward compatibility.
+//
+// Followers is what other masters ask of the leader.
+type FollowersServer interface {
+	// ReadIndex proves leadership, and gives an index that has all that was committed before the call, and of whose changes every client
+	// that keeps statuses has heard.
+	ReadIndex(context.Context, *ReadIndexRequest) (*ReadIndexResponse, error)
+	mustEmbedUnimplementedFollowersServer()
+}
+
+// UnimplementedFollowersServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedFollowersServer struct{}
+
+func (UnimplementedFollowersServer) ReadIndex(context.Context, *ReadIndexRequest) (*ReadIndexResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadIndex not implemented")
+}
+func (UnimplementedFollowersServer) mustEmbedUnimplementedFollowersServer() {}
+func (UnimplementedFollowersServer) testEmbeddedByValue()                   {}
+
+// UnsafeFollowersServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to FollowersServer will
+// result in compilation errors.
+type UnsafeFollowersServer interface {
+	mustEmbedUnimplementedFollowersServer()
+}
+
+func RegisterFollowersServer(s grpc.ServiceRegistrar, srv FollowersServer) {
+	// If the following call panics, it indicates UnimplementedFollowersServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Followers_ServiceDesc, srv)
+}
+
+func _Followers_ReadIndex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadIndexRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(FollowersServer).ReadIndex(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Followers_ReadIndex_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(FollowersServer).ReadIndex(ctx, req.(*ReadIndexRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Followers_ServiceDesc is the grpc.ServiceDesc for Followers service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Followers_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "forebay.v1.Followers",
+	HandlerType: (*FollowersServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ReadIndex",
+			Handler:    _Followers_ReadIndex_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "metadata.proto",
+}
+
+const (
 	Watches_Watch_FullMethodName = "/forebay.v1.Watches/Watch"
 )
 

@@ -70,6 +70,18 @@ type Caller struct {
 	AckedBelow func() uint64
 	// Consistency is what this caller's reads rest on.
 	Consistency pb.Consistency
+	// AnyMaster lets a follower answer those of them that are ForAnyMaster.
+	AnyMaster bool
+}
+
+// ForAnyMaster tells whether an operation asks for nothing but the replicated state. Where blocks are, and who was promised what, only the
+// leader knows.
+func ForAnyMaster(op *pb.Operation) bool {
+	if status := op.GetGetStatus(); status != nil {
+		return !status.Locations && status.Watch == 0
+	}
+	list := op.GetListStatus()
+	return list != nil && !list.Locations
 }
 
 // Coalescer is a group commit for calls: it packs concurrent callers' operations into batches on one stream to one
@@ -289,7 +301,7 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 	m := &pb.OperationBatch{
 		BatchId: id, Session: b.caller.Session, Identity: b.caller.Identity,
-		TimeoutNs: int64(c.cfg.CallTimeout), Operations: b.operations, Consistency: b.caller.Consistency,
+		TimeoutNs: int64(c.cfg.CallTimeout), Operations: b.operations, Consistency: b.caller.Consistency, AnyMaster: b.caller.AnyMaster,
 	}
 	if !b.unbounded {
 		m.TimeoutNs = max(int64(b.deadline.Sub(c.h.Now())), 1) // 1: too late, but the form must be right

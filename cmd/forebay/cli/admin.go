@@ -17,7 +17,7 @@ import (
 // a leader nor a session: they are for when something is wrong.
 func (a *app) adminCommand() *cobra.Command {
 	journal := group(&cobra.Command{Use: "journal", Short: "The masters' replicated log"}, a.quorumCommand(), a.checkpointCommand())
-	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"}, a.reportCommand(), a.doctorCommand(), a.backupCommand(), a.restoreCommand(), journal)
+	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"}, a.reportCommand(), a.doctorCommand(), a.backupCommand(), a.restoreCommand(), a.upgradeCommand(), journal)
 }
 
 // masterAnswer is what one master said, or why it did not: either report or err is set.

@@ -56,10 +56,19 @@ func (a *app) quorumCommand() *cobra.Command {
 	return quorum
 }
 
-// atLeader fails with what the last one said when none leads, and at once with what the leader refuses: a change that may have
-// been made must not be tried elsewhere. It asks master after master until one of them does not answer that it is not the leader, and prints the quorum.
+// atLeader prints the quorum that the leader answers with.
 func (a *app) atLeader(ctx context.Context, op string, call func(context.Context, pb.AdminClient) (*pb.QuorumResponse, error)) error {
-	var answer *pb.QuorumResponse
+	answer, err := askLeader(ctx, a, op, call)
+	if err != nil {
+		return err
+	}
+	return a.printQuorum(answer)
+}
+
+// askLeader fails with what the last one said when none leads, and at once with what the leader refuses: a change that may have
+// been made must not be tried elsewhere. It asks master after master until one of them does not answer that it is not the leader.
+func askLeader[T any](ctx context.Context, a *app, op string, call func(context.Context, pb.AdminClient) (*T, error)) (*T, error) {
+	var answer *T
 	var failed error
 	err := a.eachMaster(ctx, func(ctx context.Context, address string, admin pb.AdminClient) error {
 		if answer != nil {
@@ -80,11 +89,11 @@ func (a *app) atLeader(ctx context.Context, op string, call func(context.Context
 	})
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case answer == nil:
-		return withHint(failed)
+		return nil, withHint(failed)
 	}
-	return a.printQuorum(answer)
+	return answer, nil
 }
 
 // withHint adds the leader's address to an error that knows it.

@@ -123,6 +123,7 @@ func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChan
 		e := &effects[i]
 		switch e.kind {
 		case effectPutRecord:
+			m.observeVersion(e)
 			b.PutRecord(e.table, e.key, e.value)
 			if e.table == inodestore.TableAlias {
 				m.linked.Store(true)

@@ -24,6 +24,7 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 				ModTime: e.now(), Persist: dfs.Persisted}
 			t.putInode(root)
 			t.newSubdirs(root.ID)
+			t.putVersion(LatestVersion)
 			t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
 		}
 		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))

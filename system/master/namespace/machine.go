@@ -30,6 +30,7 @@ type Machine struct {
 
 	local sync.Map // entryKey -> []effect: proposals of this process, so that applying them decodes nothing
 
+	version  atomic.Uint32                 // Version
 	linked   atomic.Bool                   // Linked
 	promises atomic.Pointer[promise.Table] // of this process's leadership; nil: there is none
 	changes  []promise.Change              // of breakPromises, so that it allocates nothing
@@ -47,6 +48,14 @@ func NewMachine(h host.Host, store inodestore.Store) (*Machine, error) {
 
 // reload derives everything in memory from the store. m.mu is held for writing, or nobody else knows m yet.
 func (m *Machine) reload() error {
+	version, err := m.store.Record(inodestore.TableMeta, metaClusterVersion)
+	if err != nil {
+		return err
+	}
+	m.version.Store(uint32(versionOf(version)))
+	if err := CheckVersion(m.Version()); err != nil {
+		return err
+	}
 	sessions := newSessionTable()
 	if err := sessions.load(m.store); err != nil {
 		return err

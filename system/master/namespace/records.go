@@ -11,10 +11,11 @@ import (
 
 // Keys of TableMeta.
 var (
-	metaPosition = []byte("position")   // epoch and sequence of the last entry
-	metaNextID   = []byte("next-inode") // inode ids below are given out or reserved
-	metaVersions = []byte("versions")   // files' new versions are above this; set when the state came from a backup
-	metaAddress  = "address/"           // ‖ member id -> its address for clients
+	metaPosition       = []byte("position")   // epoch and sequence of the last entry
+	metaNextID         = []byte("next-inode") // inode ids below are given out or reserved
+	metaVersions       = []byte("versions")   // files' new versions are above this; set when the state came from a backup
+	metaClusterVersion = []byte("cluster")    // Version
+	metaAddress        = "address/"           // ‖ member id -> its address for clients
 )
 
 // idKey is an id as a key: big endian, so that records sort by id.

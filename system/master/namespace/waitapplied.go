@@ -47,7 +47,8 @@ func (m *Machine) forgetWaiter(e host.Event) {
 }
 
 // wakeApplied wakes who waits for an index up to this one. The store has it already.
-// It looks at every waiter: they are few, since reads of a leader share one (readIndex of package master).
+// It looks at every waiter: they are few, since reads of a leader share one (readIndex of package master), and those of a
+// follower one for each batch.
 func (m *Machine) wakeApplied(index uint64) {
 	m.waitMu.Lock()
 	defer m.waitMu.Unlock()

@@ -1,0 +1,119 @@
+package master
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// follower answers statuses and listings at a master that does not lead, as linearizably as the leader does (raft dissertation section
+// 6.4). The leader's part is one call for all reads that wait here.
+//
+// INV-1: a read sees at least the index that the leader gave for a question asked after the read came.
+// INV-2: a read is answered only when the leader has given an index at least as high as what it saw. Clients that keep statuses have heard
+// of all changes up to such an index; of a later one they may not have, and would contradict the answer.
+type follower struct {
+	reader
+	rounds   rounds
+	leaders  *rpc.Pool
+	answered atomic.Int64 // reads
+}
+
+// execute answers what it can of a batch. The other operations get NotLeader.
+func (f *follower) execute(ctx context.Context, req namespace.Request, ops []*proto.Operation) *proto.ResultBatch {
+	index, err := f.rounds.join(ctx, f.m.h, f.askLeader)
+	if err == nil {
+		err = f.m.machine.WaitApplied(ctx, index) // INV-1
+	}
+	if err != nil {
+		return f.refuse(err)
+	}
+	results, seen := make([]*proto.Result, 0, len(ops)), index
+	for some := range slices.Chunk(ops, readsInView) {
+		err := f.m.machine.View(func(r inodestore.Reader) error {
+			seen = f.m.machine.AppliedIndex()
+			for _, op := range some {
+				results = append(results, f.read(r, &req, op))
+			}
+			return namespace.CheckVersion(f.m.machine.Version()) // a snapshot may have brought any state
+		})
+		if err != nil {
+			return f.refuse(err)
+		}
+	}
+	if seen > index { // INV-2: what is applied here is committed, so the next index covers it
+		if _, err := f.rounds.join(ctx, f.m.h, f.askLeader); err != nil {
+			return f.refuse(err)
+		}
+	}
+	return &proto.ResultBatch{Results: results}
+}
+
+// refuse is Unavailable whatever the cause, since the leader may do better.
+func (f *follower) refuse(cause error) *proto.ResultBatch {
+	return refuse(dfs.Errorf(dfs.Unavailable, "read at a follower", f.m.cfg.Address, "%v; ask the leader", cause))
+}
+
+// read is called inside View. Looking at under stores is the leader's work, since what is found there is logged.
+func (f *follower) read(r inodestore.Reader, req *namespace.Request, op *proto.Operation) (res *proto.Result) {
+	var err error
+	leaders := true
+	switch {
+	case !rpc.ForAnyMaster(op):
+	case op.GetGetStatus() != nil:
+		res, leaders, err = f.status(r, req, op.GetGetStatus())
+	default:
+		res, leaders, err = f.list(r, req, op.GetListStatus())
+	}
+	if leaders {
+		return errorResult(dfs.Errorf(dfs.NotLeader, "read at a follower", "", "only the leader can answer this: ask it"))
+	}
+	f.answered.Add(1)
+	if err != nil {
+		return errorResult(err)
+	}
+	return res
+}
+
+// askLeader is one round.
+func (f *follower) askLeader() (uint64, error) {
+	address := f.m.leaderAddress()
+	if address == "" {
+		return 0, dfs.Errorf(dfs.Unavailable, "ask for the read index", "", "no leader is known")
+	}
+	conn, err := f.leaders.Get(address)
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := f.m.h.WithTimeout(f.m.ctx, readProofTimeout)
+	defer cancel()
+	answer, err := proto.NewFollowersClient(conn).ReadIndex(ctx, &proto.ReadIndexRequest{})
+	return answer.GetIndex(), dfs.Wrap(rpc.FromStatus(err), "ask for the read index", address)
+}
+
+// ReadIndex implements proto.FollowersServer.
+func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
+	l := m.leader.Load()
+	if l == nil {
+		return nil, rpc.ToStatus(m.notLeader("give the read index"))
+	}
+	if err := l.reads.Wait(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	answer := &proto.ReadIndexResponse{}
+	_ = m.machine.View(func(inodestore.Reader) error { // an Apply that has moved the index has begun its recalls by now
+		answer.Index = m.machine.AppliedIndex()
+		return nil
+	})
+	err := l.promises.All().Wait(ctx)
+	if err == nil {
+		err = l.former.over.Wait(ctx)
+	}
+	return answer, rpc.ToStatus(err)
+}
