@@ -125,7 +125,7 @@ func (s *pebbleStore) Records(t Table, prefix, from []byte, yield func(key, valu
 func (s *pebbleStore) scan(opts *pebble.IterOptions, op string, each func(key, value []byte) (bool, error)) error {
 	g := s.acquire()
 	defer g.release()
-	if err := g.buffer.drain(g.db); err != nil { // the buffer has no order to scan in
+	if err := g.buffer.drainFor(g.db, opts.LowerBound); err != nil {
 		return diskError(err, op, s.dir)
 	}
 	it, err := g.db.NewIter(opts)

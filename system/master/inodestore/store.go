@@ -24,8 +24,9 @@
 // # Concurrency
 //
 // Apply, Flush, Checkpoint, Replace and Close have one caller or callers that keep out of each other's way, as Store
-// says; readers come at any time from any task. A lookup never waits for a disk write, and a scan only while Pebble stalls writes
-// (writeBuffer). Apply never waits for a scan. Inodes are shared between readers, caches and trees without copies, which is why they are immutable.
+// says; readers come at any time from any task. A lookup never waits for a disk write. A scan of what was changed just now first drains the
+// writeBuffer, and so waits while Pebble stalls writes. Nothing waits for a scan's yield.
+// Inodes are shared between readers, caches and trees without copies, which is why they are immutable.
 package inodestore
 
 import (
@@ -111,7 +112,7 @@ type Reader interface {
 // Batch is a set of blind effects, applied together.
 type Batch interface {
 	PutInode(n *Inode) // at (n.Parent, n.Name)
-	// PutInodeRecord is PutInode of what CheckInode has passed. It takes a fraction of the time, and caches nothing: it is for replicas, which
+	// PutInodeRecord is PutInode of what CheckInode has passed. It takes a fraction of the time, and takes the inode out of the cache: it is for replicas, which
 	// nobody asks for what they have just applied.
 	PutInodeRecord(parent dfs.InodeID, name string, record []byte)
 	DeleteInode(parent dfs.InodeID, name string)

@@ -53,6 +53,17 @@ func (b *writeBuffer) get(key []byte) (value []byte, written bool) {
 	return b.draining.get(key)
 }
 
+// drainFor readies db for a scan from key on: the buffer has no order to scan in. Scans of what nobody is changing do not wait.
+func (b *writeBuffer) drainFor(db *pebble.DB, key []byte) error {
+	b.mu.RLock()
+	touched := b.filling.touched[rangeOf(key)] || b.draining.touched[rangeOf(key)]
+	b.mu.RUnlock()
+	if !touched {
+		return nil
+	}
+	return b.drain(db)
+}
+
 // drain returns when db has all that was applied before the call. It waits when Pebble has to flush first.
 func (b *writeBuffer) drain(db *pebble.DB) error {
 	b.drainMu.Lock()

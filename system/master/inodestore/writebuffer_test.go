@@ -3,6 +3,7 @@ package inodestore
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -149,5 +150,23 @@ func TestDrainThatFails(t *testing.T) {
 	}
 	if got, _ := b.get([]byte("key")); string(got) != "value" {
 		t.Errorf("read %q", got)
+	}
+}
+
+// A scan leaves the buffer alone unless that has something of its directory or table.
+func TestScansDrainWhatTheyNeed(t *testing.T) {
+	s := openMem(t, vfs.NewMem())
+	defer s.Close()
+	if err := s.Apply(1, func(b Batch) { b.PutInode(&Inode{Parent: 2, Name: "a"}) }); err != nil {
+		t.Fatal(err)
+	}
+	found := 0
+	count := func(*Inode) bool { found++; return true }
+	err := errors.Join(s.List(3, "", count), s.Records(TableTTL, nil, nil, func(_, _ []byte) bool { return true }))
+	if err != nil || len(s.current.Load().buffer.filling.writes) == 0 {
+		t.Errorf("scans of other things drained the buffer: %v", err)
+	}
+	if err := s.List(2, "", count); err != nil || found != 1 {
+		t.Errorf("found %d entries, %v", found, err)
 	}
 }

@@ -2,6 +2,7 @@ package inodestore
 
 import (
 	"bytes"
+	"encoding/binary"
 	"hash/maphash"
 	"slices"
 )
@@ -40,7 +41,20 @@ func (l *writeList) reset() {
 // writeSet is a writeList with only the last write of each key, which it can find. The bytes of earlier ones stay until reset.
 type writeSet struct {
 	writeList
-	buckets []uint32 // open addressing, a power of two and at most half used: a place in writes + 1, or 0
+	buckets []uint32     // open addressing, a power of two and at most half used: a place in writes + 1, or 0
+	touched [ranges]bool // by rangeOf the keys
+}
+
+// ranges is how many directories and tables a writeSet tells apart.
+const ranges = 4096
+
+// rangeOf is the same for all keys that one scan can find: those of a directory, or of a table. It is seldom the same for others.
+func rangeOf(key []byte) int {
+	if key[0] != prefixInode {
+		return int(key[0])
+	}
+	const tables = 256
+	return tables + int(binary.BigEndian.Uint64(key[1:])%(ranges-tables-1)) // an odd number, for ids in even steps
 }
 
 var writeSeed = maphash.MakeSeed()
@@ -64,6 +78,7 @@ func (s *writeSet) set(key, value []byte, deleted bool) {
 		}
 	}
 	s.add(key, value, deleted)
+	s.touched[rangeOf(key)] = true
 	if b, last := s.bucket(key), len(s.writes)-1; *b == 0 {
 		*b = uint32(last + 1)
 	} else {
@@ -97,5 +112,6 @@ func (s *writeSet) reset() {
 		s.buckets = nil
 	}
 	clear(s.buckets)
+	clear(s.touched[:])
 	s.writeList.reset()
 }

@@ -103,25 +103,20 @@ func (m *Machine) admit(entry journal.Entry) ([]effect, error) {
 }
 
 // applyEffects puts effects into the store's batch and keeps the session table in step. It tells whether the mount table has to be derived
-// anew, which can only be done once the batch is in the store. Inodes come first, each kind in its order: an ordered store takes
-// neighbours faster, and an inode and a record never have one key.
+// anew, which can only be done once the batch is in the store.
 // m.mu is held for writing.
 func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChanged bool) {
 	for i := range effects {
 		e := &effects[i]
-		switch {
-		case e.kind == effectDeleteInode:
-			b.DeleteInode(e.parent, e.name)
-		case e.kind != effectPutInode:
-		case e.inode == nil:
-			b.PutInodeRecord(e.parent, e.name, e.value)
-		default:
-			b.PutInode(e.inode)
-		}
-	}
-	for i := range effects {
-		e := &effects[i]
 		switch e.kind {
+		case effectPutInode:
+			if e.inode == nil {
+				b.PutInodeRecord(e.parent, e.name, e.value)
+			} else {
+				b.PutInode(e.inode)
+			}
+		case effectDeleteInode:
+			b.DeleteInode(e.parent, e.name)
 		case effectPutRecord:
 			m.observeVersion(e)
 			b.PutRecord(e.table, e.key, e.value)

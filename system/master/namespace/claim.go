@@ -61,7 +61,7 @@ func (c *Claim) Release() {
 		return
 	}
 	c.e.h.Go("release-claim", func() {
-		_ = last.done.Wait(context.Background()) // it is set at the latest when the leadership ends
+		_ = last.wait(context.Background()) // it returns at the latest when the leadership ends
 		c.release()
 	})
 }

@@ -19,7 +19,8 @@ type overlay struct {
 	spare   []map[string]pendingInode // empty, of directories that had something pending; at most spareDirs
 }
 
-// spareDirs bounds the maps that are kept, so that a busy directory does not grow one anew for each entry.
+// spareDirs bounds the maps that are kept, so that a busy directory does not grow one anew for each entry. Each has room for no more than
+// was pending at once, which the bounds of batches limit.
 const spareDirs = 16
 
 // pendingInode is a proposed value (nil: deleted), and the entry that proposed it last.
@@ -84,7 +85,7 @@ func (o *overlay) openWrites(id dfs.SessionID) []dfs.InodeID {
 	return out
 }
 
-// hasChildren tells whether a directory will have entries. It costs as much as there are pending entries of dir, and
+// hasChildren tells whether a directory will have entries. It costs a pass over the map of pending entries of dir, and
 // one applied entry, or as many as are about to be deleted.
 // The base is listed without Machine's lock; the argument of Child holds for each entry of it.
 func (o *overlay) hasChildren(dir dfs.InodeID) (bool, error) {
