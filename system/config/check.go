@@ -47,6 +47,7 @@ func (l *Loaded) check() error {
 		tiers(c.Worker.Tiers),
 		when("client.replication.durable", c.Client.Replication.Durable < 1 || c.Client.Replication.Durable > maxDurable,
 			fmt.Sprintf("want 1 to %d", maxDurable)),
+		oneOf("client.consistency", c.Client.Consistency, "linearizable", "followers", "lease", "stale"),
 		parsed("client.readtype", second(dfs.ParseReadType(c.Client.ReadType))),
 		parsed("client.writetype", second(dfs.ParseWriteType(c.Client.WriteType))),
 	}

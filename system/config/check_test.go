@@ -103,6 +103,7 @@ func TestCheckTellsWhere(t *testing.T) {
 		"worker.watermark.high":      {func(c *Config) { c.Worker.Watermark.High = math.NaN() }, "(0, 1]"},
 		"worker.watermark.low":       {func(c *Config) { c.Worker.Watermark.Low = c.Worker.Watermark.High }, "below"},
 		"client.replication.durable": {func(c *Config) { c.Client.Replication.Durable = maxDurable + 1 }, "1 to 100"},
+		"client.consistency":         {func(c *Config) { c.Client.Consistency = "eventual" }, "followers"},
 		"client.readtype":            {func(c *Config) { c.Client.ReadType = "SOMETIMES" }, "CACHE_PROMOTE"},
 		"worker.http.address":        {func(c *Config) { c.Worker.HTTP.Address = "nowhere" }, "host:port"},
 		"master.block.size":          {func(c *Config) { c.Master.Block.Size = 0 }, "1MiB"},

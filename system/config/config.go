@@ -183,6 +183,7 @@ type Client struct {
 	User        string        `yaml:"user" doc:"on whose behalf; empty: the user of the process"`
 	Groups      []string      `yaml:"groups" doc:"of the user; empty: those of the process's user"`
 	ReadType    string        `yaml:"readtype" doc:"CACHE, CACHE_PROMOTE or NO_CACHE"`
+	Consistency string        `yaml:"consistency" doc:"of commands' metadata reads: linearizable, followers (the same, off the leader), lease or stale"`
 	WriteType   string        `yaml:"writetype" doc:"CACHE_THROUGH, MUST_CACHE, THROUGH or ASYNC_THROUGH"`
 	Block       ClientBlock   `yaml:"block"`
 	Replication Replication   `yaml:"replication"`
@@ -225,7 +226,7 @@ func Default() *Config {
 			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "s3-fifo", Heartbeat: time.Second, Scrub: Scrub{Rate: 16 << 20},
 		},
 		Client: Client{
-			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", WriteType: "CACHE_THROUGH",
+			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable", WriteType: "CACHE_THROUGH",
 			Replication: Replication{Durable: 1}, Timeout: 30 * time.Second, KeepAlive: 30 * time.Second, ReadAhead: 64 << 20, Local: true,
 		},
 	}

@@ -20,6 +20,8 @@ func sample(f field) (text, shown string) {
 		return "json", "json"
 	case "master.metadata.store":
 		return "heap", "heap"
+	case "client.consistency":
+		return "followers", "followers"
 	case "client.readtype":
 		return "NO_CACHE", "NO_CACHE"
 	case "worker.eviction":

@@ -2,7 +2,11 @@ package node
 
 import (
 	"context"
+	"maps"
+	"strconv"
 
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/ufs"
@@ -25,19 +29,65 @@ func newOpener(h host.Host, d drivers.Drivers, reg *metrics.Registry) *opener {
 	return o
 }
 
-// open opens a store and wraps it. The order, from the inside: count each attempt, retry, and what is left is final, so that
+// open opens a store and wraps it. The order, from the inside: count each attempt, throttle, retry, and what is left is final, so that
 // nobody above tries again what has been tried for long enough. An error to open is final too. The caller closes the store.
 func (o *opener) open(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
+	limits, options, err := limitsOf(options)
+	if err != nil {
+		return nil, err
+	}
 	s, err := o.drivers.Open(ctx, o.h, uri, options)
 	if err != nil {
 		return nil, ufs.FinalError(err)
 	}
-	return WrapStore(o.h, s, o.counters), nil
+	return wrapStore(o.h, s, o.counters, limits), nil
+}
+
+// OpenStore opens an under store as masters and workers do, for commands that need one without a cluster. The caller closes it.
+func OpenStore(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
+	return (&opener{h: h, counters: &ufs.Counters{}}).open(ctx, uri, options)
+}
+
+// Options that a mount of any kind can have: what each process may ask of its store in a second.
+const (
+	optionMaxRequests = "max_requests"
+	optionMaxRate     = "max_rate" // bytes, read and written together
+)
+
+// limitsOf takes those out of a mount's options, and gives the others, which are the driver's.
+func limitsOf(options map[string]string) (limits ufs.ThrottleOptions, others map[string]string, err error) {
+	const op = "open under store"
+	if text, set := options[optionMaxRequests]; set {
+		n, err := strconv.Atoi(text)
+		if err != nil || n <= 0 {
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want requests a second, such as 500", optionMaxRequests, text)
+		}
+		limits.RequestsPerSecond = float64(n)
+	}
+	if text, set := options[optionMaxRate]; set {
+		size, err := config.ParseSize(text)
+		if err != nil || size < dfs.PageSizeBytes { // a page has to come within a reader's patience
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes a second, 1MiB or more", optionMaxRate, text)
+		}
+		limits.BytesPerSecond = float64(size)
+	}
+	others = maps.Clone(options)
+	delete(others, optionMaxRequests)
+	delete(others, optionMaxRate)
+	return limits, others, nil
 }
 
 // WrapStore adds what every process puts around a driver. The simulator puts the same around its own.
 func WrapStore(h host.Host, s ufs.Store, c *ufs.Counters) ufs.Store {
-	return ufs.Final(ufs.Retry(h, ufs.Metrics(h, s, c), ufs.RetryOptions{}))
+	return wrapStore(h, s, c, ufs.ThrottleOptions{})
+}
+
+func wrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOptions) ufs.Store {
+	s = ufs.Metrics(h, s, c)
+	if limits != (ufs.ThrottleOptions{}) {
+		s = ufs.Throttle(h, s, limits)
+	}
+	return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{}))
 }
 
 // exportStores shows the under-store counters, two series an operation. They are read when they are asked for, and cost

@@ -179,6 +179,7 @@ func (a *app) masterRows(r *pb.ReportResponse, row func(...any)) {
 	row("state", state)
 	row("leader", r.Leader)
 	row("version", r.Version)
+	row("cluster version", fmt.Sprintf("%d; this build knows up to %d", max(r.ClusterVersion, 1), max(r.LatestVersion, 1)))
 	row("started", time.Unix(0, r.Started).Local().Format(time.DateTime))
 	row("inodes", r.Inodes)
 	row("blocks", r.Blocks)

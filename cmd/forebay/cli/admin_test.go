@@ -320,3 +320,12 @@ func TestOlderMaster(t *testing.T) {
 		}
 	}
 }
+
+// TestUpgradeWithAnOldMaster: one whose build knows of no cluster versions is named, also when it leads and could not be asked to upgrade.
+func TestUpgradeWithAnOldMaster(t *testing.T) {
+	environ := masters(t, reporter(&pb.ReportResponse{Node: "m1", LatestVersion: 2}), reporter(&pb.ReportResponse{Node: "m2", Version: "v0", Serving: true}))
+	code, _, errs := forebay(t, environ, "admin", "upgrade")
+	if code == exitOK || !strings.Contains(errs, "master m2") || !strings.Contains(errs, "restart it with the new build") {
+		t.Errorf("code %d, %s", code, errs)
+	}
+}

@@ -21,29 +21,44 @@ import (
 // backupCommand saves what the masters know. Files' contents are not in it: those lie in the under stores.
 func (a *app) backupCommand() *cobra.Command {
 	anyMaster := false
+	var options []string
 	cmd := &cobra.Command{
-		Use: "backup FILE", Short: "Save the masters' state to a file", Args: cobra.ExactArgs(1),
+		Use: "backup FILE|URI", Short: "Save the masters' state to a file, or to an under store", Args: cobra.ExactArgs(1),
 		Long: "Saves the namespace, mounts and attributes as they are at this moment, while the cluster goes on. Contents that only\n" +
 			"workers have are not in it. 'forebay admin restore' founds a new cluster from the file.",
-		Example: "  forebay admin backup /backup/forebay-$(date +%F).backup",
+		Example: "  forebay admin backup /backup/forebay-$(date +%F).backup\n" +
+			"  forebay admin backup s3://bucket/forebay-$(date +%F).backup -O access_key=K -O secret_key=S",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if _, err := os.Lstat(args[0]); !errors.Is(err, fs.ErrNotExist) {
-				return dfs.Errorf(dfs.AlreadyExists, "back up", args[0], "a backup never replaces a file: give another name")
+			last, err := a.backup(cmd.Context(), args[0], options, anyMaster)
+			if err != nil {
+				return err
 			}
-			return a.backup(cmd.Context(), args[0], anyMaster)
+			target := config.MaskURI(args[0])
+			if a.asJSON() {
+				return a.printJSON(map[string]any{"file": target, "index": last.Index, "bytes": last.TotalBytes})
+			}
+			a.printf("%s: the state at index %d, %d bytes\n", target, last.Index, last.TotalBytes)
+			return nil
 		},
 	}
 	cmd.Flags().BoolVar(&anyMaster, "any", false, "take it from the first master that answers, though it may be behind: for when no leader can be elected")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "`key=value` for the under store of a URI, as for 'fs mount'; may be repeated")
 	return cmd
 }
 
 // backup writes a temporary file beside the target, which gets its name when it is whole and on the disk.
 // Whatever ends it before that leaves no file, so that each backup with a name is one that can be restored.
-func (a *app) backup(ctx context.Context, target string, anyMaster bool) (err error) {
+func (a *app) backup(ctx context.Context, target string, options []string, anyMaster bool) (*pb.BackupChunk, error) {
 	const op = "back up"
+	if inStore(target) {
+		return a.backupToStore(ctx, target, options, anyMaster)
+	}
+	if _, err := os.Lstat(target); !errors.Is(err, fs.ErrNotExist) {
+		return nil, errBackupExists(target)
+	}
 	part, err := os.CreateTemp(filepath.Dir(target), ".forebay-*.part")
 	if err != nil {
-		return dfs.Errorf(dfs.Unavailable, op, target, "%v", err)
+		return nil, dfs.Errorf(dfs.Unavailable, op, target, "%v", err)
 	}
 	defer func() {
 		_ = part.Close()
@@ -51,16 +66,16 @@ func (a *app) backup(ctx context.Context, target string, anyMaster bool) (err er
 	}()
 	last, err := a.receiveBackup(ctx, part, anyMaster)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := keep(part, target); err != nil {
-		return localError(op, target, err)
+		return nil, localError(op, target, err)
 	}
-	if a.asJSON() {
-		return a.printJSON(map[string]any{"file": target, "index": last.Index, "bytes": last.TotalBytes})
-	}
-	a.printf("%s: the state at index %d, %d bytes\n", target, last.Index, last.TotalBytes)
-	return nil
+	return last, nil
+}
+
+func errBackupExists(target string) error {
+	return dfs.Errorf(dfs.AlreadyExists, "back up", target, "a backup never replaces a file: give another name")
 }
 
 // keep gives a whole backup its name, step by step: one that the disk did not take has none, since nobody would look at it again
@@ -144,14 +159,14 @@ func (a *app) backupFrom(ctx context.Context, m masterDoor, to io.Writer, anyMas
 
 // restoreCommand works on this machine's folders alone, before the master's first start.
 func (a *app) restoreCommand() *cobra.Command {
-	var set []string
+	var set, options []string
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Give a new master on this machine the state of a backup", Args: cobra.ExactArgs(1),
+		Use: "restore FILE|URI", Short: "Give a new master on this machine the state of a backup", Args: cobra.ExactArgs(1),
 		Long: "Fills the empty folders master.journal.dir and master.metadata.dir of this machine's configuration, for a new cluster.\n" +
 			"Run it for each of master.peers with the same file, then start them all. Never start one that was not restored: it would\n" +
 			"vote for an empty namespace.",
 		Example: "  forebay admin restore /backup/forebay.backup --config /etc/forebay/forebay.yaml && systemctl start forebay-master",
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			flags, err := settings(set)
 			if err != nil {
 				return err
@@ -160,16 +175,20 @@ func (a *app) restoreCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.restore(args[0], loaded.Config)
+			restore := func(backup io.Reader, size int64) error { return a.restore(backup, size, loaded.Config) }
+			if inStore(args[0]) {
+				return a.readFromStore(cmd.Context(), args[0], options, restore)
+			}
+			return readFromFile(args[0], restore)
 		},
 	}
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "`key=value` for the under store of a URI, as for 'fs mount'; may be repeated")
 	return cmd
 }
 
-// restore reads the file once; its checksums are compared before anything counts.
-// One that is cut off leaves folders with which a master refuses to start.
-func (a *app) restore(file string, cfg *config.Config) error {
+// readFromFile is readFromStore for this machine's files.
+func readFromFile(file string, use func(io.Reader, int64) error) error {
 	f, err := os.Open(file)
 	if err != nil {
 		kind := dfs.Unavailable
@@ -179,11 +198,19 @@ func (a *app) restore(file string, cfg *config.Config) error {
 		return dfs.Errorf(kind, "restore", file, "%v", err)
 	}
 	defer f.Close()
-	bar := a.newProgress("restore")
-	if info, err := f.Stat(); err == nil {
-		bar.expect(info.Size())
+	info, err := f.Stat()
+	if err != nil {
+		return localError("restore", file, err)
 	}
-	index, err := node.RestoreMaster(a.h, cfg, bar.reader(bufio.NewReaderSize(f, 1<<20)))
+	return use(f, info.Size())
+}
+
+// restore reads a backup once; its checksums are compared before anything counts.
+// One that is cut off leaves folders with which a master refuses to start.
+func (a *app) restore(backup io.Reader, size int64, cfg *config.Config) error {
+	bar := a.newProgress("restore")
+	bar.expect(size)
+	index, err := node.RestoreMaster(a.h, cfg, bar.reader(bufio.NewReaderSize(backup, 1<<20)))
 	bar.end()
 	if err != nil {
 		return err

@@ -187,8 +187,14 @@ func (a *app) connect() (*client.Client, error) {
 		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable), ReadaheadBytes: int64(c.ReadAhead), NotLocal: !c.Local,
 		KeepStatuses: a.mounts,
 	})
+	if other, set := consistencies[c.Consistency]; set && err == nil && !a.mounts { // POSIX rests on the leader's promises
+		a.client = a.client.Reading(other)
+	}
 	return a.client, err
 }
+
+// consistencies are the values of client.consistency beside its default.
+var consistencies = map[string]client.Consistency{"followers": client.Followers, "lease": client.Lease, "stale": client.Stale}
 
 // identity is on whose behalf to act: what is configured, or the process's user and its groups. A configured user without
 // groups has none: the process's belong to somebody else. It is a claim; what the cluster makes of it is its affair.

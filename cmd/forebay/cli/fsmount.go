@@ -19,6 +19,7 @@ func (a *app) mountCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "mount PATH URI", Short: "Add an under store to the namespace", Args: cobra.ExactArgs(2),
 		Example: "  forebay fs mount /nfs file:///mnt/nfs\n" +
+			"  forebay fs mount -O max_requests=500 -O max_rate=100MiB /gentle /mnt/busy   # a second, of each master and worker\n" +
 			"  forebay fs mount --read-only -O endpoint=http://127.0.0.1:9000 -O access_key=K -O secret_key=S /bucket s3://bucket/prefix",
 	}
 	f := cmd.Flags()
@@ -45,7 +46,7 @@ func storeOptions(path dfs.Path, options []string) (map[string]string, error) {
 	for _, option := range options {
 		key, value, ok := strings.Cut(option, "=")
 		if !ok || key == "" {
-			return nil, dfs.Errorf(dfs.InvalidArgument, "mount", string(path), "an option is key=value, not %q", key)
+			return nil, dfs.Errorf(dfs.InvalidArgument, "read the options of", string(path), "an option is key=value, not %q", key)
 		}
 		out[key] = value
 	}

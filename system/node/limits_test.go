@@ -1,0 +1,58 @@
+package node
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/hosttest"
+)
+
+// TestLimitsOfMounts: max_requests and max_rate pace a store whose driver has no options; a second's worth goes at once.
+func TestLimitsOfMounts(t *testing.T) {
+	for _, c := range []struct {
+		options map[string]string
+		want    time.Duration
+	}{
+		{nil, 0},
+		{map[string]string{"max_requests": "10"}, 3 * time.Second},
+		{map[string]string{"max_rate": "1MiB"}, 4 * time.Second},
+	} {
+		v, dir, ctx := hosttest.NewVirtual(1), t.TempDir(), context.Background()
+		err := v.Run(func() {
+			s, err := OpenStore(ctx, v, dir, c.options)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer s.Close()
+			begun := v.Now()
+			for range 40 {
+				w, err := s.Create(ctx, "f", 0o644)
+				if err == nil {
+					_, err = w.Write(make([]byte, 128<<10))
+					w.Abort()
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			}
+			if took := v.Now().Sub(begun); took.Round(time.Second) != c.want {
+				t.Errorf("%v: 40 requests with 5 MiB took %v, want %v", c.options, took, c.want)
+			}
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	for _, bad := range []string{"max_requests=0", "max_requests=many", "max_rate=1KiB", "max_rate="} {
+		key, value, _ := strings.Cut(bad, "=")
+		_, err := OpenStore(t.Context(), host.NewReal(), t.TempDir(), map[string]string{key: value})
+		if !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), bad) {
+			t.Errorf("%s: %v", bad, err)
+		}
+	}
+}
