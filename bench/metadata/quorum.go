@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -105,10 +106,11 @@ func quorumOf(ctx context.Context, cfg Config, n int) error {
 // leader is whoever served first. Another election during the measurement ends it with an error: its figures would
 // have the pause in them.
 type masters struct {
-	all    []*master.Master
-	leader *master.Master
-	tally  tally
-	dir    string
+	all     []*master.Master
+	servers []host.Server // by which followers ask the leader
+	leader  *master.Master
+	tally   tally
+	dir     string
 }
 
 // startMasters starts n of them in a folder of their own, and waits until one serves.
@@ -157,12 +159,17 @@ func loopback(n int) (members []journal.Member, err error) {
 // start makes one master with a store and a journal of its own, as a process would have them. Its store is closed with
 // it, or here when there is no master.
 func (q *masters) start(h host.Host, members []journal.Member, self journal.Member) error {
+	server, err := h.Listen("127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	q.servers = append(q.servers, server)
 	dir := filepath.Join(q.dir, self.ID)
 	store, err := inodestore.OpenPebble(h, filepath.Join(dir, "store"), inodestore.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
-	m, err := master.New(master.Config{Host: h, ID: self.ID, Address: self.Address, Store: store, Superuser: "root", Group: "root",
+	m, err := master.New(master.Config{Host: h, ID: self.ID, Address: server.Addr(), Store: store, Superuser: "root", Group: "root",
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			j, err := openMember(h, dir, members, self, sm)
 			return counted{j, &q.tally}, err
@@ -171,6 +178,8 @@ func (q *masters) start(h host.Host, members []journal.Member, self journal.Memb
 		return errors.Join(err, store.Close())
 	}
 	q.all = append(q.all, m)
+	m.RegisterServices(server)
+	server.Serve()
 	return m.Start()
 }
 
@@ -186,13 +195,14 @@ func openMember(h host.Host, dir string, members []journal.Member, self journal.
 
 // stop ends all of them and removes their folder. What they still had to write is of no use.
 func (q *masters) stop() {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	for _, s := range q.servers {
+		s.Stop(ctx)
+	}
 	var all sync.WaitGroup
 	for _, m := range q.all {
-		all.Go(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-			defer cancel()
-			_ = m.Stop(ctx)
-		})
+		all.Go(func() { _ = m.Stop(ctx) })
 	}
 	all.Wait()
 	_ = os.RemoveAll(q.dir)
@@ -245,7 +255,7 @@ const (
 	computing = 2
 )
 
-// reads measures statuses of files that the first run made, at each consistency.
+// reads measures statuses of files that the first run made, at each consistency, and linearizable ones at a follower.
 // The order is that of proto.Consistency's values. Linearizable reads wait for the quorum, and many callers share one
 // round; the others are answered from memory.
 func (q *masters) reads(ctx context.Context, cfg Config, n int) error {
@@ -253,20 +263,24 @@ func (q *masters) reads(ctx context.Context, cfg Config, n int) error {
 	for i := range statusBatch {
 		batch = append(batch, &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: fmt.Sprintf("/run0-0/sample-%08d.jpg", i%(cfg.Files/callers))}}})
 	}
-	for consistency, readers := range []int{callers, computing, computing} {
-		consistency := proto.Consistency(consistency)
-		name := fmt.Sprintf("status %s, %d masters", strings.ToLower(consistency.String()), n)
-		err := cfg.timed(name, none, func(int) (int64, error) {
+	measure := func(how string, at *master.Master, consistency proto.Consistency, readers int) error {
+		return cfg.timed(fmt.Sprintf("status %s, %d masters", how, n), none, func(int) (int64, error) {
 			return parallel(readers, statusRounds*cfg.Files/statusBatch, func() (int, error) {
-				res, err := execute(q.leader.Execute).all(ctx, &proto.OperationBatch{Operations: batch, Consistency: consistency})
+				res, err := execute(at.Execute).all(ctx, &proto.OperationBatch{Operations: batch, Consistency: consistency, AnyMaster: at != q.leader})
 				return len(res), err
 			})
 		})
-		if err != nil {
+	}
+	for consistency, readers := range []int{callers, computing, computing} {
+		consistency := proto.Consistency(consistency)
+		if err := measure(strings.ToLower(consistency.String()), q.leader, consistency, readers); err != nil {
 			return err
 		}
 	}
-	return nil
+	if n == 1 {
+		return nil
+	}
+	return measure("at a follower", q.all[(slices.Index(q.all, q.leader)+1)%n], proto.Consistency_LINEARIZABLE, callers)
 }
 
 // parallel has some callers make n calls in all, and adds up what they did.

@@ -132,6 +132,8 @@ func (u *user) connect() bool {
 	var err error
 	if u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses = u.r.s.KeepStatuses }); err != nil {
 		u.r.book.Violation("load", "client %d cannot be made: %v", u.id, err)
+	} else if u.r.s.FollowerReads && u.id%2 == 1 {
+		u.c = u.c.Reading(client.Followers)
 	}
 	return err == nil
 }

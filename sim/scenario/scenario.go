@@ -92,7 +92,8 @@ type Scenario struct {
 	Store       UnderStore     `yaml:"store,omitempty"`
 	Faults      []Fault        `yaml:"faults,omitempty"`
 
-	KeepStatuses bool `yaml:"keepStatuses,omitempty"` // clients do, as mounts have them
+	KeepStatuses  bool `yaml:"keepStatuses,omitempty"`  // clients do, as mounts have them
+	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads at followers
 
 	Paths []string `yaml:"paths,omitempty"` // rare paths of the code that are taken now and then (package host)
 

@@ -74,6 +74,7 @@ func Swarm(seed uint64, kinds []string) *Scenario {
 	if quiet {
 		s.Faults, s.Paths = nil, nil
 	}
+	s.FollowerReads = s.Masters > 1 && rng.IntN(3) == 0
 	return s
 }
 
