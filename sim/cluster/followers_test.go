@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -97,38 +96,4 @@ func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// TestFollowersKeepPromises (INV-2 of master.follower): once a follower has shown a change, a client that keeps statuses and cannot be told of it no
-// longer shows what was before. The read begins at all moments around the change.
-func TestFollowersKeepPromises(t *testing.T) {
-	for lag := time.Duration(0); lag < 200*time.Millisecond; lag = 2*lag + 100*time.Microsecond {
-		b := newBed(t, 1, Config{Masters: 3, Workers: 1})
-		b.write(0, 1)
-		var keeper *client.Client
-		b.step("keep", func(ctx context.Context) (err error) {
-			keeper, err = b.c.ClientOn(b.w.NewNode("keeper", world.NodeConfig{}), func(c *client.Config) { c.KeepStatuses = true })
-			for i := 0; i < 3 && err == nil; i++ { // the first begins the watch
-				_, err = keeper.Stat(ctx, name(0))
-				_ = b.n.Sleep(ctx, 50*time.Millisecond)
-			}
-			return err
-		})
-		b.w.Net.Cut(b.c.Masters[b.c.Leader()].Name(), "keeper")
-		mode := uint32(0o600)
-		b.step("look", func(ctx context.Context) error {
-			b.n.Go("change", func() { _ = b.k.SetAttr(ctx, name(0), client.Attributes{Mode: &mode}) })
-			_ = b.n.Sleep(ctx, lag)
-			shown, err := b.k.Reading(client.Followers).Stat(ctx, name(0))
-			if err != nil || shown.Mode != mode {
-				return err
-			}
-			soon, cancel := b.n.WithTimeout(ctx, 10*time.Millisecond)
-			defer cancel()
-			if kept, err := keeper.Stat(soon, name(0)); err == nil && kept.Mode != mode {
-				return fmt.Errorf("%v after the change a follower showed mode %o, and then a client %o", lag, mode, kept.Mode)
-			}
-			return nil
-		})
-	}
 }

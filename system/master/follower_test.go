@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -25,9 +26,9 @@ func (l *onceLeader) ReadIndex(context.Context, *proto.ReadIndexRequest) (*proto
 	return nil, rpc.ToStatus(dfs.Errorf(dfs.NotLeader, "give the read index", "", "no longer"))
 }
 
-// TestFollowerAheadOfItsIndex (INV-2): a state that is newer than the leader's word is shown only after another word. Whatever is no plain
+// TestFollowerAndItsIndex (INV-1, INV-2): a state that is older than the leader's word is not shown, and a newer one only after another word. Whatever is no plain
 // read is left to the leader.
-func TestFollowerAheadOfItsIndex(t *testing.T) {
+func TestFollowerAndItsIndex(t *testing.T) {
 	server, err := host.NewReal().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -40,14 +41,14 @@ func TestFollowerAheadOfItsIndex(t *testing.T) {
 	r.must(opMkdir("/d"))
 	plain := opStat("/d")
 	plain.GetGetStatus().Locations = false
-	ask := func(index uint64) *proto.ResultBatch {
+	ask := func(ctx context.Context, index uint64) *proto.ResultBatch {
 		leader.index.Store(index)
-		return r.m.follower.execute(t.Context(), namespace.Request{}, []*proto.Operation{plain, opStat("/d"), opMkdir("/e"), {}})
+		return r.m.follower.execute(ctx, namespace.Request{}, []*proto.Operation{plain, opStat("/d"), opMkdir("/e"), {}})
 	}
-	if got := ask(r.m.machine.AppliedIndex() - 1); !dfs.IsKind(rpc.ErrorFromProto(got.Error), dfs.Unavailable) {
+	if got := ask(t.Context(), r.m.machine.AppliedIndex()-1); !dfs.IsKind(rpc.ErrorFromProto(got.Error), dfs.Unavailable) {
 		t.Errorf("ahead of its index it answered %v", got)
 	}
-	got := ask(r.m.machine.AppliedIndex())
+	got := ask(t.Context(), r.m.machine.AppliedIndex())
 	if got.Error != nil || got.Results[0].Status.GetPath() != "/d" {
 		t.Fatalf("at its index it answered %v", got)
 	}
@@ -56,4 +57,43 @@ func TestFollowerAheadOfItsIndex(t *testing.T) {
 			t.Errorf("what is no plain read was answered with %v", res)
 		}
 	}
+	soon, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if got := ask(soon, r.m.machine.AppliedIndex()+1000); got.Error == nil {
+		t.Errorf("behind its index it answered %v", got)
+	}
+}
+
+// TestReadIndexKeepsPromises: followers get no index with a change of which a client that keeps statuses has not heard.
+func TestReadIndexKeepsPromises(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files(nil, "/f")
+		w := r.watch(0)
+		w.lease(1)
+		w.ask("/f")
+		r.start(opMode("/f", 0o600, false))
+		ask := func() (*proto.ReadIndexResponse, error) {
+			soon, cancel := r.h.WithTimeout(context.Background(), promiseLease/10)
+			defer cancel()
+			return r.m.ReadIndex(soon, nil)
+		}
+		if got, err := ask(); err == nil {
+			t.Errorf("%v was given during the recall", got)
+		}
+		w.say(&proto.WatchRequest{Acknowledged: w.hear().Number})
+		if got, err := ask(); err != nil || got.Index != r.m.machine.AppliedIndex() {
+			t.Errorf("after the recall: %v, %v", got, err)
+		}
+	})
+}
+
+// TestTransferToTheLeader: to make the leader lead is done at once, so that scripts can say whom they want.
+func TestTransferToTheLeader(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		ctx, cancel := r.h.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		if err := r.m.transfer(ctx, r.m.cfg.ID); err != nil {
+			t.Error(err)
+		}
+	})
 }

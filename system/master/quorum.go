@@ -99,6 +99,9 @@ const (
 // target lags. "any", or no name, leaves the choice to the journal. Other refusals, such as a target that is no
 // member, are told at once.
 func (m *Master) transfer(ctx context.Context, id string) error {
+	if id == m.cfg.ID {
+		return m.journal.VerifyLeader(ctx)
+	}
 	target := id
 	if id == "any" {
 		target = ""
