@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"reflect"
 	"testing"
 	"time"
 
@@ -96,4 +98,66 @@ func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// TestFollowersAnswerAsTheLeader: statuses, listings and errors are the same at both, for the owner and for a user with few rights.
+func TestFollowersAnswerAsTheLeader(t *testing.T) {
+	b := newBed(t, 1, Config{Masters: 3, Workers: 1})
+	b.step("make a tree", func(ctx context.Context) error {
+		err := errors.Join(
+			b.k.Mkdir(ctx, "/open"), b.k.Mkdir(ctx, "/open/below"), b.k.Mkdir(ctx, "/closed", client.WithMode(0o700)),
+			b.k.WriteFile(ctx, "/closed/f", data(0), client.WithMode(0o600)),
+			b.k.SetXattr(ctx, "/closed/f", "user.secret", []byte("1"), client.XattrAny),
+			b.k.Symlink(ctx, "hard", "/open/soft"),
+		)
+		_, linked := b.k.Link(ctx, "/closed/f", "/open/hard")
+		return errors.Join(err, linked)
+	})
+	paths := []dfs.Path{"/", "/open", "/open/below", "/open/hard", "/open/soft", "/open/absent", "/open/hard/below", "/closed", "/closed/f"}
+	look := func(ctx context.Context, c *client.Client, p dfs.Path) (seen []any) {
+		for s, err := range c.List(ctx, p) {
+			seen = append(seen, s, fmt.Sprint(err))
+		}
+		s, err := c.Stat(ctx, p)
+		return append(seen, s, fmt.Sprint(err))
+	}
+	b.step("compare", func(ctx context.Context) error {
+		for _, c := range []*client.Client{b.k, b.k.As(dfs.Identity{User: "guest"})} {
+			for _, p := range paths {
+				if want, got := look(ctx, c, p), look(ctx, c.Reading(client.Followers), p); !reflect.DeepEqual(got, want) {
+					t.Errorf("%s sees %s at a follower as %+v, at the leader as %+v", c.Identity().User, p, got, want)
+				}
+			}
+		}
+		return nil
+	})
+	if got, want := b.followerReads(), 4*len(paths); got != want {
+		t.Errorf("followers answered %d of %d reads", got, want)
+	}
+}
+
+// TestClientsSpreadOverFollowers: every follower gets some clients; with one master there is none, and the leader answers.
+func TestClientsSpreadOverFollowers(t *testing.T) {
+	for _, masters := range []int{1, 5} {
+		b := newBed(t, 1, Config{Masters: masters, Workers: 1})
+		b.step("ask", func(ctx context.Context) error {
+			for range 40 {
+				c, err := b.c.Client(b.n)
+				if err != nil {
+					return err
+				}
+				_, first := c.Stat(ctx, "/") // finds the leader
+				_, second := c.Reading(client.Followers).Stat(ctx, "/")
+				if err := errors.Join(first, second, c.Close()); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		for i, m := range b.c.masters {
+			if reads := m.Gauges()["follower_reads_total"](); (reads == 0) != m.Serving() {
+				t.Errorf("master %d of %d, which leads: %v, answered %v reads as a follower", i, masters, m.Serving(), reads)
+			}
+		}
+	}
 }

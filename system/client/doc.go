@@ -22,7 +22,8 @@
 // # Consistency
 //
 // Metadata reads are linearizable: they see every change that was acknowledged before they began. Reading gives a view whose reads
-// save the wait for a quorum and may miss the last moments instead.
+// save the wait for a quorum and may miss the last moments instead, or one whose reads are as strict and are answered by followers
+// (followers.go). A follower is asked once, for half a second; the retries are always the leader's.
 //
 // A client made with KeepStatuses remembers statuses that the leader has promised to tell changes of (statuses.go, watch.go).
 // They are as good as asked for at that moment: a change is answered, and seen by others, when this client has forgotten what

@@ -50,6 +50,13 @@
 // Results keep the places of their operations. Errors that rest on the namespace are settled first: what they were
 // judged on is applied, and this master still leads, or the client is sent on.
 //
+// # Masters that do not lead
+//
+// They refuse a batch with NotLeader, unless it says that any master will do. Then follower.go answers its statuses and listings with the
+// leader's own code (reader), once the leader has given a read index and that is applied here. A follower has none of the soft state: no
+// block map, no promises, no times at which under stores were looked at. An operation that needs any of it gets NotLeader by itself, and
+// the client takes it to the leader. Whoever adds a field to a status from soft state has to say so in rpc.ForAnyMaster.
+//
 // # Who may know otherwise
 //
 // Clients may keep statuses that the leader has promised to tell changes of (package promise; promises.go has the service). What

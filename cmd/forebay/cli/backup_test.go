@@ -142,3 +142,38 @@ func TestRestoreRefuses(t *testing.T) {
 		}
 	}
 }
+
+// TestBackupToAStore: an object is there, for its owner alone, when the backup is whole; otherwise the store has nothing new.
+func TestBackupToAStore(t *testing.T) {
+	for name, c := range map[string]struct {
+		master *fakeMaster
+		object string
+		more   []string
+		says   string
+	}{
+		"whole":          {sender(3, nil, "ab", "c"), "/backup", nil, "index 42, 3 bytes"},
+		"ends early":     {sender(3, nil, "ab"), "/backup", nil, "ended after 2 bytes"},
+		"no name":        {sender(3, nil, "abc"), "/", nil, "name the object"},
+		"no folder":      {sender(3, nil, "abc"), "/absent/backup", nil, "absent"},
+		"unknown option": {sender(3, nil, "abc"), "/backup", []string{"-O", "colour=blue"}, "colour"},
+		"half an option": {sender(3, nil, "abc"), "/backup", []string{"-O", "colour"}, "key=value"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			code, out, errs := forebay(t, masters(t, c.master), append([]string{"admin", "backup", "file://" + dir + c.object}, c.more...)...)
+			if (code == exitOK) != (name == "whole") || !strings.Contains(out+errs, c.says) {
+				t.Fatalf("code %d; %q should say %q", code, out+errs, c.says)
+			}
+			if code != exitOK {
+				if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+					t.Errorf("left in the store: %v, %v", left, err)
+				}
+				return
+			}
+			content, _ := os.ReadFile(dir + c.object)
+			if info, err := os.Stat(dir + c.object); err != nil || info.Mode() != 0o600 || string(content) != "abc" {
+				t.Errorf("the object is %v with %q: %v", info, content, err)
+			}
+		})
+	}
+}

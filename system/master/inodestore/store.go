@@ -9,6 +9,14 @@
 // path up costs one read for each name. Records lie in tables, each a range of its own. Both drivers have the same
 // keys and the same encoding; the heap driver has them in its file alone.
 //
+// # The way of a write in the pebble driver
+//
+//	Apply -> write buffer -> memtable -> tables
+//	         (about 256 KiB)  (64 MiB)    (durable: FlushedIndex)
+//
+// Apply returns after the first step. A lookup asks the cache of hot inodes, then each of these from left to right, and keeps what it
+// found in the cache. Apply corrects what the cache has and adds nothing to it.
+//
 // # What survives a crash
 //
 // Neither driver logs: the journal is the log. A crash takes the state back to some applied index as a whole, never to

@@ -170,3 +170,43 @@ func TestScansDrainWhatTheyNeed(t *testing.T) {
 		t.Errorf("found %d entries, %v", found, err)
 	}
 }
+
+// A crash while drains and flushes are under way leaves the state of one entry, at FlushedIndex or later; a checkpoint has what the buffer held.
+func TestCrashesBesideDrains(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s, err := OpenPebble(memHost{host.NewReal(), fs}, "/s", Options{MemTableBytes: 64 << 10})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	whole := func(s Store, least uint64) {
+		t.Helper()
+		at, stamped := s.AppliedIndex(), 0
+		err := s.Records(TableJob, nil, nil, func(_, value []byte) bool {
+			if binary.BigEndian.Uint64(value) == at {
+				stamped++
+			}
+			return true
+		})
+		if err != nil || at < least || at > 0 && stamped != 100 {
+			t.Fatalf("at entry %d, want %d or later, with %d of its 100 records: %v", at, least, stamped, err)
+		}
+	}
+	const last = 1001
+	for index := uint64(1); index <= last; index++ {
+		if stamp(t, s, index); index%97 == 0 {
+			flushed := s.FlushedIndex()
+			crashed := openMem(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+			whole(crashed, flushed)
+			_ = crashed.Close()
+		}
+	}
+	if _, err := s.Checkpoint("/checkpoint"); err != nil {
+		t.Fatal(err)
+	}
+	stamp(t, s, last+1) // stays in the buffer of the state that is given up
+	if err := s.Replace("/checkpoint"); err != nil {
+		t.Fatal(err)
+	}
+	whole(s, last)
+}

@@ -57,13 +57,25 @@
 // Evaluator.do waits for what stands in the way (a full batch, a claim), looks whether the session had this mutation
 // evaluated before, and runs the operation on a txn: it checks against the overlay and gathers effects. An error drops
 // the txn whole. Otherwise commit notes the effects in the overlay, so that the next request sees them, and adds them
-// and the answer to the open batch. The commit loop closes the batch, proposes it as one entry and starts the next.
+// and the answer to the open batch. That is due at once, unless its caller has more requests at hand (Request.More).
+// The commit loop closes a batch that is due, proposes it as one entry and starts the next.
 // The machine applies the entry in one step of the store; then the overlay lets the effects go, the leader's soft
 // state is told, and the callers who wait on their tickets are answered.
 //
 // A follower, and a leader that starts anew, have the same entries and no overlay. They decode what the leader has in
 // memory, and end with the same state: nothing in Apply looks at a clock, a random number, or anything else that is
 // not in the entry.
+//
+// # Changing what is logged
+//
+// Masters of two builds follow one journal during a rolling upgrade, and either may lead. A change that an older build would misread (a kind of
+// effect, a table that has to be kept in step with the inodes, a new meaning of a field) takes three steps:
+//
+//  1. Add a Version, and make it LatestVersion.
+//  2. Have every evaluation that writes the new thing call demandVersion first, or write the old form while Machine.Version is lower.
+//  3. Add its row to the table of cluster versions in docs/operate.md.
+//
+// Readers go on to understand the old form: an upgrade rewrites nothing.
 //
 // # Failures
 //
