@@ -130,6 +130,7 @@ type Fault struct {
 	Node  string `json:"node"`
 	Begin int64  `json:"begin"`
 	End   int64  `json:"end"`
+	Met   int64  `json:"met,omitempty"`   // the calls of a disk or a clock that it changed, or the chunks that it lost
 	Error string `json:"error,omitempty"` // why it failed, as a transfer may without a leader
 }
 

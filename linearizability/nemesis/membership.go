@@ -17,13 +17,20 @@ func (n *Nemesis) wipe(ctx context.Context, s Step, target *cluster.Node) error 
 	if err := eraseAndStart(ctx, s.For/4, target); err != nil {
 		return err
 	}
+	return n.caughtUp(target)
+}
+
+// caughtUp waits until a master has applied what the leader has committed by now.
+func (n *Nemesis) caughtUp(target *cluster.Node) error {
+	var committed uint64 // asked for once: under load a follower is always a little behind
 	return n.insist("bring "+target.Name+" up to date", func(ctx context.Context) error {
-		leader := n.Cluster.Leader(ctx)
-		if leader == nil {
+		if committed == 0 {
+			committed = n.Cluster.CommitIndex(ctx)
+		}
+		if committed == 0 {
 			return fmt.Errorf("no master leads")
 		}
-		committed := n.Cluster.Report(ctx, leader).GetCommitIndex()
-		if applied := n.Cluster.Report(ctx, target).GetAppliedIndex(); committed == 0 || applied < committed {
+		if applied := n.Cluster.Report(ctx, target).GetAppliedIndex(); applied < committed {
 			return fmt.Errorf("it has entry %d of %d", applied, committed)
 		}
 		return nil

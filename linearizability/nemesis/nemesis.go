@@ -141,6 +141,15 @@ func (n *Nemesis) do(ctx context.Context, s Step, target *cluster.Node, f *histo
 		f.Node = fmt.Sprintf("all by %v", s.Delay)
 		n.slow(s.Delay)
 		sleep(ctx, s.For)
+	case Loss:
+		f.Node = fmt.Sprintf("all by %.1f%%", 100*s.Share)
+		n.Network.Lose(s.Share, s.Seed)
+		sleep(ctx, s.For)
+		f.Met = n.Network.Lost()
+	case DiskSlow, Clock:
+		return afflict(ctx, s, target, f)
+	case DiskFull:
+		return n.fillDisk(ctx, s, target, f)
 	case Isolate:
 		f.Node = n.isolate(s, target)
 		sleep(ctx, s.For)

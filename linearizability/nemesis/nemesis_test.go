@@ -64,7 +64,7 @@ func TestEveryFaultIsHealed(t *testing.T) {
 	end()
 	killed := map[string]int{Kill: 1, Snapshot: 1, Outage: 3, Power: 3}
 	for _, fault := range Names() {
-		if fault == Wipe || fault == Replace {
+		if fault == Wipe || fault == Replace || fault == DiskFull {
 			continue // they wait for a quorum that answers: make lincheck has them
 		}
 		var before []int
@@ -91,7 +91,7 @@ func TestEveryFaultIsHealed(t *testing.T) {
 		if others != killed[fault] {
 			t.Errorf("%s replaces %d processes, want %d", fault, others, killed[fault])
 		}
-		if f.Node == "" || fault != Outage && fault != Power && fault != Slow && !strings.HasPrefix(f.Node, "m2") {
+		if f.Node == "" || fault != Outage && fault != Power && fault != Slow && fault != Loss && !strings.HasPrefix(f.Node, "m2") {
 			t.Errorf("%s is written down as of %q", fault, f.Node)
 		}
 	}

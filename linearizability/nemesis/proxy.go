@@ -9,7 +9,7 @@ import (
 )
 
 // Network is proxies on loopback before the masters' journals, one for each, through which all that masters say to each other
-// passes. A link, from one master to another, can be cut or slow.
+// passes. A link, from one master to another, can be cut or slow, and all can lose what they carry.
 //
 // A cut link holds what it is given and passes it on when it is healed, as TCP does that sends again what was lost: a master hears
 // then what was true long ago. Connections stay, and new ones are accepted, so that the two directions of one can differ.
@@ -20,6 +20,7 @@ type Network struct {
 	mu    sync.Mutex
 	links map[[2]string]*link
 	open  map[io.Closer]bool // listeners and connections
+	loss  loss
 	done  bool
 	tasks sync.WaitGroup
 }
@@ -119,10 +120,11 @@ func (n *Network) carry(from, to net.Conn, way [2]string) {
 		}
 	})
 	for c := range sent {
+		c, breaks := n.fate(c)
 		if !n.pass(way, c.at) {
 			break
 		}
-		if _, err := to.Write(c.data); err != nil {
+		if _, err := to.Write(c.data); err != nil || breaks {
 			break
 		}
 	}
@@ -184,6 +186,7 @@ func (n *Network) Heal() {
 
 // heal wakes who waits at a cut link, by closing what they wait for, and gives each link a new latch for the next cut. n.mu is held.
 func (n *Network) heal() {
+	n.loss = loss{}
 	for _, l := range n.links {
 		close(l.healed)
 		*l = link{healed: make(chan struct{})}

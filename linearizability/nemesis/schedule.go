@@ -9,7 +9,7 @@
 //
 // Processes get signals, which no process can refuse. The network is a proxy before each master's journal, through which
 // a direction can be held or slowed alone: rules of a firewall would need root, and would meet both directions of a
-// connection. Disks lose what was not synced by way of package power.
+// connection. Disks are slow, full or lose what was not synced, and clocks jump, by way of package power.
 //
 // INV-1: one fault at a time. Two of them could take a majority away, and the cluster would be right not to answer.
 //
@@ -30,20 +30,28 @@ import (
 
 // The faults.
 const (
-	Kill     = "kill"     // SIGKILL, and a start on what is left
-	Pause    = "pause"    // SIGSTOP and SIGCONT
-	Stall    = "stall"    // Pause while answers of the others are under way, which arrive just after it
-	Isolate  = "isolate"  // a minority and the others do not hear each other
-	Deaf     = "deaf"     // a master hears none of the others, and is heard
-	Mute     = "mute"     // a master is not heard, and hears
-	Slow     = "slow"     // what masters say comes late
-	Transfer = "transfer" // the leadership goes to another
-	Snapshot = "snapshot" // of a master, which is killed while it may still be at it
-	Outage   = "outage"   // all masters are killed at once
-	Power    = "power"    // an outage in which the disks lose what was not synced
-	Wipe     = "wipe"     // a master loses its disk, and starts with empty folders
-	Replace  = "replace"  // a master leaves the quorum, and comes back with empty folders
+	Kill     = "kill"      // SIGKILL, and a start on what is left
+	Pause    = "pause"     // SIGSTOP and SIGCONT
+	Stall    = "stall"     // Pause while answers of the others are under way, which arrive just after it
+	Isolate  = "isolate"   // a minority and the others do not hear each other
+	Deaf     = "deaf"      // a master hears none of the others, and is heard
+	Mute     = "mute"      // a master is not heard, and hears
+	Slow     = "slow"      // what masters say comes late
+	Transfer = "transfer"  // the leadership goes to another
+	Snapshot = "snapshot"  // of a master, which is killed while it may still be at it
+	Outage   = "outage"    // all masters are killed at once
+	Power    = "power"     // an outage in which the disks lose what was not synced
+	Wipe     = "wipe"      // a master loses its disk, and starts with empty folders
+	Replace  = "replace"   // a master leaves the quorum, and comes back with empty folders
+	Loss     = "loss"      // some of what masters say is lost
+	DiskSlow = "disk-slow" // a master's syncs take long
+	DiskFull = "disk-full" // a master can write nothing
+	Clock    = "clock"     // a master's clock jumps ahead or back, and later to the right time
 )
+
+// maxJumpMs keeps any two readings of a clock less than a session's timeout apart, with the age of a subject on top. A leader whose clock
+// jumps further ends sessions and drops the files that they were writing: a change that no client asked for, and no model has.
+const maxJumpMs = 4 * 60_000
 
 // share is how often a fault comes, among the others of a schedule.
 type share struct {
@@ -51,7 +59,10 @@ type share struct {
 	of   int
 }
 
-var faults = []share{{Kill, 4}, {Pause, 5}, {Stall, 6}, {Isolate, 4}, {Deaf, 2}, {Mute, 2}, {Slow, 2}, {Transfer, 3}, {Snapshot, 3}, {Outage, 1}, {Power, 2}, {Wipe, 2}, {Replace, 2}}
+var faults = []share{
+	{Kill, 4}, {Pause, 5}, {Stall, 6}, {Isolate, 4}, {Deaf, 2}, {Mute, 2}, {Slow, 2}, {Transfer, 3}, {Snapshot, 3}, {Outage, 1}, {Power, 2},
+	{Wipe, 2}, {Replace, 2}, {Loss, 2}, {DiskSlow, 2}, {DiskFull, 2}, {Clock, 2},
+}
 
 // Step is one fault of a schedule.
 type Step struct {
@@ -60,7 +71,10 @@ type Step struct {
 	Leader bool // it meets whoever leads then, and otherwise Node
 	Node   int
 	For    time.Duration
-	Delay  time.Duration // of Slow; half of it Stall waits for answers; of Snapshot, between the order and the kill
+	Delay  time.Duration // of Slow and DiskSlow; half of it Stall waits for answers; of Snapshot, between the order and the kill
+	Jump   time.Duration // of Clock
+	Share  float64       // of Loss
+	Seed   uint64        // of what the fault draws while it lasts
 }
 
 // Schedule gives the faults of a seed, one after the other without end. Every kind comes once before any comes again by chance.
@@ -105,6 +119,7 @@ func (s *Schedule) Next() Step {
 	return Step{
 		After: millis(200, 1200), Fault: s.choose(), Leader: s.rng.IntN(3) > 0, Node: s.rng.IntN(s.masters),
 		For: millis(100, 2500), Delay: millis(1, 100),
+		Jump: millis(-maxJumpMs, maxJumpMs), Share: 0.01 + 0.09*s.rng.Float64(), Seed: s.rng.Uint64(),
 	}
 }
 

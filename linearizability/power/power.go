@@ -4,6 +4,8 @@
 //
 // What is modelled is the worst case for contents: every write since the last sync is gone, also the size that it gave to the file. Names
 // of files stay as the process saw them, which a real file system may do too.
+//
+// While the process runs, its disk can be made slow or full and its clock can jump: see Faults.
 package power
 
 import (
@@ -33,14 +35,14 @@ type Host struct {
 
 // NewHost keeps its notes in dir, which must be on the file system of the files and is emptied first: who starts without Lose finds
 // everything that the kernel held, and has it from then on.
-func NewHost(h host.Host, dir string) (Host, error) {
+func NewHost(h host.Host, dir string, faults *Faults) (Host, error) {
 	if err := os.RemoveAll(dir); err != nil {
 		return Host{}, err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return Host{}, err
 	}
-	return Host{h, &Disk{FS: h.FS(), dir: dir, files: map[uint64]*notes{}}}, nil
+	return Host{h, &Disk{FS: h.FS(), dir: dir, faults: faults, files: map[uint64]*notes{}}}, nil
 }
 
 // FS implements host.Host.
@@ -61,7 +63,8 @@ func (h Host) FS() vfs.FS { return h.disk }
 // checkpoint gives one file two names.
 type Disk struct {
 	vfs.FS
-	dir string
+	dir    string
+	faults *Faults
 
 	mu    sync.Mutex
 	files map[uint64]*notes // by inode, whose number stays taken, since the notes have a name of the file
@@ -69,6 +72,9 @@ type Disk struct {
 
 // Create implements vfs.FS.
 func (d *Disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if err := d.faults.room(); err != nil {
+		return nil, err
+	}
 	return d.noted(d.FS.Create(name, category))
 }
 
@@ -100,14 +106,15 @@ func (d *Disk) noted(f vfs.File, err error) (vfs.File, error) {
 		}
 		d.files[st.Ino] = n
 	}
-	return &file{File: f, notes: n}, nil
+	return &file{File: f, notes: n, faults: d.faults}, nil
 }
 
 // file notes what it is about to change.
 type file struct {
 	vfs.File
-	notes *notes
-	at    int64 // of Write and Read
+	notes  *notes
+	faults *Faults
+	at     int64 // of Write and Read
 }
 
 // Read implements vfs.File.
@@ -119,6 +126,9 @@ func (f *file) Read(p []byte) (int, error) {
 
 // Write implements vfs.File.
 func (f *file) Write(p []byte) (int, error) {
+	if err := f.faults.room(); err != nil {
+		return 0, err
+	}
 	if err := f.notes.before(f.File, f.at, len(p)); err != nil {
 		return 0, err
 	}
@@ -129,6 +139,9 @@ func (f *file) Write(p []byte) (int, error) {
 
 // WriteAt implements vfs.File.
 func (f *file) WriteAt(p []byte, offset int64) (int, error) {
+	if err := f.faults.room(); err != nil {
+		return 0, err
+	}
 	if err := f.notes.before(f.File, offset, len(p)); err != nil {
 		return 0, err
 	}
@@ -136,10 +149,16 @@ func (f *file) WriteAt(p []byte, offset int64) (int, error) {
 }
 
 // Sync implements vfs.File.
-func (f *file) Sync() error { return f.notes.synced(f.File.Sync()) }
+func (f *file) Sync() error {
+	f.faults.delay()
+	return f.notes.synced(f.File.Sync())
+}
 
 // SyncData implements vfs.File.
-func (f *file) SyncData() error { return f.notes.synced(f.File.SyncData()) }
+func (f *file) SyncData() error {
+	f.faults.delay()
+	return f.notes.synced(f.File.SyncData())
+}
 
 // SyncTo implements vfs.File. What it only queues is not safe.
 func (f *file) SyncTo(length int64) (bool, error) {

@@ -28,7 +28,7 @@ func TestLose(t *testing.T) {
 	}
 	open := func(name string) vfs.File {
 		t.Helper()
-		h, err := NewHost(host.NewReal(), notes)
+		h, err := NewHost(host.NewReal(), notes, &Faults{})
 		must(err)
 		f, err := h.FS().OpenReadWrite(filepath.Join(dir, name), vfs.WriteCategoryUnspecified)
 		must(err)
@@ -65,7 +65,7 @@ func TestLose(t *testing.T) {
 	must(f.Sync())
 	want("b", "Kxpt by the kernel")
 
-	h, err := NewHost(host.NewReal(), notes)
+	h, err := NewHost(host.NewReal(), notes, &Faults{})
 	must(err)
 	f, err = h.FS().Create(filepath.Join(dir, "new"), vfs.WriteCategoryUnspecified)
 	must(err)
@@ -89,7 +89,7 @@ type machine struct {
 // start begins a life on what is there.
 func (m *machine) start() {
 	m.t.Helper()
-	h, err := NewHost(host.NewReal(), m.notes)
+	h, err := NewHost(host.NewReal(), m.notes, &Faults{})
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -182,7 +182,7 @@ func TestLikeADisk(t *testing.T) {
 // TestNotesStaySmall: notes of what was synced are dropped, so that a long life does not take the disk twice.
 func TestNotesStaySmall(t *testing.T) {
 	dir := t.TempDir()
-	h, err := NewHost(host.NewReal(), filepath.Join(dir, "notes"))
+	h, err := NewHost(host.NewReal(), filepath.Join(dir, "notes"), &Faults{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,12 @@ func masterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			h, err := power.NewHost(host.NewReal(), filepath.Join(filepath.Dir(loaded.Config.Master.Journal.Dir), power.Folder))
+			dir := filepath.Dir(loaded.Config.Master.Journal.Dir)
+			faults, err := power.OpenFaults(dir) // for as long as the process lives
+			if err != nil {
+				return err
+			}
+			h, err := power.NewHost(host.NewReal(), filepath.Join(dir, power.Folder), faults)
 			if err != nil {
 				return err
 			}
