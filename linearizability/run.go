@@ -1,6 +1,6 @@
 // Package linearizability shows on real processes and under real faults that Forebay's namespace is linearizable (contract C1),
 // that nothing is done twice (C2), and that nothing acknowledged is lost (C3). Run makes a history: a cluster of masters, clients
-// of the Go API, and a nemesis. The sub-packages have one part each:
+// of the Go API and one of the command line, and a nemesis. The sub-packages have one part each:
 //
 //	history   what happened, as a file
 //	load      the clients
@@ -20,6 +20,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -62,7 +63,7 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	}
 	began := time.Now()
 	now := func() int64 { return int64(time.Since(began)) } // of the monotonic clock
-	record := history.NewWriter(out, history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups * cfg.Clients})
+	record := history.NewWriter(out, history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups*cfg.Clients + 1})
 	err = run(ctx, cfg, dir, schedule, record, now)
 	if closed := record.Close(); closed != nil {
 		err = errors.Join(err, fmt.Errorf("write the history: %w", closed))
@@ -98,6 +99,7 @@ func run(ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule
 	go func() {
 		loaded <- load.Run(working, load.Config{
 			Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: record, Now: now, Pause: cfg.Pause,
+			CLI:     []string{cfg.Binary, "--master", strings.Join(c.Masters(), ","), "--user", "root"},
 			Connect: func(first int, notice time.Duration) (*client.Client, error) { return c.Client(beginAt(first, notice)) },
 		})
 	}()

@@ -84,6 +84,7 @@ const (
 type Op struct {
 	Do      string `json:"do"`
 	Client  int    `json:"client"`
+	CLI     bool   `json:"cli,omitempty"` // a process of the command line did it
 	Subject string `json:"subject"`
 	Path    string `json:"path,omitempty"`
 	To      string `json:"to,omitempty"`

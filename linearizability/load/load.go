@@ -47,6 +47,8 @@ type Config struct {
 	Now     func() int64 // the run's clock
 	// Pause is how long a client thinks between two operations; 0: not at all.
 	Pause time.Duration
+	// CLI is forebay with the flags that lead it to the cluster, for one more client that works through it; nil: there is none.
+	CLI []string
 }
 
 // Bounds of a subject, and times of operations.
@@ -103,6 +105,7 @@ const (
 	restless
 	stubborn
 	following // patient, and reads at followers
+	scripted  // patient, and works through the command line; its own client only makes subjects
 )
 
 // habits are those of a group, by its clients' places in it.
@@ -127,23 +130,42 @@ func Run(ctx context.Context, cfg Config) error {
 			_ = w.c.Close() // connections alone; the masters forget the sessions
 		}
 	}()
+	add := func(g *group, h habit) error {
+		id := len(workers)
+		w := &worker{group: g, id: id, habit: h, rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id)))}
+		if err := w.connect(id); err != nil {
+			return fmt.Errorf("make a client: %w", err)
+		}
+		workers = append(workers, w)
+		return nil
+	}
+	var groups []*group
 	for g := range cfg.Groups {
 		one := &group{cfg: &cfg, number: g, prefix: history.TreePrefix}
 		if g%2 == 1 {
 			one.prefix = history.KeyPrefix
 		}
+		groups = append(groups, one)
 		for place := range cfg.Clients {
-			id := len(workers)
-			w := &worker{group: one, id: id, habit: habits[place%len(habits)], rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id)))}
-			if err := w.connect(id); err != nil {
-				return fmt.Errorf("make a client: %w", err)
+			if err := add(one, habits[place%len(habits)]); err != nil {
+				return err
 			}
-			workers = append(workers, w)
+		}
+	}
+	if cfg.CLI != nil {
+		if err := add(groups[0], scripted); err != nil {
+			return err
 		}
 	}
 	var all sync.WaitGroup
 	for _, w := range workers {
-		all.Go(func() { w.run(ctx) })
+		all.Go(func() {
+			if w.habit == scripted {
+				w.runCommands(ctx, groups)
+			} else {
+				w.run(ctx)
+			}
+		})
 	}
 	all.Wait()
 	return nil

@@ -48,6 +48,7 @@ type Report struct {
 	Operations Count          `json:"operations"`
 	Trees      Count          `json:"trees"` // the operations on trees
 	Keys       Count          `json:"keys"`
+	CLI        Count          `json:"cli"` // those of both that went through the command line
 	Faults     map[string]int `json:"faults"`
 	// CheckSeconds and CheckMemoryMiB are what the verdict took. Memory is the heap that Go had from the system, history included.
 	CheckSeconds   float64   `json:"check_seconds"`
@@ -158,7 +159,7 @@ func summary(h *history.History) *Report {
 	for _, f := range h.Faults {
 		r.Faults[f.Fault]++
 	}
-	subjects := map[string]bool{}
+	subjects, byCLI := map[string]bool{}, map[string]bool{}
 	for _, o := range h.Ops {
 		kind := &r.Trees
 		if o.Subject[:len(history.KeyPrefix)] == history.KeyPrefix {
@@ -171,7 +172,12 @@ func summary(h *history.History) *Report {
 		}
 		kind.add(o)
 		r.Operations.add(o)
+		if o.CLI {
+			byCLI[o.Subject] = true
+			r.CLI.add(o)
+		}
 	}
+	r.CLI.Subjects = len(byCLI)
 	if len(h.Ops) > 0 {
 		first := slices.MinFunc(h.Ops, func(a, b *history.Op) int { return cmp.Compare(a.Call, b.Call) })
 		last := slices.MaxFunc(h.Ops, func(a, b *history.Op) int { return cmp.Compare(a.Return, b.Return) })

@@ -246,7 +246,7 @@ func printReport(to io.Writer, r *verdict.Report) {
 	for _, row := range []struct {
 		name string
 		verdict.Count
-	}{{"on trees", r.Trees}, {"on keys", r.Keys}, {"all", r.Operations}} {
+	}{{"on trees", r.Trees}, {"on keys", r.Keys}, {"all", r.Operations}, {"by the CLI", r.CLI}} {
 		fmt.Fprintf(to, "%-12s %9d %9d %9d %9d %9d\n", row.name, row.Subjects, row.All, row.OK, row.Refused, row.Unknown)
 	}
 	fmt.Fprintln(to)
