@@ -1,6 +1,7 @@
 // Package linearizability shows on real processes and under real faults that Forebay's namespace is linearizable (contract C1),
 // that nothing is done twice (C2), and that nothing acknowledged is lost (C3). Run makes a history: a cluster of masters, clients
-// of the Go API and one of the command line, and a nemesis. The sub-packages have one part each:
+// of the Go API and one of the command line, and a nemesis. Simulate makes one in the simulator.
+// The sub-packages have one part each:
 //
 //	history   what happened, as a file
 //	load      the clients
@@ -29,6 +30,7 @@ import (
 	"github.com/forebay/forebay/linearizability/load"
 	"github.com/forebay/forebay/linearizability/nemesis"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/host"
 )
 
 // Config says what to run.
@@ -98,7 +100,7 @@ func run(ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule
 	loaded := make(chan error, 1)
 	go func() {
 		loaded <- load.Run(working, load.Config{
-			Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: record, Now: now, Pause: cfg.Pause,
+			Host: host.NewReal(), Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: record, Now: now, Pause: cfg.Pause,
 			CLI:     []string{cfg.Binary, "--master", strings.Join(c.Masters(), ","), "--user", "root"},
 			Connect: func(first int, notice time.Duration) (*client.Client, error) { return c.Client(beginAt(first, notice)) },
 		})

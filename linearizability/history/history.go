@@ -1,4 +1,4 @@
-// Package history is what clients and faults did to a real cluster, as a file that people and programs read: one JSON object a
+// Package history is what clients and faults did to a cluster, as a file that people and programs read: one JSON object a
 // line. It owns the format, its writing and its strict reading. It judges nothing: package model says what may follow from what,
 // package verdict decides.
 //
@@ -33,6 +33,8 @@ type Header struct {
 	Seed    uint64 `json:"seed"`
 	Masters int    `json:"masters"`
 	Clients int    `json:"clients"`
+	// Simulated: the cluster was the simulator's, and times are virtual.
+	Simulated bool `json:"simulated,omitempty"`
 }
 
 // The answers that are no refusals. A refusal is a dfs.Kind by its name, such as "not found".

@@ -37,7 +37,7 @@ func (w *worker) runCommands(ctx context.Context, groups []*group) {
 		o, args := choose(s)
 		o.CLI = true
 		w.do(ctx, s, o, func(ctx context.Context) (string, error) { return command(ctx, w.cfg.CLI, o, args) })
-		rest(ctx, max(w.cfg.Pause, restBetweenCommands))
+		w.rest(ctx, max(w.cfg.Pause, restBetweenCommands))
 	}
 }
 

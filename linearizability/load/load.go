@@ -1,4 +1,4 @@
-// Package load is the clients of a run: they work on a real cluster, several at a time on each subject, and write down what they
+// Package load is the clients of a run: they work on a real or simulated cluster, several at a time on each subject, and write down what they
 // asked and were told. They judge nothing, and go on whatever the answers are.
 //
 // # Subjects
@@ -25,17 +25,18 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // Config is what the clients are to do.
 type Config struct {
+	Host    host.Host // on which all clients run and wait
 	Seed    uint64
 	Groups  int // of clients; every second one works on keys, the others on trees
 	Clients int // in each group
@@ -82,8 +83,8 @@ type subject struct {
 
 // over is asked before each operation and not between the parts of one: a subject may end with a few operations more than its bound,
 // one for each client of the group.
-func (s *subject) over() bool {
-	return s.ops.Load() >= maxOps || s.unknown.Load() >= maxUnknown || time.Since(s.made) >= maxAge
+func (s *subject) over(now time.Time) bool {
+	return s.ops.Load() >= maxOps || s.unknown.Load() >= maxUnknown || now.Sub(s.made) >= maxAge
 }
 
 // group is clients that work on one subject at a time. mu is held while a fresh one is being made: the others wait for it.
@@ -92,7 +93,7 @@ type group struct {
 	number int
 	prefix string
 
-	mu      sync.Mutex
+	mu      *host.Mutex
 	current *subject
 	made    int
 }
@@ -141,7 +142,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	var groups []*group
 	for g := range cfg.Groups {
-		one := &group{cfg: &cfg, number: g, prefix: history.TreePrefix}
+		one := &group{cfg: &cfg, mu: host.NewMutex(cfg.Host), number: g, prefix: history.TreePrefix}
 		if g%2 == 1 {
 			one.prefix = history.KeyPrefix
 		}
@@ -157,18 +158,18 @@ func Run(ctx context.Context, cfg Config) error {
 			return err
 		}
 	}
-	var all sync.WaitGroup
+	all := host.NewGroup(cfg.Host, 0)
 	for _, w := range workers {
-		all.Go(func() {
+		_ = all.Go(ctx, "client", func() error { // a group without a limit refuses nobody
 			if w.habit == scripted {
 				w.runCommands(ctx, groups)
 			} else {
 				w.run(ctx)
 			}
+			return nil
 		})
 	}
-	all.Wait()
-	return nil
+	return all.Wait(context.WithoutCancel(ctx))
 }
 
 // run goes on until ctx ends, whatever it is answered. A subject that cannot be made now is tried again: the pause is in subject.
@@ -185,34 +186,31 @@ func (w *worker) run(ctx context.Context) {
 			w.tree(ctx, s)
 		}
 		if w.cfg.Pause > 0 {
-			rest(ctx, w.cfg.Pause)
+			w.rest(ctx, w.cfg.Pause)
 		}
 	}
 }
 
 // rest waits, or less when ctx ends.
-func rest(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
+func (g *group) rest(ctx context.Context, d time.Duration) { _ = g.cfg.Host.Sleep(ctx, d) }
 
 // subject is the group's present one, or a fresh one in its place; nil when it could not be made now. A directory whose making had
 // no answer is never used: it may come at any time.
 func (g *group) subject(ctx context.Context, c *client.Client) *subject {
-	g.mu.Lock()
+	if g.mu.Lock(ctx) != nil {
+		return nil
+	}
 	defer g.mu.Unlock()
-	if g.current != nil && !g.current.over() {
+	if g.current != nil && !g.current.over(g.cfg.Host.Now()) {
 		return g.current
 	}
 	g.made++
-	s := &subject{name: fmt.Sprintf("%s%d-%d", g.prefix, g.number, g.made), made: time.Now()}
+	s := &subject{name: fmt.Sprintf("%s%d-%d", g.prefix, g.number, g.made), made: g.cfg.Host.Now()}
 	s.dir = dfs.Root.Join(s.name)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := g.cfg.Host.WithTimeout(ctx, patience)
 	defer cancel()
 	if err := c.Mkdir(ctx, s.dir, client.WithWriteType(dfs.WriteMustCache)); err != nil {
-		rest(ctx, restWithout)
+		g.rest(ctx, restWithout)
 		return nil
 	}
 	g.current = s
@@ -250,7 +248,7 @@ func (w *worker) limited(ctx context.Context) (context.Context, context.CancelFu
 	case w.habit == stubborn:
 		limit = stubbornWithin
 	}
-	return context.WithTimeout(ctx, limit)
+	return w.cfg.Host.WithTimeout(ctx, limit)
 }
 
 // dice is a number below 100 that chooses what to do next. Below reads it is a read.
@@ -290,7 +288,7 @@ func (w *worker) note(s *subject, o *history.Op, found string, err error) {
 		if !o.Reads() {
 			s.unknown.Add(1)
 		}
-		time.Sleep(restWithout)
+		w.rest(context.Background(), restWithout)
 		if w.habit == restless {
 			_ = w.connect(w.rng.IntN(1 << 10)) // or the old one goes on
 		}

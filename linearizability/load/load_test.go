@@ -59,7 +59,7 @@ func TestLoad(t *testing.T) {
 	done := make(chan error, 1)
 	now := clock()
 	go func() {
-		done <- Run(ctx, Config{Seed: 3, Groups: 2, Clients: 4, Connect: clientsOf(cluster.Masters(), &made), Record: record, Now: now, Pause: 100 * time.Microsecond})
+		done <- Run(ctx, Config{Host: host.NewReal(), Seed: 3, Groups: 2, Clients: 4, Connect: clientsOf(cluster.Masters(), &made), Record: record, Now: now, Pause: 100 * time.Microsecond})
 	}()
 	time.Sleep(600 * time.Millisecond) // the load's own length
 	first := made.Load()
@@ -117,7 +117,7 @@ func TestSubjectsEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	g := &group{cfg: &Config{}, number: 4, prefix: history.TreePrefix}
+	g := &group{cfg: &Config{Host: host.NewReal()}, mu: host.NewMutex(host.NewReal()), number: 4, prefix: history.TreePrefix}
 	var names []string
 	for _, end := range []func(s *subject){
 		func(s *subject) { s.ops.Store(maxOps) },
@@ -154,7 +154,7 @@ func TestClientsThatCannotBeMade(t *testing.T) {
 	broken := errors.New("no descriptors")
 	var made atomic.Int64
 	connect := clientsOf([]string{"127.0.0.1:1"}, &made)
-	err := Run(t.Context(), Config{Groups: 2, Clients: 2, Connect: func(first int, notice time.Duration) (*client.Client, error) {
+	err := Run(t.Context(), Config{Host: host.NewReal(), Groups: 2, Clients: 2, Connect: func(first int, notice time.Duration) (*client.Client, error) {
 		if first == 3 {
 			return nil, broken
 		}
@@ -177,7 +177,7 @@ func TestHabits(t *testing.T) {
 		{patient, patience, notice, 99, false}, {restless, restlessWithin, notice, 99, true}, {stubborn, stubbornWithin, noticeLate, reads - 1, false},
 	} {
 		connects := 0
-		cfg := &Config{Record: history.NewWriter(io.Discard, history.Header{}), Connect: func(_ int, within time.Duration) (*client.Client, error) {
+		cfg := &Config{Host: host.NewReal(), Record: history.NewWriter(io.Discard, history.Header{}), Connect: func(_ int, within time.Duration) (*client.Client, error) {
 			if connects++; within != tt.notice {
 				t.Errorf("habit %d: a master may be silent for %v, want %v", tt.habit, within, tt.notice)
 			}

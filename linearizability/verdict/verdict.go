@@ -41,6 +41,7 @@ type Config struct {
 // Report is the verdict, and what it is about.
 type Report struct {
 	Verdict    string         `json:"verdict"`
+	Simulated  bool           `json:"simulated,omitempty"`
 	Seed       uint64         `json:"seed"`
 	Masters    int            `json:"masters"`
 	Clients    int            `json:"clients"`
@@ -155,7 +156,7 @@ func decide(subject string, ops []*history.Op, until int64, timeout time.Duratio
 
 // summary counts.
 func summary(h *history.History) *Report {
-	r := &Report{Seed: h.Seed, Masters: h.Masters, Clients: h.Clients, Faults: map[string]int{}}
+	r := &Report{Simulated: h.Simulated, Seed: h.Seed, Masters: h.Masters, Clients: h.Clients, Faults: map[string]int{}}
 	for _, f := range h.Faults {
 		r.Faults[f.Fault]++
 	}

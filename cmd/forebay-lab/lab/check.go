@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,6 +25,9 @@ const (
 	codeViolation  = 2
 	codeNotDecided = 3
 )
+
+// simulatedPause keeps a virtual minute to seconds: no machine is in the way of simulated clients.
+const simulatedPause = 5 * time.Millisecond
 
 // verdictError is a history that did not pass.
 //
@@ -89,13 +93,14 @@ func (c *checker) flags(cmd *cobra.Command) {
 func checkRunCommand() *cobra.Command {
 	var c checker
 	var cfg linearizability.Config
-	least := 0
+	least, simulated := 0, false
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "make a history and judge it",
 		Example: `  forebay-lab check run
   forebay-lab check run --masters 5 --duration 10m --seed 7 --out /tmp/check
   forebay-lab check run --faults pause,stall --duration 5m
+  forebay-lab check run --simulated --seed 7      # in virtual time, the same history each time
   forebay-lab check run --calm --duration 10s     # without faults`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -104,6 +109,13 @@ func checkRunCommand() *cobra.Command {
 			}
 			if _, err := nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...); err != nil {
 				return err // before an older history is replaced
+			}
+			makeHistory := linearizability.Run
+			if simulated {
+				if _, err := linearizability.SimulatedSchedule(cfg); err != nil {
+					return err
+				}
+				makeHistory, cfg.Pause = linearizability.Simulate, cmp.Or(cfg.Pause, simulatedPause)
 			}
 			if cfg.Seed == 0 {
 				cfg.Seed = uint64(time.Now().UnixNano())
@@ -123,7 +135,7 @@ func checkRunCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			run := errors.Join(linearizability.Run(cmd.Context(), cfg, f), f.Close())
+			run := errors.Join(makeHistory(cmd.Context(), cfg, f), f.Close())
 			if cmd.Context().Err() != nil {
 				return run
 			}
@@ -138,8 +150,9 @@ func checkRunCommand() *cobra.Command {
 	cmd.Flags().IntVar(&cfg.Groups, "groups", 4, "groups of clients; each works on one tree or key at a time")
 	cmd.Flags().IntVar(&cfg.Clients, "clients", 4, "clients in each group")
 	cmd.Flags().DurationVar(&cfg.Duration, "duration", time.Minute, "how long to run")
-	cmd.Flags().DurationVar(&cfg.Pause, "pause", 0, "of a client between two operations")
+	cmd.Flags().DurationVar(&cfg.Pause, "pause", 0, "of a client between two operations (default: none; simulated: "+simulatedPause.String()+")")
 	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "of the faults and of what clients choose (default: the time)")
+	cmd.Flags().BoolVar(&simulated, "simulated", false, "run masters and clients in the simulator, with the faults that it has")
 	cmd.Flags().BoolVar(&cfg.Calm, "calm", false, "break nothing")
 	cmd.Flags().StringSliceVar(&cfg.Faults, "faults", nil, "kinds of faults, of "+strings.Join(nemesis.Names(), ",")+" (default: all)")
 	cmd.Flags().IntVar(&least, "least", 0, "fail with fewer operations than this")
@@ -241,6 +254,9 @@ func create(path string, write func(io.Writer) error) error {
 // "unknown" are operations without an answer, which may have taken effect or not: many of them leave the checker many
 // orders to try.
 func printReport(to io.Writer, r *verdict.Report) {
+	if r.Simulated {
+		fmt.Fprint(to, "simulated: ")
+	}
 	fmt.Fprintf(to, "%d masters, %d clients, %.1f s, seed %d\n\n", r.Masters, r.Clients, r.Seconds, r.Seed)
 	fmt.Fprintf(to, "%-12s %9s %9s %9s %9s %9s\n", "operations", "subjects", "all", "ok", "refused", "unknown")
 	for _, row := range []struct {

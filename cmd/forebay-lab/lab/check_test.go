@@ -79,3 +79,16 @@ func TestCheckRefuses(t *testing.T) {
 		}
 	}
 }
+
+// TestCheckSimulated: it needs no binary, and whoever reads its history later is told that it is not of real masters.
+func TestCheckSimulated(t *testing.T) {
+	dir := t.TempDir()
+	for _, args := range [][]string{
+		{"run", "--simulated", "--duration", "2s", "--groups", "1", "--seed", "1", "--forebay", "/none", "--out", dir},
+		{"verify", filepath.Join(dir, "history.jsonl")},
+	} {
+		if out, err := check(t, args...); err != nil || !strings.HasPrefix(out, "simulated: 3 masters") {
+			t.Errorf("%v: %v\n%s", args, err, out)
+		}
+	}
+}
