@@ -207,6 +207,7 @@ func (c *Client) mutate(ctx context.Context, op, path string, mutation *pb.Opera
 				continue
 			}
 		}
+		notePosition(ctx, result)
 		return result, mutationError(err, op, path, doubt)
 	}
 }

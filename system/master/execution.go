@@ -195,6 +195,7 @@ func (x *execution) awaitMutations() {
 		if w.result == nil {
 			w.result = w.reply()
 		}
+		w.result.Position = w.ticket.Position()
 		x.results[w.index] = w.result
 	}
 }

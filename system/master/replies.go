@@ -98,6 +98,10 @@ func (l *leadership) finish(ctx context.Context, text string) func(namespace.Out
 		if err := out.Ticket.Wait(ctx); err != nil {
 			return nil, err
 		}
-		return l.statusAnswer(out, text)(out.Ticket)
+		res, err := l.statusAnswer(out, text)(out.Ticket)
+		if err == nil {
+			res.Position = out.Ticket.Position()
+		}
+		return res, err
 	}
 }

@@ -951,6 +951,7 @@ type Result struct {
 	WorkersPartial bool        `protobuf:"varint,12,opt,name=workers_partial,json=workersPartial,proto3" json:"workers_partial,omitempty"`
 	PromisedNs     int64       `protobuf:"varint,13,opt,name=promised_ns,json=promisedNs,proto3" json:"promised_ns,omitempty"` // the status is promised for so long, from the question on; 0: it is not. Locks end after so long without a word
 	Locks          []*HeldLock `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
+	Position       uint64      `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"` // of a mutation in the journal: its entry's index << 16, plus its place in the entry; 0: not told
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1081,6 +1082,13 @@ func (x *Result) GetLocks() []*HeldLock {
 		return x.Locks
 	}
 	return nil
+}
+
+func (x *Result) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
 }
 
 type GetStatus struct {
@@ -3225,7 +3233,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\fchange_mount\x18+ \x01(\v2\x17.forebay.v1.ChangeMountH\x00R\vchangeMount\x123\n" +
 	"\tlock_file\x18, \x01(\v2\x14.forebay.v1.LockFileH\x00R\blockFile\x123\n" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFileB\x06\n" +
-	"\x04kind\"\xb0\x04\n" +
+	"\x04kind\"\xcc\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -3243,7 +3251,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fworkers_partial\x18\f \x01(\bR\x0eworkersPartial\x12\x1f\n" +
 	"\vpromised_ns\x18\r \x01(\x03R\n" +
 	"promisedNs\x12*\n" +
-	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\"\xb5\x01\n" +
+	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
+	"\bposition\x18\x0f \x01(\x04R\bposition\"\xb5\x01\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +

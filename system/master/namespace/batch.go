@@ -18,7 +18,8 @@ type batch struct {
 	after    []func()   // the leader's soft state, once applied
 	due      host.Event // set when it is to be proposed, which it never is while it is empty
 	done     host.Event
-	err      error // valid once done
+	err      error  // valid once done
+	index    uint64 // in the journal; valid once done without an error
 }
 
 func (b *batch) empty() bool { return len(b.effects) == 0 && len(b.answers) == 0 }
@@ -42,6 +43,18 @@ func (t *Ticket) Wait(ctx context.Context) error {
 		return err
 	}
 	return t.told(ctx)
+}
+
+// placeBits of a position are for the place in an entry, which is closed long before it has so many effects.
+const placeBits = 16
+
+// Position orders mutations as the journal does: by their entry, and then by their first effect in it. It may be asked once Wait has
+// returned nil. It is 0 for a replay, whose place nobody remembers, and for what needed no entry.
+func (t *Ticket) Position() uint64 {
+	if t.batch == nil || t.Replayed {
+		return 0
+	}
+	return t.batch.index<<placeBits | uint64(min(t.first, 1<<placeBits-1))
 }
 
 // Propose sends the mutation on its way without waiting for it, with all that were evaluated before it. Only requests with More need it.

@@ -69,7 +69,7 @@ func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 // the overlay lets go of a value only by the entry that proposed it last, so the order of noticing does not matter. What a
 // batch does to the leader's soft state (after) comes before its callers are woken: they see it done.
 func (e *Evaluator) await(b *batch, pending journal.Pending) {
-	_, err := pending.Wait(e.ctx)
+	index, err := pending.Wait(e.ctx)
 	e.slots.Release(1)
 	if err != nil {
 		e.m.local.Delete(entryKey{e.epoch, b.sequence})
@@ -82,6 +82,7 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 		return
 	}
 	delete(e.flying, b.sequence)
+	b.index = index
 	e.settleLocked(b)
 	e.mu.Unlock()
 	for _, f := range b.after {
