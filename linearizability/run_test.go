@@ -26,7 +26,7 @@ func TestShortRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := verdict.Check(h, verdict.Config{})
-	if r.Verdict != verdict.Linearizable || r.Trees.OK == 0 || r.Keys.OK == 0 || r.CLI.All == 0 || len(h.Faults) == 0 {
+	if r.Verdict != verdict.Linearizable || r.Trees.OK == 0 || r.Keys.OK == 0 || r.CLI.All == r.CLI.Unknown || len(h.Faults) == 0 {
 		t.Errorf("%+v", r)
 	}
 }

@@ -69,3 +69,23 @@ func TestSimulationEnds(t *testing.T) {
 		t.Errorf("a wipe: %v", err)
 	}
 }
+
+// TestPositions: in a calm cluster every change is told a position, and these give the order in which things happened, also of changes
+// that share an entry.
+func TestPositions(t *testing.T) {
+	cfg := small(3, 1100*time.Millisecond)
+	cfg.Calm, cfg.Clients, cfg.Pause = true, 12, 8*time.Millisecond
+	_, h := simulated(t, cfg)
+	behind := 0
+	for _, o := range h.Ops {
+		if changed := !o.Reads() && o.Answer == history.OK; changed != (o.Position != 0) {
+			t.Fatalf("%s has position %d", o, o.Position)
+		}
+		if uint16(o.Position) > 0 {
+			behind++
+		}
+	}
+	if r := verdict.Check(h, verdict.Config{}); r.Witnessed != r.Operations.Subjects || behind == 0 {
+		t.Errorf("%d changes lie behind others of their entry: %+v", behind, r)
+	}
+}

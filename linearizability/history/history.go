@@ -98,6 +98,8 @@ type Op struct {
 	Return  int64  `json:"return"` // when the client had its answer, or gave up
 	Answer  string `json:"answer"`
 	Found   string `json:"found,omitempty"`
+	// Position is where the master says that the journal has a change; 0: not told. No verdict rests on it.
+	Position uint64 `json:"position,omitempty"`
 }
 
 // Reads tells whether the operation changes nothing.

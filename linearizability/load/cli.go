@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// restBetweenCommands leaves the machine to the other clients: a process costs as much as a hundred of their operations.
+// restBetweenCommands leaves the machine to the other clients: a process costs far more than one of their operations.
 const restBetweenCommands = 50 * time.Millisecond
 
 // runCommands is run for the client that starts a process of the command line for each operation. It joins one group after the other.

@@ -120,6 +120,8 @@ type worker struct {
 	habit habit
 	rng   *rand.Rand
 	seq   int // of values and tokens: with id they are unique
+
+	position atomic.Uint64 // of its last change
 }
 
 // Run works until ctx ends, and returns when all clients have stopped. What is under way then is written down as without an
@@ -174,6 +176,7 @@ func Run(ctx context.Context, cfg Config) error {
 
 // run goes on until ctx ends, whatever it is answered. A subject that cannot be made now is tried again: the pause is in subject.
 func (w *worker) run(ctx context.Context) {
+	ctx = client.NotingPosition(ctx, &w.position)
 	for ctx.Err() == nil {
 		s := w.subject(ctx, w.c)
 		if s == nil {
@@ -275,6 +278,9 @@ func (w *worker) timed(ctx context.Context, s *subject, o *history.Op, ask func(
 	o.Call = w.cfg.Now()
 	found, err := ask(ctx)
 	o.Return = w.cfg.Now()
+	if err == nil && !o.Reads() {
+		o.Position = w.position.Load()
+	}
 	w.note(s, o, found, err)
 }
 

@@ -1,5 +1,6 @@
-// Package verdict decides whether a history is linearizable, and shows why not: it gives each subject to Porcupine, and makes the
-// failing part of one that is not small enough to be read. It knows no cluster.
+// Package verdict decides whether a history is linearizable, and shows why not: it replays each subject in the journal's order
+// (witness), gives those that this does not settle to Porcupine, and makes the failing part of one that is not small enough to be read.
+// It knows no cluster.
 //
 // # What a verdict is worth
 //
@@ -51,6 +52,7 @@ type Report struct {
 	Keys       Count          `json:"keys"`
 	CLI        Count          `json:"cli"` // those of both that went through the command line
 	Faults     map[string]int `json:"faults"`
+	Witnessed  int            `json:"witnessed"` // subjects that the journal's order settled; Porcupine had the others
 	// CheckSeconds and CheckMemoryMiB are what the verdict took. Memory is the heap that Go had from the system, history included.
 	CheckSeconds   float64   `json:"check_seconds"`
 	CheckMemoryMiB uint64    `json:"check_memory_mib"`
@@ -125,6 +127,12 @@ func (r *Report) judge(bySubject map[string][]*history.Op, cfg Config) {
 	for range cfg.Jobs {
 		jobs.Go(func() {
 			for subject := range next {
+				if witnessed(subject, bySubject[subject]) {
+					mu.Lock()
+					r.Witnessed++
+					mu.Unlock()
+					continue
+				}
 				result := decide(subject, bySubject[subject], forever, cfg.Timeout)
 				mu.Lock()
 				switch result {

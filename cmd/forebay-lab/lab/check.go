@@ -269,7 +269,8 @@ func printReport(to io.Writer, r *verdict.Report) {
 	for _, name := range slices.Sorted(maps.Keys(r.Faults)) {
 		fmt.Fprintf(to, "%-12s %9d\n", name, r.Faults[name])
 	}
-	fmt.Fprintf(to, "\nverdict: %s (in %.1f s and %d MiB)\n", r.Verdict, r.CheckSeconds, r.CheckMemoryMiB)
+	fmt.Fprintf(to, "\nthe witness settled %d subjects, and left %d to Porcupine\n", r.Witnessed, r.Operations.Subjects-r.Witnessed)
+	fmt.Fprintf(to, "verdict: %s (in %.1f s and %d MiB)\n", r.Verdict, r.CheckSeconds, r.CheckMemoryMiB)
 	for _, w := range r.Violations {
 		fmt.Fprintf(to, "  %s, %d operations: %s\n", w.Subject, w.Operations, w.Last)
 	}

@@ -43,7 +43,7 @@ func TestCheckExitCodes(t *testing.T) {
 		path, prints string
 		code         int
 	}{
-		"linearizable": {historyFile(t, "v=2"), "verdict: linearizable", 0},
+		"linearizable": {historyFile(t, "v=2"), "settled 1 subjects, and left 0 to Porcupine\nverdict: linearizable", 0},
 		"a stale read": {historyFile(t, "v=1"), "verdict: violation", codeViolation},
 		"no history":   {filepath.Join(t.TempDir(), "none"), "", 1},
 	} {
