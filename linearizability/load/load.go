@@ -1,4 +1,4 @@
-// Package load is the clients of a run: they work on a real cluster, several at a time on each subject, and write down what they
+// Package load is the clients of a run: they work on a real or simulated cluster, several at a time on each subject, and write down what they
 // asked and were told. They judge nothing, and go on whatever the answers are.
 //
 // # Subjects
@@ -25,17 +25,18 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // Config is what the clients are to do.
 type Config struct {
+	Host    host.Host // on which all clients run and wait
 	Seed    uint64
 	Groups  int // of clients; every second one works on keys, the others on trees
 	Clients int // in each group
@@ -47,6 +48,8 @@ type Config struct {
 	Now     func() int64 // the run's clock
 	// Pause is how long a client thinks between two operations; 0: not at all.
 	Pause time.Duration
+	// CLI is forebay with the flags that lead it to the cluster, for one more client that works through it; nil: there is none.
+	CLI []string
 }
 
 // Bounds of a subject, and times of operations.
@@ -80,8 +83,8 @@ type subject struct {
 
 // over is asked before each operation and not between the parts of one: a subject may end with a few operations more than its bound,
 // one for each client of the group.
-func (s *subject) over() bool {
-	return s.ops.Load() >= maxOps || s.unknown.Load() >= maxUnknown || time.Since(s.made) >= maxAge
+func (s *subject) over(now time.Time) bool {
+	return s.ops.Load() >= maxOps || s.unknown.Load() >= maxUnknown || now.Sub(s.made) >= maxAge
 }
 
 // group is clients that work on one subject at a time. mu is held while a fresh one is being made: the others wait for it.
@@ -90,7 +93,7 @@ type group struct {
 	number int
 	prefix string
 
-	mu      sync.Mutex
+	mu      *host.Mutex
 	current *subject
 	made    int
 }
@@ -103,6 +106,7 @@ const (
 	restless
 	stubborn
 	following // patient, and reads at followers
+	scripted  // patient, and works through the command line; its own client only makes subjects
 )
 
 // habits are those of a group, by its clients' places in it.
@@ -116,6 +120,8 @@ type worker struct {
 	habit habit
 	rng   *rand.Rand
 	seq   int // of values and tokens: with id they are unique
+
+	position atomic.Uint64 // of its last change
 }
 
 // Run works until ctx ends, and returns when all clients have stopped. What is under way then is written down as without an
@@ -127,30 +133,50 @@ func Run(ctx context.Context, cfg Config) error {
 			_ = w.c.Close() // connections alone; the masters forget the sessions
 		}
 	}()
+	add := func(g *group, h habit) error {
+		id := len(workers)
+		w := &worker{group: g, id: id, habit: h, rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id)))}
+		if err := w.connect(id); err != nil {
+			return fmt.Errorf("make a client: %w", err)
+		}
+		workers = append(workers, w)
+		return nil
+	}
+	var groups []*group
 	for g := range cfg.Groups {
-		one := &group{cfg: &cfg, number: g, prefix: history.TreePrefix}
+		one := &group{cfg: &cfg, mu: host.NewMutex(cfg.Host), number: g, prefix: history.TreePrefix}
 		if g%2 == 1 {
 			one.prefix = history.KeyPrefix
 		}
+		groups = append(groups, one)
 		for place := range cfg.Clients {
-			id := len(workers)
-			w := &worker{group: one, id: id, habit: habits[place%len(habits)], rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id)))}
-			if err := w.connect(id); err != nil {
-				return fmt.Errorf("make a client: %w", err)
+			if err := add(one, habits[place%len(habits)]); err != nil {
+				return err
 			}
-			workers = append(workers, w)
 		}
 	}
-	var all sync.WaitGroup
-	for _, w := range workers {
-		all.Go(func() { w.run(ctx) })
+	if cfg.CLI != nil {
+		if err := add(groups[0], scripted); err != nil {
+			return err
+		}
 	}
-	all.Wait()
-	return nil
+	all := host.NewGroup(cfg.Host, 0)
+	for _, w := range workers {
+		_ = all.Go(ctx, "client", func() error { // a group without a limit refuses nobody
+			if w.habit == scripted {
+				w.runCommands(ctx, groups)
+			} else {
+				w.run(ctx)
+			}
+			return nil
+		})
+	}
+	return all.Wait(context.WithoutCancel(ctx))
 }
 
 // run goes on until ctx ends, whatever it is answered. A subject that cannot be made now is tried again: the pause is in subject.
 func (w *worker) run(ctx context.Context) {
+	ctx = client.NotingPosition(ctx, &w.position)
 	for ctx.Err() == nil {
 		s := w.subject(ctx, w.c)
 		if s == nil {
@@ -163,34 +189,31 @@ func (w *worker) run(ctx context.Context) {
 			w.tree(ctx, s)
 		}
 		if w.cfg.Pause > 0 {
-			rest(ctx, w.cfg.Pause)
+			w.rest(ctx, w.cfg.Pause)
 		}
 	}
 }
 
 // rest waits, or less when ctx ends.
-func rest(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
+func (g *group) rest(ctx context.Context, d time.Duration) { _ = g.cfg.Host.Sleep(ctx, d) }
 
 // subject is the group's present one, or a fresh one in its place; nil when it could not be made now. A directory whose making had
 // no answer is never used: it may come at any time.
 func (g *group) subject(ctx context.Context, c *client.Client) *subject {
-	g.mu.Lock()
+	if g.mu.Lock(ctx) != nil {
+		return nil
+	}
 	defer g.mu.Unlock()
-	if g.current != nil && !g.current.over() {
+	if g.current != nil && !g.current.over(g.cfg.Host.Now()) {
 		return g.current
 	}
 	g.made++
-	s := &subject{name: fmt.Sprintf("%s%d-%d", g.prefix, g.number, g.made), made: time.Now()}
+	s := &subject{name: fmt.Sprintf("%s%d-%d", g.prefix, g.number, g.made), made: g.cfg.Host.Now()}
 	s.dir = dfs.Root.Join(s.name)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := g.cfg.Host.WithTimeout(ctx, patience)
 	defer cancel()
 	if err := c.Mkdir(ctx, s.dir, client.WithWriteType(dfs.WriteMustCache)); err != nil {
-		rest(ctx, restWithout)
+		g.rest(ctx, restWithout)
 		return nil
 	}
 	g.current = s
@@ -228,7 +251,7 @@ func (w *worker) limited(ctx context.Context) (context.Context, context.CancelFu
 	case w.habit == stubborn:
 		limit = stubbornWithin
 	}
-	return context.WithTimeout(ctx, limit)
+	return w.cfg.Host.WithTimeout(ctx, limit)
 }
 
 // dice is a number below 100 that chooses what to do next. Below reads it is a read.
@@ -255,6 +278,9 @@ func (w *worker) timed(ctx context.Context, s *subject, o *history.Op, ask func(
 	o.Call = w.cfg.Now()
 	found, err := ask(ctx)
 	o.Return = w.cfg.Now()
+	if err == nil && !o.Reads() {
+		o.Position = w.position.Load()
+	}
 	w.note(s, o, found, err)
 }
 
@@ -268,7 +294,7 @@ func (w *worker) note(s *subject, o *history.Op, found string, err error) {
 		if !o.Reads() {
 			s.unknown.Add(1)
 		}
-		time.Sleep(restWithout)
+		w.rest(context.Background(), restWithout)
 		if w.habit == restless {
 			_ = w.connect(w.rng.IntN(1 << 10)) // or the old one goes on
 		}
