@@ -42,13 +42,14 @@ const (
 // Its memory is bounded by MaxJobs and MaxHistory, and by about allTasks tasks and one listing's for each job.
 type Scheduler struct {
 	jobs    btree.Map[uint64, *entry]
-	nonces  map[uint64]uint64   // of jobs that are known, to their ids
-	last    uint64              // id given out
-	active  int                 // jobs that have not ended
-	open    int                 // tasks of all jobs
-	running int                 // of those, leased
-	ended   []uint64            // the oldest first
-	behind  map[uint64][]*entry // jobs that wait for another one to be done
+	nonces  map[uint64]uint64         // of jobs that are known, to their ids
+	last    uint64                    // id given out
+	active  int                       // jobs that have not ended
+	open    int                       // tasks of all jobs
+	running int                       // of those, leased
+	ended   []uint64                  // the oldest first
+	behind  map[uint64][]*entry       // jobs that wait for another one to be done
+	moving  btree.Map[uint64, *entry] // copies and moves that have not ended
 	turns   turns
 	timers  timers
 
@@ -71,6 +72,7 @@ type entry struct {
 	line    string // whose turns it takes: its user's, or clusterLine
 	offered bool   // it stands among the turns
 	waits   bool   // for another job to be done
+	trees   trees  // of one that is among the moving
 }
 
 // state of a task. Only leased and waiting ones have a time.
@@ -124,7 +126,7 @@ func (s *Scheduler) Submitted(owner *proto.Identity, nonce uint64) *proto.Job {
 // find its job also when there is no room for another one.
 //
 // ResourceExhausted: there are MaxJobs. NotFound and Conflict: it names a job to follow that is not known, or was not
-// done.
+// done. Conflict also when it overlaps another one (mayOverlap).
 func (s *Scheduler) Submit(now time.Time, spec *proto.JobSpec, roots []*proto.JobRoot, owner *proto.Identity, nonce uint64) (*proto.Job, error) {
 	if former := s.Submitted(owner, nonce); former != nil {
 		return former, nil
@@ -133,6 +135,9 @@ func (s *Scheduler) Submit(now time.Time, spec *proto.JobSpec, roots []*proto.Jo
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "submit job", "", "%d jobs have not ended: wait for some, or cancel them", s.active)
 	}
 	if err := s.mayFollow(spec.After); err != nil {
+		return nil, err
+	}
+	if err := s.mayOverlap(spec); err != nil {
 		return nil, err
 	}
 	s.last++
@@ -180,6 +185,10 @@ func (s *Scheduler) add(j *proto.Job) *entry {
 	}
 	s.active++
 	s.follow(e)
+	if t, ok := treesOf(j.Spec); ok {
+		e.trees = t
+		s.moving.Set(j.Id, e)
+	}
 	if !j.Listed {
 		e.listing = &task{JobTask: &proto.JobTask{Job: j.Id, Action: proto.JobAction_JOB_LIST}, of: e}
 	}
