@@ -68,6 +68,7 @@ func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason st
 	}
 	e.queue = nil
 	s.active--
+	s.totals.ended(state)
 	s.moving.Delete(e.job.Id)
 	s.put(e)
 	s.heldToPolicies(now, e.job)

@@ -59,7 +59,10 @@ func (s *Scheduler) whole() {
 }
 
 // put logs a job's record.
-func (s *Scheduler) put(e *entry) { s.log(jobKey(e.job.Id), e.job) }
+func (s *Scheduler) put(e *entry) {
+	s.totals.progressed(e)
+	s.log(jobKey(e.job.Id), e.job)
+}
 
 func (s *Scheduler) putTask(t *task) { s.log(taskKey(t), t.JobTask) }
 

@@ -56,6 +56,7 @@ type Scheduler struct {
 	policies *proto.PolicySet
 	leaving  []*proto.LeavingWorker // replaced as a whole
 	changes  []Change
+	totals   *Totals
 }
 
 // entry is one job.
@@ -73,6 +74,7 @@ type entry struct {
 	offered bool   // it stands among the turns
 	waits   bool   // for another job to be done
 	trees   trees  // of one that is among the moving
+	counted tally  // in the totals
 }
 
 // state of a task. Only leased and waiting ones have a time.
@@ -99,7 +101,7 @@ type task struct {
 
 // New is a service without jobs.
 func New() *Scheduler {
-	return &Scheduler{nonces: map[uint64]uint64{}, behind: map[uint64][]*entry{}, policies: &proto.PolicySet{}}
+	return &Scheduler{nonces: map[uint64]uint64{}, behind: map[uint64][]*entry{}, policies: &proto.PolicySet{}, totals: &Totals{}}
 }
 
 // ended tells whether nothing will happen to a job any more.
@@ -172,7 +174,7 @@ func (s *Scheduler) Begin(now time.Time, spec *proto.JobSpec, owner *proto.Ident
 
 // add makes a job known.
 func (s *Scheduler) add(j *proto.Job) *entry {
-	e := &entry{job: j, tasks: map[uint64]*task{}, line: j.Owner.GetUser()}
+	e := &entry{job: j, tasks: map[uint64]*task{}, line: j.Owner.GetUser(), counted: tallyOf(j)}
 	if k, err := KindOf(j.Spec.GetKind()); err == nil && k.Own {
 		e.line = clusterLine
 	}

@@ -79,7 +79,9 @@ func (j *jobs) load() error {
 	if err != nil {
 		return err
 	}
-	j.scheduler, err = job.Restore(j.l.m.h.Now(), records)
+	if j.scheduler, err = job.Restore(j.l.m.h.Now(), records); err == nil {
+		j.scheduler.CountIn(&j.l.m.jobTotals)
+	}
 	return err
 }
 

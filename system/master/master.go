@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/blockmap"
 	"github.com/forebay/forebay/system/master/namespace"
@@ -40,6 +41,8 @@ type Master struct {
 	started  time.Time
 	// promised is counted over all leaderships of this process.
 	promised promise.Counts
+	// jobTotals are, too.
+	jobTotals job.Totals
 
 	registering *host.Semaphore
 	leader      atomic.Pointer[leadership]
