@@ -30,6 +30,7 @@ const (
 	WorkerCommand_PIN           WorkerCommand_Action = 3
 	WorkerCommand_UNPIN         WorkerCommand_Action = 4
 	WorkerCommand_SET_PERSISTED WorkerCommand_Action = 5 // the under store has it now: may be evicted
+	WorkerCommand_DROP          WorkerCommand_Action = 6 // drop some blocks, if the under store has the file
 )
 
 // Enum value maps for WorkerCommand_Action.
@@ -41,6 +42,7 @@ var (
 		3: "PIN",
 		4: "UNPIN",
 		5: "SET_PERSISTED",
+		6: "DROP",
 	}
 	WorkerCommand_Action_value = map[string]int32{
 		"NONE":          0,
@@ -49,6 +51,7 @@ var (
 		"PIN":           3,
 		"UNPIN":         4,
 		"SET_PERSISTED": 5,
+		"DROP":          6,
 	}
 )
 
@@ -562,7 +565,8 @@ type WorkerCommand struct {
 	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
 	BlockSize     int64                  `protobuf:"varint,7,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
 	Mode          uint32                 `protobuf:"varint,8,opt,name=mode,proto3" json:"mode,omitempty"`
-	Staged        string                 `protobuf:"bytes,9,opt,name=staged,proto3" json:"staged,omitempty"` // where to write it: the leader renames it to ufs_path, or removes it
+	Staged        string                 `protobuf:"bytes,9,opt,name=staged,proto3" json:"staged,omitempty"`          // where to write it: the leader renames it to ufs_path, or removes it
+	Blocks        []uint32               `protobuf:"varint,10,rep,packed,name=blocks,proto3" json:"blocks,omitempty"` // with DROP
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -658,6 +662,13 @@ func (x *WorkerCommand) GetStaged() string {
 		return x.Staged
 	}
 	return ""
+}
+
+func (x *WorkerCommand) GetBlocks() []uint32 {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
 }
 
 type PersistResult struct {
@@ -876,7 +887,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\anext_ns\x18\x03 \x01(\x03R\x06nextNs\x12\x16\n" +
 	"\x06answer\x18\x04 \x01(\x04R\x06answer\x12\x18\n" +
 	"\aleaving\x18\x05 \x01(\bR\aleaving\x12%\n" +
-	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\"\xe4\x02\n" +
+	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\"\x86\x03\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -887,14 +898,17 @@ const file_blocks_proto_rawDesc = "" +
 	"\n" +
 	"block_size\x18\a \x01(\x03R\tblockSize\x12\x12\n" +
 	"\x04mode\x18\b \x01(\rR\x04mode\x12\x16\n" +
-	"\x06staged\x18\t \x01(\tR\x06staged\"P\n" +
+	"\x06staged\x18\t \x01(\tR\x06staged\x12\x16\n" +
+	"\x06blocks\x18\n" +
+	" \x03(\rR\x06blocks\"Z\n" +
 	"\x06Action\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04FREE\x10\x01\x12\v\n" +
 	"\aPERSIST\x10\x02\x12\a\n" +
 	"\x03PIN\x10\x03\x12\t\n" +
 	"\x05UNPIN\x10\x04\x12\x11\n" +
-	"\rSET_PERSISTED\x10\x05\"\xbc\x01\n" +
+	"\rSET_PERSISTED\x10\x05\x12\b\n" +
+	"\x04DROP\x10\x06\"\xbc\x01\n" +
 	"\rPersistResult\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x19\n" +

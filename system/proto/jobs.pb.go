@@ -131,6 +131,55 @@ func (JobAction) EnumDescriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{1}
 }
 
+type PendingFile_State int32
+
+const (
+	PendingFile_WAITING PendingFile_State = 0 // for its turn, or for the worker that writes it
+	PendingFile_FAILING PendingFile_State = 1 // a try has failed; it is tried again
+	PendingFile_LOST    PendingFile_State = 2 // no live worker has one of its blocks
+)
+
+// Enum value maps for PendingFile_State.
+var (
+	PendingFile_State_name = map[int32]string{
+		0: "WAITING",
+		1: "FAILING",
+		2: "LOST",
+	}
+	PendingFile_State_value = map[string]int32{
+		"WAITING": 0,
+		"FAILING": 1,
+		"LOST":    2,
+	}
+)
+
+func (x PendingFile_State) Enum() *PendingFile_State {
+	p := new(PendingFile_State)
+	*p = x
+	return p
+}
+
+func (x PendingFile_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PendingFile_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_jobs_proto_enumTypes[2].Descriptor()
+}
+
+func (PendingFile_State) Type() protoreflect.EnumType {
+	return &file_jobs_proto_enumTypes[2]
+}
+
+func (x PendingFile_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PendingFile_State.Descriptor instead.
+func (PendingFile_State) EnumDescriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{2, 0}
+}
+
 type ControlJobRequest_Action int32
 
 const (
@@ -167,11 +216,11 @@ func (x ControlJobRequest_Action) String() string {
 }
 
 func (ControlJobRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_jobs_proto_enumTypes[2].Descriptor()
+	return file_jobs_proto_enumTypes[3].Descriptor()
 }
 
 func (ControlJobRequest_Action) Type() protoreflect.EnumType {
-	return &file_jobs_proto_enumTypes[2]
+	return &file_jobs_proto_enumTypes[3]
 }
 
 func (x ControlJobRequest_Action) Number() protoreflect.EnumNumber {
@@ -180,7 +229,316 @@ func (x ControlJobRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlJobRequest_Action.Descriptor instead.
 func (ControlJobRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{18, 0}
+	return file_jobs_proto_rawDescGZIP(), []int{23, 0}
+}
+
+type PersistStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`  // a file, or a directory with all below it
+	From          uint64                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"` // next of the page before
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PersistStatusRequest) Reset() {
+	*x = PersistStatusRequest{}
+	mi := &file_jobs_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PersistStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PersistStatusRequest) ProtoMessage() {}
+
+func (x *PersistStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PersistStatusRequest.ProtoReflect.Descriptor instead.
+func (*PersistStatusRequest) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *PersistStatusRequest) GetIdentity() *Identity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *PersistStatusRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *PersistStatusRequest) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+type PersistStatusResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*PendingFile         `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // may be none, though there are further pages
+	Next          uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`  // 0: this was the last page
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PersistStatusResponse) Reset() {
+	*x = PersistStatusResponse{}
+	mi := &file_jobs_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PersistStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PersistStatusResponse) ProtoMessage() {}
+
+func (x *PersistStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PersistStatusResponse.ProtoReflect.Descriptor instead.
+func (*PersistStatusResponse) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PersistStatusResponse) GetFiles() []*PendingFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *PersistStatusResponse) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+// PendingFile is a file that is to be persisted, and is not yet.
+type PendingFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	State         PendingFile_State      `protobuf:"varint,3,opt,name=state,proto3,enum=forebay.v1.PendingFile_State" json:"state,omitempty"`
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Failures      int32                  `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"` // under this leader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingFile) Reset() {
+	*x = PendingFile{}
+	mi := &file_jobs_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingFile) ProtoMessage() {}
+
+func (x *PendingFile) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingFile.ProtoReflect.Descriptor instead.
+func (*PendingFile) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PendingFile) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *PendingFile) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *PendingFile) GetState() PendingFile_State {
+	if x != nil {
+		return x.State
+	}
+	return PendingFile_WAITING
+}
+
+func (x *PendingFile) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *PendingFile) GetFailures() int32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+type ShedRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Copies        int32                  `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"` // of each block; the file's own least and most number go before it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShedRequest) Reset() {
+	*x = ShedRequest{}
+	mi := &file_jobs_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShedRequest) ProtoMessage() {}
+
+func (x *ShedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShedRequest.ProtoReflect.Descriptor instead.
+func (*ShedRequest) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ShedRequest) GetIdentity() *Identity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *ShedRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ShedRequest) GetCopies() int32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
+type ShedResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Settled       bool                   `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"`        // no worker has a block that is not its to have
+	Missing       []uint32               `protobuf:"varint,2,rep,packed,name=missing,proto3" json:"missing,omitempty"` // the first blocks that stay in wrong places, since right ones lack them
+	Copies        int32                  `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"`          // that were gone by
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShedResponse) Reset() {
+	*x = ShedResponse{}
+	mi := &file_jobs_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShedResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShedResponse) ProtoMessage() {}
+
+func (x *ShedResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShedResponse.ProtoReflect.Descriptor instead.
+func (*ShedResponse) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ShedResponse) GetSettled() bool {
+	if x != nil {
+		return x.Settled
+	}
+	return false
+}
+
+func (x *ShedResponse) GetMissing() []uint32 {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *ShedResponse) GetCopies() int32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
 }
 
 // LeavingWorker is a worker that is to be stopped for good.
@@ -201,7 +559,7 @@ type LeavingWorker struct {
 
 func (x *LeavingWorker) Reset() {
 	*x = LeavingWorker{}
-	mi := &file_jobs_proto_msgTypes[0]
+	mi := &file_jobs_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -213,7 +571,7 @@ func (x *LeavingWorker) String() string {
 func (*LeavingWorker) ProtoMessage() {}
 
 func (x *LeavingWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[0]
+	mi := &file_jobs_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -226,7 +584,7 @@ func (x *LeavingWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeavingWorker.ProtoReflect.Descriptor instead.
 func (*LeavingWorker) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{0}
+	return file_jobs_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LeavingWorker) GetId() string {
@@ -295,7 +653,7 @@ type LeavingWorkers struct {
 
 func (x *LeavingWorkers) Reset() {
 	*x = LeavingWorkers{}
-	mi := &file_jobs_proto_msgTypes[1]
+	mi := &file_jobs_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +665,7 @@ func (x *LeavingWorkers) String() string {
 func (*LeavingWorkers) ProtoMessage() {}
 
 func (x *LeavingWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[1]
+	mi := &file_jobs_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +678,7 @@ func (x *LeavingWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeavingWorkers.ProtoReflect.Descriptor instead.
 func (*LeavingWorkers) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{1}
+	return file_jobs_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LeavingWorkers) GetWorkers() []*LeavingWorker {
@@ -341,7 +699,7 @@ type DecommissionRequest struct {
 
 func (x *DecommissionRequest) Reset() {
 	*x = DecommissionRequest{}
-	mi := &file_jobs_proto_msgTypes[2]
+	mi := &file_jobs_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +711,7 @@ func (x *DecommissionRequest) String() string {
 func (*DecommissionRequest) ProtoMessage() {}
 
 func (x *DecommissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[2]
+	mi := &file_jobs_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +724,7 @@ func (x *DecommissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissionRequest.ProtoReflect.Descriptor instead.
 func (*DecommissionRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{2}
+	return file_jobs_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DecommissionRequest) GetIdentity() *Identity {
@@ -399,7 +757,7 @@ type DecommissionResponse struct {
 
 func (x *DecommissionResponse) Reset() {
 	*x = DecommissionResponse{}
-	mi := &file_jobs_proto_msgTypes[3]
+	mi := &file_jobs_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +769,7 @@ func (x *DecommissionResponse) String() string {
 func (*DecommissionResponse) ProtoMessage() {}
 
 func (x *DecommissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[3]
+	mi := &file_jobs_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +782,7 @@ func (x *DecommissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissionResponse.ProtoReflect.Descriptor instead.
 func (*DecommissionResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{3}
+	return file_jobs_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DecommissionResponse) GetWorkers() []*LeavingWorker {
@@ -460,7 +818,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_jobs_proto_msgTypes[4]
+	mi := &file_jobs_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -472,7 +830,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[4]
+	mi := &file_jobs_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -485,7 +843,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{4}
+	return file_jobs_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Policy) GetName() string {
@@ -614,7 +972,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_jobs_proto_msgTypes[5]
+	mi := &file_jobs_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -626,7 +984,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[5]
+	mi := &file_jobs_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +997,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{5}
+	return file_jobs_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PolicySet) GetPolicies() []*Policy {
@@ -690,7 +1048,7 @@ type PoliciesRequest struct {
 
 func (x *PoliciesRequest) Reset() {
 	*x = PoliciesRequest{}
-	mi := &file_jobs_proto_msgTypes[6]
+	mi := &file_jobs_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +1060,7 @@ func (x *PoliciesRequest) String() string {
 func (*PoliciesRequest) ProtoMessage() {}
 
 func (x *PoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[6]
+	mi := &file_jobs_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +1073,7 @@ func (x *PoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesRequest.ProtoReflect.Descriptor instead.
 func (*PoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{6}
+	return file_jobs_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PoliciesRequest) GetIdentity() *Identity {
@@ -762,7 +1120,7 @@ type PoliciesResponse struct {
 
 func (x *PoliciesResponse) Reset() {
 	*x = PoliciesResponse{}
-	mi := &file_jobs_proto_msgTypes[7]
+	mi := &file_jobs_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +1132,7 @@ func (x *PoliciesResponse) String() string {
 func (*PoliciesResponse) ProtoMessage() {}
 
 func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[7]
+	mi := &file_jobs_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +1145,7 @@ func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesResponse.ProtoReflect.Descriptor instead.
 func (*PoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{7}
+	return file_jobs_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PoliciesResponse) GetSet() *PolicySet {
@@ -800,10 +1158,10 @@ func (x *PoliciesResponse) GetSet() *PolicySet {
 // JobSpec is what a user asks for.
 type JobSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                      // load, free, persist, replicate, copy, move, check
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                      // load, free, persist, replicate, balance, copy, move, check
 	Paths         []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                    // files, directories with all below them, or patterns
 	Target        string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                  // copy, move: where the source is afterwards
-	Replicas      int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // load, replicate: workers that are to have each block; 0: the file's own minimum, or one
+	Replicas      int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // load, replicate, balance: workers that are to have each block; 0: the file's own minimum, or one
 	MetadataOnly  bool                   `protobuf:"varint,5,opt,name=metadata_only,json=metadataOnly,proto3" json:"metadata_only,omitempty"` // load
 	DryRun        bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                   // copy, move: compare and count, change nothing
 	Force         bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // free: pinned files too
@@ -821,7 +1179,7 @@ type JobSpec struct {
 
 func (x *JobSpec) Reset() {
 	*x = JobSpec{}
-	mi := &file_jobs_proto_msgTypes[8]
+	mi := &file_jobs_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +1191,7 @@ func (x *JobSpec) String() string {
 func (*JobSpec) ProtoMessage() {}
 
 func (x *JobSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[8]
+	mi := &file_jobs_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +1204,7 @@ func (x *JobSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSpec.ProtoReflect.Descriptor instead.
 func (*JobSpec) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{8}
+	return file_jobs_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *JobSpec) GetKind() string {
@@ -965,7 +1323,7 @@ type JobRoot struct {
 
 func (x *JobRoot) Reset() {
 	*x = JobRoot{}
-	mi := &file_jobs_proto_msgTypes[9]
+	mi := &file_jobs_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1335,7 @@ func (x *JobRoot) String() string {
 func (*JobRoot) ProtoMessage() {}
 
 func (x *JobRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[9]
+	mi := &file_jobs_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1348,7 @@ func (x *JobRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRoot.ProtoReflect.Descriptor instead.
 func (*JobRoot) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{9}
+	return file_jobs_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *JobRoot) GetPath() string {
@@ -1025,7 +1383,7 @@ type JobCounts struct {
 
 func (x *JobCounts) Reset() {
 	*x = JobCounts{}
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1395,7 @@ func (x *JobCounts) String() string {
 func (*JobCounts) ProtoMessage() {}
 
 func (x *JobCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1408,7 @@ func (x *JobCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCounts.ProtoReflect.Descriptor instead.
 func (*JobCounts) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{10}
+	return file_jobs_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *JobCounts) GetFound() int64 {
@@ -1128,7 +1486,7 @@ type JobRange struct {
 
 func (x *JobRange) Reset() {
 	*x = JobRange{}
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1498,7 @@ func (x *JobRange) String() string {
 func (*JobRange) ProtoMessage() {}
 
 func (x *JobRange) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1511,7 @@ func (x *JobRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRange.ProtoReflect.Descriptor instead.
 func (*JobRange) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{11}
+	return file_jobs_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *JobRange) GetRoot() uint32 {
@@ -1205,7 +1563,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1575,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1588,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{12}
+	return file_jobs_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Job) GetId() uint64 {
@@ -1385,7 +1743,7 @@ type JobTask struct {
 
 func (x *JobTask) Reset() {
 	*x = JobTask{}
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1755,7 @@ func (x *JobTask) String() string {
 func (*JobTask) ProtoMessage() {}
 
 func (x *JobTask) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1768,7 @@ func (x *JobTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobTask.ProtoReflect.Descriptor instead.
 func (*JobTask) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{13}
+	return file_jobs_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JobTask) GetJob() uint64 {
@@ -1494,7 +1852,7 @@ type SubmitJobRequest struct {
 
 func (x *SubmitJobRequest) Reset() {
 	*x = SubmitJobRequest{}
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1506,7 +1864,7 @@ func (x *SubmitJobRequest) String() string {
 func (*SubmitJobRequest) ProtoMessage() {}
 
 func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1519,7 +1877,7 @@ func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitJobRequest.ProtoReflect.Descriptor instead.
 func (*SubmitJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{14}
+	return file_jobs_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SubmitJobRequest) GetSpec() *JobSpec {
@@ -1555,7 +1913,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1925,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1938,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{15}
+	return file_jobs_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListJobsRequest) GetIdentity() *Identity {
@@ -1621,7 +1979,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1633,7 +1991,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1646,7 +2004,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{16}
+	return file_jobs_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -1673,7 +2031,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +2043,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +2056,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{17}
+	return file_jobs_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetJobRequest) GetIdentity() *Identity {
@@ -1726,7 +2084,7 @@ type ControlJobRequest struct {
 
 func (x *ControlJobRequest) Reset() {
 	*x = ControlJobRequest{}
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1738,7 +2096,7 @@ func (x *ControlJobRequest) String() string {
 func (*ControlJobRequest) ProtoMessage() {}
 
 func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1751,7 +2109,7 @@ func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlJobRequest.ProtoReflect.Descriptor instead.
 func (*ControlJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{18}
+	return file_jobs_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ControlJobRequest) GetIdentity() *Identity {
@@ -1786,7 +2144,7 @@ type LeaseTaskRequest struct {
 
 func (x *LeaseTaskRequest) Reset() {
 	*x = LeaseTaskRequest{}
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1798,7 +2156,7 @@ func (x *LeaseTaskRequest) String() string {
 func (*LeaseTaskRequest) ProtoMessage() {}
 
 func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1811,7 +2169,7 @@ func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskRequest.ProtoReflect.Descriptor instead.
 func (*LeaseTaskRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{19}
+	return file_jobs_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LeaseTaskRequest) GetExecutor() string {
@@ -1848,7 +2206,7 @@ type LeaseTaskResponse struct {
 
 func (x *LeaseTaskResponse) Reset() {
 	*x = LeaseTaskResponse{}
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +2218,7 @@ func (x *LeaseTaskResponse) String() string {
 func (*LeaseTaskResponse) ProtoMessage() {}
 
 func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +2231,7 @@ func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskResponse.ProtoReflect.Descriptor instead.
 func (*LeaseTaskResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{20}
+	return file_jobs_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LeaseTaskResponse) GetTask() *JobTask {
@@ -1934,7 +2292,7 @@ type ReportTaskRequest struct {
 
 func (x *ReportTaskRequest) Reset() {
 	*x = ReportTaskRequest{}
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2304,7 @@ func (x *ReportTaskRequest) String() string {
 func (*ReportTaskRequest) ProtoMessage() {}
 
 func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2317,7 @@ func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReportTaskRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{21}
+	return file_jobs_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReportTaskRequest) GetExecutor() string {
@@ -2070,7 +2428,7 @@ type ReportTaskResponse struct {
 
 func (x *ReportTaskResponse) Reset() {
 	*x = ReportTaskResponse{}
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2440,7 @@ func (x *ReportTaskResponse) String() string {
 func (*ReportTaskResponse) ProtoMessage() {}
 
 func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2453,7 @@ func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskResponse.ProtoReflect.Descriptor instead.
 func (*ReportTaskResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{22}
+	return file_jobs_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReportTaskResponse) GetRevoked() bool {
@@ -2118,7 +2476,32 @@ const file_jobs_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
 	"jobs.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"\xc1\x01\n" +
+	"forebay.v1\x1a\fcommon.proto\"p\n" +
+	"\x14PersistStatusRequest\x120\n" +
+	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\x04R\x04from\"Z\n" +
+	"\x15PersistStatusResponse\x12-\n" +
+	"\x05files\x18\x01 \x03(\v2\x17.forebay.v1.PendingFileR\x05files\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04next\"\xcf\x01\n" +
+	"\vPendingFile\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
+	"\x06length\x18\x02 \x01(\x03R\x06length\x123\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x1d.forebay.v1.PendingFile.StateR\x05state\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1a\n" +
+	"\bfailures\x18\x05 \x01(\x05R\bfailures\"+\n" +
+	"\x05State\x12\v\n" +
+	"\aWAITING\x10\x00\x12\v\n" +
+	"\aFAILING\x10\x01\x12\b\n" +
+	"\x04LOST\x10\x02\"k\n" +
+	"\vShedRequest\x120\n" +
+	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
+	"\x06copies\x18\x03 \x01(\x05R\x06copies\"Z\n" +
+	"\fShedResponse\x12\x18\n" +
+	"\asettled\x18\x01 \x01(\bR\asettled\x12\x18\n" +
+	"\amissing\x18\x02 \x03(\rR\amissing\x12\x16\n" +
+	"\x06copies\x18\x03 \x01(\x05R\x06copies\"\xc1\x01\n" +
 	"\rLeavingWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -2314,7 +2697,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\bJOB_LIST\x10\x01\x12\x0e\n" +
 	"\n" +
 	"JOB_FINISH\x10\x02\x12\r\n" +
-	"\tJOB_PRUNE\x10\x032\x99\x04\n" +
+	"\tJOB_PRUNE\x10\x032\xaa\x05\n" +
 	"\x04Jobs\x127\n" +
 	"\x06Submit\x12\x1c.forebay.v1.SubmitJobRequest\x1a\x0f.forebay.v1.Job\x12A\n" +
 	"\x04List\x12\x1b.forebay.v1.ListJobsRequest\x1a\x1c.forebay.v1.ListJobsResponse\x121\n" +
@@ -2323,7 +2706,9 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05Lease\x12\x1c.forebay.v1.LeaseTaskRequest\x1a\x1d.forebay.v1.LeaseTaskResponse\x12G\n" +
 	"\x06Report\x12\x1d.forebay.v1.ReportTaskRequest\x1a\x1e.forebay.v1.ReportTaskResponse\x12E\n" +
 	"\bPolicies\x12\x1b.forebay.v1.PoliciesRequest\x1a\x1c.forebay.v1.PoliciesResponse\x12Q\n" +
-	"\fDecommission\x12\x1f.forebay.v1.DecommissionRequest\x1a .forebay.v1.DecommissionResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\fDecommission\x12\x1f.forebay.v1.DecommissionRequest\x1a .forebay.v1.DecommissionResponse\x12T\n" +
+	"\rPersistStatus\x12 .forebay.v1.PersistStatusRequest\x1a!.forebay.v1.PersistStatusResponse\x129\n" +
+	"\x04Shed\x12\x17.forebay.v1.ShedRequest\x1a\x18.forebay.v1.ShedResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_jobs_proto_rawDescOnce sync.Once
@@ -2337,91 +2722,105 @@ func file_jobs_proto_rawDescGZIP() []byte {
 	return file_jobs_proto_rawDescData
 }
 
-var file_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_jobs_proto_goTypes = []any{
 	(JobState)(0),                 // 0: forebay.v1.JobState
 	(JobAction)(0),                // 1: forebay.v1.JobAction
-	(ControlJobRequest_Action)(0), // 2: forebay.v1.ControlJobRequest.Action
-	(*LeavingWorker)(nil),         // 3: forebay.v1.LeavingWorker
-	(*LeavingWorkers)(nil),        // 4: forebay.v1.LeavingWorkers
-	(*DecommissionRequest)(nil),   // 5: forebay.v1.DecommissionRequest
-	(*DecommissionResponse)(nil),  // 6: forebay.v1.DecommissionResponse
-	(*Policy)(nil),                // 7: forebay.v1.Policy
-	(*PolicySet)(nil),             // 8: forebay.v1.PolicySet
-	(*PoliciesRequest)(nil),       // 9: forebay.v1.PoliciesRequest
-	(*PoliciesResponse)(nil),      // 10: forebay.v1.PoliciesResponse
-	(*JobSpec)(nil),               // 11: forebay.v1.JobSpec
-	(*JobRoot)(nil),               // 12: forebay.v1.JobRoot
-	(*JobCounts)(nil),             // 13: forebay.v1.JobCounts
-	(*JobRange)(nil),              // 14: forebay.v1.JobRange
-	(*Job)(nil),                   // 15: forebay.v1.Job
-	(*JobTask)(nil),               // 16: forebay.v1.JobTask
-	(*SubmitJobRequest)(nil),      // 17: forebay.v1.SubmitJobRequest
-	(*ListJobsRequest)(nil),       // 18: forebay.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),      // 19: forebay.v1.ListJobsResponse
-	(*GetJobRequest)(nil),         // 20: forebay.v1.GetJobRequest
-	(*ControlJobRequest)(nil),     // 21: forebay.v1.ControlJobRequest
-	(*LeaseTaskRequest)(nil),      // 22: forebay.v1.LeaseTaskRequest
-	(*LeaseTaskResponse)(nil),     // 23: forebay.v1.LeaseTaskResponse
-	(*ReportTaskRequest)(nil),     // 24: forebay.v1.ReportTaskRequest
-	(*ReportTaskResponse)(nil),    // 25: forebay.v1.ReportTaskResponse
-	(*Identity)(nil),              // 26: forebay.v1.Identity
-	(*Error)(nil),                 // 27: forebay.v1.Error
+	(PendingFile_State)(0),        // 2: forebay.v1.PendingFile.State
+	(ControlJobRequest_Action)(0), // 3: forebay.v1.ControlJobRequest.Action
+	(*PersistStatusRequest)(nil),  // 4: forebay.v1.PersistStatusRequest
+	(*PersistStatusResponse)(nil), // 5: forebay.v1.PersistStatusResponse
+	(*PendingFile)(nil),           // 6: forebay.v1.PendingFile
+	(*ShedRequest)(nil),           // 7: forebay.v1.ShedRequest
+	(*ShedResponse)(nil),          // 8: forebay.v1.ShedResponse
+	(*LeavingWorker)(nil),         // 9: forebay.v1.LeavingWorker
+	(*LeavingWorkers)(nil),        // 10: forebay.v1.LeavingWorkers
+	(*DecommissionRequest)(nil),   // 11: forebay.v1.DecommissionRequest
+	(*DecommissionResponse)(nil),  // 12: forebay.v1.DecommissionResponse
+	(*Policy)(nil),                // 13: forebay.v1.Policy
+	(*PolicySet)(nil),             // 14: forebay.v1.PolicySet
+	(*PoliciesRequest)(nil),       // 15: forebay.v1.PoliciesRequest
+	(*PoliciesResponse)(nil),      // 16: forebay.v1.PoliciesResponse
+	(*JobSpec)(nil),               // 17: forebay.v1.JobSpec
+	(*JobRoot)(nil),               // 18: forebay.v1.JobRoot
+	(*JobCounts)(nil),             // 19: forebay.v1.JobCounts
+	(*JobRange)(nil),              // 20: forebay.v1.JobRange
+	(*Job)(nil),                   // 21: forebay.v1.Job
+	(*JobTask)(nil),               // 22: forebay.v1.JobTask
+	(*SubmitJobRequest)(nil),      // 23: forebay.v1.SubmitJobRequest
+	(*ListJobsRequest)(nil),       // 24: forebay.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),      // 25: forebay.v1.ListJobsResponse
+	(*GetJobRequest)(nil),         // 26: forebay.v1.GetJobRequest
+	(*ControlJobRequest)(nil),     // 27: forebay.v1.ControlJobRequest
+	(*LeaseTaskRequest)(nil),      // 28: forebay.v1.LeaseTaskRequest
+	(*LeaseTaskResponse)(nil),     // 29: forebay.v1.LeaseTaskResponse
+	(*ReportTaskRequest)(nil),     // 30: forebay.v1.ReportTaskRequest
+	(*ReportTaskResponse)(nil),    // 31: forebay.v1.ReportTaskResponse
+	(*Identity)(nil),              // 32: forebay.v1.Identity
+	(*Error)(nil),                 // 33: forebay.v1.Error
 }
 var file_jobs_proto_depIdxs = []int32{
-	3,  // 0: forebay.v1.LeavingWorkers.workers:type_name -> forebay.v1.LeavingWorker
-	26, // 1: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
-	3,  // 2: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.LeavingWorker
-	7,  // 3: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
-	26, // 4: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
-	26, // 5: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
-	7,  // 6: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
-	8,  // 7: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
-	11, // 8: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
-	12, // 9: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
-	26, // 10: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
-	0,  // 11: forebay.v1.Job.state:type_name -> forebay.v1.JobState
-	13, // 12: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
-	14, // 13: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
-	1,  // 14: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
-	14, // 15: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
-	11, // 16: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
-	26, // 17: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
-	26, // 18: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
-	15, // 19: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
-	26, // 20: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
-	26, // 21: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
-	2,  // 22: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
-	16, // 23: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
-	15, // 24: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
-	7,  // 25: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
-	13, // 26: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
-	27, // 27: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
-	16, // 28: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
-	14, // 29: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
-	14, // 30: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
-	17, // 31: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
-	18, // 32: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
-	20, // 33: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
-	21, // 34: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
-	22, // 35: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
-	24, // 36: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
-	9,  // 37: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
-	5,  // 38: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
-	15, // 39: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
-	19, // 40: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
-	15, // 41: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
-	15, // 42: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
-	23, // 43: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
-	25, // 44: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
-	10, // 45: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
-	6,  // 46: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
-	39, // [39:47] is the sub-list for method output_type
-	31, // [31:39] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	32, // 0: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
+	6,  // 1: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
+	2,  // 2: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
+	32, // 3: forebay.v1.ShedRequest.identity:type_name -> forebay.v1.Identity
+	9,  // 4: forebay.v1.LeavingWorkers.workers:type_name -> forebay.v1.LeavingWorker
+	32, // 5: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
+	9,  // 6: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.LeavingWorker
+	13, // 7: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
+	32, // 8: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
+	32, // 9: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
+	13, // 10: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
+	14, // 11: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
+	17, // 12: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
+	18, // 13: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
+	32, // 14: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
+	0,  // 15: forebay.v1.Job.state:type_name -> forebay.v1.JobState
+	19, // 16: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
+	20, // 17: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
+	1,  // 18: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
+	20, // 19: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
+	17, // 20: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
+	32, // 21: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
+	32, // 22: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
+	21, // 23: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
+	32, // 24: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
+	32, // 25: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
+	3,  // 26: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
+	22, // 27: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
+	21, // 28: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
+	13, // 29: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
+	19, // 30: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
+	33, // 31: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
+	22, // 32: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
+	20, // 33: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
+	20, // 34: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
+	23, // 35: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
+	24, // 36: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
+	26, // 37: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
+	27, // 38: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
+	28, // 39: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
+	30, // 40: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
+	15, // 41: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
+	11, // 42: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
+	4,  // 43: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
+	7,  // 44: forebay.v1.Jobs.Shed:input_type -> forebay.v1.ShedRequest
+	21, // 45: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
+	25, // 46: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
+	21, // 47: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
+	21, // 48: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
+	29, // 49: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
+	31, // 50: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
+	16, // 51: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
+	12, // 52: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
+	5,  // 53: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
+	8,  // 54: forebay.v1.Jobs.Shed:output_type -> forebay.v1.ShedResponse
+	45, // [45:55] is the sub-list for method output_type
+	35, // [35:45] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_jobs_proto_init() }
@@ -2430,14 +2829,14 @@ func file_jobs_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_jobs_proto_msgTypes[4].OneofWrappers = []any{}
+	file_jobs_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_jobs_proto_rawDesc), len(file_jobs_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   23,
+			NumEnums:      4,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

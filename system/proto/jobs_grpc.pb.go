@@ -19,14 +19,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Jobs_Submit_FullMethodName       = "/forebay.v1.Jobs/Submit"
-	Jobs_List_FullMethodName         = "/forebay.v1.Jobs/List"
-	Jobs_Get_FullMethodName          = "/forebay.v1.Jobs/Get"
-	Jobs_Control_FullMethodName      = "/forebay.v1.Jobs/Control"
-	Jobs_Lease_FullMethodName        = "/forebay.v1.Jobs/Lease"
-	Jobs_Report_FullMethodName       = "/forebay.v1.Jobs/Report"
-	Jobs_Policies_FullMethodName     = "/forebay.v1.Jobs/Policies"
-	Jobs_Decommission_FullMethodName = "/forebay.v1.Jobs/Decommission"
+	Jobs_Submit_FullMethodName        = "/forebay.v1.Jobs/Submit"
+	Jobs_List_FullMethodName          = "/forebay.v1.Jobs/List"
+	Jobs_Get_FullMethodName           = "/forebay.v1.Jobs/Get"
+	Jobs_Control_FullMethodName       = "/forebay.v1.Jobs/Control"
+	Jobs_Lease_FullMethodName         = "/forebay.v1.Jobs/Lease"
+	Jobs_Report_FullMethodName        = "/forebay.v1.Jobs/Report"
+	Jobs_Policies_FullMethodName      = "/forebay.v1.Jobs/Policies"
+	Jobs_Decommission_FullMethodName  = "/forebay.v1.Jobs/Decommission"
+	Jobs_PersistStatus_FullMethodName = "/forebay.v1.Jobs/PersistStatus"
+	Jobs_Shed_FullMethodName          = "/forebay.v1.Jobs/Shed"
 )
 
 // JobsClient is the client API for Jobs service.
@@ -48,6 +50,10 @@ type JobsClient interface {
 	Policies(ctx context.Context, in *PoliciesRequest, opts ...grpc.CallOption) (*PoliciesResponse, error)
 	// Decommission answers the workers that are to be stopped, after a change if one is asked for.
 	Decommission(ctx context.Context, in *DecommissionRequest, opts ...grpc.CallOption) (*DecommissionResponse, error)
+	// PersistStatus answers one page of the files that are on their way to under stores.
+	PersistStatus(ctx context.Context, in *PersistStatusRequest, opts ...grpc.CallOption) (*PersistStatusResponse, error)
+	// Shed has workers drop a file's copies that lie in the wrong place, as far as the right places have them.
+	Shed(ctx context.Context, in *ShedRequest, opts ...grpc.CallOption) (*ShedResponse, error)
 }
 
 type jobsClient struct {
@@ -138,6 +144,26 @@ func (c *jobsClient) Decommission(ctx context.Context, in *DecommissionRequest, 
 	return out, nil
 }
 
+func (c *jobsClient) PersistStatus(ctx context.Context, in *PersistStatusRequest, opts ...grpc.CallOption) (*PersistStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PersistStatusResponse)
+	err := c.cc.Invoke(ctx, Jobs_PersistStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobsClient) Shed(ctx context.Context, in *ShedRequest, opts ...grpc.CallOption) (*ShedResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ShedResponse)
+	err := c.cc.Invoke(ctx, Jobs_Shed_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // JobsServer is the server API for Jobs service.
 // All implementations must embed UnimplementedJobsServer
 // for forward compatibility.
@@ -157,6 +183,10 @@ type JobsServer interface {
 	Policies(context.Context, *PoliciesRequest) (*PoliciesResponse, error)
 	// Decommission answers the workers that are to be stopped, after a change if one is asked for.
 	Decommission(context.Context, *DecommissionRequest) (*DecommissionResponse, error)
+	// PersistStatus answers one page of the files that are on their way to under stores.
+	PersistStatus(context.Context, *PersistStatusRequest) (*PersistStatusResponse, error)
+	// Shed has workers drop a file's copies that lie in the wrong place, as far as the right places have them.
+	Shed(context.Context, *ShedRequest) (*ShedResponse, error)
 	mustEmbedUnimplementedJobsServer()
 }
 
@@ -190,6 +220,12 @@ func (UnimplementedJobsServer) Policies(context.Context, *PoliciesRequest) (*Pol
 }
 func (UnimplementedJobsServer) Decommission(context.Context, *DecommissionRequest) (*DecommissionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Decommission not implemented")
+}
+func (UnimplementedJobsServer) PersistStatus(context.Context, *PersistStatusRequest) (*PersistStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PersistStatus not implemented")
+}
+func (UnimplementedJobsServer) Shed(context.Context, *ShedRequest) (*ShedResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Shed not implemented")
 }
 func (UnimplementedJobsServer) mustEmbedUnimplementedJobsServer() {}
 func (UnimplementedJobsServer) testEmbeddedByValue()              {}
@@ -356,6 +392,42 @@ func _Jobs_Decommission_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Jobs_PersistStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PersistStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobsServer).PersistStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Jobs_PersistStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobsServer).PersistStatus(ctx, req.(*PersistStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Jobs_Shed_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShedRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobsServer).Shed(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Jobs_Shed_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobsServer).Shed(ctx, req.(*ShedRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Jobs_ServiceDesc is the grpc.ServiceDesc for Jobs service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -394,6 +466,14 @@ var Jobs_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Decommission",
 			Handler:    _Jobs_Decommission_Handler,
+		},
+		{
+			MethodName: "PersistStatus",
+			Handler:    _Jobs_PersistStatus_Handler,
+		},
+		{
+			MethodName: "Shed",
+			Handler:    _Jobs_Shed_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
