@@ -38,7 +38,7 @@ var exitMeanings = []struct {
 	kinds   []dfs.Kind
 }{
 	{exitOK, "done; with `fs test`: true", nil},
-	{exitError, "any other error; with `fs test`: false; with `admin doctor`: problems were found; with `job watch`: a job failed", []dfs.Kind{dfs.Unknown}},
+	{exitError, "any other error; with `fs test`: false; with `admin doctor`: problems were found; with `job watch`: a job failed; with `fs persist --status`: files wait", []dfs.Kind{dfs.Unknown}},
 	{exitUsage, "the command line or the configuration is wrong", []dfs.Kind{dfs.InvalidArgument, dfs.NameTooLong}},
 	{exitNotFound, "the path does not exist", []dfs.Kind{dfs.NotFound}},
 	{exitExists, "the target exists", []dfs.Kind{dfs.AlreadyExists}},

@@ -52,26 +52,6 @@ func (a *app) freeCommand() *cobra.Command {
 	return cmd
 }
 
-// persistCommand returns when the work is on the workers' lists. A script that needs the bytes in the under store asks stat until
-// they are there.
-func (a *app) persistCommand() *cobra.Command {
-	var recursive bool
-	cmd := &cobra.Command{
-		Use: "persist PATH...", Short: "Write what only workers have to the under store", Args: cobra.MinimumNArgs(1),
-		Long:    "Begin writing what only workers have to the under store. It goes on in the background: see `fs ls`.",
-		Example: "  forebay fs persist -r /results",
-	}
-	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "everything below directories")
-	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		n, err := c.Persist(ctx, path, recursive)
-		if err != nil {
-			return err
-		}
-		return a.tell(affected{Path: string(path), Files: n}, "to be persisted")
-	})
-	return cmd
-}
-
 // loadCommand caches by reading: the worker that owns a block fetches it as for any reader, once however many ask. The
 // walk takes what the master knows after the metadata was loaded.
 //

@@ -169,7 +169,7 @@ func (t *try) stillWaiting(ctx context.Context, files []*dfs.FileStatus, late bo
 		case errs[i] != nil:
 			t.note(s, outcome{}, errs[i])
 		default:
-			t.note(s, outcome{}, dfs.Errorf(dfs.Unavailable, "persist", string(s.Path), "the under store does not have it after %v: 'forebay admin report' says why", persistWait))
+			t.note(s, outcome{}, dfs.Errorf(dfs.Unavailable, "persist", string(s.Path), "the under store does not have it after %v: 'forebay fs persist --status' says why", persistWait))
 		}
 	}
 	return waiting

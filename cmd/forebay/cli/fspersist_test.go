@@ -1,0 +1,54 @@
+package cli
+
+import (
+	"bufio"
+	"io"
+	"strings"
+	"testing"
+
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// TestPersistStatusCommand: the forms of the command, on a cluster where nothing waits.
+func TestPersistStatusCommand(t *testing.T) {
+	s, dir := shared(t)
+	s.play(dir, "", []step{
+		{line: "fs persist --status AT", out: "AT: 0 waiting, 0 failing, 0 lost\n"},
+		{line: "fs persist --status --json AT", out: "[]\n"},
+		{line: "fs persist --status AT/none", code: exitNotFound, errs: "AT/none"},
+		{line: "fs persist --status AT AT", code: exitUsage, errs: "at most 1"},
+		{line: "fs persist", code: exitUsage, errs: "at least 1"},
+		{line: "fs chmod 700 AT"},
+		{line: "--user somebody fs persist --status AT", code: exitPermission, errs: "somebody"},
+	})
+}
+
+// TestPersistStatusCodes: the worst file decides the exit code, and each is told with its reason.
+func TestPersistStatusCodes(t *testing.T) {
+	files := []*pb.PendingFile{
+		{Path: "/a\n"},
+		{Path: "/b", State: pb.PendingFile_FAILING, Failures: 2, Reason: "full"},
+		{Path: "/c", State: pb.PendingFile_LOST, Reason: "gone"},
+	}
+	for n, want := range []struct {
+		code        int
+		output, has string
+	}{
+		{exitOK, "json", "[]"},
+		{exitError, "", `/a\n`},
+		{exitUnderStore, "json", `{"path":"/b","state":"failing","length":0,"failures":2,"reason":"full"}`},
+		{exitDataLost, "", "/c: gone\n/: 1 waiting, 1 failing, 1 lost\n"},
+	} {
+		var out strings.Builder
+		a := testApp(io.Discard)
+		a.out, a.flags.output = bufio.NewWriter(&out), want.output
+		code := a.exit(a.printPending("/", func(yield func(*pb.PendingFile, error) bool) {
+			for _, f := range files[:n] {
+				yield(f, nil)
+			}
+		}))
+		if err := a.out.Flush(); err != nil || code != want.code || !strings.Contains(out.String(), want.has) {
+			t.Errorf("%d files: code %d, %q, %v; want %+v", n, code, out.String(), err, want)
+		}
+	}
+}

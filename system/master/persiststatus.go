@@ -1,0 +1,107 @@
+package master
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/metasync"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// PersistStatus implements proto.JobsServer.
+// A call looks at one page of the queue, however little of it is below the path or for the caller to see. The queue is logged, and
+// the reasons are not: after a failover a file waits until it has failed again.
+func (s *jobsServer) PersistStatus(ctx context.Context, r *proto.PersistStatusRequest) (*proto.PersistStatusResponse, error) {
+	const op = "list what is to be persisted"
+	j, err := s.here(op)
+	if err != nil {
+		return nil, err
+	}
+	below, err := dfs.ParsePath(r.Path)
+	if err == nil { // this proves the leadership, too. Its store may be down: that is when people ask
+		err = j.exists(ctx, r.Path, r.Identity, metasync.Never)
+	}
+	if err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, r.Path))
+	}
+	page, err := j.l.persist.status(s.m.asking(r.Identity), below, dfs.InodeID(r.From))
+	return page, rpc.ToStatus(err)
+}
+
+// asking is a request without a session, by which somebody's rights are judged.
+func (m *Master) asking(who *proto.Identity) *namespace.Request {
+	return &namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: m.cfg.Superuser}
+}
+
+// permitted finds a path's inode for somebody who has these rights to it, and tells where it lies: at p, unless that is one more name of it.
+func (m *Master) permitted(who *namespace.Request, rights uint32, op string, p dfs.Path) (n *inodestore.Inode, at dfs.Path, err error) {
+	err = m.machine.View(func(r inodestore.Reader) error {
+		if n, at, err = m.machine.Status(r, who, p); err != nil {
+			return err
+		}
+		return namespace.Demand(who, n, rights, op, p)
+	})
+	return n, at, err
+}
+
+// status tells of the files in one page of the queue that who would find by listing everything below a path. A path that who may not read
+// is an error: an empty answer would say that all is safe.
+func (p *persister) status(who *namespace.Request, below dfs.Path, from dfs.InodeID) (*proto.PersistStatusResponse, error) {
+	_, below, err := p.l.m.permitted(who, namespace.RightRead, "list", below)
+	if err != nil {
+		return nil, err
+	}
+	queue, err := p.l.m.machine.PersistQueue(from, persistPage)
+	if err != nil {
+		return nil, err
+	}
+	page, starting := &proto.PersistStatusResponse{}, p.l.starting()
+	if len(queue) == persistPage {
+		page.Next = uint64(queue[len(queue)-1].Inode.ID) + 1
+	}
+	for _, file := range queue {
+		if !below.Contains(file.Path) {
+			continue
+		}
+		switch err := p.l.m.mayFind(who, below, file.Path); {
+		case err == nil:
+			page.Files = append(page.Files, p.pending(file, starting))
+		case !dfs.IsKind(err, dfs.PermissionDenied) && !dfs.IsKind(err, dfs.NotFound):
+			return nil, err
+		}
+	}
+	return page, nil
+}
+
+// mayFind asks for the right to list each directory from top down to p, which lies in it.
+func (m *Master) mayFind(who *namespace.Request, top, p dfs.Path) (err error) {
+	for p != top && err == nil {
+		p = p.Parent()
+		_, _, err = m.permitted(who, namespace.RightRead|namespace.RightSearch, "list", p)
+	}
+	return err
+}
+
+// pending tells how it is with one file of the queue. Nothing is called lost while workers may still tell what they hold.
+func (p *persister) pending(file namespace.ToPersist, starting bool) *proto.PendingFile {
+	n := file.Inode
+	out := &proto.PendingFile{Path: string(file.Path), Length: n.Length}
+	p.mu.Lock()
+	if state := p.told[n.ID]; state != nil && state.version == n.Version {
+		out.Reason, out.Failures = state.problem, int32(state.failures)
+	}
+	p.mu.Unlock()
+	mount, _ := p.l.m.machine.Mounts().Resolve(file.Path)
+	switch away := n.Length - p.l.cachedBytes(n); {
+	case away > 0 && !starting:
+		out.State = proto.PendingFile_LOST
+		out.Reason = fmt.Sprintf("%d of its bytes are on no live worker: start the workers that held them, or write it anew, or remove it", away)
+	case out.Failures > 0 || mount == nil:
+		out.State = proto.PendingFile_FAILING
+	}
+	return out
+}
