@@ -184,6 +184,19 @@ func FirstFor(version uint64, placement []byte, b dfs.BlockID, n int) ([]dfs.Wor
 	return ids, nil
 }
 
+// InOrderFor puts workers in the order in which readers ask them for a block. Those that the placement has not are left out.
+func InOrderFor(version uint64, placement []byte, b dfs.BlockID, workers []dfs.WorkerID) ([]dfs.WorkerID, error) {
+	r, err := rings.get(version, placement)
+	if err != nil {
+		return nil, err
+	}
+	var ids []dfs.WorkerID
+	for _, w := range r.rankOnly(b, workers) {
+		ids = append(ids, w.ID)
+	}
+	return ids, nil
+}
+
 // withoutHolder decides what it means that no live worker is known to hold a block that was not persisted when the file
 // was opened: it has been persisted meanwhile, the version is gone, its holders are still registering, or it is lost.
 //

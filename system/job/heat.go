@@ -157,7 +157,7 @@ func (w *warmth) want(now time.Time, perSecond float64, most int32, each float64
 // each. 1: it is served as always.
 func HotRule(all []*proto.Policy, s *dfs.FileStatus, now time.Time) (most int32, each float64) {
 	want := Decide(all, s, now)
-	return max(want.GetHotReplicas(), 1), float64(cmp.Or(want.HotReads, DefaultHotReads))
+	return AtMost(max(want.GetHotReplicas(), 1), s.ReplicationMax), float64(cmp.Or(want.HotReads, DefaultHotReads))
 }
 
 // LeastHotReads is the rate below which no policy wants further copies: without end when none speaks of heat.

@@ -108,3 +108,13 @@ func TestHotPolicies(t *testing.T) {
 		t.Error(Says(all[0]))
 	}
 }
+
+// TestHeatKeepsToTheMost: a file's own most number of copies goes before the policy's.
+func TestHeatKeepsToTheMost(t *testing.T) {
+	all := []*proto.Policy{{Name: "hot", Pattern: "/", HotReplicas: new(int32(3))}}
+	for most, want := range []int32{3, 1, 2, 3, 3} {
+		if got, _ := HotRule(all, &dfs.FileStatus{Path: "/f", Completed: true, ReplicationMax: int32(most)}, time.Unix(1000, 0)); got != want {
+			t.Errorf("at most %d: %d workers may serve it, want %d", most, got, want)
+		}
+	}
+}

@@ -170,3 +170,12 @@ func TargetOf(spec *proto.JobSpec, p dfs.Path) dfs.Path {
 	}
 	return target
 }
+
+// AtMost is how many copies a file gets of those that a job or a policy asks for: its own most number goes first, unless that is 0. More
+// would be dropped as soon as they were made.
+func AtMost(copies, most int32) int32 {
+	if most > 0 {
+		return min(copies, most)
+	}
+	return copies
+}

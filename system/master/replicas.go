@@ -14,6 +14,7 @@ const (
 
 // replicas sees to it that files have the copies that they are to have at least. It goes round through the table of such
 // files and submits a job for those that have too few, whatever took them: a worker that died, an eviction, a higher number.
+// Those that it meets with more than they may have lose the rest (surplus.go).
 type replicas struct {
 	chore
 	cursor dfs.InodeID
@@ -38,6 +39,7 @@ func (r *replicas) look() {
 			live = r.l.m.stayingWorkers()
 		}
 		for _, f := range files {
+			r.l.dropSurplus(f.Inode)
 			if r.short(f.Inode, live) {
 				short = append(short, f)
 				bytes += len(f.Path)

@@ -30,6 +30,8 @@ func (w *Worker) do(c *proto.WorkerCommand) error {
 	switch c.Action {
 	case proto.WorkerCommand_FREE:
 		w.store.Free(inode, c.Version)
+	case proto.WorkerCommand_DROP:
+		w.store.Shed(dfs.FileVersion{Inode: inode, Version: c.Version}, c.Blocks)
 	case proto.WorkerCommand_PIN:
 		return w.store.SetPinned(w.ctx, inode, c.Version, true)
 	case proto.WorkerCommand_UNPIN:

@@ -25,7 +25,7 @@ func (a *app) fsCommand() *cobra.Command {
 	fs.AddCommand(a.putCommand(), a.getCommand(), a.cpCommand(), a.mvCommand(), a.lnCommand(), a.rmCommand(), a.mkdirCommand(), a.touchCommand())
 	fs.AddCommand(a.chmodCommand(), a.chownCommand(), a.chgrpCommand(), a.pinCommand(true), a.pinCommand(false), a.ttlCommand())
 	fs.AddCommand(a.getXattrCommand(), a.setXattrCommand(), a.locksCommand())
-	fs.AddCommand(a.freeCommand(), a.loadCommand(), a.persistCommand())
+	fs.AddCommand(a.freeCommand(), a.loadCommand(), a.persistCommand(), a.replicationCommand())
 	fs.AddCommand(a.mountCommand(), a.migrateCommand(), a.unmountCommand(), a.mountsCommand())
 	return fs
 }

@@ -112,3 +112,38 @@ func loadOne(t *transfer, c *client.Client, s *dfs.FileStatus) (int64, error) {
 	defer func() { _ = f.Close() }() // only read from
 	return f.WriteTo(t.progress.writer(io.Discard))
 }
+
+// replicationCommand changes only the numbers that are given. Whether they fit the other one of each file the master says.
+func (a *app) replicationCommand() *cobra.Command {
+	var set client.Attributes
+	cmd := &cobra.Command{
+		Use: "setReplication [--min N] [--max N] PATH...", Aliases: []string{"set-replication"}, Args: cobra.MinimumNArgs(1),
+		Short: "Set the least and the most number of cached copies",
+		Long: "Set how many workers cache each block of files. The cluster makes missing copies and drops the surplus in the background,\n" +
+			"once the under store has the file. Files that are made later do not inherit it.",
+		Example: "  forebay fs setReplication -R --min 2 --max 3 /models\n  forebay fs setReplication --max 0 /models/current   # no limit",
+	}
+	f := cmd.Flags()
+	least := f.Int32("min", 0, "at least so many `copies`; 0: none need be cached")
+	most := f.Int32("max", 0, "at most so many `copies`; 0: no limit")
+	f.BoolVarP(&set.Recursive, "recursive", "R", false, "everything below directories")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if f.Changed("min") {
+			set.ReplicationMin = least
+		}
+		if f.Changed("max") {
+			set.ReplicationMax = most
+		}
+		if set.ReplicationMin == nil && set.ReplicationMax == nil {
+			return dfs.Errorf(dfs.InvalidArgument, "set replication", "", "give --min, --max or both")
+		}
+		return nil
+	}
+	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+		if s, err := c.Stat(ctx, path); err == nil && s.IsDir() && !set.Recursive {
+			return dfs.Errorf(dfs.IsDirectory, "set replication", string(path), "a directory has no copies: give -R for the files below it")
+		}
+		return c.SetAttr(ctx, path, set)
+	})
+	return cmd
+}

@@ -97,7 +97,7 @@ func evacuate(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 
 // cache has workers fetch what is missing. The bytes do not pass through this process.
 func (t *try) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
-	fetched, err := t.c.CachePaced(ctx, s, int(copies), t.budget.fetches())
+	fetched, err := t.c.CachePaced(ctx, s, int(job.AtMost(copies, s.ReplicationMax)), t.budget.fetches())
 	return outcome{bytes: fetched, unchanged: fetched == 0}, err
 }
 

@@ -26,8 +26,8 @@ func hold(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if want.Pin != nil && *want.Pin != s.Pinned {
 		set.Pinned = want.Pin
 	}
-	if want.Replicas != nil && *want.Replicas != s.ReplicationMin {
-		set.ReplicationMin = want.Replicas
+	if least := job.AtMost(want.GetReplicas(), s.ReplicationMax); want.Replicas != nil && least != s.ReplicationMin {
+		set.ReplicationMin = &least
 	}
 	if set.Pinned != nil || set.ReplicationMin != nil {
 		if err := t.c.SetAttr(ctx, s.Path, set); err != nil {

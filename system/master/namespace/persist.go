@@ -21,7 +21,7 @@ func (m *Machine) PersistQueue(from dfs.InodeID, limit int) ([]ToPersist, error)
 	return m.filesOf(inodestore.TablePersist, from, limit)
 }
 
-// Replicated lists files that shall have a least number of copies, as PersistQueue does.
+// Replicated lists files that have a least or a most number of copies, as PersistQueue does.
 func (m *Machine) Replicated(from dfs.InodeID, limit int) ([]ToPersist, error) {
 	return m.filesOf(inodestore.TableReplicas, from, limit)
 }

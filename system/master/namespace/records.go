@@ -114,8 +114,10 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 // other than its path refers to it. A file that is being written is found through its open write too, and one without
 // content by that alone: a create writes two records, not three.
 func needsLocation(n *inodestore.Inode) bool {
-	return n.IsDir() || n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || n.ReplicationMin > 0 || everLinked(n))
+	return n.IsDir() || n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n))
 }
 
-// replicated tells whether n stands in TableReplicas: it is a file with content of which there shall be copies.
-func replicated(n *inodestore.Inode) bool { return !n.IsDir() && n.Version > 0 && n.ReplicationMin > 0 }
+// replicated tells whether n stands in TableReplicas: it is a file with content and a least or a most number of copies.
+func replicated(n *inodestore.Inode) bool {
+	return !n.IsDir() && n.Version > 0 && (n.ReplicationMin > 0 || n.ReplicationMax > 0)
+}

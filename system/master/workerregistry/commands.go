@@ -69,3 +69,16 @@ func (r *Registry) Tell(id dfs.WorkerID, c *proto.WorkerCommand) {
 	}
 	w.commands = append(w.commands, c)
 }
+
+// maxAdvice is how many commands may wait for a worker that is still given advice: half of an answer.
+const maxAdvice = commandsPerHeartbeat / 2
+
+// Advise is Tell for a command that will be given again if it is still needed. It is left out when the worker has much to hear, so that no
+// amount of advice holds up other commands, or makes the worker register anew.
+func (r *Registry) Advise(id dfs.WorkerID, c *proto.WorkerCommand) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w := r.workers[id]; w != nil && w.live && !w.overflow && len(w.commands) < maxAdvice {
+		w.commands = append(w.commands, c)
+	}
+}

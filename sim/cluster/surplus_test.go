@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+)
+
+func (b *bed) submit(c *client.Client, spec *proto.JobSpec) (id uint64) {
+	b.t.Helper()
+	b.step("submit", func(ctx context.Context) error {
+		j, err := c.SubmitJob(ctx, spec)
+		id = j.GetId()
+		return err
+	})
+	return id
+}
+
+// do has a job done, waits until the workers have told of it, and answers how many bytes it has moved.
+func (b *bed) do(spec *proto.JobSpec) int64 {
+	b.t.Helper()
+	j := b.ended(b.submit(b.k, spec))
+	if j.State != proto.JobState_JOB_DONE {
+		b.t.Fatalf("the job ended as %v", j)
+	}
+	b.pass(3 * time.Second)
+	return j.Counts.Bytes
+}
+
+// heldBy tells whether each block of a file is on exactly so many workers.
+func (b *bed) heldBy(ctx context.Context, p dfs.Path, want int) error {
+	blocks, err := b.k.Locate(ctx, p)
+	for i, l := range blocks {
+		if len(l.Workers) != want {
+			return fmt.Errorf("block %d of %s is on %v, want %d workers", i, p, l.Workers, want)
+		}
+	}
+	return err
+}
+
+func (b *bed) wantCopies(what string, p dfs.Path, want int) {
+	b.t.Helper()
+	b.step(what, func(ctx context.Context) error { return b.heldBy(ctx, p, want) })
+}
+
+// large is a content of six blocks, written with inBlocks, so that workers have to keep some of it and drop the rest.
+func large() []byte { return bytes.Repeat([]byte("0123456"), 6<<20/7) }
+
+var inBlocks = client.WithBlockSize(1 << 20)
+
+// TestSurplusIsDropped: each block comes down to the file's most number, on the workers that readers ask. Neither a job nor a policy makes more.
+func TestSurplusIsDropped(t *testing.T) {
+	b := newBed(t, 6, Config{Masters: 1, Workers: 4, Jobs: true})
+	b.step("write", func(ctx context.Context) error { return b.k.WriteFile(ctx, "/f", large(), inBlocks) })
+	load := &proto.JobSpec{Kind: job.Load, Paths: []string{"/f"}, Replicas: 4}
+	b.do(load)
+	b.wantCopies("without a limit", "/f", 4)
+	b.step("limit", func(ctx context.Context) error {
+		return b.k.SetAttr(ctx, "/f", client.Attributes{ReplicationMax: new(int32(2)), Pinned: new(true)})
+	})
+	b.pass(20 * time.Second)
+	b.wantCopies("with one", "/f", 2)
+	if n := b.do(load); n != 0 {
+		t.Errorf("a load has fetched %d bytes", n)
+	}
+	b.step("add policy", func(ctx context.Context) error {
+		_, err := b.k.PutPolicy(ctx, &proto.Policy{Name: "many", Pattern: "/f", Replicas: new(int32(3))}, "")
+		return err
+	})
+	b.pass(10 * time.Second)
+	b.step("read", func(ctx context.Context) error {
+		if s, err := b.k.Stat(ctx, "/f"); err != nil || s.ReplicationMin != 2 {
+			return fmt.Errorf("under the policy it is %+v, %w", s, err)
+		}
+		if got, err := b.k.ReadFile(ctx, "/f"); err != nil || !bytes.Equal(got, large()) {
+			return fmt.Errorf("%d bytes, %w", len(got), err)
+		}
+		return b.heldBy(ctx, "/f", 2)
+	})
+}
+
+// TestUnpersistedIsNoSurplus: what only workers have keeps its copies until it is persisted, even if a worker is told otherwise.
+func TestUnpersistedIsNoSurplus(t *testing.T) {
+	b := newBed(t, 6, Config{Masters: 1, Workers: 3, Jobs: true})
+	b.step("write", func(ctx context.Context) error {
+		if err := b.k.WriteFile(ctx, "/f", data(0), client.WithWriteType(dfs.WriteMustCache), client.WithReplication(0, 1)); err != nil {
+			return err
+		}
+		s, err := b.k.Stat(ctx, "/f")
+		if err != nil {
+			return err
+		}
+		_, err = b.k.Spread(ctx, s, 3)
+		b.c.Workers[0].Go("shed", func() { b.c.Worker(0).Store().Shed(s.File(), []uint32{0}) })
+		return err
+	})
+	b.pass(30 * time.Second)
+	b.wantCopies("before it is persisted", "/f", 3)
+	b.do(&proto.JobSpec{Kind: job.Persist, Paths: []string{"/f"}})
+	b.pass(5 * time.Second)
+	b.wantCopies("after", "/f", 1)
+}
