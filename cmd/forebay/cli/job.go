@@ -99,8 +99,11 @@ func (a *app) jobSubmitCommand() *cobra.Command {
 			kinds = append(kinds, a.jobKindCommand(k))
 		}
 	}
-	return group(submit, kinds...)
+	return group(submit, append(kinds, a.jobKindCommand(syncKind))...)
 }
+
+// syncKind is a kind for people alone: to the cluster it is a copy that deletes.
+var syncKind = job.Kind{Name: "sync", Short: "make a tree the same as another: copy what differs, and remove what only the target has", Moves: true}
 
 // jobExamples teach by what people want most.
 var jobExamples = map[string]string{
@@ -111,14 +114,16 @@ var jobExamples = map[string]string{
 	job.Replicate: "  forebay job submit replicate /hot --replicas 3",
 	job.Copy: "  forebay job submit copy /bucket/data /nfs/data\n  forebay job submit copy /bucket/data /nfs/data --delete --dry-run --watch\n" +
 		"  forebay job submit copy /bucket/data /nfs/data --delete --verify",
+	syncKind.Name:   "  forebay job submit sync /bucket/data /nfs/data --dry-run --watch\n  forebay job submit sync /bucket/data /nfs/data",
 	job.Consistency: "  forebay job submit check / --watch\n  forebay job submit check /bucket --data --repair --max-rate 200MiB --watch",
 	job.Move:        "  forebay job submit move /nfs/2025 /cold/2025 --watch",
 }
 
 // deleteHelp says what becomes of what only the target has.
 var deleteHelp = map[string]string{
-	job.Copy: "; nothing else there is removed without\n--delete, and with it only when every file was copied and the source's store says of each that it has no such file",
-	job.Move: "; nothing else there is removed",
+	job.Copy:      "; nothing else there is removed without\n--delete, and with it only when every file was copied and the source's store says of each that it has no such file",
+	syncKind.Name: ". What SOURCE has not is removed last,\nwhen every file was copied. It is `copy --delete`, and is listed as a copy",
+	job.Move:      "; nothing else there is removed",
 }
 
 // jobKindCommand makes the command of one kind, with the flags that mean something to it.
@@ -127,6 +132,9 @@ var deleteHelp = map[string]string{
 // command's.
 func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 	spec := &pb.JobSpec{Kind: k.Name}
+	if k == syncKind {
+		spec.Kind, spec.Delete = job.Copy, true
+	}
 	watch := false
 	cmd := &cobra.Command{
 		Use: k.Name + " PATH...", Short: strings.ToUpper(k.Short[:1]) + k.Short[1:], Args: cobra.MinimumNArgs(1), Example: jobExamples[k.Name],
@@ -188,6 +196,9 @@ func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 		a.printf("%d\n", j.Id)
 		return nil
 	})
+	if k.Name == job.Load {
+		a.takeList(cmd)
+	}
 	return cmd
 }
 

@@ -59,3 +59,24 @@ func TestJobs(t *testing.T) {
 		{line: "--user somebody job history --json", out: "[]\n"},
 	})
 }
+
+// TestSyncAndLists: sync removes what only the target has, and a load takes its paths from a list that is not too long.
+func TestSyncAndLists(t *testing.T) {
+	s, dir := shared(t)
+	src := t.TempDir()
+	local(t, src, map[string]string{"a b": "1", "c": "2", "list": dir + "/in/a b\r\n\n" + dir + "/in/c"})
+	s.play(dir, src, []step{
+		{line: "fs put -r LOCAL AT/in"},
+		{line: "fs mkdir -p AT/out/extra"},
+		{line: "job submit sync AT/in AT/out -w", has: "removed from the target: 1"},
+		{line: "fs cat AT/out/c", out: "2"},
+		{line: "job submit load --from-file LOCAL/list -w --json", has: `"done": 2`},
+		{line: "job submit load AT/in/c --from-file - -w --json", in: dir + "/out\n", has: `"done": 4`},
+		{line: "job submit load --from-file -", code: exitUsage, errs: "names no path"},
+		{line: "job submit load --from-file -", in: "relative", code: exitUsage, errs: "relative"},
+		{line: "job submit load --from-file -", in: strings.Repeat("/a\n", 1001), code: exitUsage, errs: "the limit is 1000"},
+		{line: "job submit load --from-file -", in: strings.Repeat("/a\n", maxListBytes), code: exitUsage, errs: "split it"},
+		{line: "job submit load --from-file LOCAL/none", code: exitNotFound, errs: "LOCAL/none"},
+		{line: "job submit load", code: exitUsage, errs: "at least 1"},
+	})
+}
