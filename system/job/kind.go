@@ -27,6 +27,7 @@ const (
 	Free        = "free"
 	Persist     = "persist"
 	Replicate   = "replicate"
+	Balance     = "balance"
 	Copy        = "copy"
 	Move        = "move"
 	Consistency = "check"
@@ -41,6 +42,7 @@ var Kinds = []Kind{
 	{Name: Free, Short: "drop cached copies of what the under store has"},
 	{Name: Persist, Short: "write what only workers have to the under store, and wait until it is there"},
 	{Name: Replicate, Short: "bring files to their least number of cached copies"},
+	{Name: Balance, Short: "move cached copies to the workers that readers ask for them now, and drop the others"},
 	{Name: Copy, Short: "copy a tree, also to another mount; what is there already is left alone", Moves: true, Directories: true},
 	{Name: Move, Short: "move a tree, also to another mount; each source file goes once its copy is whole", Moves: true, Directories: true, Last: true},
 	{Name: Consistency, Short: "compare the namespace with the under stores, and cached bytes with theirs", Directories: true},

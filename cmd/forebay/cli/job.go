@@ -112,6 +112,7 @@ var jobExamples = map[string]string{
 	job.Free:      "  forebay job submit free /old-dataset",
 	job.Persist:   "  forebay job submit persist /results --watch\n  forebay job submit free /results --after 12",
 	job.Replicate: "  forebay job submit replicate /hot --replicas 3",
+	job.Balance:   "  forebay job submit balance /dataset --max-rate 200MiB --watch",
 	job.Copy: "  forebay job submit copy /bucket/data /nfs/data\n  forebay job submit copy /bucket/data /nfs/data --delete --dry-run --watch\n" +
 		"  forebay job submit copy /bucket/data /nfs/data --delete --verify",
 	syncKind.Name:   "  forebay job submit sync /bucket/data /nfs/data --dry-run --watch\n  forebay job submit sync /bucket/data /nfs/data",
@@ -149,7 +150,7 @@ func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 		f.Int32Var(&spec.MaxRequests, "max-requests", 0, "ask under stores for at most so much a second, over all workers together")
 	}
 	switch k.Name {
-	case job.Load, job.Replicate:
+	case job.Load, job.Replicate, job.Balance:
 		f.Int32Var(&spec.Replicas, "replicas", 0, "how many workers shall have each `block` (default: each file's own least number)")
 	case job.Free:
 		f.BoolVarP(&spec.Force, "force", "f", false, "pinned files too")

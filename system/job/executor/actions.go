@@ -23,7 +23,7 @@ type action func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error
 // actions has every kind.
 var actions = map[string]action{
 	job.Load: load, job.Replicate: replicate, job.Free: free, job.Persist: persist, job.Copy: copyOne, job.Move: moveOne,
-	job.Repair: repair, job.Hold: hold, job.Evacuate: evacuate, job.Consistency: check,
+	job.Repair: repair, job.Hold: hold, job.Evacuate: evacuate, job.Consistency: check, job.Balance: balance,
 }
 
 // hollow tells whether a file has no content to cache: it is empty, or was never completed.

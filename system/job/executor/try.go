@@ -49,7 +49,7 @@ type try struct {
 	wrong    int64    // files that a check has visited, and whose directory has shown that they differ
 	staying  int32    // workers, when they were counted last
 	counted  time.Time
-	pending  []*dfs.FileStatus // persist: asked for, and not seen in the under store yet
+	pending  []*dfs.FileStatus // persist: asked for, and not seen in the under store yet; balance: old copies are still there
 }
 
 // report is the frame of every report.
@@ -172,7 +172,11 @@ func (t *try) work(ctx context.Context) error {
 		err = nil
 	}
 	if err == nil && len(t.pending) > 0 {
-		err = t.awaitPersisted(ctx)
+		await := t.awaitPersisted
+		if kind.Name == job.Balance {
+			await = t.awaitBalanced
+		}
+		err = await(ctx)
 	}
 	if dfs.IsKind(err, dfs.NotFound) { // the root went away since it was listed, and all of its files with it
 		return nil

@@ -1,0 +1,86 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// TestBalance: after workers were added, cached blocks go to where readers ask for them, over the deaths of the leader and of a worker and
+// with a store that fails. No old copy goes while the new one cannot be made. What is not cached, or only cached, stays so.
+func TestBalance(t *testing.T) {
+	const files = 20
+	b := newBed(t, 8, Config{Masters: 3, Workers: 4, Jobs: true})
+	b.c.Workers[2].Crash()
+	b.c.Workers[3].Crash()
+	b.pass(40 * time.Second)
+	b.write(0, files)
+	b.step("write", func(ctx context.Context) error {
+		return errors.Join(
+			b.k.WriteFile(ctx, "/f-large", large(), inBlocks),
+			b.k.WriteFile(ctx, "/f-twice", large(), inBlocks, client.WithReplication(2, 0)),
+			b.k.WriteFile(ctx, "/unpersisted", large(), inBlocks, client.WithWriteType(dfs.WriteMustCache)),
+			b.k.WriteFile(ctx, "/uncached", data(0), client.WithWriteType(dfs.WriteThrough)))
+	})
+	b.pass(10 * time.Second)
+	b.restart(-1, 2, 3)
+	b.pass(10 * time.Second)
+	asMany := func(what string) {
+		t.Helper()
+		for i := range files {
+			b.wantCopies(what, name(i), 1)
+		}
+		b.wantCopies(what, "/f-large", 1)
+		b.wantCopies(what, "/f-twice", 2)
+		b.wantCopies(what, "/unpersisted", 1)
+		b.wantCopies(what, "/uncached", 0)
+	}
+	b.trouble(store.Trouble{Down: true})
+	for range 2 {
+		b.step("balance without the store", func(ctx context.Context) error {
+			s, err := b.k.Stat(ctx, "/f-large", client.WithoutSync())
+			if err != nil {
+				return err
+			}
+			if _, _, err := b.k.As(dfs.Identity{User: "ann"}).Balance(ctx, s, 0, nil); !dfs.IsKind(err, dfs.PermissionDenied) {
+				t.Errorf("somebody who may not write it: %v", err)
+			}
+			if _, settled, _ := b.k.Balance(ctx, s, 0, nil); settled {
+				t.Error("it has settled")
+			}
+			return nil
+		})
+		b.pass(3 * time.Second)
+	}
+	b.trouble(store.Trouble{})
+	asMany("without the store")
+
+	b.trouble(store.Trouble{Errors: 0.2})
+	spec := &proto.JobSpec{Kind: job.Balance, Paths: []string{"/"}}
+	id := b.submit(b.k, spec)
+	b.pass(2 * time.Second)
+	leader := b.c.Leader()
+	b.c.CrashMaster(leader)
+	b.c.Workers[3].Crash()
+	b.pass(time.Second)
+	b.restart(leader, 3)
+	if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files+4 {
+		t.Fatalf("the job ended as %v", j)
+	}
+	b.trouble(store.Trouble{})
+	asMany("balanced")
+	if n := b.do(&proto.JobSpec{Kind: job.Load, Paths: []string{"/f*"}}) + b.do(spec); n != 0 {
+		t.Errorf("%d bytes were not where readers ask for them", n)
+	}
+	if n := b.c.Master(b.c.Leader()).Gauges()["jobs_done_total"](); n < 3 {
+		t.Errorf("the leader has counted %v jobs", n)
+	}
+	b.read(files)
+}

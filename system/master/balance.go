@@ -1,0 +1,69 @@
+package master
+
+import (
+	"context"
+	"slices"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Shed implements proto.JobsServer.
+// It goes by the block map and not by the caller's word: a copy goes only when the workers that are to have the block have told of it
+// themselves. A file that is hot keeps the workers that serve it. Unavailable while the map is being filled.
+func (s *jobsServer) Shed(ctx context.Context, r *proto.ShedRequest) (*proto.ShedResponse, error) {
+	const op = "balance"
+	j, err := s.here(op)
+	if err != nil {
+		return nil, err
+	}
+	p, err := dfs.ParsePath(r.Path)
+	if err == nil {
+		err = j.l.reads.Wait(ctx)
+	}
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	n, _, err := s.m.permitted(s.m.asking(r.Identity), namespace.RightRead|namespace.RightWrite, op, p)
+	switch {
+	case err != nil:
+		return nil, rpc.ToStatus(err)
+	case n.IsDir() || n.Persist != dfs.Persisted: // INV-1 of drops
+		return &proto.ShedResponse{Settled: true}, nil
+	case j.l.starting():
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still telling the leader what they hold: retry"))
+	}
+	answer, err := j.l.shed(n, job.AtMost(max(r.Copies, n.ReplicationMin, j.l.heat.copies(n.ID), 1), n.ReplicationMax))
+	return answer, rpc.ToStatus(err)
+}
+
+// shed has each block that is on all of its first workers dropped by the others, and names those blocks that cannot be yet.
+func (l *leadership) shed(n *inodestore.Inode, copies int32) (*proto.ShedResponse, error) {
+	answer, d := &proto.ShedResponse{Copies: copies}, drops{}
+	version, placement := l.m.workers.Placement()
+	for index := uint32(0); index < blocksOf(n) && len(answer.Missing) < maxLocateBlocks; index++ {
+		b := dfs.BlockID{File: fileOf(n, n.Version), Index: index}
+		holders := l.m.blocks.Locate(b)
+		if len(holders) == 0 {
+			continue
+		}
+		first, err := client.FirstFor(version, placement, b, int(copies))
+		if err != nil {
+			return nil, err
+		}
+		others := slices.DeleteFunc(slices.Clone(holders), func(id dfs.WorkerID) bool { return slices.Contains(first, id) })
+		if len(holders)-len(others) == int(copies) {
+			d.add(index, others)
+		} else if len(others) > 0 {
+			answer.Missing = append(answer.Missing, index)
+		}
+	}
+	l.drop(n, d)
+	answer.Settled = len(d) == 0 && len(answer.Missing) == 0
+	return answer, nil
+}
