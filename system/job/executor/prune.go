@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"iter"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -84,13 +85,43 @@ type pruning struct {
 	files  *host.Group
 }
 
+// insist tries one step as often as a check does, and for the same reason: the task's next try begins the walk anew, and with a store
+// that fails now and then none would come to its end.
+func (p *pruning) insist(step func() error) error {
+	for n := 1; ; n++ {
+		err := step()
+		if err == nil || lasting(err) || dfs.IsKind(err, dfs.Stale) || n == checkTries || p.t.h.Sleep(p.ctx, filePause<<n) != nil {
+			return err
+		}
+	}
+}
+
+// list yields what the under store has in a directory. After a failure it goes on behind the last entry.
+func (p *pruning) list(dir dfs.Path) iter.Seq2[*dfs.FileStatus, error] {
+	return func(yield func(*dfs.FileStatus, error) bool) {
+		last := ""
+		err := p.insist(func() error {
+			for e, err := range p.t.c.List(p.ctx, dir, fresh, client.WithStartAfter(last)) {
+				if err != nil || !yield(e, nil) {
+					return err
+				}
+				last = e.Name
+			}
+			return nil
+		})
+		if err != nil {
+			yield(nil, err)
+		}
+	}
+}
+
 // directory prunes what lies in a directory that both sides have.
 // The listing goes on while its entries are removed. That is safe, since a page is asked for by the name before it and not by a number.
 func (p *pruning) directory(dir dfs.Path) error {
 	if err := p.t.budget.take(p.ctx, 0, 1); err != nil {
 		return err
 	}
-	for e, err := range p.t.c.List(p.ctx, dir, fresh) {
+	for e, err := range p.list(dir) {
 		if dfs.IsKind(err, dfs.NotFound) { // of a dry run, or removed meanwhile
 			return nil
 		}
@@ -131,7 +162,16 @@ func (p *pruning) directory(dir dfs.Path) error {
 
 // isExtra tells whether the source has nothing for a path of the target. What the masters know is asked first, since it mostly has.
 // A source that has a file where the target has a directory (NotDirectory) has nothing below it either.
-func (p *pruning) isExtra(path dfs.Path) (bool, error) {
+func (p *pruning) isExtra(path dfs.Path) (extra bool, err error) {
+	err = p.insist(func() (err error) {
+		extra, err = p.askSource(path)
+		return err
+	})
+	return extra, err
+}
+
+// askSource is one try of isExtra. Its questions are repeated together, so that no pause comes between the two answers of INV.
+func (p *pruning) askSource(path dfs.Path) (bool, error) {
 	spec := p.t.job.Spec
 	from := dfs.MustPath(spec.Paths[0]) + "/" + dfs.Path(dfs.MustPath(spec.Target).Relative(path))
 	_, err := p.t.c.Stat(p.ctx, from)
@@ -152,7 +192,7 @@ func (p *pruning) isExtra(path dfs.Path) (bool, error) {
 // tree removes a directory with everything below it, one by one, so that each is counted and a mount below it ends it.
 // The source has no such directory, so that nothing below it needs a question of its own.
 func (p *pruning) tree(dir *dfs.FileStatus) error {
-	for e, err := range p.t.c.List(p.ctx, dir.Path, fresh) {
+	for e, err := range p.list(dir.Path) {
 		if dfs.IsKind(err, dfs.NotFound) {
 			return nil
 		}
@@ -184,7 +224,7 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 		if e.IsDir() {
 			how = client.RemoveOptions{DirectoryOnly: true}
 		}
-		err := t.c.Remove(p.ctx, e.Path, how)
+		err := p.insist(func() error { return t.c.Remove(p.ctx, e.Path, how) })
 		switch {
 		case dfs.IsKind(err, dfs.NotFound):
 			return nil
