@@ -41,7 +41,7 @@ func (a *app) readList(name string) ([]string, error) {
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, err
+			return nil, localError("open", name, err)
 		}
 		defer func() { _ = f.Close() }() // only read from
 		in = f
