@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -18,9 +19,12 @@ const jobFiles = 1300
 
 // jobCases are jobs over the same tree, each with what must be true of every file in the end.
 var jobCases = []struct {
-	spec  *proto.JobSpec
-	moves bool // bytes, so that they can be compared
-	check func(ctx context.Context, b *bed, i int, source dfs.Path) error
+	spec *proto.JobSpec
+	name string // where the kind is not enough
+	// brief jobs would be over before anything dies, and have few executors: listings are slow for them, and all workers die.
+	brief  bool
+	before func(b *bed)
+	check  func(ctx context.Context, b *bed, i int, source dfs.Path) error
 }{
 	{spec: &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, Replicas: 2}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
 		return nil // that a second run finds nothing to do shows it
@@ -40,7 +44,56 @@ var jobCases = []struct {
 		}
 		return b.same(ctx, i, "/cold/moved"+p[len("/data"):])
 	}},
+	{spec: &proto.JobSpec{Kind: job.Replicate, Paths: []string{"/data"}, Replicas: 2}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
+		blocks, err := b.k.Locate(ctx, p)
+		// Caches are not synced: the worker that died may have lost what it had fetched.
+		if err == nil && len(blocks[0].Workers) == 0 {
+			return fmt.Errorf("%s is not cached", p)
+		}
+		return err
+	}},
+	{spec: &proto.JobSpec{Kind: job.Free, Paths: []string{"/data"}}, brief: true, before: func(b *bed) {
+		// Written and not loaded, since only that is sure to outlive a worker's crash.
+		b.step("write", func(ctx context.Context) (err error) {
+			for i := checkEvery; i < jobFiles && err == nil; i += checkEvery {
+				err = b.k.WriteFile(ctx, dfs.Path("/"+jobData.Path(i)), data(i), client.WithWriteType(dfs.WriteAsyncThrough))
+			}
+			return err
+		})
+		b.pass(20 * time.Second)
+	}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
+		if p == marked { // it gets its copies back
+			return nil
+		}
+		return b.heldBy(ctx, p, 0)
+	}},
+	{name: "metadata", spec: &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MetadataOnly: true}, brief: true, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
+		if p != marked {
+			return b.heldBy(ctx, p, 0)
+		}
+		if known := b.c.Master(b.c.Leader()).Gauges()["inodes"](); known < jobFiles {
+			return fmt.Errorf("the leader knows %v inodes", known)
+		}
+		return nil
+	}},
+	{name: "sync", spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy", Delete: true}, before: func(b *bed) {
+		if err := b.c.Store.Declare(extraneous); err != nil {
+			b.t.Fatal(err)
+		}
+	}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
+		extra := extraneous.Path(i / checkEvery)
+		if _, err := b.c.Store.Look(extra); err == nil {
+			return fmt.Errorf("%s is still there", extra)
+		}
+		return b.same(ctx, i, "/cold/copy"+p[len("/data"):])
+	}},
 }
+
+// checkEvery says of how many files one is checked.
+const checkEvery = 37
+
+// extraneous lies in the target of a sync, in directories that the source has and in others.
+var extraneous = store.Dataset{Dir: "copy/%04d", File: "old%06d", Files: 36, PerDir: 4, Size: 10}
 
 var jobData = store.Dataset{Dir: "data/%04d", File: "f%06d", Files: jobFiles, PerDir: 200, Size: 1000}
 
@@ -100,8 +153,12 @@ func (b *bed) restart(master int, workers ...int) {
 // job finds nothing left to do.
 func TestJobsSurvive(t *testing.T) {
 	for _, test := range jobCases {
-		t.Run(test.spec.Kind, func(t *testing.T) {
-			b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: store.Latencies{store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond}}}})
+		t.Run(cmp.Or(test.name, test.spec.Kind), func(t *testing.T) {
+			latency, dying := store.Latencies{store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond}}, []int{1}
+			if test.brief {
+				latency[store.List], dying = store.Latency{Median: 700 * time.Millisecond, P99: time.Second}, []int{0, 1, 2, 3}
+			}
+			b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: latency}})
 			if err := b.c.Store.Declare(jobData); err != nil {
 				t.Fatal(err)
 			}
@@ -112,6 +169,9 @@ func TestJobsSurvive(t *testing.T) {
 				}
 				return b.k.SetAttr(ctx, marked, client.Attributes{Owner: new("ann"), Mode: new(uint32(0o4711)), ReplicationMin: new(int32(2))})
 			})
+			if test.before != nil {
+				test.before(b)
+			}
 			if err := b.c.Store.Set(store.Trouble{Errors: 0.2}); err != nil {
 				t.Fatal(err)
 			}
@@ -125,10 +185,17 @@ func TestJobsSurvive(t *testing.T) {
 			leader := b.c.Leader()
 			b.c.CrashMaster(leader)
 			b.pass(3 * time.Second)
-			b.c.Workers[1].Crash()
+			died := b.n.Now()
+			for _, i := range dying {
+				b.c.Workers[i].Crash()
+			}
 			b.pass(2 * time.Second)
-			b.restart(leader, 1)
+			b.restart(leader, dying...)
 			j := b.ended(id)
+			if j.Finished < died.UnixNano() {
+				t.Errorf("the job was over before the worker died: %v", j)
+			}
+			b.pass(3 * time.Second) // until the workers have told
 			if j.State != proto.JobState_JOB_DONE || j.Counts.Done != jobFiles || j.Counts.Found != jobFiles || j.Counts.Failed != 0 {
 				t.Fatalf("the job ended as %v", j)
 			}
@@ -136,7 +203,7 @@ func TestJobsSurvive(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.step("check", func(ctx context.Context) error {
-				for i := 0; i < jobFiles; i += 37 {
+				for i := 0; i < jobFiles; i += checkEvery {
 					if err := test.check(ctx, b, i, dfs.Path("/"+jobData.Path(i))); err != nil {
 						return err
 					}
