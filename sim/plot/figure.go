@@ -100,6 +100,9 @@ func figures(r *scenario.Report) []*figure {
 		{name: "copies", title: "Workers that have the first of the shared files, which is the hottest one", unit: "workers", lines: []line{
 			over(r, "copies", every(func(s *scenario.Sample) float64 { return float64(s.Copies) })),
 		}},
+		{name: "moved", title: "Cold tables that a policy has moved", unit: "files", lines: []line{
+			over(r, "moved", every(func(s *scenario.Sample) float64 { return float64(s.Moved) })),
+		}},
 		{name: "workers", title: "Workers, all of whose blocks the leader knows", unit: "workers", lines: []line{
 			over(r, "registered workers", every(func(s *scenario.Sample) float64 { return float64(s.Registered) })),
 		}},

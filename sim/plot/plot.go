@@ -119,6 +119,7 @@ var columns = []column{
 	{"blocks", func(s *scenario.Sample) float64 { return float64(s.Blocks) }},
 	{"block_copies", func(s *scenario.Sample) float64 { return float64(s.BlockCopies) }},
 	{"copies", func(s *scenario.Sample) float64 { return float64(s.Copies) }},
+	{"moved", func(s *scenario.Sample) float64 { return float64(s.Moved) }},
 }
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

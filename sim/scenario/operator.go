@@ -15,17 +15,20 @@ import (
 )
 
 // Policy is a rule that the cluster holds files to, as `forebay policy add` has it. The first rule that fits counts.
-// Of what policies can say only that is here which bears on how many copies there are.
+// Of what policies can say only that is here which bears on how many copies there are, and where.
 type Policy struct {
 	Pattern     string `yaml:"pattern"`
 	Replicas    int32  `yaml:"replicas,omitempty"`
 	HotReplicas int32  `yaml:"hotReplicas,omitempty"` // the most workers that serve a file while it is read much
 	HotReads    int32  `yaml:"hotReads,omitempty"`    // a second, which are enough for one worker; 0: the cluster's own
+
+	OlderThan time.Duration `yaml:"olderThan,omitempty"`
+	MoveTo    string        `yaml:"moveTo,omitempty"`
 }
 
 // rule is the policy as the cluster takes it. Rules have no names in a scenario, and their places are as good.
 func (p Policy) rule(i int) *proto.Policy {
-	out := &proto.Policy{Name: fmt.Sprintf("rule-%d", i+1), Pattern: p.Pattern, HotReads: p.HotReads}
+	out := &proto.Policy{Name: fmt.Sprintf("rule-%d", i+1), Pattern: p.Pattern, HotReads: p.HotReads, OlderNs: int64(p.OlderThan), MoveTo: p.MoveTo}
 	if p.Replicas != 0 {
 		out.Replicas = &p.Replicas
 	}
@@ -156,6 +159,22 @@ func (r *run) copiesOfHottest() (n int) {
 	for i := range r.cluster.Workers {
 		if w := r.cluster.Worker(i); w != nil && w.Store().Has(r.hottest, 0) {
 			n++
+		}
+	}
+	return n
+}
+
+// movedTables is how many tables the under store has whole where a policy moves them, and no more where they were.
+func (r *run) movedTables() (n int) {
+	for _, p := range r.s.Policies {
+		for i := 0; p.MoveTo != "" && i < r.s.Tables.Count; i++ {
+			from := tablePath(i)
+			if _, err := r.cluster.Store.Look(string(from[1:])); err == nil {
+				continue
+			}
+			if e, err := r.cluster.Store.Look(string(job.MovedTo(p.MoveTo, from)[1:])); err == nil && e.Size == int64(r.s.Tables.Size) {
+				n++
+			}
 		}
 	}
 	return n

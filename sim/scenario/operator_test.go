@@ -101,3 +101,25 @@ func TestPoliciesAreChecked(t *testing.T) {
 		}
 	}
 }
+
+// TestColdDataMoves: a policy moves the tables if they are old enough, and the series shows it.
+func TestColdDataMoves(t *testing.T) {
+	const base = "workers: 3\nclients: 1\nduration: 15s\nrate: 1\nmix: {scan: 1}\ntables: {count: 20, size: 4KiB}\n"
+	for age, want := range map[string]int{"1h": 20, "1000000h": 0} {
+		r := run1(t, parsed(t, base+"policies: [{pattern: /tables, moveTo: /archive, olderThan: "+age+"}]"), 1)
+		if last := r.Series.Samples[len(r.Series.Samples)-1]; last.Moved != want || r.ViolationCount > 0 {
+			t.Errorf("older than %s: %d have moved, want %d; %v", age, last.Moved, want, r.Violations)
+		}
+	}
+}
+
+// TestPersistBrownout: the scenario with all of its faults and few writers. The judge finds each acknowledged byte in the under store.
+func TestPersistBrownout(t *testing.T) {
+	s, err := Load("persist-brownout")
+	ok(t, err)
+	s.Workers, s.Clients = 4, 8
+	r := run1(t, s, 1)
+	if w := r.Kinds["write"]; r.ViolationCount > 0 || w.Count-w.Failed < 50 || r.Faults != len(s.Faults) {
+		t.Errorf("%d writes, %d failed, %d faults; %v", w.Count, w.Failed, r.Faults, r.Violations)
+	}
+}

@@ -31,6 +31,8 @@ type Sample struct {
 	Blocks          int64         `json:"blocks"`       // in its map
 	BlockCopies     int64         `json:"blockCopies"`  // of them, on all workers
 	Copies          int           `json:"copies"`       // of the first shared file, that workers have
+
+	Moved int `json:"moved,omitempty"` // tables, by policies, so far
 }
 
 // Series is a run's samples, at most maxSamples: longer runs have longer steps.
@@ -82,7 +84,7 @@ func (s *sampler) take() {
 	s.times, s.ops, s.failed = histogram{}, 0, 0
 	s.takeMasters(&one)
 	one.Hits, one.Misses = s.takeCaches()
-	one.Copies = s.r.copiesOfHottest()
+	one.Copies, one.Moved = s.r.copiesOfHottest(), s.r.movedTables()
 	s.takeStore(&one)
 	s.series.Samples = append(s.series.Samples, one)
 }

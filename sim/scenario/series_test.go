@@ -145,6 +145,7 @@ func TestAllScenariosRun(t *testing.T) {
 			}
 			s.Workers, s.Clients, s.Files, s.Blocks, s.Duration = min(s.Workers, 4), 8, min(s.Files, 100), min(s.Blocks, 1000), 16*time.Second
 			s.Hot.Files, s.Tables.Size = min(s.Hot.Files, 20), min(s.Tables.Size, 3<<20)
+			s.Tables.Count = min(s.Tables.Count, 100)
 			for i := range s.Faults {
 				s.Faults[i].At, s.Faults[i].For = time.Duration(6+5*i)*time.Second, 3*time.Second
 			}
