@@ -84,3 +84,21 @@ func TestBalance(t *testing.T) {
 	}
 	b.read(files)
 }
+
+// TestBalanceKeepsWhatIsAskedFor: of copies that are everywhere, as many stay as the job or the file asks for, and nothing is fetched.
+func TestBalanceKeepsWhatIsAskedFor(t *testing.T) {
+	b := newBed(t, 8, Config{Masters: 1, Workers: 4, Jobs: true})
+	b.step("write", func(ctx context.Context) error {
+		return b.k.WriteFile(ctx, "/f", data(0), client.WithReplication(2, 0))
+	})
+	b.do(&proto.JobSpec{Kind: job.Load, Paths: []string{"/f"}, Replicas: 4})
+	for _, test := range []struct {
+		asked int32
+		want  int
+	}{{9, 4}, {3, 3}, {1, 2}} {
+		if n := b.do(&proto.JobSpec{Kind: job.Balance, Paths: []string{"/f"}, Replicas: test.asked}); n != 0 {
+			t.Errorf("%+v: %d bytes were fetched", test, n)
+		}
+		b.wantCopies("balanced", "/f", test.want)
+	}
+}

@@ -79,3 +79,22 @@ func TestPersistStatus(t *testing.T) {
 	b.pass(90 * time.Second)
 	b.pending("in the end", b.k, "/", [3]int{})
 }
+
+// TestFailoverLosesNothing: a new leader, to which no worker has told its blocks yet, does not call their files lost.
+func TestFailoverLosesNothing(t *testing.T) {
+	b := newBed(t, 2, Config{Masters: 3, Workers: 2})
+	b.step("write", func(ctx context.Context) error {
+		return b.k.WriteFile(ctx, "/f", data(0), client.WithWriteType(dfs.WriteAsyncThrough))
+	})
+	for i, w := range b.c.Workers { // the other one stays: a leader that knows no worker at all goes on waiting
+		if b.c.Worker(i).Store().Blocks() > 0 {
+			w.Crash()
+		}
+	}
+	leader := b.c.Leader()
+	b.c.CrashMaster(leader)
+	b.restart(leader)
+	b.pending("under a new leader", b.k, "/", [3]int{1, 0, 0})
+	b.pass(time.Minute)
+	b.pending("when the worker has had its time", b.k, "/", [3]int{0, 0, 1})
+}

@@ -1,0 +1,27 @@
+package blockstore_test
+
+import "testing"
+
+// TestShed: the named blocks of the named version go, and no others. A kernel that was lent the file reads on.
+func TestShed(t *testing.T) {
+	s := lentStore(t, 32)
+	r := ref(1, 3*mib, mib)
+	fill(t, s, r, 0, r.Length)
+	f, ok := lend(t, s, r)
+	if !ok {
+		t.Fatal("it is not lent")
+	}
+	other := r.File
+	other.Version++
+	s.Shed(other, []uint32{0})
+	s.Shed(r.File, []uint32{1, 1, 99})
+	if n := readable(t, s, r); n != 2 || s.Has(r, mib) {
+		t.Errorf("%d pages are left, want the first and the last", n)
+	}
+	unchanged(t, f, r)
+	s.Shed(r.File, []uint32{0, 1, 2})
+	if n := s.Blocks(); n != 0 {
+		t.Errorf("%d blocks are left", n)
+	}
+	unchanged(t, f, r)
+}
