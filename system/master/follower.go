@@ -22,11 +22,14 @@ type follower struct {
 	reader
 	rounds   rounds
 	leaders  *rpc.Pool
-	answered atomic.Int64 // reads
+	leader   atomic.Pointer[string] // its address, as the last batch found it: a round may outlive the store that has it
+	answered atomic.Int64           // reads
 }
 
 // execute answers what it can of a batch. The other operations get NotLeader.
 func (f *follower) execute(ctx context.Context, req namespace.Request, ops []*proto.Operation) *proto.ResultBatch {
+	leader := f.m.leaderAddress()
+	f.leader.Store(&leader)
 	index, err := f.rounds.join(ctx, f.m.h, f.askLeader)
 	if err == nil {
 		err = f.m.machine.WaitApplied(ctx, index) // INV-1
@@ -83,7 +86,7 @@ func (f *follower) read(r inodestore.Reader, req *namespace.Request, op *proto.O
 
 // askLeader is one round.
 func (f *follower) askLeader() (uint64, error) {
-	address := f.m.leaderAddress()
+	address := *f.leader.Load()
 	if address == "" {
 		return 0, dfs.Errorf(dfs.Unavailable, "ask for the read index", "", "no leader is known")
 	}

@@ -37,11 +37,32 @@ func TestUpgrade(t *testing.T) {
 			t.Fatalf("a link before the upgrade: %v; the doctor advises it: %v", err, advised())
 		}
 	}
+	capped, most := opCreate("/capped", dfs.WriteMustCache), int32(2)
+	capped.GetCreateFile().ReplicationMax = most
+	newer := []*proto.Operation{
+		opLink("/f", "/g"), capped,
+		{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/f", ReplicationMax: &most}}},
+		{Kind: &proto.Operation_Mount{Mount: &proto.MountUfs{Path: "/m", Uri: "mem://m", Options: map[string]string{"max_requests": "9"}}}},
+	}
+	for _, op := range newer {
+		if _, err := r.do(op); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+			t.Errorf("%v before the upgrade: %v", op, err)
+		}
+	}
+	balance := &proto.JobSpec{Kind: "balance", Paths: []string{"/"}}
+	if _, err := r.submit(balance); err == nil || !strings.Contains(err.Error(), remedy) {
+		t.Errorf("a balance job before the upgrade: %v", err)
+	}
 	for _, from := range []uint32{1, latest} {
 		done, err := r.m.Upgrade(t.Context(), &proto.UpgradeRequest{LatestVersions: map[string]uint32{r.m.cfg.ID: latest}})
 		if err != nil || done.From != from || done.To != latest || advised() {
 			t.Fatalf("from %d: %v, %v", from, done, err)
 		}
 	}
-	r.must(opLink("/f", "/g"))
+	for _, op := range newer {
+		r.must(op)
+	}
+	if _, err := r.submit(balance); err != nil {
+		t.Error(err)
+	}
 }

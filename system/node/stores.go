@@ -48,32 +48,26 @@ func OpenStore(ctx context.Context, h host.Host, uri string, options map[string]
 	return (&opener{h: h, counters: &ufs.Counters{}}).open(ctx, uri, options)
 }
 
-// Options that a mount of any kind can have: what each process may ask of its store in a second.
-const (
-	optionMaxRequests = "max_requests"
-	optionMaxRate     = "max_rate" // bytes, read and written together
-)
-
-// limitsOf takes those out of a mount's options, and gives the others, which are the driver's.
+// limitsOf takes the limits out of a mount's options, and gives the others, which are the driver's.
 func limitsOf(options map[string]string) (limits ufs.ThrottleOptions, others map[string]string, err error) {
 	const op = "open under store"
-	if text, set := options[optionMaxRequests]; set {
+	if text, set := options[ufs.OptionMaxRequests]; set {
 		n, err := strconv.Atoi(text)
 		if err != nil || n <= 0 {
-			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want requests a second, such as 500", optionMaxRequests, text)
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want requests a second, such as 500", ufs.OptionMaxRequests, text)
 		}
 		limits.RequestsPerSecond = float64(n)
 	}
-	if text, set := options[optionMaxRate]; set {
+	if text, set := options[ufs.OptionMaxRate]; set {
 		size, err := config.ParseSize(text)
 		if err != nil || size < dfs.PageSizeBytes { // a page has to come within a reader's patience
-			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes a second, 1MiB or more", optionMaxRate, text)
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes a second, 1MiB or more", ufs.OptionMaxRate, text)
 		}
 		limits.BytesPerSecond = float64(size)
 	}
 	others = maps.Clone(options)
-	delete(others, optionMaxRequests)
-	delete(others, optionMaxRate)
+	delete(others, ufs.OptionMaxRequests)
+	delete(others, ufs.OptionMaxRate)
 	return limits, others, nil
 }
 

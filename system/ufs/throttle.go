@@ -17,6 +17,12 @@ type ThrottleOptions struct {
 	MaxWait           time.Duration // a call that would wait longer is ResourceExhausted; 30 s
 }
 
+// Options that a mount of any kind can have, for its ThrottleOptions.
+const (
+	OptionMaxRequests = "max_requests"
+	OptionMaxRate     = "max_rate"
+)
+
 // listPageEntries of a listing are paid for as one request, since that is what a store with pages is asked.
 const listPageEntries = 1000
 

@@ -33,7 +33,7 @@ func (a *app) backupCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			target := config.MaskURI(args[0])
+			target := args[0]
 			if a.asJSON() {
 				return a.printJSON(map[string]any{"file": target, "index": last.Index, "bytes": last.TotalBytes})
 			}

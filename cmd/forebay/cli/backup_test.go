@@ -154,6 +154,7 @@ func TestBackupToAStore(t *testing.T) {
 		"whole":          {sender(3, nil, "ab", "c"), "/backup", nil, "index 42, 3 bytes"},
 		"ends early":     {sender(3, nil, "ab"), "/backup", nil, "ended after 2 bytes"},
 		"no name":        {sender(3, nil, "abc"), "/", nil, "name the object"},
+		"a secret in it": {sender(3, nil, "abc"), "/backup?secret_key=S", nil, "credentials with -O"},
 		"no folder":      {sender(3, nil, "abc"), "/absent/backup", nil, "absent"},
 		"unknown option": {sender(3, nil, "abc"), "/backup", []string{"-O", "colour=blue"}, "colour"},
 		"half an option": {sender(3, nil, "abc"), "/backup", []string{"-O", "colour"}, "key=value"},

@@ -20,6 +20,9 @@ func inStore(place string) bool { return strings.Contains(place, "://") }
 // withObject calls use with the store that a URI leads to, and the object's name in it.
 func (a *app) withObject(ctx context.Context, op, uri string, options []string, use func(s ufs.Store, name string) error) error {
 	shown, at := config.MaskURI(uri), strings.LastIndex(uri, "/")
+	if shown != uri { // they would be taken for a part of the name, and be shown with it
+		return dfs.Errorf(dfs.InvalidArgument, op, shown, "give credentials with -O, and not in the URI")
+	}
 	if at < strings.Index(uri, "://")+len("://") || at == len(uri)-1 {
 		return dfs.Errorf(dfs.InvalidArgument, op, shown, "name the object, as in s3://bucket/forebay.backup")
 	}
@@ -40,7 +43,7 @@ func (a *app) withObject(ctx context.Context, op, uri string, options []string, 
 func (a *app) backupToStore(ctx context.Context, uri string, options []string, anyMaster bool) (last *pb.BackupChunk, err error) {
 	err = a.withObject(ctx, "back up", uri, options, func(s ufs.Store, name string) error {
 		if _, err := s.Stat(ctx, name); err == nil {
-			return errBackupExists(config.MaskURI(uri))
+			return errBackupExists(uri)
 		} else if !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
@@ -62,7 +65,7 @@ func (a *app) readFromStore(ctx context.Context, uri string, options []string, u
 	return a.withObject(ctx, "restore", uri, options, func(s ufs.Store, name string) error {
 		entry, err := s.Stat(ctx, name)
 		if err != nil {
-			return dfs.Wrap(err, "restore", config.MaskURI(uri))
+			return dfs.Wrap(err, "restore", uri)
 		}
 		r, err := s.Open(ctx, name, 0, entry.Size)
 		if err != nil {

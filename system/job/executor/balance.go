@@ -33,7 +33,11 @@ func (t *try) awaitBalanced(ctx context.Context) error {
 		}
 		var still []*dfs.FileStatus
 		for _, s := range waiting {
-			done, err := balance(t, ctx, s)
+			var done outcome
+			now, err := t.c.Stat(ctx, s.Path) // it may have another content by now
+			if err == nil {
+				done, err = balance(t, ctx, now)
+			}
 			t.add(done.bytes)
 			switch {
 			case ctx.Err() != nil:
@@ -50,7 +54,7 @@ func (t *try) awaitBalanced(ctx context.Context) error {
 	}
 	for _, s := range waiting {
 		t.note(s, outcome{}, dfs.Errorf(dfs.Unavailable, "balance", string(s.Path),
-			"old copies are still there: see with 'forebay worker ls' whether workers are full, away, or of a former version"))
+			"old copies are still there: see with 'forebay worker ls' whether workers are full, away, or of a former version, and whether a mount has the file open"))
 	}
 	return nil
 }

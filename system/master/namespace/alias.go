@@ -93,7 +93,7 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 	var out Outcome
 	var err error
 	out.Ticket, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
-		if err := e.m.demandVersion(VersionLinks, what, to); err != nil {
+		if err := e.m.DemandVersion(Version2, what, to); err != nil {
 			return err
 		}
 		file, parent, err := e.planLink(&r, from, to)

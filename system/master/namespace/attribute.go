@@ -19,6 +19,11 @@ func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op 
 		if err := demandChange(&r, n, op, p); err != nil {
 			return err
 		}
+		if op.GetReplicationMax() > 0 {
+			if err := e.m.DemandVersion(Version2, what, p); err != nil {
+				return err
+			}
+		}
 		mode := ModeAfter(&r, n, op)
 		if err := setAttributes(n, op, p); err != nil {
 			return err

@@ -43,6 +43,11 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 	if err := checkCreate(op, p); err != nil {
 		return Outcome{}, err
 	}
+	if op.ReplicationMax > 0 {
+		if err := e.m.DemandVersion(Version2, what, p); err != nil {
+			return Outcome{}, err
+		}
+	}
 	var out Outcome
 	var err error
 	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {

@@ -72,7 +72,7 @@
 // effect, a table that has to be kept in step with the inodes, a new meaning of a field) takes three steps:
 //
 //  1. Add a Version, and make it LatestVersion.
-//  2. Have every evaluation that writes the new thing call demandVersion first, or write the old form while Machine.Version is lower.
+//  2. Have every evaluation that writes the new thing call DemandVersion first, or write the old form while Machine.Version is lower.
 //  3. Add its row to the table of cluster versions in docs/operate.md.
 //
 // Readers go on to understand the old form: an upgrade rewrites nothing.

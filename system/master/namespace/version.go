@@ -9,20 +9,20 @@ import (
 )
 
 // Version is a cluster version: what the journal and the state may hold. Replicas apply effects blindly, so one of an older build would
-// take what it does not know for something else. Whatever adds such a meaning gets a version, and its commands ask for it (demandVersion).
+// take what it does not know for something else. Whatever adds such a meaning gets a version, and its commands ask for it (DemandVersion).
 // A new cluster has its founder's latest; an older one stays where it is, whatever builds its masters run, until Upgrade.
 type Version uint32
 
 // The versions. Persistent: append only.
 const (
-	VersionFirst Version = 1 // also of a state that names none
-	VersionLinks Version = 2 // files with several names
+	Version1 Version = 1 // also of a state that names none
+	Version2 Version = 2 // files with several names, or with a most number of copies; limits of mounts; balance jobs
 
-	LatestVersion = VersionLinks // of this build
+	LatestVersion = Version2 // of this build
 )
 
 // versionOf reads the record metaClusterVersion.
-func versionOf(record []byte) Version { return max(Version(keyID(record)), VersionFirst) }
+func versionOf(record []byte) Version { return max(Version(keyID(record)), Version1) }
 
 // CheckVersion is UnsupportedFeature for a version that this build does not know.
 func CheckVersion(v Version) error {
@@ -49,8 +49,8 @@ func (m *Machine) observeVersion(e *effect) {
 	m.version.Store(uint32(v))
 }
 
-// demandVersion refuses a command that the cluster's version does not have.
-func (m *Machine) demandVersion(v Version, op string, p dfs.Path) error {
+// DemandVersion refuses a command that the cluster's version does not have.
+func (m *Machine) DemandVersion(v Version, op string, p dfs.Path) error {
 	if m.Version() >= v {
 		return nil
 	}

@@ -2,7 +2,7 @@ package blockstore_test
 
 import "testing"
 
-// TestShed: the named blocks of the named version go, and no others. A kernel that was lent the file reads on.
+// TestShed: the named blocks of the named version go, and no others. While a kernel has the file none does: its space is not free.
 func TestShed(t *testing.T) {
 	s := lentStore(t, 32)
 	r := ref(1, 3*mib, mib)
@@ -11,6 +11,13 @@ func TestShed(t *testing.T) {
 	if !ok {
 		t.Fatal("it is not lent")
 	}
+	s.Shed(r.File, []uint32{0, 1, 2})
+	if n := s.Blocks(); n != 3 {
+		t.Errorf("%d of 3 blocks that are lent are left", n)
+	}
+	unchanged(t, f, r)
+	must(t, f.Close())
+	s.Shed(r.File, []uint32{1}) // finds the loan ended
 	other := r.File
 	other.Version++
 	s.Shed(other, []uint32{0})
@@ -18,10 +25,8 @@ func TestShed(t *testing.T) {
 	if n := readable(t, s, r); n != 2 || s.Has(r, mib) {
 		t.Errorf("%d pages are left, want the first and the last", n)
 	}
-	unchanged(t, f, r)
 	s.Shed(r.File, []uint32{0, 1, 2})
 	if n := s.Blocks(); n != 0 {
 		t.Errorf("%d blocks are left", n)
 	}
-	unchanged(t, f, r)
 }
