@@ -74,7 +74,7 @@ func TestSimulationEnds(t *testing.T) {
 // that share an entry.
 func TestPositions(t *testing.T) {
 	cfg := small(3, 1100*time.Millisecond)
-	cfg.Calm, cfg.Clients, cfg.Pause = true, 12, 8*time.Millisecond
+	cfg.Calm, cfg.Clients, cfg.Pause = true, 64, 100*time.Millisecond // in bursts: entries are shared only while three are under way
 	_, h := simulated(t, cfg)
 	behind := 0
 	for _, o := range h.Ops {
@@ -85,7 +85,7 @@ func TestPositions(t *testing.T) {
 			behind++
 		}
 	}
-	if r := verdict.Check(h, verdict.Config{}); r.Witnessed != r.Operations.Subjects || behind == 0 {
+	if r := verdict.Check(h, verdict.Config{Timeout: time.Millisecond}); r.Witnessed != r.Operations.Subjects || behind == 0 {
 		t.Errorf("%d changes lie behind others of their entry: %+v", behind, r)
 	}
 }
