@@ -56,6 +56,7 @@ func (c *content) open(f *fileSystem, status *dfs.FileStatus) (opened dfs.FileVe
 	return c.openLocked(f, status)
 }
 
+// openLocked tells which version is opened, and whether the kernel may keep its pages: they are of that version, and nobody writes here.
 func (c *content) openLocked(f *fileSystem, status *dfs.FileStatus) (opened dfs.FileVersion, keep bool) {
 	c.holdLocked(f, status)
 	opened = c.status.File()

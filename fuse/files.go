@@ -62,6 +62,7 @@ func (h *handles) add(what any) uint64 {
 	return h.last
 }
 
+// file is nil for an id that is not open, or is not that of a file.
 func (h *handles) file(id uint64) *handle {
 	h.mu.Lock()
 	defer h.mu.Unlock()

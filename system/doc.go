@@ -40,6 +40,32 @@
 // the leader answers. A client that got no answer sends the same mutation with the same sequence number, to whichever
 // master leads by then, and gets the first answer.
 //
+// # How a write goes
+//
+// The client has the leader begin a new version of the file, streams its blocks to workers, and has the leader complete it; until then
+// readers get the version before. The write type says where the bytes are by then: in the under store (THROUGH), there and on a
+// worker (CACHE_THROUGH, the default), or on workers alone (MUST_CACHE, ASYNC_THROUGH). What only workers have is never evicted. For
+// ASYNC_THROUGH the leader keeps a logged queue, and tells a worker to write the file to its store.
+//
+// # The contracts
+//
+// Comments, oracles and mutants cite these by their numbers.
+//
+//   - C1 Operations on the namespace are linearizable. Weaker reads have to be asked for.
+//   - C2 A mutation takes effect once, however often it is sent: sessions remember answers.
+//   - C3 Nothing acknowledged is lost: metadata once a quorum has synced it, data as its write type says. What cannot be persisted is listed.
+//   - C4 A completed version of a file never changes. A write makes a new one, and open readers keep theirs.
+//   - C5 The cache is never wrong silently: every page has a checksum, and a bad one is fetched again.
+//   - C6 Whatever can grow has a bound, at which callers wait or are refused.
+//
+// # What checks what
+//
+//   - Conformance suites (journaltest, inodestoretest, ufstest) hold every driver of an interface to one behaviour.
+//   - sim runs masters, workers, jobs and clients under seeded faults. Its masters have the heap store and a journal of its own, so
+//     a sweep says nothing of Pebble or of hashicorp/raft.
+//   - linearizability and bench/crash break real processes, with both of those in them.
+//   - Mutants (sim/mutants, linearizability/mutants) are planted bugs, which show that these checks can fail.
+//
 // # Where to start reading
 //
 // dfs, then host, then proto/metadata.proto, then master/namespace (its doc.go has the invariants), then worker and

@@ -20,6 +20,7 @@ const (
 	places     = 1 << 24
 )
 
+// newContent has the same bytes in every run, which no layer can compress.
 func newContent() *content {
 	c := &content{pool: make([]byte, places+pieceBytes)}
 	_, _ = rand.NewChaCha8([32]byte{7}).Read(c.pool) // it cannot fail

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli"
 )
 
+// main is mount(8)'s helper, too, when it is called by a name that begins with "mount.".
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second Ctrl-C ends the process at once

@@ -138,6 +138,7 @@ func (t *tree) without(path string) *tree {
 	return &tree{entries: slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool { return e.path == path || below(path, e.path) })}
 }
 
+// changed is a copy with one entry changed: checkers come back to earlier states.
 func (t *tree) changed(e *entry, change func(*entry)) *tree {
 	after := slices.Clone(t.entries)
 	i, _ := t.find(e.path)

@@ -125,6 +125,7 @@ func (m *Model) end(name string, server bool) End {
 	return x.Client
 }
 
+// operation is the cost of a kind; those that were not calibrated have that of Other.
 func (m *Model) operation(kind string) Operation {
 	if x, ok := m.Operations[kind]; ok {
 		return x

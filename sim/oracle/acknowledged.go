@@ -109,6 +109,7 @@ func (t *Tree) Moved(from, to dfs.Path) {
 	}
 }
 
+// moved is where p, which is from or lies below it, is after a rename.
 func moved(p, from, to dfs.Path) dfs.Path {
 	if p == from {
 		return to

@@ -58,6 +58,7 @@ func (o *Boards) Written(i, who int, number uint64, err error) {
 	b.saw(number, who, "wrote", o.book.Now())
 }
 
+// saw keeps the highest number, and who knew of it first, for the report of a later read that shows less.
 func (b *board) saw(number uint64, who int, how string, now time.Duration) {
 	if number > b.seen {
 		b.seen, b.by = number, fmt.Sprintf("client %d %s it by %v", who, how, now)

@@ -119,6 +119,7 @@ type store struct {
 
 func (s *store) last() uint64 { return s.trimmed + uint64(len(s.log)) }
 
+// first is the index of the oldest entry in the log; 0 when it is empty.
 func (s *store) first() uint64 {
 	if len(s.log) == 0 {
 		return 0

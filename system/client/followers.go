@@ -17,6 +17,8 @@ const (
 
 // follower is the master that this client's reads are for, one that probably does not lead; nil when they are for the leader. Each client
 // stays with one, so that its reads share batches, and clients choose at random.
+// It counts from the probable leader, so that a client whose follower is elected goes on to another once it has heard of that. Until then
+// the leader answers these reads as any others.
 func (m *masters) follower() *master {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -42,6 +44,8 @@ func (m *masters) leaveFollower(begun time.Time) {
 }
 
 // readAtFollower asks a follower once. Unless it is answered, the read is the leader's.
+// Only errors that are about the path count as answers. Any other may be this master's own, such as a disk that cannot be read, or a
+// build that does not answer as a follower, and the leader may do better.
 func (c *Client) readAtFollower(ctx context.Context, operation *pb.Operation, way route) (result *pb.Result, answered bool, err error) {
 	m, begun := c.core.masters.follower(), c.core.h.Now()
 	if m == nil {

@@ -182,6 +182,7 @@ type span struct {
 	length time.Duration
 }
 
+// holds wants both of the machine's clocks to agree: the steady one may stand still while the machine sleeps, and the date may be set.
 func (s span) holds(now time.Time) bool {
 	// Round(0) takes the steady reading away, so that Sub compares dates.
 	steady, date := now.Sub(s.from), now.Round(0).Sub(s.from.Round(0))

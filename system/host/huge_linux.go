@@ -13,6 +13,8 @@ import (
 //
 // It takes addresses and no memory. Call it once, when the process starts. It does nothing where the kernel has no huge pages or
 // refuses that many addresses.
+//
+// Memory is then taken from the kernel in steps of 2 MiB, so a small process grows. Masters do not call it: their creates were no faster with it.
 func HugeHeap(bytes int) {
 	// Go ends the process when it is refused memory, so the kernel is asked first.
 	probe, err := unix.Mmap(-1, 0, bytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)

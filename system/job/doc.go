@@ -28,4 +28,17 @@
 // Users take turns, and so do the jobs of each user. A turn is one task, and tasks are of similar size: a job of a
 // million tasks does not hold up one of ten, and neither does a user with a thousand jobs hold up one with one. Whose turn
 // it is costs the same with ten jobs and with MaxJobs.
+//
+// # Jobs that meet
+//
+// Jobs take no locks on their trees, and clients may change those meanwhile. Only a move takes files from under another job's walk in a way
+// that both would call done, so a move that shares a tree with an unfinished copy or move is refused, and so is a copy that shares one
+// with an unfinished move (overlap.go). A job that is submitted to follow the other is let in.
+//
+// # Adding a kind
+//
+//  1. Name it in kind.go, with what it takes and what is refused before anything is done.
+//  2. Give it an action in package executor. That gets one file, may be cut off anywhere and be run again, and has the rights of the job's owner.
+//  3. Have the master ask for a cluster version at its submission: an executor of an older build would fail its tasks for good.
+//  4. Add it to TestJobsSurvive of sim/cluster, which kills leaders and executors under it.
 package job

@@ -20,6 +20,7 @@ func (s *Scheduler) CountIn(t *Totals) { s.totals = t }
 // tally is the part of a job's counts that Totals has.
 type tally struct{ retries, files, bytes int64 }
 
+// tallyOf leaves out the files and bytes of a dry run, which counts what it would have done.
 func tallyOf(j *proto.Job) tally {
 	if j.Spec.GetDryRun() {
 		return tally{retries: j.Counts.GetRetries()}

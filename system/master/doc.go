@@ -88,6 +88,18 @@
 // and wait here until there is one. Jobs act on the namespace from outside, as clients; the leader does nothing for them but
 // keep account. It begins some by itself: replicas.go looks for files with too few copies.
 //
+// # How many copies a block has
+//
+// Several things have a say, and none of them may cost data:
+//
+//   - Until a file is persisted it has the copies that its writer asked for (ReplicationDurable), and none of the following drops one.
+//   - ReplicationMin is a floor: replicas.go starts repair jobs for files below it.
+//   - Heat adds copies for as long as a file is read much and a policy allows it (heat.go).
+//   - ReplicationMax is a ceiling, also for heat, jobs and policies. surplus.go has the copies dropped that readers would ask for last.
+//   - A balance job moves copies to the workers that readers ask first (balance.go). The old copy goes when the new one is in the block map.
+//
+// Drops are advice. They are not logged and may be lost; the next look at the block map gives them again.
+//
 // # Bounds
 //
 // Everything that a client, a worker or a store can make grow has one: operations in a batch, batches in a stream,

@@ -18,6 +18,9 @@ import (
 // INV-1: a read sees at least the index that the leader gave for a question asked after the read came.
 // INV-2: a read is answered only when the leader has given an index at least as high as what it saw. Clients that keep statuses have heard
 // of all changes up to such an index; of a later one they may not have, and would contradict the answer.
+//
+// Without INV-2 this could happen: the leader gives index 7; entry 8 changes a file, and the leader begins to tell a mount; this follower
+// applies 8 and shows the change; a program that has seen it asks the mount, which has not heard yet, and gets the status before it.
 type follower struct {
 	reader
 	rounds   rounds
@@ -27,6 +30,8 @@ type follower struct {
 }
 
 // execute answers what it can of a batch. The other operations get NotLeader.
+// The whole batch gets Unavailable when the leader cannot be asked, or ctx ends before this master has caught up. As at the leader, reads are
+// taken in chunks so that Apply gets its turn, and two reads of one batch may see different states.
 func (f *follower) execute(ctx context.Context, req namespace.Request, ops []*proto.Operation) *proto.ResultBatch {
 	leader := f.m.leaderAddress()
 	f.leader.Store(&leader)
@@ -101,6 +106,9 @@ func (f *follower) askLeader() (uint64, error) {
 }
 
 // ReadIndex implements proto.FollowersServer.
+// The leader does not know which paths the follower will read, so it waits for all recalls that are under way and not for those of some
+// places. A mount that died while it was being told of a change thus holds up all reads at followers for up to promiseLease; clients go to the
+// leader before that is over.
 func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
 	l := m.leader.Load()
 	if l == nil {

@@ -19,6 +19,7 @@ const maxDropBlocks = 256
 // costs a fetch and never data.
 type drops map[dfs.WorkerID][]uint32
 
+// add has workers give up a block, as far as their commands have room.
 func (d drops) add(index uint32, workers []dfs.WorkerID) {
 	for _, id := range workers {
 		if len(d[id]) < maxDropBlocks {

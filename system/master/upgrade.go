@@ -10,6 +10,8 @@ import (
 )
 
 // Upgrade implements proto.AdminServer. Members without a vote count too: they apply what the others do.
+// The caller says what each build knows, since the leader has no address for clients of a member that has never led. A member that knows more
+// than the leader is refused as well: the operator wants its version, and would be told that all is done. Asking again does no harm.
 func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto.UpgradeResponse, error) {
 	const op = "upgrade the cluster"
 	l := m.leader.Load()

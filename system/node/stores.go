@@ -49,6 +49,7 @@ func OpenStore(ctx context.Context, h host.Host, uri string, options map[string]
 }
 
 // limitsOf takes the limits out of a mount's options, and gives the others, which are the driver's.
+// options is not changed: it is the mount table's. A bad limit is InvalidArgument, which the master meets first, when it tries the store for a new mount.
 func limitsOf(options map[string]string) (limits ufs.ThrottleOptions, others map[string]string, err error) {
 	const op = "open under store"
 	if text, set := options[ufs.OptionMaxRequests]; set {
@@ -76,6 +77,7 @@ func WrapStore(h host.Host, s ufs.Store, c *ufs.Counters) ufs.Store {
 	return wrapStore(h, s, c, ufs.ThrottleOptions{})
 }
 
+// wrapStore puts the throttle inside the retries, so that each attempt waits for its turn and a store in trouble is not asked more.
 func wrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOptions) ufs.Store {
 	s = ufs.Metrics(h, s, c)
 	if limits != (ufs.ThrottleOptions{}) {

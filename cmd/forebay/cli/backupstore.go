@@ -18,6 +18,7 @@ import (
 func inStore(place string) bool { return strings.Contains(place, "://") }
 
 // withObject calls use with the store that a URI leads to, and the object's name in it.
+// The store is opened at the folder of the object, with the retries that masters and workers have, and is closed when use returns.
 func (a *app) withObject(ctx context.Context, op, uri string, options []string, use func(s ufs.Store, name string) error) error {
 	shown, at := config.MaskURI(uri), strings.LastIndex(uri, "/")
 	if shown != uri { // they would be taken for a part of the name, and be shown with it

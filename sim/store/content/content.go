@@ -109,6 +109,7 @@ func mix(z uint64) uint64 {
 	return z ^ z>>31
 }
 
+// unmix is the inverse of mix: each of its steps is undone, the last first.
 func unmix(z uint64) uint64 {
 	z = (z ^ z>>31 ^ z>>62) * inverseB
 	z = (z ^ z>>27 ^ z>>54) * inverseA

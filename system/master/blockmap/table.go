@@ -63,6 +63,7 @@ func (t *table) find(b dfs.BlockID) int {
 	return -1
 }
 
+// after is the place that is probed next: the table is a ring.
 func (t *table) after(i int) int {
 	if i++; i < len(t.entries) {
 		return i

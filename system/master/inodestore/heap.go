@@ -58,6 +58,7 @@ func newHeapState() heapState {
 // restart finds nothing, and FlushedIndex stays 0.
 func OpenHeap(h host.Host, dir string) (Store, error) { return openHeap(h, dir, nil) }
 
+// openHeap reads the state of the last flush from dir. Without a dir the store begins empty and keeps nothing.
 func openHeap(h host.Host, dir string, among *Heaps) (Store, error) {
 	s := &heapStore{among: among, fs: fileSystem{h.FS()}, dir: dir, state: newHeapState()}
 	if dir == "" {

@@ -54,6 +54,8 @@ func (b *writeBuffer) get(key []byte) (value []byte, written bool) {
 }
 
 // drainFor readies db for a scan from key on: the buffer has no order to scan in. Scans of what nobody is changing do not wait.
+// When neither set has a key of the range, the database has all of it (INV-1). What is drained before the scan begins is of whole later
+// entries (INV-2), so the scan still sees one state.
 func (b *writeBuffer) drainFor(db *pebble.DB, key []byte) error {
 	b.mu.RLock()
 	touched := b.filling.touched[rangeOf(key)] || b.draining.touched[rangeOf(key)]
@@ -65,6 +67,8 @@ func (b *writeBuffer) drainFor(db *pebble.DB, key []byte) error {
 }
 
 // drain returns when db has all that was applied before the call. It waits when Pebble has to flush first.
+// Sorting and inserting happen outside of mu, so that Apply and lookups go on meanwhile; they only read draining. A caller that finds filling
+// empty has waited for drainMu, and with it for the drain that took what it needs.
 func (b *writeBuffer) drain(db *pebble.DB) error {
 	b.drainMu.Lock()
 	defer b.drainMu.Unlock()

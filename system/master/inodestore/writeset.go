@@ -15,6 +15,7 @@ type writeList struct {
 }
 
 // write is where a key and its value lie in writeList.data.
+// Offsets of 32 bits are enough, since a list has the entries of one Apply, and a set bufferLimitBytes more.
 type write struct {
 	key, value, end uint32
 	deleted         bool
@@ -100,6 +101,7 @@ func (s *writeSet) get(key []byte) (value []byte, written bool) {
 }
 
 // sorted puts the writes into dst's memory, in the order of their keys.
+// The set itself keeps its order, which its buckets refer to: lookups go on beside this.
 func (s *writeSet) sorted(dst []write) []write {
 	dst = append(dst[:0], s.writes...)
 	slices.SortFunc(dst, func(a, b write) int { return bytes.Compare(s.keyOf(a), s.keyOf(b)) })

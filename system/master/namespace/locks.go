@@ -110,6 +110,7 @@ func encodeShares(shares []share) []byte {
 	return dst
 }
 
+// flags packs two into bits 0 and 1 of a byte.
 func flags(one, two bool) (b byte) {
 	if one {
 		b |= 1

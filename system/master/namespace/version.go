@@ -50,6 +50,7 @@ func (m *Machine) observeVersion(e *effect) {
 }
 
 // DemandVersion refuses a command that the cluster's version does not have.
+// It goes by the applied version and needs no lock: versions only rise, so what it allows stays allowed until the command is logged.
 func (m *Machine) DemandVersion(v Version, op string, p dfs.Path) error {
 	if m.Version() >= v {
 		return nil

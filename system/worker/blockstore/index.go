@@ -16,6 +16,7 @@ type fileEntry struct {
 	file *file
 }
 
+// newFileTree orders by inode and then by version, so that the versions of a file are neighbours. The store's lock guards it.
 func newFileTree() fileTree {
 	return fileTree{btree.NewBTreeGOptions(func(a, b fileEntry) bool {
 		if a.id.Inode != b.id.Inode {
