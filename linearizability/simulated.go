@@ -66,6 +66,7 @@ type simulation struct {
 func (s *simulation) now() int64 { return int64(s.World.Sched.Elapsed()) }
 
 // run has the order of a real one: clients begin once a master leads, and outlast the last fault.
+// Faults come one at a time, and the next only when a master leads again: a cluster that does not come back fails the run.
 func (s *simulation) run(ctx context.Context, cfg Config, schedule *nemesis.Schedule) {
 	leads := func() bool { return s.Leader() >= 0 }
 	s.await(ctx, "no master leads", leads)

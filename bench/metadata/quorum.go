@@ -258,6 +258,7 @@ const (
 // reads measures statuses of files that the first run made, at each consistency, and linearizable ones at a follower.
 // The order is that of proto.Consistency's values. Linearizable reads wait for the quorum, and many callers share one
 // round; the others are answered from memory.
+// Nothing is written meanwhile, so the follower never waits for an entry: its figure is the cost of asking the leader, over loopback.
 func (q *masters) reads(ctx context.Context, cfg Config, n int) error {
 	var batch []*proto.Operation
 	for i := range statusBatch {

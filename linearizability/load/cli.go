@@ -22,6 +22,8 @@ const restBetweenCommands = 50 * time.Millisecond
 
 // runCommands is run for the client that starts a process of the command line for each operation. It joins one group after the other.
 // A process that passes its deadline is killed, wherever it is.
+// An operation lasts from before the process starts until it has ended, which is longer than the request in it: that can hide a violation,
+// and never makes one. Each process has a session of its own and finds the leader anew, which no other client does so often.
 func (w *worker) runCommands(ctx context.Context, groups []*group) {
 	for turn := 0; ctx.Err() == nil; turn++ {
 		w.group = groups[turn%len(groups)]
@@ -96,6 +98,7 @@ var refusals = map[int][]dfs.Kind{
 }
 
 // refusal gives the error of a process its kind. Where several share an exit code, a script has only the words to tell them apart.
+// Whatever is not known as a refusal keeps its error, and so counts as without an answer.
 func refusal(err error) error {
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) {

@@ -34,6 +34,7 @@ func (n *Network) Lost() int64 {
 }
 
 // fate gives what arrives of a chunk, and whether its connection breaks behind that.
+// The draws follow from the seed, but which chunk gets which depends on the machine's timing: a run repeats its share of losses, not their places.
 func (n *Network) fate(c chunk) (arrives chunk, breaks bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

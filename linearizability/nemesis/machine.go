@@ -13,6 +13,8 @@ import (
 const diskSlower = 5
 
 // afflict gives a master's machine a slow disk, a full one or a wrong clock, for the time of the step.
+// It reaches only masters that run on package power's host; with others it meets no call, which the history shows. The clock is the
+// seam's: hashicorp/raft keeps its own time, so elections do not feel a jump.
 func afflict(ctx context.Context, s Step, target *cluster.Node, f *history.Fault) error {
 	machine, err := power.OpenFaults(target.Dir())
 	if err != nil {

@@ -31,6 +31,7 @@ type witness struct {
 }
 
 // witnessed tells whether the journal's order shows a subject to be linearizable.
+// Reads without an answer are left out, since they neither show nor change anything. ops keeps its order, for Porcupine.
 func witnessed(subject string, ops []*history.Op) bool {
 	ops = slices.DeleteFunc(slices.Clone(ops), func(o *history.Op) bool { return o.Reads() && !answered(o) })
 	slices.SortStableFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Call, b.Call) })
@@ -44,6 +45,8 @@ func answered(o *history.Op) bool { return o.Answer != history.Unknown }
 func changes(o *history.Op) bool { return !o.Reads() && (o.Answer == history.OK || !answered(o)) }
 
 // replay goes on from a state. open are the operations that real time allows next, and its own to change; later are the others, by their calls.
+// It is a search in depth, one level for each change. With all positions known and right there is about one candidate at each level, and the
+// work grows with the number of operations times that of clients.
 func (w *witness) replay(state any, open, later []*history.Op) bool {
 	open, later = w.observe(state, open, later)
 	if !slices.ContainsFunc(open, answered) { // then nothing is later, and what is open never happened

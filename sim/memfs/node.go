@@ -28,6 +28,7 @@ func newDirectory() *node { return &node{body: &body{entries: map[string]*node{}
 func (n *node) isDir() bool { return n.body != nil && n.entries != nil }
 
 // set changes an entry of a directory; nil removes it.
+// Only the first change of a name since the last sync is noted, which has what a crash brings back.
 func (n *node) set(name string, child *node) {
 	name = strings.Clone(name) // else it would keep the whole path in memory
 	if _, noted := n.undo[name]; !noted && n.undo != nil {

@@ -34,6 +34,7 @@ func (m *masters) follower() *master {
 }
 
 // leaveFollower notes that the follower failed a read that began at a time. Reads that fail together count once.
+// Else an even number of them would come round to the same one of two followers.
 func (m *masters) leaveFollower(begun time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

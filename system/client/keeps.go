@@ -92,6 +92,7 @@ func (k *keeps) send(stub pb.DataClient, address string, l *keepLine) {
 }
 
 // ask makes one call. What it brings no answer for is for its callers to ask alone, who then see why.
+// The call has the client's life for its context and not a caller's, since one who gives up must not end it for the others.
 func (k *keeps) ask(stub pb.DataClient, together []*kept) {
 	first := together[0].request
 	if len(together) > 1 { // the caller's request stays as it is

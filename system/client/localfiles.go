@@ -63,6 +63,8 @@ func (c *Client) LocalFiles(ctx context.Context, files []*dfs.FileStatus) []*Loc
 }
 
 // askTogether asks one worker for those files that which names, and puts what it tells into found.
+// Only files that the worker has whole are taken. No failure is told: a place in found stays nil, and that file is read the usual way.
+// A worker of a former version answers for the first file alone, which is remembered, so that it is not asked for many again soon.
 func (c *core) askTogether(ctx context.Context, address string, readType uint32, files []*dfs.FileStatus, which []int, found []*LocalFile) {
 	if !c.near.worthAsking(address) || len(which) > 1 && !c.near.answersMany(c.h.Now(), address) {
 		return

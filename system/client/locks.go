@@ -328,6 +328,8 @@ type lockWait struct {
 }
 
 // await waits until a lock may be free. What other clients hold is asked for again after a pause, which grows; the master's word comes earlier, mostly.
+// Who is blocked by a program of this client waits for a change of the table instead, and for locks of fcntl gets ErrDeadlock when that would close a
+// circle. Circles through other clients are not seen.
 func (m *locks) await(ctx context.Context, f *lockedFile, r *LockRequest, changed host.Event, blocked bool, pause *time.Duration) error {
 	if !blocked || !r.Wait {
 		*pause = min(2**pause, lockCeiling)

@@ -158,6 +158,8 @@ func (m *locks) clear(c *Client, s *session) error {
 }
 
 // shareOf is what the master is to be told. syncData is to be called before that, if it is set: others may get a lock then that was held here.
+// It is always all that this client holds of the file, with the wish among it, and never a difference: a message that is lost or comes
+// twice leaves nothing to make up for.
 func (m *locks) shareOf(f *lockedFile, w *wish, alone bool) (op *pb.LockFile, syncData func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -211,6 +213,8 @@ func (m *locks) ask(c *Client, s *session, op *pb.LockFile) (*pb.Result, error) 
 }
 
 // heed takes in an answer, which was asked for when the locks had been lost generation times. done is false when the master has to be told once more.
+// The lease counts from when the question was asked, not from the answer: the master's began somewhere in between, and must end later.
+// An answer to a question from before the locks were lost is of no use. The first good one starts the tasks that keep and watch the lease.
 func (m *locks) heed(f *lockedFile, w *wish, generation int, asked time.Time, result *pb.Result, err error) (done bool, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -398,6 +402,10 @@ func (c *Client) GiveBackLocks(ctx context.Context) {
 }
 
 // LockHolder is a lock that excludes that of r, held by a program of this client or of another; nil: there is none.
+//
+// It is F_GETLK of fcntl(2): it takes no lock, and the answer may be old when it comes. Locks of this client are found without the master.
+// A client that decides about the file alone is first asked to tell what it holds; when it does not in time, the answer is an exclusive
+// lock of the whole file. With a master that knows no locks, only those of this client are found.
 func (c *Client) LockHolder(ctx context.Context, r LockRequest) (*dfs.HeldLock, error) {
 	const op = "look for locks of"
 	m := c.core.locks

@@ -82,6 +82,7 @@ func (p *pattern) distrust() {
 }
 
 // read fills buffer from the stream of what was foreseen. 0: it was not, or something is in the way; the caller reads otherwise.
+// It gives all of buffer or nothing. A stream that is not at offset, or breaks, is dropped, and the pattern is distrusted.
 func (p *pattern) read(ctx context.Context, t *content, readType dfs.ReadType, buffer []byte, offset int64) int {
 	foreseen, begin := p.learn(offset, int64(len(buffer)))
 	if !foreseen && !begin || p.turn.Lock(ctx) != nil {
@@ -133,6 +134,8 @@ func (p *pattern) fill(ctx context.Context, buffer []byte) bool {
 }
 
 // open asks for the read at offset and those that should follow, as far as they lie whole in the same block. False when there are none.
+// Reads without gaps between them become one range, strided ones a range each. Only the first candidate is asked, once: foresight that fails
+// costs the caller a read of its own, which has the retries. The stream has the pattern's context, since it outlives this read. p.turn is held.
 func (p *pattern) open(ctx context.Context, t *content, readType dfs.ReadType, offset, length int64) bool {
 	p.drop()
 	index, blockEnd := t.blockAt(offset)

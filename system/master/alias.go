@@ -17,6 +17,8 @@ import (
 // upon which the evaluator answers ErrElsewhere, and it is looked up anew.
 
 // itself has op name a file by the path at which it lies, and gives the file's id, when it was named by an alias; else it is op, and 0.
+// op itself is not changed, since it is used again when the file has moved meanwhile. A cluster that never had a file with several names pays
+// one atomic load.
 func (l *leadership) itself(r *namespace.Request, op *proto.Operation) (*proto.Operation, dfs.InodeID) {
 	if !l.m.machine.Linked() || !aboutFile(op) {
 		return op, 0

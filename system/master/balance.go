@@ -43,6 +43,8 @@ func (s *jobsServer) Shed(ctx context.Context, r *proto.ShedRequest) (*proto.She
 }
 
 // shed has each block that is on all of its first workers dropped by the others, and names those blocks that cannot be yet.
+// A block that nobody has stays uncached, and one that is in no wrong place is left as it is, even with too few copies: balancing moves, and
+// does not load. Settled says that this look found nothing to do; after drops it takes another one.
 func (l *leadership) shed(n *inodestore.Inode, copies int32) (*proto.ShedResponse, error) {
 	answer, d := &proto.ShedResponse{Copies: copies}, drops{}
 	version, placement := l.m.workers.Placement()

@@ -97,6 +97,8 @@ func (j *jobs) wakeLocked() host.Event {
 }
 
 // lease gives an executor a task, waiting for one up to wait. An answer without a task says that there was none.
+// The executor joins those that wait in the same step in which it finds nothing, so that no task can come in between unnoticed. It wakes
+// by itself, too, when the scheduler says that something becomes due by time alone.
 func (j *jobs) lease(ctx context.Context, r *proto.LeaseTaskRequest, wait time.Duration) (*proto.LeaseTaskResponse, error) {
 	h := j.l.m.h
 	until := h.Now().Add(min(max(wait, 0), maxLeaseWait))
@@ -185,6 +187,8 @@ func (j *jobs) close() {
 }
 
 // check looks at a job's paths as its owner sees them, before anything is done, and tells what the walk for it goes over.
+// A path that exists is taken as it is, whatever signs it has; only one that does not is read as a pattern. Paths are compared with their under
+// store, so that a job may name what was put there a moment ago. Nothing is held afterwards: what goes before the walk comes is the job's to meet.
 func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Identity) ([]*proto.JobRoot, error) {
 	if err := job.Check(spec); err != nil {
 		return nil, err
@@ -221,6 +225,8 @@ func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Iden
 }
 
 // checkTarget refuses a target that could not be written, and a move out of a mount that keeps everything.
+// It also refuses two paths that are the same files by way of two mounts. It cannot know whether the target has room: under stores do not
+// tell, and a job finds out when it writes.
 func (j *jobs) checkTarget(ctx context.Context, op string, spec *proto.JobSpec, owner *proto.Identity) error {
 	target, source := dfs.MustPath(spec.Target), dfs.MustPath(spec.Paths[0])
 	mounts := j.l.m.machine.Mounts()

@@ -87,6 +87,7 @@ func (m *Master) mayFind(who *namespace.Request, top, p dfs.Path) (err error) {
 }
 
 // pending tells how it is with one file of the queue. Nothing is called lost while workers may still tell what they hold.
+// LOST is what the block map says at this moment and no verdict: the file stays in the queue, and is persisted if its worker comes back.
 func (p *persister) pending(file namespace.ToPersist, starting bool) *proto.PendingFile {
 	n := file.Inode
 	out := &proto.PendingFile{Path: string(file.Path), Length: n.Length}

@@ -68,6 +68,7 @@ type rounds struct {
 }
 
 // join returns what a call of prove returns that begins after this one has. All callers give the same prove.
+// prove runs in a task of its own and has to bound its own time: a caller whose ctx ends leaves, and the round goes on for the others.
 func (r *rounds) join(ctx context.Context, h host.Host, prove func() (uint64, error)) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {

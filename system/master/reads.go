@@ -133,6 +133,8 @@ func (rd *reader) list(r inodestore.Reader, req *namespace.Request, op *proto.Li
 }
 
 // page is what list answers of the entries of dir, which is at p.
+// A further name is listed with its file's status under its own path, and left out when that file is gone: a page may be shorter than its
+// limit, or empty, without being the last.
 func (rd *reader) page(r inodestore.Reader, req *namespace.Request, p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus) (page, error) {
 	entries, next, err := rd.m.machine.List(r, req, p, op.StartAfter, int(op.Limit))
 	if err != nil {

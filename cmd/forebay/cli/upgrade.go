@@ -10,6 +10,7 @@ import (
 )
 
 // upgradeCommand asks every master what its build knows, and leaves the decision to the leader, who knows the quorum.
+// A master that does not answer is left out of the request and is no error here: it may have been removed, and still be in the configuration.
 func (a *app) upgradeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "upgrade", Short: "Finish a rolling upgrade: allow what only the new build knows", Args: cobra.NoArgs,

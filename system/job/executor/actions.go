@@ -144,6 +144,7 @@ func (t *try) awaitPersisted(ctx context.Context) error {
 }
 
 // stillWaiting looks at each file once, and counts those that are settled; all of them when it is too late to wait.
+// A status that cannot be had is waited on like a file that is not persisted yet, since a failover ends by itself. When ctx ends nothing is counted.
 func (t *try) stillWaiting(ctx context.Context, files []*dfs.FileStatus, late bool) (waiting []*dfs.FileStatus) {
 	now := make([]*dfs.FileStatus, len(files))
 	errs := make([]error, len(files))

@@ -25,6 +25,7 @@ func balance(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 
 // awaitBalanced balances the task's files again until each has settled: a command to drop may be lost with its leader, and workers may
 // have come or gone. What has not settled in the end is left to the task's next try.
+// It holds the task's lease all the while, for half a minute of pauses at most, so that a job which is done has no old copy left.
 func (t *try) awaitBalanced(ctx context.Context) error {
 	waiting := t.pending
 	for look := 0; look < balanceLooks && len(waiting) > 0; look++ {

@@ -315,6 +315,8 @@ func (s *logStore) DeleteRange(min, max uint64) error {
 }
 
 // deleteRange is DeleteRange with s.writeMu held.
+// Raft deletes a prefix after a snapshot, a suffix that conflicts with the leader's log, or everything. After a failure the log counts as
+// broken, and the list of segments from before is kept for the repair.
 func (s *logStore) deleteRange(min, max uint64) error {
 	if err := s.repair(); err != nil {
 		return err

@@ -118,6 +118,8 @@ func (j *Journal) openLog() (err error) {
 }
 
 // recover establishes INV-1 of the package: state, snapshot and log make one chain, and every entry of it can be read.
+// It runs before Raft does, and may be cut off and run again. The snapshot is restored only when the state is older, so that a usual start
+// copies nothing, whatever the size of the namespace.
 func (j *Journal) recover() error {
 	snap := j.snapshots.newest()
 	if snap != nil && snap.description.StateIndex > j.sm.AppliedIndex() {

@@ -73,6 +73,8 @@ func appendInodeKey(dst []byte, parent dfs.InodeID, name string) []byte {
 }
 
 // maskOf tells which fields of n have to be written.
+// A field that has the default of its type takes no byte, and a boolean is its bit alone. So the defaults are part of the format: to change one
+// would change every stored inode that left the field out.
 func maskOf(n *Inode) uint64 {
 	d := defaults(n.Type)
 	var mask uint64

@@ -64,6 +64,7 @@ func (g *generation) use() bool {
 
 // drainAside has a task drain the write buffer, unless one does. The task becomes a user only when it runs: Close waits for users, and on
 // a simulated host no task starts while it does.
+// The task drains once. What is applied meanwhile starts the next when it is enough, and less stays in the buffer until a scan or Flush wants it.
 func (g *generation) drainAside() {
 	if !g.aside.CompareAndSwap(false, true) {
 		return

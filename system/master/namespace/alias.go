@@ -116,6 +116,8 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 }
 
 // planLink finds the file and the directory that gets its new name. e.mu is held.
+// from may be a further name itself. The refusals follow link(2): PermissionDenied for a directory, AlreadyExists, NotFound for a missing
+// parent, CrossMount, ReadOnly, and NoSpace at the limit of names. It changes nothing.
 func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inodestore.Inode, err error) {
 	const what = "link"
 	src, err := lookup(e.view, r, from)

@@ -74,6 +74,7 @@ func (t *Ticket) applied(ctx context.Context) error {
 
 // wait returns when the batch is applied, with the error of the leadership's end when it may not be. A ctx that ends
 // tells nothing of the batch: it goes on.
+// Whoever waits makes the batch due, so that nobody waits for a caller who holds it back (Request.More).
 func (b *batch) wait(ctx context.Context) error {
 	b.due.Set()
 	if err := b.done.Wait(ctx); err != nil {

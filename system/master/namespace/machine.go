@@ -47,6 +47,8 @@ func NewMachine(h host.Host, store inodestore.Store) (*Machine, error) {
 }
 
 // reload derives everything in memory from the store. m.mu is held for writing, or nobody else knows m yet.
+// The version comes first: the records of a newer one might be called corrupted, with the advice to delete them. It is kept even when it is
+// refused, so that reads at this follower see it and refuse too.
 func (m *Machine) reload() error {
 	version, err := m.store.Record(inodestore.TableMeta, metaClusterVersion)
 	if err != nil {

@@ -156,6 +156,7 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 }
 
 // swap has two mount points change places. Both are taken out before either is put back, since they lie at each other's keys.
+// Only two inodes move, whatever lies below them. Nested mounts are refused, since their paths would change as well.
 func (t *txn) swap(r *Request, a, b dfs.Path, what string) error {
 	var points [2]inodestore.Inode
 	for i, p := range []dfs.Path{a, b} {

@@ -38,6 +38,7 @@ func (m *Machine) Version() Version { return Version(m.version.Load()) }
 
 // observeVersion follows a record that is being applied. A version that is too new stops the replica before the store has its entry, so that a
 // newer build goes on from there.
+// To refuse the entry and go on, as with one that follows a gap, would leave this replica with another state than the rest, and it could be elected.
 func (m *Machine) observeVersion(e *effect) {
 	if e.table != inodestore.TableMeta || !bytes.Equal(e.key, metaClusterVersion) {
 		return
