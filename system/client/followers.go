@@ -35,8 +35,9 @@ func (m *masters) follower() *master {
 func (m *masters) leaveFollower(begun time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.followerFailed.Before(begun) {
-		m.followerFailed = m.h.Now()
+	// A failure that lies in the future was noted before the clock was set back, and is not this one.
+	if now := m.h.Now(); m.followerFailed.Before(begun) || m.followerFailed.After(now) {
+		m.followerFailed = now
 		m.followerTurn++
 	}
 }
