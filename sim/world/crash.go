@@ -32,11 +32,11 @@ const tornBlock = 4096
 func (d *disk) crash() {
 	after := d.mem.Synced() // all that was synced and nothing else
 	c := &crash{d: d, before: d.mem, after: after, luck: d.rng.IntN(101), asWas: map[string]bool{}, fresh: map[string]bool{}}
-	c.syncDirectories("")
+	c.syncDirectories(c.before, "") // only now that after is taken: it changes what is synced
 	c.durable = c.before.Synced()
 	c.rename(d.renames)
 	c.directory("")
-	c.sync(c.after.OpenDir("")) // what is there now is on the platter: the next crash leaves it
+	c.syncDirectories(c.after, "") // what is there now is on the platter: the next crash leaves it
 	d.mem, d.FS, d.renames = after, after, nil
 	if !d.shared {
 		d.n.on.diskFree = 0
@@ -65,18 +65,18 @@ func (c *crash) must(err error) {
 	}
 }
 
-// syncDirectories makes durable's entries those of before, which nobody uses any more.
+// syncDirectories makes all entries of a tree last, and none of its files' bytes.
 //
-// It is done from the leaves up and after the clone that became after was taken: it must not change what was
-// synced.
-func (c *crash) syncDirectories(dir string) {
-	for _, name := range names(c.before, dir) {
-		path := c.before.PathJoin(dir, name)
-		if isDir(c.before, path) {
-			c.syncDirectories(path)
+// Of before, which nobody uses any more, that gives durable. Of after it takes in the directories that the walk passes over
+// (asWas), which an earlier rename may have changed all the same.
+func (c *crash) syncDirectories(fs *memfs.FS, dir string) {
+	for _, name := range names(fs, dir) {
+		path := fs.PathJoin(dir, name)
+		if isDir(fs, path) {
+			c.syncDirectories(fs, path)
 		}
 	}
-	c.sync(c.before.OpenDir(dir))
+	c.sync(fs.OpenDir(dir))
 }
 
 // rename does the first of the renames, as many as the seed says, and marks the names of the others.
@@ -170,7 +170,6 @@ func (c *crash) entry(path string, there bool) {
 			c.must(c.after.MkdirAll(path, 0o755))
 		}
 		c.directory(path)
-		c.sync(c.after.OpenDir(path))
 		return
 	}
 	old := read(c.durable, path)

@@ -1,0 +1,64 @@
+package world
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// shuffleTrees makes, links, moves, removes and syncs files and whole directories. Many steps fail, for a name that is missing.
+func shuffleTrees(fs vfs.FS, rng *rand.Rand) {
+	top := func() string { return []string{"d", "e", "f"}[rng.IntN(3)] }
+	sub := func() string { return top() + []string{"/s", "/t"}[rng.IntN(2)] }
+	dir := func() string { return []string{"", top(), sub()}[rng.IntN(3)] }
+	name := func() string { return fs.PathJoin(dir(), []string{"a", "b"}[rng.IntN(2)]) }
+	for i := range 40 {
+		switch rng.IntN(11) {
+		case 0, 1:
+			_ = fs.MkdirAll(sub(), 0o755)
+		case 2:
+			_ = fs.Rename(top(), top())
+		case 3:
+			_ = fs.Rename(sub(), sub())
+		case 4:
+			_ = fs.Rename(name(), name())
+		case 5:
+			_ = fs.Link(name(), name())
+		case 6:
+			_ = fs.RemoveAll(sub())
+		case 7, 8:
+			if f, err := fs.Create(name(), vfs.WriteCategoryUnspecified); err == nil {
+				_, _ = fmt.Fprint(f, i)
+				_ = f.Sync()
+			}
+		default:
+			if d, err := fs.OpenDir(dir()); err == nil {
+				_ = d.Sync()
+			}
+		}
+	}
+}
+
+// TestWhatACrashLeavesLasts: also of directories that were moved about, and over several lives, what one crash has left is on the platter.
+// Else a node would lose what it has found there and relied on, which no disk does.
+func TestWhatACrashLeavesLasts(t *testing.T) {
+	for seed := range uint64(200) {
+		w, rng := New(seed), rand.New(rand.NewPCG(seed, 8))
+		n := w.NewNode("n", NodeConfig{})
+		crashed := func() []string {
+			n.Crash()
+			n.Restart()
+			return walk(n.FS(), "")
+		}
+		for life := range 3 {
+			shuffleTrees(n.FS(), rng)
+			if first, second := crashed(), crashed(); !slices.Equal(first, second) {
+				t.Fatalf("seed %d, life %d: one crash left\n%v, the next\n%v", seed, life, first, second)
+			}
+		}
+		w.Close()
+	}
+}
