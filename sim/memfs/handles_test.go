@@ -1,0 +1,78 @@
+package memfs
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// process keeps files and directories open while their names change.
+type process struct {
+	fs   vfs.FS
+	rng  *rand.Rand
+	open []vfs.File
+}
+
+// keptOpen is a file that useFile does not close.
+type keptOpen struct{ vfs.File }
+
+func (keptOpen) Close() error { return nil }
+
+// step does one random thing. Whole directories are moved and removed, within their level: Pebble's syncs could else make a cycle.
+func (p *process) step() (seen string, err error) {
+	dir := func() string { return []string{"/d", "/e"}[p.rng.IntN(2)] }
+	name := func() string { return dir() + []string{"/a", "/b"}[p.rng.IntN(2)] }
+	var f vfs.File
+	switch p.rng.IntN(16) {
+	case 0, 1:
+		err = p.fs.MkdirAll(dir(), 0o755)
+	case 2:
+		err = p.fs.Rename(dir(), dir())
+	case 3:
+		err = p.fs.Remove(dir())
+	case 4:
+		err = p.fs.RemoveAll([]string{dir(), name(), name()}[p.rng.IntN(3)])
+	case 5:
+		err = p.fs.Link(name(), name())
+	case 6:
+		f, err = p.fs.Create(name(), "")
+	case 7:
+		f, err = p.fs.OpenReadWrite(name(), "")
+	case 8, 9:
+		f, err = p.fs.OpenDir([]string{"/", dir()}[p.rng.IntN(2)])
+	default:
+		for _, f := range p.open[max(0, len(p.open)-5):] {
+			seen += useFile(p.rng, keptOpen{f})
+		}
+	}
+	if err == nil && f != nil {
+		p.open = append(p.open, f)
+	}
+	return seen, err
+}
+
+// TestHandlesAsPebble: writes and syncs reach what was opened, wherever it is by now and whoever else has it open. After each step a
+// crash would leave what it leaves of Pebble's, and copies that were taken before do not change.
+func TestHandlesAsPebble(t *testing.T) {
+	for seed := range uint64(12) {
+		ours, theirs := New(), vfs.NewCrashableMem()
+		a, b := process{fs: ours, rng: rand.New(rand.NewPCG(seed, 2))}, process{fs: theirs, rng: rand.New(rand.NewPCG(seed, 2))}
+		copied := ours.Synced()
+		was := dump(t, copied, "/")
+		for i := range 120 {
+			got, err := a.step()
+			want, wantErr := b.step()
+			if got != want || (err == nil) != (wantErr == nil) || dump(t, ours, "/") != dump(t, theirs, "/") {
+				t.Fatalf("seed %d, step %d: answers or trees differ: %v, want %v", seed, i, err, wantErr)
+			}
+			if dump(t, copied, "/") != was {
+				t.Fatalf("seed %d, step %d has changed a copy", seed, i)
+			}
+			copied = ours.Synced()
+			if was = dump(t, copied, "/"); was != dump(t, theirs.CrashClone(vfs.CrashCloneCfg{}), "/") {
+				t.Fatalf("seed %d, step %d: a crash leaves something else", seed, i)
+			}
+		}
+	}
+}
