@@ -46,9 +46,18 @@ var jobCases = []struct {
 	}},
 	{spec: &proto.JobSpec{Kind: job.Replicate, Paths: []string{"/data"}, Replicas: 2}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
 		blocks, err := b.k.Locate(ctx, p)
-		// Caches are not synced: the worker that died may have lost what it had fetched.
-		if err == nil && len(blocks[0].Workers) == 0 {
-			return fmt.Errorf("%s is not cached", p)
+		if err != nil || len(blocks[0].Workers) >= 2 {
+			return err
+		}
+		// Caches are not synced: the worker that died may have lost what it had fetched. No other copy may be missing.
+		s, err := b.k.Stat(ctx, p)
+		if err != nil {
+			return err
+		}
+		died := b.c.Worker(1).Store()
+		had := died.Blocks()
+		if _, err = b.k.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.Blocks()-had != 2 {
+			return fmt.Errorf("%s is only on %v", p, blocks[0].Workers)
 		}
 		return err
 	}},
