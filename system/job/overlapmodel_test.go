@@ -1,0 +1,79 @@
+package job
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// inTheWay is the newest job that one may not run beside, found without any index; 0: none. Names are single letters, so that trees
+// meet when one path begins with the other.
+func (b *bed) inTheWay(spec *proto.JobSpec) uint64 {
+	awaited := map[uint64]bool{}
+	for id := spec.After; id != 0; id = b.Get(id).Spec.After {
+		awaited[id] = true
+	}
+	for id := b.last; id > 0; id-- {
+		j := b.Get(id)
+		if awaited[id] || hasEnded(j.State) || spec.DryRun || j.Spec.DryRun || spec.Kind == Copy && j.Spec.Kind == Copy {
+			continue
+		}
+		for _, mine := range []string{spec.Paths[0], spec.Target} {
+			for _, theirs := range []string{j.Spec.Paths[0], j.Spec.Target} {
+				if strings.HasPrefix(mine, theirs) || strings.HasPrefix(theirs, mine) {
+					return id
+				}
+			}
+		}
+	}
+	return 0
+}
+
+// randomTransfer is a copy or a move among few trees, which mostly follows one of the last jobs.
+func (b *bed) randomTransfer(rng *rand.Rand) *proto.JobSpec {
+	tree := func() string { return fmt.Sprintf("/%c/%c", 'a'+rng.IntN(6), 'a'+rng.IntN(3))[:2+2*rng.IntN(2)] }
+	spec := between([]string{Copy, Move}[rng.IntN(2)], tree(), tree(), 0)
+	spec.DryRun = rng.IntN(8) == 0
+	if after := b.last - min(b.last, rng.Uint64N(3)); rng.IntN(4) > 0 && b.mayFollow(after) == nil {
+		spec.After = after
+	}
+	return spec
+}
+
+// TestOverlapAgainstAllPairs: while chains of jobs branch, are done, are canceled in the middle and change their leader, exactly those
+// are refused that a comparison with every job refuses.
+func TestOverlapAgainstAllPairs(t *testing.T) {
+	refused, taken := 0, 0
+	for seed := range uint64(40) {
+		b, rng := newBed(t), rand.New(rand.NewPCG(seed, 7))
+		for step := range 60 {
+			switch rng.IntN(8) {
+			case 0:
+				b.failover()
+			case 1:
+				_, _ = b.Control(b.now, rng.Uint64N(b.last+1), proto.ControlJobRequest_CANCEL) // it may have ended
+				b.commit()
+			case 2, 3:
+				if task := b.lease("x"); task != nil {
+					b.report(b.done("x", task))
+				}
+			}
+			spec := b.randomTransfer(rng)
+			switch want, err := b.inTheWay(spec), b.offered(spec); {
+			case want == 0 && err == nil:
+				taken++
+			case dfs.IsKind(err, dfs.Conflict) && strings.Contains(err.Error(), fmt.Sprintf("job %d,", want)):
+				refused++
+			default:
+				t.Fatalf("seed %d, step %d: %v: %v; in its way is job %d", seed, step, spec, err, want)
+			}
+		}
+	}
+	if refused < 300 || taken < 300 {
+		t.Errorf("%d were refused and %d taken: too few of one sort to show anything", refused, taken)
+	}
+}
