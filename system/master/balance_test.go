@@ -1,0 +1,50 @@
+package master
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// TestRefusalsOfShedAndPersistStatus: neither takes a path that it cannot judge for one with nothing to do.
+func TestRefusalsOfShedAndPersistStatus(t *testing.T) {
+	r := newRig(t)
+	r.files([]string{"/closed"}, "/closed/f", "/writable")
+	r.must(opMode("/closed", 0o700, false))
+	r.must(opMode("/closed/f", 0o666, false))
+	r.must(opMode("/writable", 0o622, false))
+	r.user = "ann"
+	for p, want := range map[string]dfs.Kind{
+		"":               dfs.InvalidArgument,
+		"/a\x00":         dfs.InvalidArgument,
+		"/absent":        dfs.NotFound,
+		"/writable/f":    dfs.NotDirectory,
+		"/writable":      dfs.PermissionDenied,
+		"/closed":        dfs.PermissionDenied,
+		"/closed/f":      dfs.PermissionDenied,
+		"/closed/absent": dfs.PermissionDenied,
+	} {
+		_, shed := r.jobs().Shed(t.Context(), &proto.ShedRequest{Identity: r.identity(), Path: p})
+		_, status := r.jobs().PersistStatus(t.Context(), &proto.PersistStatusRequest{Identity: r.identity(), Path: p})
+		if !dfs.IsKind(rpc.FromStatus(shed), want) || !dfs.IsKind(rpc.FromStatus(status), want) {
+			t.Errorf("%q: %v and %v, want %v", p, shed, status, want)
+		}
+	}
+}
+
+// TestShedWaitsForTheBlockMap: a new leader knows no copies, and must not call that settled. What is never shed needs no map.
+func TestShedWaitsForTheBlockMap(t *testing.T) {
+	r := newRig(t, func(c *Config) { c.SafeStart = time.Hour })
+	r.must(opMount("/m", "mem://a", false))
+	r.mustPut("/m/stored", "")
+	r.files([]string{"/dir"}, "/cached")
+	for p, settled := range map[string]bool{"/m/stored": false, "/dir": true, "/cached": true} {
+		answer, err := r.jobs().Shed(t.Context(), &proto.ShedRequest{Identity: r.identity(), Path: p})
+		if answer.GetSettled() != settled || !settled && !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
+			t.Errorf("%s: %v, %v", p, answer, err)
+		}
+	}
+}
