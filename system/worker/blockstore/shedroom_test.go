@@ -1,0 +1,87 @@
+package blockstore
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// fillBlocks fills some blocks of a file made by smallBlocks.
+func fillBlocks(t *testing.T, s *Store, ref *Ref, indexes ...int64) {
+	t.Helper()
+	for _, i := range indexes {
+		if !s.Fill(t.Context(), ref, i*ref.BlockSize, make([]byte, ref.BlockSize)) {
+			t.Fatalf("block %d is not filled", i)
+		}
+	}
+}
+
+// TestShedIsAsNeverFilled: whichever blocks of a pinned file are shed, the master is told of just those, and the store has the blocks
+// and the room of one that never had them, also after a restart.
+func TestShedIsAsNeverFilled(t *testing.T) {
+	for _, shed := range [][]uint32{{0}, {1}, {0, 2}, {1, 2}, {0, 1, 2}} {
+		fs, ref := vfs.NewMem(), smallBlocks(1, 3)
+		ref.Pinned = true
+		s, never := openInside(t, fs, 16<<20), openInside(t, vfs.NewMem(), 16<<20)
+		for i := range int64(3) {
+			if fillBlocks(t, s, ref, i); !slices.Contains(shed, uint32(i)) {
+				fillBlocks(t, never, ref, i)
+			}
+		}
+		s.TakeChanges()
+		s.Shed(ref.File, shed)
+		if added, removed, _ := s.TakeChanges(); len(added) != 0 || len(removed) != 1 || !slices.Equal(removed[0].Blocks, shed) {
+			t.Errorf("shed %v: told of +%v -%v", shed, added, removed)
+		}
+		state := func(s *Store) string { return fmt.Sprint(all(t, s, 10), s.tiers[0].Used(), s.files.len()) }
+		if got, want := state(s), state(never); got != want {
+			t.Errorf("shed %v: blocks, bytes and files are %s, want %s", shed, got, want)
+		}
+		s.Close()
+		if got, want := state(openInside(t, fs, 16<<20)), state(never); got != want {
+			t.Errorf("shed %v, and restarted: %s, want %s", shed, got, want)
+		}
+	}
+}
+
+// TestShedUnderReaders: who is reading a block gets its bytes, and its room comes back once, with the last of them.
+func TestShedUnderReaders(t *testing.T) {
+	s, ref := openInside(t, vfs.NewMem(), 16<<20), smallBlocks(1, 1)
+	fillBlocks(t, s, ref, 0)
+	x, _, page, err := s.pinPage(t.Context(), ref, 0)
+	if _, _, _, second := s.pinPage(t.Context(), ref, 0); err != nil || second != nil {
+		t.Fatal(err, second)
+	}
+	for reader := range 2 {
+		s.Shed(ref.File, []uint32{0})
+		if _, err := s.readVerified(t.Context(), x, page, 0, make([]byte, ref.Length)); err != nil || s.tiers[0].Used() == 0 {
+			t.Fatalf("reader %d: %v, with %d bytes in use", reader, err, s.tiers[0].Used())
+		}
+		s.unpin(x.file, x.block)
+	}
+	if s.tiers[0].Used() != 0 || s.files.len() != 0 {
+		t.Errorf("%d bytes of %d files are left", s.tiers[0].Used(), s.files.len())
+	}
+	fillBlocks(t, s, ref, 0)
+}
+
+// TestShedDuringAMove: a block on its way to another tier stays, and goes from there with the next command.
+func TestShedDuringAMove(t *testing.T) {
+	fs := newRemoving("/MEM")
+	s, ref := openInside(t, fs, 16<<20, 64<<20), smallBlocks(1, 1)
+	fillBlocks(t, s, ref, 0)
+	done := make(chan bool)
+	go func() { done <- s.evictOne(0) }()
+	<-fs.inside
+	s.Shed(ref.File, []uint32{0})
+	close(fs.goOn)
+	if <-done; s.TierOf(ref, 0) != 1 {
+		t.Errorf("it is on tier %d", s.TierOf(ref, 0))
+	}
+	s.Shed(ref.File, []uint32{0})
+	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || fs.left() != 0 {
+		t.Errorf("%d and %d bytes used, %d files on the disks", a, b, fs.left())
+	}
+}
