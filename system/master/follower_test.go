@@ -97,3 +97,43 @@ func TestTransferToTheLeader(t *testing.T) {
 		}
 	})
 }
+
+// TestReadIndexOfANewLeader: followers get none while a client may still go by what the leader before has promised.
+func TestReadIndexOfANewLeader(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		w := r.watch(0)
+		w.lease(1)
+		begun := r.h.Now()
+		r.lead()
+		if _, err := r.m.ReadIndex(context.Background(), nil); err != nil || r.h.Now().Sub(begun) < promiseLease {
+			t.Errorf("answered after %v, within the lease: %v", r.h.Now().Sub(begun), err)
+		}
+		w.cancel()
+	})
+}
+
+// TestWhatOnlyALeaderAnswers: a master that has stopped leading sends callers on, and does not answer from what it knew.
+func TestWhatOnlyALeaderAnswers(t *testing.T) {
+	r := newRig(t)
+	r.files(nil, "/f")
+	r.m.leader.Swap(nil).end()
+	failure := func(_ any, err error) error { return rpc.FromStatus(err) }
+	ready := map[string]uint32{r.m.cfg.ID: uint32(namespace.LatestVersion)}
+	for call, err := range map[string]error{
+		"ReadIndex":     failure(r.m.ReadIndex(within(t), nil)),
+		"Upgrade":       failure(r.m.Upgrade(within(t), &proto.UpgradeRequest{LatestVersions: ready})),
+		"Shed":          failure(r.jobs().Shed(within(t), &proto.ShedRequest{Identity: r.identity(), Path: "/f"})),
+		"PersistStatus": failure(r.jobs().PersistStatus(within(t), &proto.PersistStatusRequest{Identity: r.identity(), Path: "/"})),
+	} {
+		if !dfs.IsKind(err, dfs.NotLeader) {
+			t.Errorf("%s: %v", call, err)
+		}
+	}
+	// Whatever consistency a batch for any master names, it is not answered without a leader's word.
+	for consistency := range proto.Consistency_name {
+		got := r.m.execute(within(t), &proto.OperationBatch{AnyMaster: true, Consistency: proto.Consistency(consistency), Operations: []*proto.Operation{opList("/")}})
+		if !dfs.IsKind(rpc.ErrorFromProto(got.Error), dfs.Unavailable) {
+			t.Errorf("consistency %d: %v", consistency, got)
+		}
+	}
+}
