@@ -1,4 +1,4 @@
-// Package history is what clients and faults did to a real cluster, as a file that people and programs read: one JSON object a
+// Package history is what clients and faults did to a cluster, as a file that people and programs read: one JSON object a
 // line. It owns the format, its writing and its strict reading. It judges nothing: package model says what may follow from what,
 // package verdict decides.
 //
@@ -33,6 +33,8 @@ type Header struct {
 	Seed    uint64 `json:"seed"`
 	Masters int    `json:"masters"`
 	Clients int    `json:"clients"`
+	// Simulated: the cluster was the simulator's, and times are virtual.
+	Simulated bool `json:"simulated,omitempty"`
 }
 
 // The answers that are no refusals. A refusal is a dfs.Kind by its name, such as "not found".
@@ -84,6 +86,7 @@ const (
 type Op struct {
 	Do      string `json:"do"`
 	Client  int    `json:"client"`
+	CLI     bool   `json:"cli,omitempty"` // a process of the command line did it
 	Subject string `json:"subject"`
 	Path    string `json:"path,omitempty"`
 	To      string `json:"to,omitempty"`
@@ -95,6 +98,8 @@ type Op struct {
 	Return  int64  `json:"return"` // when the client had its answer, or gave up
 	Answer  string `json:"answer"`
 	Found   string `json:"found,omitempty"`
+	// Position is where the master says that the journal has a change; 0: not told. No verdict rests on it.
+	Position uint64 `json:"position,omitempty"`
 }
 
 // Reads tells whether the operation changes nothing.
@@ -130,6 +135,7 @@ type Fault struct {
 	Node  string `json:"node"`
 	Begin int64  `json:"begin"`
 	End   int64  `json:"end"`
+	Met   int64  `json:"met,omitempty"`   // the calls of a disk or a clock that it changed, or the chunks that it lost
 	Error string `json:"error,omitempty"` // why it failed, as a transfer may without a leader
 }
 

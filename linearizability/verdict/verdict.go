@@ -1,5 +1,6 @@
-// Package verdict decides whether a history is linearizable, and shows why not: it gives each subject to Porcupine, and makes the
-// failing part of one that is not small enough to be read. It knows no cluster.
+// Package verdict decides whether a history is linearizable, and shows why not: it replays each subject in the journal's order
+// (witness), gives those that this does not settle to Porcupine, and makes the failing part of one that is not small enough to be read.
+// It knows no cluster.
 //
 // # What a verdict is worth
 //
@@ -41,6 +42,7 @@ type Config struct {
 // Report is the verdict, and what it is about.
 type Report struct {
 	Verdict    string         `json:"verdict"`
+	Simulated  bool           `json:"simulated,omitempty"`
 	Seed       uint64         `json:"seed"`
 	Masters    int            `json:"masters"`
 	Clients    int            `json:"clients"`
@@ -48,7 +50,9 @@ type Report struct {
 	Operations Count          `json:"operations"`
 	Trees      Count          `json:"trees"` // the operations on trees
 	Keys       Count          `json:"keys"`
+	CLI        Count          `json:"cli"` // those of both that went through the command line
 	Faults     map[string]int `json:"faults"`
+	Witnessed  int            `json:"witnessed"` // subjects that the journal's order settled; Porcupine had the others
 	// CheckSeconds and CheckMemoryMiB are what the verdict took. Memory is the heap that Go had from the system, history included.
 	CheckSeconds   float64   `json:"check_seconds"`
 	CheckMemoryMiB uint64    `json:"check_memory_mib"`
@@ -123,6 +127,12 @@ func (r *Report) judge(bySubject map[string][]*history.Op, cfg Config) {
 	for range cfg.Jobs {
 		jobs.Go(func() {
 			for subject := range next {
+				if witnessed(subject, bySubject[subject]) {
+					mu.Lock()
+					r.Witnessed++
+					mu.Unlock()
+					continue
+				}
 				result := decide(subject, bySubject[subject], forever, cfg.Timeout)
 				mu.Lock()
 				switch result {
@@ -154,11 +164,11 @@ func decide(subject string, ops []*history.Op, until int64, timeout time.Duratio
 
 // summary counts.
 func summary(h *history.History) *Report {
-	r := &Report{Seed: h.Seed, Masters: h.Masters, Clients: h.Clients, Faults: map[string]int{}}
+	r := &Report{Simulated: h.Simulated, Seed: h.Seed, Masters: h.Masters, Clients: h.Clients, Faults: map[string]int{}}
 	for _, f := range h.Faults {
 		r.Faults[f.Fault]++
 	}
-	subjects := map[string]bool{}
+	subjects, byCLI := map[string]bool{}, map[string]bool{}
 	for _, o := range h.Ops {
 		kind := &r.Trees
 		if o.Subject[:len(history.KeyPrefix)] == history.KeyPrefix {
@@ -171,7 +181,12 @@ func summary(h *history.History) *Report {
 		}
 		kind.add(o)
 		r.Operations.add(o)
+		if o.CLI {
+			byCLI[o.Subject] = true
+			r.CLI.add(o)
+		}
 	}
+	r.CLI.Subjects = len(byCLI)
 	if len(h.Ops) > 0 {
 		first := slices.MinFunc(h.Ops, func(a, b *history.Op) int { return cmp.Compare(a.Call, b.Call) })
 		last := slices.MaxFunc(h.Ops, func(a, b *history.Op) int { return cmp.Compare(a.Return, b.Return) })

@@ -42,19 +42,21 @@ const (
 // Its memory is bounded by MaxJobs and MaxHistory, and by about allTasks tasks and one listing's for each job.
 type Scheduler struct {
 	jobs    btree.Map[uint64, *entry]
-	nonces  map[uint64]uint64   // of jobs that are known, to their ids
-	last    uint64              // id given out
-	active  int                 // jobs that have not ended
-	open    int                 // tasks of all jobs
-	running int                 // of those, leased
-	ended   []uint64            // the oldest first
-	behind  map[uint64][]*entry // jobs that wait for another one to be done
+	nonces  map[uint64]uint64         // of jobs that are known, to their ids
+	last    uint64                    // id given out
+	active  int                       // jobs that have not ended
+	open    int                       // tasks of all jobs
+	running int                       // of those, leased
+	ended   []uint64                  // the oldest first
+	behind  map[uint64][]*entry       // jobs that wait for another one to be done
+	moving  btree.Map[uint64, *entry] // copies and moves that have not ended
 	turns   turns
 	timers  timers
 
 	policies *proto.PolicySet
 	leaving  []*proto.LeavingWorker // replaced as a whole
 	changes  []Change
+	totals   *Totals
 }
 
 // entry is one job.
@@ -71,6 +73,8 @@ type entry struct {
 	line    string // whose turns it takes: its user's, or clusterLine
 	offered bool   // it stands among the turns
 	waits   bool   // for another job to be done
+	trees   trees  // of one that is among the moving
+	counted tally  // in the totals
 }
 
 // state of a task. Only leased and waiting ones have a time.
@@ -97,7 +101,7 @@ type task struct {
 
 // New is a service without jobs.
 func New() *Scheduler {
-	return &Scheduler{nonces: map[uint64]uint64{}, behind: map[uint64][]*entry{}, policies: &proto.PolicySet{}}
+	return &Scheduler{nonces: map[uint64]uint64{}, behind: map[uint64][]*entry{}, policies: &proto.PolicySet{}, totals: &Totals{}}
 }
 
 // ended tells whether nothing will happen to a job any more.
@@ -124,7 +128,7 @@ func (s *Scheduler) Submitted(owner *proto.Identity, nonce uint64) *proto.Job {
 // find its job also when there is no room for another one.
 //
 // ResourceExhausted: there are MaxJobs. NotFound and Conflict: it names a job to follow that is not known, or was not
-// done.
+// done. Conflict also when it overlaps another one (mayOverlap).
 func (s *Scheduler) Submit(now time.Time, spec *proto.JobSpec, roots []*proto.JobRoot, owner *proto.Identity, nonce uint64) (*proto.Job, error) {
 	if former := s.Submitted(owner, nonce); former != nil {
 		return former, nil
@@ -133,6 +137,9 @@ func (s *Scheduler) Submit(now time.Time, spec *proto.JobSpec, roots []*proto.Jo
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "submit job", "", "%d jobs have not ended: wait for some, or cancel them", s.active)
 	}
 	if err := s.mayFollow(spec.After); err != nil {
+		return nil, err
+	}
+	if err := s.mayOverlap(spec); err != nil {
 		return nil, err
 	}
 	s.last++
@@ -167,7 +174,7 @@ func (s *Scheduler) Begin(now time.Time, spec *proto.JobSpec, owner *proto.Ident
 
 // add makes a job known.
 func (s *Scheduler) add(j *proto.Job) *entry {
-	e := &entry{job: j, tasks: map[uint64]*task{}, line: j.Owner.GetUser()}
+	e := &entry{job: j, tasks: map[uint64]*task{}, line: j.Owner.GetUser(), counted: tallyOf(j)}
 	if k, err := KindOf(j.Spec.GetKind()); err == nil && k.Own {
 		e.line = clusterLine
 	}
@@ -180,6 +187,10 @@ func (s *Scheduler) add(j *proto.Job) *entry {
 	}
 	s.active++
 	s.follow(e)
+	if t, ok := treesOf(j.Spec); ok {
+		e.trees = t
+		s.moving.Set(j.Id, e)
+	}
 	if !j.Listed {
 		e.listing = &task{JobTask: &proto.JobTask{Job: j.Id, Action: proto.JobAction_JOB_LIST}, of: e}
 	}

@@ -50,6 +50,13 @@
 // Results keep the places of their operations. Errors that rest on the namespace are settled first: what they were
 // judged on is applied, and this master still leads, or the client is sent on.
 //
+// # Masters that do not lead
+//
+// They refuse a batch with NotLeader, unless it says that any master will do. Then follower.go answers its statuses and listings with the
+// leader's own code (reader), once the leader has given a read index and that is applied here. A follower has none of the soft state: no
+// block map, no promises, no times at which under stores were looked at. An operation that needs any of it gets NotLeader by itself, and
+// the client takes it to the leader. Whoever adds a field to a status from soft state has to say so in rpc.ForAnyMaster.
+//
 // # Who may know otherwise
 //
 // Clients may keep statuses that the leader has promised to tell changes of (package promise; promises.go has the service). What
@@ -80,6 +87,18 @@
 // The job service (jobs.go) is package job's scheduler with its records in the journal. Executors in the workers ask for tasks
 // and wait here until there is one. Jobs act on the namespace from outside, as clients; the leader does nothing for them but
 // keep account. It begins some by itself: replicas.go looks for files with too few copies.
+//
+// # How many copies a block has
+//
+// Several things have a say, and none of them may cost data:
+//
+//   - Until a file is persisted it has the copies that its writer asked for (ReplicationDurable), and none of the following drops one.
+//   - ReplicationMin is a floor: replicas.go starts repair jobs for files below it.
+//   - Heat adds copies for as long as a file is read much and a policy allows it (heat.go).
+//   - ReplicationMax is a ceiling, also for heat, jobs and policies. surplus.go has the copies dropped that readers would ask for last.
+//   - A balance job moves copies to the workers that readers ask first (balance.go). The old copy goes when the new one is in the block map.
+//
+// Drops are advice. They are not logged and may be lost; the next look at the block map gives them again.
 //
 // # Bounds
 //

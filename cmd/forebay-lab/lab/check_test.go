@@ -43,7 +43,7 @@ func TestCheckExitCodes(t *testing.T) {
 		path, prints string
 		code         int
 	}{
-		"linearizable": {historyFile(t, "v=2"), "verdict: linearizable", 0},
+		"linearizable": {historyFile(t, "v=2"), "settled 1 subjects, and left 0 to Porcupine\nverdict: linearizable", 0},
 		"a stale read": {historyFile(t, "v=1"), "verdict: violation", codeViolation},
 		"no history":   {filepath.Join(t.TempDir(), "none"), "", 1},
 	} {
@@ -76,6 +76,19 @@ func TestCheckRefuses(t *testing.T) {
 	for _, args := range [][]string{{"run", "--duration", "1s"}, {"run", "--clients", "0"}, {"run", "--faults", "none", "--out", t.TempDir()}, {"verify"}} {
 		if _, err := check(t, args...); ExitCode(err) != 1 {
 			t.Errorf("%v: %v", args, err)
+		}
+	}
+}
+
+// TestCheckSimulated: it needs no binary, and whoever reads its history later is told that it is not of real masters.
+func TestCheckSimulated(t *testing.T) {
+	dir := t.TempDir()
+	for _, args := range [][]string{
+		{"run", "--simulated", "--duration", "2s", "--groups", "1", "--seed", "1", "--forebay", "/none", "--out", dir},
+		{"verify", filepath.Join(dir, "history.jsonl")},
+	} {
+		if out, err := check(t, args...); err != nil || !strings.HasPrefix(out, "simulated: 3 masters") {
+			t.Errorf("%v: %v\n%s", args, err, out)
 		}
 	}
 }

@@ -23,7 +23,7 @@ type action func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error
 // actions has every kind.
 var actions = map[string]action{
 	job.Load: load, job.Replicate: replicate, job.Free: free, job.Persist: persist, job.Copy: copyOne, job.Move: moveOne,
-	job.Repair: repair, job.Hold: hold, job.Evacuate: evacuate, job.Consistency: check,
+	job.Repair: repair, job.Hold: hold, job.Evacuate: evacuate, job.Consistency: check, job.Balance: balance,
 }
 
 // hollow tells whether a file has no content to cache: it is empty, or was never completed.
@@ -97,7 +97,7 @@ func evacuate(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 
 // cache has workers fetch what is missing. The bytes do not pass through this process.
 func (t *try) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
-	fetched, err := t.c.CachePaced(ctx, s, int(copies), t.budget.fetches())
+	fetched, err := t.c.CachePaced(ctx, s, int(job.AtMost(copies, s.ReplicationMax)), t.budget.fetches())
 	return outcome{bytes: fetched, unchanged: fetched == 0}, err
 }
 
@@ -144,6 +144,7 @@ func (t *try) awaitPersisted(ctx context.Context) error {
 }
 
 // stillWaiting looks at each file once, and counts those that are settled; all of them when it is too late to wait.
+// A status that cannot be had is waited on like a file that is not persisted yet, since a failover ends by itself. When ctx ends nothing is counted.
 func (t *try) stillWaiting(ctx context.Context, files []*dfs.FileStatus, late bool) (waiting []*dfs.FileStatus) {
 	now := make([]*dfs.FileStatus, len(files))
 	errs := make([]error, len(files))
@@ -169,7 +170,7 @@ func (t *try) stillWaiting(ctx context.Context, files []*dfs.FileStatus, late bo
 		case errs[i] != nil:
 			t.note(s, outcome{}, errs[i])
 		default:
-			t.note(s, outcome{}, dfs.Errorf(dfs.Unavailable, "persist", string(s.Path), "the under store does not have it after %v: 'forebay admin report' says why", persistWait))
+			t.note(s, outcome{}, dfs.Errorf(dfs.Unavailable, "persist", string(s.Path), "the under store does not have it after %v: 'forebay fs persist --status' says why", persistWait))
 		}
 	}
 	return waiting

@@ -9,6 +9,14 @@
 // path up costs one read for each name. Records lie in tables, each a range of its own. Both drivers have the same
 // keys and the same encoding; the heap driver has them in its file alone.
 //
+// # The way of a write in the pebble driver
+//
+//	Apply -> write buffer -> memtable -> tables
+//	         (about 256 KiB)  (64 MiB)    (durable: FlushedIndex)
+//
+// Apply returns after the first step. A lookup asks the cache of hot inodes, then each of these from left to right, and keeps what it
+// found in the cache. Apply corrects what the cache has and adds nothing to it.
+//
 // # What survives a crash
 //
 // Neither driver logs: the journal is the log. A crash takes the state back to some applied index as a whole, never to
@@ -24,8 +32,9 @@
 // # Concurrency
 //
 // Apply, Flush, Checkpoint, Replace and Close have one caller or callers that keep out of each other's way, as Store
-// says; readers come at any time from any task. A reader never waits for a disk write of Apply, and Apply never for a
-// reader. Inodes are shared between readers, caches and trees without copies, which is why they are immutable.
+// says; readers come at any time from any task. A lookup never waits for a disk write. A scan of what was changed just now first drains the
+// writeBuffer, and so waits while Pebble stalls writes. Nothing waits for a scan's yield.
+// Inodes are shared between readers, caches and trees without copies, which is why they are immutable.
 package inodestore
 
 import (
@@ -111,7 +120,7 @@ type Reader interface {
 // Batch is a set of blind effects, applied together.
 type Batch interface {
 	PutInode(n *Inode) // at (n.Parent, n.Name)
-	// PutInodeRecord is PutInode of what CheckInode has passed. It takes a fraction of the time, and caches nothing: it is for replicas, which
+	// PutInodeRecord is PutInode of what CheckInode has passed. It takes a fraction of the time, and takes the inode out of the cache: it is for replicas, which
 	// nobody asks for what they have just applied.
 	PutInodeRecord(parent dfs.InodeID, name string, record []byte)
 	DeleteInode(parent dfs.InodeID, name string)

@@ -15,10 +15,14 @@ type batch struct {
 	effects  []effect
 	answers  map[dfs.SessionID]*sessionAnswers
 	nonces   []uint64
-	after    []func() // the leader's soft state, once applied
+	after    []func()   // the leader's soft state, once applied
+	due      host.Event // set when it is to be proposed, which it never is while it is empty
 	done     host.Event
-	err      error // valid once done
+	err      error  // valid once done
+	index    uint64 // in the journal; valid once done without an error
 }
+
+func (b *batch) empty() bool { return len(b.effects) == 0 && len(b.answers) == 0 }
 
 // Ticket is a mutation that was evaluated: its answer holds once Wait returns nil.
 type Ticket struct {
@@ -41,6 +45,25 @@ func (t *Ticket) Wait(ctx context.Context) error {
 	return t.told(ctx)
 }
 
+// placeBits of a position are for the place in an entry, which is closed long before it has so many effects.
+const placeBits = 16
+
+// Position orders mutations as the journal does: by their entry, and then by their first effect in it. It may be asked once Wait has
+// returned nil. It is 0 for a replay, whose place nobody remembers, and for what needed no entry.
+func (t *Ticket) Position() uint64 {
+	if t.batch == nil || t.Replayed {
+		return 0
+	}
+	return t.batch.index<<placeBits | uint64(min(t.first, 1<<placeBits-1))
+}
+
+// Propose sends the mutation on its way without waiting for it, with all that were evaluated before it. Only requests with More need it.
+func (t *Ticket) Propose() {
+	if t.batch != nil {
+		t.batch.due.Set()
+	}
+}
+
 // applied is Wait for what no status tells of.
 func (t *Ticket) applied(ctx context.Context) error {
 	if t.batch == nil {
@@ -51,7 +74,9 @@ func (t *Ticket) applied(ctx context.Context) error {
 
 // wait returns when the batch is applied, with the error of the leadership's end when it may not be. A ctx that ends
 // tells nothing of the batch: it goes on.
+// Whoever waits makes the batch due, so that nobody waits for a caller who holds it back (Request.More).
 func (b *batch) wait(ctx context.Context) error {
+	b.due.Set()
 	if err := b.done.Wait(ctx); err != nil {
 		return err
 	}
@@ -64,12 +89,11 @@ func (b *batch) wait(ctx context.Context) error {
 func (e *Evaluator) Settle(ctx context.Context) error {
 	e.mu.Lock()
 	b := e.open
-	empty := len(b.effects) == 0 && len(b.answers) == 0
+	empty := b.empty()
 	idle := empty && e.idleLocked()
 	if empty && !idle {
 		// Nothing is open, but earlier entries are under way: an empty one behind them marks the end.
 		b.effects = append(b.effects, e.markEffect())
-		e.wake.Set()
 	}
 	failed := e.failed
 	e.mu.Unlock()

@@ -23,12 +23,14 @@ type Machine struct {
 	mounts   atomic.Pointer[mounttable.Table]
 	epoch    uint64
 	sequence uint64
+	decoded  []effect // of the entries that are being applied; used again
 
 	waitMu  sync.Mutex
 	waiting []applyWaiter
 
 	local sync.Map // entryKey -> []effect: proposals of this process, so that applying them decodes nothing
 
+	version  atomic.Uint32                 // Version
 	linked   atomic.Bool                   // Linked
 	promises atomic.Pointer[promise.Table] // of this process's leadership; nil: there is none
 	changes  []promise.Change              // of breakPromises, so that it allocates nothing
@@ -45,7 +47,17 @@ func NewMachine(h host.Host, store inodestore.Store) (*Machine, error) {
 }
 
 // reload derives everything in memory from the store. m.mu is held for writing, or nobody else knows m yet.
+// The version comes first: the records of a newer one might be called corrupted, with the advice to delete them. It is kept even when it is
+// refused, so that reads at this follower see it and refuse too.
 func (m *Machine) reload() error {
+	version, err := m.store.Record(inodestore.TableMeta, metaClusterVersion)
+	if err != nil {
+		return err
+	}
+	m.version.Store(uint32(versionOf(version)))
+	if err := CheckVersion(m.Version()); err != nil {
+		return err
+	}
 	sessions := newSessionTable()
 	if err := sessions.load(m.store); err != nil {
 		return err

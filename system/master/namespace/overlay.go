@@ -16,7 +16,12 @@ type overlay struct {
 	dirs    map[dfs.InodeID]map[string]pendingInode
 	records map[recordKey]pendingRecord
 	absent  *absence
+	spare   []map[string]pendingInode // empty, of directories that had something pending; at most spareDirs
 }
+
+// spareDirs bounds the maps that are kept, so that a busy directory does not grow one anew for each entry. Each has room for no more than
+// was pending at once, which the bounds of batches limit.
+const spareDirs = 16
 
 // pendingInode is a proposed value (nil: deleted), and the entry that proposed it last.
 type pendingInode struct {
@@ -80,7 +85,7 @@ func (o *overlay) openWrites(id dfs.SessionID) []dfs.InodeID {
 	return out
 }
 
-// hasChildren tells whether a directory will have entries. It costs as much as there are pending entries of dir, and
+// hasChildren tells whether a directory will have entries. It costs a pass over the map of pending entries of dir, and
 // one applied entry, or as many as are about to be deleted.
 // The base is listed without Machine's lock; the argument of Child holds for each entry of it.
 func (o *overlay) hasChildren(dir dfs.InodeID) (bool, error) {
@@ -120,7 +125,11 @@ func (o *overlay) note(e *effect, sequence uint64) {
 func (o *overlay) put(parent dfs.InodeID, name string, p pendingInode) {
 	names := o.dirs[parent]
 	if names == nil {
-		names = map[string]pendingInode{}
+		if last := len(o.spare) - 1; last >= 0 {
+			names, o.spare = o.spare[last], o.spare[:last]
+		} else {
+			names = map[string]pendingInode{}
+		}
 		o.dirs[parent] = names
 	}
 	names[name] = p
@@ -150,5 +159,8 @@ func (o *overlay) drop(parent dfs.InodeID, name string, sequence uint64) {
 	delete(names, name)
 	if len(names) == 0 {
 		delete(o.dirs, parent)
+		if len(o.spare) < spareDirs {
+			o.spare = append(o.spare, names)
+		}
 	}
 }

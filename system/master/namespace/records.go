@@ -11,10 +11,11 @@ import (
 
 // Keys of TableMeta.
 var (
-	metaPosition = []byte("position")   // epoch and sequence of the last entry
-	metaNextID   = []byte("next-inode") // inode ids below are given out or reserved
-	metaVersions = []byte("versions")   // files' new versions are above this; set when the state came from a backup
-	metaAddress  = "address/"           // ‖ member id -> its address for clients
+	metaPosition       = []byte("position")   // epoch and sequence of the last entry
+	metaNextID         = []byte("next-inode") // inode ids below are given out or reserved
+	metaVersions       = []byte("versions")   // files' new versions are above this; set when the state came from a backup
+	metaClusterVersion = []byte("cluster")    // Version
+	metaAddress        = "address/"           // ‖ member id -> its address for clients
 )
 
 // idKey is an id as a key: big endian, so that records sort by id.
@@ -88,7 +89,7 @@ type openWrite struct {
 
 // The name is last here, too. Fields before it are fixed for good, since records of older versions are read by newer ones.
 func (w openWrite) encode() []byte {
-	dst := make([]byte, 0, 4*binary.MaxVarintLen64+len(w.name))
+	dst := make([]byte, 0, 12+len(w.name)) // enough for ids of four bytes
 	dst = binary.AppendUvarint(dst, uint64(w.version))
 	dst = binary.AppendUvarint(dst, uint64(w.session))
 	dst = append(dst, byte(w.writeType))
@@ -113,8 +114,10 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 // other than its path refers to it. A file that is being written is found through its open write too, and one without
 // content by that alone: a create writes two records, not three.
 func needsLocation(n *inodestore.Inode) bool {
-	return n.IsDir() || n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || n.ReplicationMin > 0 || everLinked(n))
+	return n.IsDir() || n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n))
 }
 
-// replicated tells whether n stands in TableReplicas: it is a file with content of which there shall be copies.
-func replicated(n *inodestore.Inode) bool { return !n.IsDir() && n.Version > 0 && n.ReplicationMin > 0 }
+// replicated tells whether n stands in TableReplicas: it is a file with content and a least or a most number of copies.
+func replicated(n *inodestore.Inode) bool {
+	return !n.IsDir() && n.Version > 0 && (n.ReplicationMin > 0 || n.ReplicationMax > 0)
+}
