@@ -170,7 +170,7 @@ sim-cover:
 	cd $(TOOLS) && $(GO) build -o $(BIN)/simcover ./simcover
 	$(BIN)/simcover $(SIMCOVER)
 
-## results-sim: every scenario of the simulator, with reports, raw data and plots in results/sim-*; about an hour and 17 GB, most of it for load-ten-million and zone-repair-large (the storm of 100 million blocks takes 8 GB and several: forebay-lab sim results --scenario registration-storm --blocks 100000000)
+## results-sim: every scenario of the simulator, with reports, raw data and plots in results/sim-*; tens of minutes and 17 GB, most of it for load-million and zone-repair-large (the storm of 100 million blocks takes 8 GB and several: forebay-lab sim results --scenario registration-storm --blocks 100000000)
 .PHONY: results-sim
 results-sim: build
 	$(BIN)/forebay-lab sim results --out results

@@ -159,7 +159,7 @@ func TestExitCodes(t *testing.T) {
 
 // TestPace: only a run that touches millions of files collects by a limit of memory.
 func TestPace(t *testing.T) {
-	for name, want := range map[string]bool{"load-ten-million": true, "zone-repair-large": true, "load-job": false, "training-epoch": false} {
+	for name, want := range map[string]bool{"load-million": true, "zone-repair-large": true, "load-job": false, "training-epoch": false} {
 		s, err := scenario.Load(name)
 		if err != nil {
 			t.Fatal(err)
