@@ -11,7 +11,7 @@ import (
 // only to those who ask, and Go does not. They pay where a large heap is read at random, and most in a virtual machine, where each
 // miss of the TLB walks two page tables.
 //
-// It takes addresses and no memory. Call it once, when the process starts. It does nothing where the kernel has no huge pages or
+// It takes addresses and next to no memory. Call it once, when the process starts. It does nothing where the kernel has no huge pages or
 // refuses that many addresses.
 //
 // Memory is then taken from the kernel in steps of 2 MiB, so a small process grows. Masters do not call it: their creates were no faster with it.
@@ -22,9 +22,14 @@ func HugeHeap(bytes int) {
 		return
 	}
 	_ = unix.Munmap(probe)
-	// The advice stays with the addresses when the slice is collected, and Go uses its lowest free addresses first.
-	room := make([]byte, bytes)
-	_ = unix.Madvise(room, unix.MADV_HUGEPAGE)
+	// The advice stays with the addresses when the pieces are collected, and Go uses its lowest free addresses first. One large slice
+	// would be zeroed as a whole, and so take memory, if its first page had been used before.
+	const pieceBytes = 64 << 20
+	room := make([][]byte, bytes/pieceBytes)
+	for i := range room {
+		room[i] = make([]byte, pieceBytes)
+		_ = unix.Madvise(room[i], unix.MADV_HUGEPAGE)
+	}
 	runtime.KeepAlive(room)
-	debug.FreeOSMemory() // else the untouched slice would count against a memory limit
+	debug.FreeOSMemory() // else the untouched pieces would count against a memory limit
 }
