@@ -142,7 +142,7 @@ func TestDrainThatFails(t *testing.T) {
 	if _, err := b.add(&l); err != nil {
 		t.Fatal(err)
 	}
-	if b.drain(db) == nil || b.drain(db) == nil {
+	if first, again := b.drain(db), b.drain(db); first == nil || again == nil {
 		t.Error("a drain into a read-only database succeeded")
 	}
 	if _, err := b.add(&l); err == nil {
