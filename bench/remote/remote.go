@@ -63,7 +63,10 @@ func Serve(ctx context.Context, out io.Writer) error {
 	proto.RegisterDataServer(server, newBare())
 	fmt.Fprintln(out, listener.Addr())
 	context.AfterFunc(ctx, server.Stop)
-	return server.Serve(listener)
+	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) { // ctx may end before it has begun
+		return err
+	}
+	return nil
 }
 
 // The bare stream's windows and buffers are those with which gRPC was fastest in the prototype that Forebay's began with. They are not
