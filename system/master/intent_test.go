@@ -148,3 +148,33 @@ func TestIntentsGo(t *testing.T) {
 		t.Errorf("of a request that nobody retries: %v", err)
 	}
 }
+
+// TestRenameOvertaken (contract C2): between a rename in the store and its retry at the next leader somebody writes the target. The rename took place,
+// and the later content stays. Without an intent a source that the store has lost is an error, and stays in the namespace.
+func TestRenameOvertaken(t *testing.T) {
+	for _, intended := range []bool{true, false} {
+		r := mounted(t)
+		r.mustPut("/m/new", "THROUGH")
+		r.mustPut("/m/f", "THROUGH")
+		const later = "what another client wrote after the rename"
+		change := func(ctx context.Context) error { return r.space.Open(r.h, "a").Rename(ctx, "new", "f") }
+		if intended {
+			r.died(change)
+		} else if err := change(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r.mustStore("f", later)
+		op := opRename("/m/new", "/m/f")
+		for try := range 2 {
+			if _, err := r.do(op); (err == nil) != intended {
+				t.Errorf("intended %v, try %d: %v", intended, try, err)
+			}
+		}
+		if _, err := r.do(opStat("/m/new")); dfs.IsKind(err, dfs.NotFound) != intended {
+			t.Errorf("intended %v: the source: %v", intended, err)
+		}
+		if s := r.must(opStatNow("/m/f")).Status; s.Length != int64(len(later)) || r.intents() != 0 {
+			t.Errorf("intended %v: the target is %v, with %d intents left", intended, s, r.intents())
+		}
+	}
+}

@@ -45,12 +45,32 @@ func (l *leadership) renameClaimed(ctx context.Context, r namespace.Request, fro
 		return l.finish(ctx, string(to))(l.e.Acknowledge(ctx, r, to))
 	}
 	if err == nil && source != nil {
+		if r.Intended && l.overtaken(ctx, source, from, to) {
+			return l.finish(ctx, string(to))(l.e.Remove(ctx, r, from, &proto.Remove{}, l.forget))
+		}
 		err = l.renameInStore(ctx, &r, source, from, to)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return l.finish(ctx, string(to))(l.e.Rename(ctx, r, from, to, op, l.forget))
+}
+
+// overtaken tells whether the store has no source any more, and another content than the source's at the target. Claims end with their leader, so
+// somebody may write the target between a rename in the store and its retry. The rename has taken place then, and what is left of it is to take
+// the source's name away: to move its inode would describe the later content by the earlier one's length.
+// A file with further names is not judged so, since those would go with it. Errors count as no: the rename meets them again.
+func (l *leadership) overtaken(ctx context.Context, source *inodestore.Inode, from, to dfs.Path) bool {
+	src, err := l.placeOf(ctx, from)
+	if err != nil || src.store == nil || source.IsDir() || source.Persist != dfs.Persisted || namespace.Aliases(source) > 0 {
+		return false
+	}
+	if _, err := src.store.Stat(ctx, src.rel); !dfs.IsKind(err, dfs.NotFound) {
+		return false
+	}
+	_, rel := l.m.machine.Mounts().Resolve(to)
+	there, err := src.store.Stat(ctx, rel)
+	return err == nil && !there.Dir && there.Size != source.Length
 }
 
 // renameInStore does the store's half of a rename. A source that the store has lost, while the target is there, is
