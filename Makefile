@@ -164,7 +164,7 @@ mutants:
 	cd $(TOOLS) && $(GO) build -o $(BIN)/mutants ./mutants
 	$(BIN)/mutants -json $(BIN)/mutants.json $(MUTANTS)
 
-## sim-cover: statement coverage of system/ by a sweep and every scenario; fails below 70% of master, worker or client
+## sim-cover: statement coverage of system/ by a sweep and the small scenarios; fails below 70% of master, worker, job or client
 .PHONY: sim-cover
 sim-cover:
 	cd $(TOOLS) && $(GO) build -o $(BIN)/simcover ./simcover
@@ -180,7 +180,7 @@ results-sim: build
 .PHONY: lincheck
 LINCHECK ?= --seed 1
 lincheck: build
-	$(BIN)/forebay-lab check run --duration 65s --least 20000 $(LINCHECK)
+	$(BIN)/forebay-lab check run --duration 65s --least 20000 --witness=false $(LINCHECK)
 
 ## lincheck-long: the same with 5 masters and at least a million operations, which takes 15 minutes
 .PHONY: lincheck-long

@@ -37,6 +37,8 @@ const (
 type Config struct {
 	Timeout time.Duration // of one subject; 0: a minute
 	Jobs    int           // subjects at a time; 0: the number of cores
+	// NoWitness gives every subject to Porcupine: the verdict then rests on no search of ours, and takes longer.
+	NoWitness bool
 }
 
 // Report is the verdict, and what it is about.
@@ -127,7 +129,7 @@ func (r *Report) judge(bySubject map[string][]*history.Op, cfg Config) {
 	for range cfg.Jobs {
 		jobs.Go(func() {
 			for subject := range next {
-				if witnessed(subject, bySubject[subject]) {
+				if !cfg.NoWitness && witnessed(subject, bySubject[subject]) {
 					mu.Lock()
 					r.Witnessed++
 					mu.Unlock()

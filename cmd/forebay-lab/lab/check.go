@@ -60,6 +60,7 @@ func ExitCode(err error) int {
 type checker struct {
 	timeout time.Duration
 	jobs    int
+	witness bool
 	asJSON  bool
 	out     string
 }
@@ -85,6 +86,7 @@ docs/linearizability.md has the format of histories, and what was found so far.`
 func (c *checker) flags(cmd *cobra.Command) {
 	cmd.Flags().DurationVar(&c.timeout, "timeout", time.Minute, "for the verdict on one tree or key")
 	cmd.Flags().IntVar(&c.jobs, "jobs", 0, "trees and keys to check at a time (default: the number of cores)")
+	cmd.Flags().BoolVar(&c.witness, "witness", true, "try the journal's order first; false has Porcupine judge everything")
 	cmd.Flags().BoolVar(&c.asJSON, "json", false, "print the report as JSON")
 }
 
@@ -194,7 +196,7 @@ func (c *checker) judge(cmd *cobra.Command, path string, least int) error {
 	if err != nil {
 		return err
 	}
-	r := verdict.Check(h, verdict.Config{Timeout: c.timeout, Jobs: c.jobs})
+	r := verdict.Check(h, verdict.Config{Timeout: c.timeout, Jobs: c.jobs, NoWitness: !c.witness})
 	if c.asJSON {
 		err = writeJSON(cmd.OutOrStdout(), r)
 	} else {

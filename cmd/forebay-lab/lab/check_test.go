@@ -92,3 +92,11 @@ func TestCheckSimulated(t *testing.T) {
 		}
 	}
 }
+
+// TestCheckWithoutWitness: Porcupine gets also what the witness would have settled.
+func TestCheckWithoutWitness(t *testing.T) {
+	out, err := check(t, "verify", historyFile(t, "v=2"), "--witness=false")
+	if err != nil || !strings.Contains(out, "settled 0 subjects, and left 1 to Porcupine\nverdict: linearizable") {
+		t.Errorf("%v:\n%s", err, out)
+	}
+}
