@@ -49,7 +49,7 @@ func (s *logStore) firstOpen(founders int, begin uint64) error {
 // transportFor is what Raft talks through: a newcomer's messages are looked at on their way. received is what others ask of this member,
 // which the vigil passes on to Raft.
 func (j *Journal) transportFor(stable *stableStore) (t raft.Transport, received <-chan raft.RPC, err error) {
-	proving := provingTransport{resumingTransport{j.transport, j.fs, new(sync.Map)}, j.proofs, j.vigil}
+	proving := provingTransport{resumingTransport{j.transport, j.fs, new(sync.Map)}, j.proofs, j.vigil, &pacer{host: j.host, ctx: j.ctx, appended: &j.log.appended}}
 	mark, err := stable.GetUint64(newcomerKey)
 	if err != nil || mark == 0 {
 		return proving, j.transport.Consumer(), err

@@ -92,6 +92,7 @@ type provingTransport struct {
 	resumingTransport
 	proofs *proofs
 	vigil  *vigil
+	pacer  *pacer
 }
 
 // Consumer implements raft.Transport: calls come by way of the vigil.
@@ -99,6 +100,7 @@ func (t provingTransport) Consumer() <-chan raft.RPC { return t.vigil.rpcs }
 
 // AppendEntries implements raft.Transport.
 func (t provingTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	t.pacer.wait(id, args)
 	sent := t.proofs.now()
 	err := t.NetworkTransport.AppendEntries(id, target, args, resp)
 	if err == nil && resp.Success && resp.Term == args.Term {

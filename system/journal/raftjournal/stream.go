@@ -269,6 +269,7 @@ func readStreamFile(tr *tar.Reader, fs fileSystem, name string) (sum uint32, err
 	if err != nil {
 		return 0, err
 	}
+	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: 512 << 10}) // one sync of a whole table would stall all else on the disk
 	defer func() { err = errors.Join(err, f.Close()) }()
 	hash := crc32.New(castagnoli)
 	// The hash goes first: a vfs.File may change what it is given to write.
