@@ -19,6 +19,10 @@ var pathRefusePersist = host.NewPath("a worker refuses to persist a file")
 // Bounds of persisting.
 const (
 	maxPersistQueue = 1000
+	// A small file takes the under store's latency and next to no bandwidth, so a batch of them goes out in the place of one large
+	// file. Together they take no more memory than a part of its upload.
+	persistBatch      = 16
+	smallPersistBytes = 512 << 10
 	// A file may take persistBase and a second for each persistBytesPerSecond before it is given up; the master tells it
 	// again.
 	persistBase           = 5 * time.Minute
@@ -39,7 +43,7 @@ type persister struct {
 }
 
 func newPersister(w *Worker) *persister {
-	return &persister{w: w, slots: host.NewSemaphore(w.h, int64(w.c.PersistConcurrency)), running: map[dfs.FileVersion]bool{}}
+	return &persister{w: w, slots: host.NewSemaphore(w.h, int64(w.c.PersistConcurrency)*persistBatch), running: map[dfs.FileVersion]bool{}}
 }
 
 // begin starts to persist a file, or refuses when too many wait.
@@ -71,10 +75,14 @@ func (p *persister) begin(c *proto.WorkerCommand) {
 // run waits for its turn, writes the file, and notes the outcome, unless the worker stops: then the next start hears of
 // the file again (INV-3 of the package).
 func (p *persister) run(c *proto.WorkerCommand) {
-	if p.slots.Acquire(p.w.ctx, 1) != nil {
+	slots := int64(persistBatch)
+	if c.Length <= smallPersistBytes {
+		slots = 1
+	}
+	if p.slots.Acquire(p.w.ctx, slots) != nil {
 		return // the worker stops
 	}
-	defer p.slots.Release(1)
+	defer p.slots.Release(slots)
 	ctx, cancel := p.w.h.WithTimeout(p.w.ctx, persistBase+time.Duration(c.Length/persistBytesPerSecond)*time.Second)
 	defer cancel()
 	err := p.w.persistFile(ctx, c)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync"
 	"testing"
 	"time"
 
@@ -223,4 +224,39 @@ func TestBatches(t *testing.T) {
 	m.tell(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
 	f.wait("all to be freed", func() bool { return m.blocks() == 0 })
 	t.Logf("freed in %v", time.Since(start))
+}
+
+// TestPersistInBatches: sixteen small files are under way in the place of one large one, and no more.
+func TestPersistInBatches(t *testing.T) {
+	for name, test := range map[string]struct {
+		size     int64
+		together int
+	}{"small": {1000, 16}, "large": {mib, 1}} {
+		t.Run(name, func(t *testing.T) {
+			f := setup(t, 1)
+			f.stop()
+			files := test.together + 2
+			begun, goOn := make(chan struct{}, files), make(chan struct{})
+			release := sync.OnceFunc(func() { close(goOn) })
+			defer release()
+			f.start(func(c *worker.Config) {
+				c.PersistConcurrency = 1
+				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) { return waiting{f.under, begun, goOn}, nil }
+			})
+			m := f.masters[0]
+			for i := range files {
+				r := ref(uint64(i+1), test.size)
+				f.write(r, 0, r.Length)
+				m.tell(persistCommand(r))
+			}
+			f.wait("a batch", func() bool { return len(begun) >= test.together })
+			beats := m.beatCount()
+			f.wait("some heartbeats", func() bool { return m.beatCount() > beats+5 })
+			if len(begun) != test.together {
+				t.Errorf("%d are under way, want %d", len(begun), test.together)
+			}
+			release()
+			f.wait("all results", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == files })
+		})
+	}
 }

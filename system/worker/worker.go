@@ -59,7 +59,7 @@ type Config struct {
 	Inventory          func(*blockstore.Store) Inventory
 	HeartbeatInterval  time.Duration // 1 s
 	MountRefresh       time.Duration // how soon a changed or removed mount is noticed; 10 s
-	PersistConcurrency int           // files written to under stores at a time; 4
+	PersistConcurrency int           // large files, or batches of small ones, written to under stores at a time; 4
 	Version            string        // of the build, for the list of workers
 	Store              blockstore.Config
 	Fetch              fetch.Config

@@ -24,6 +24,14 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 		return 0, nil
 	}
 	end := offset + min(length, ref.Length-offset) // neither overflows
+	// A job asks for hundreds of blocks at once, and each takes long. Without a bound of their own they would have every fetch, and
+	// readers would queue behind all of them. The wait comes before pages are claimed, which readers would wait for, too.
+	if end-offset > dfs.PageSizeBytes {
+		if err := f.bulk.Acquire(ctx, 1); err != nil {
+			return 0, dfs.Wrap(err, "cache", file.UfsPath)
+		}
+		defer f.bulk.Release(1)
+	}
 	for range keepTries {
 		n, err := f.keepMissing(ctx, file, ref, offset, end)
 		fetched += n

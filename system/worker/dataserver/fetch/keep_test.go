@@ -1,11 +1,14 @@
 package fetch_test
 
 import (
+	"context"
+	"io"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/tier"
@@ -106,4 +109,36 @@ func TestKeepRefuses(t *testing.T) {
 	if _, err := f.fetcher.Keep(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("what the under store does not have: %v", err)
 	}
+}
+
+// slowBeyond is a store that answers for the first page alone, and tells of each other request.
+type slowBeyond struct {
+	ufs.Store
+	asked chan struct{}
+}
+
+func (s slowBeyond) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	if offset == 0 {
+		return s.Store.Open(ctx, path, offset, length)
+	}
+	s.asked <- struct{}{}
+	return hanging{}.Open(ctx, path, offset, length)
+}
+
+// TestKeepLeavesFetchesToReaders: of a load that asks for more than a worker fetches at a time a quarter is under way, and the rest waits.
+func TestKeepLeavesFetchesToReaders(t *testing.T) {
+	f := setup(t, 20*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
+	asked := make(chan struct{}, 8)
+	f.ufs.Store = slowBeyond{f.ufs.Store, asked}
+	go func() { _, _ = f.fetcher.Keep(t.Context(), f.ref, 4*mib, 4*mib) }()
+	<-asked
+	for at := int64(8 * mib); at < f.ref.Length; at += 4 * mib {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		_, err := f.fetcher.Keep(ctx, f.ref, at, 4*mib)
+		cancel()
+		if !dfs.IsKind(err, dfs.DeadlineExceeded) || f.fetcher.InFlight() != 4 {
+			t.Fatalf("%d pages are in flight, want those of the first block: %v", f.fetcher.InFlight(), err)
+		}
+	}
+	f.ok(fetch.Request{Length: 10})
 }
