@@ -1,7 +1,9 @@
 package master
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -13,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/master/metasync"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
@@ -218,15 +221,48 @@ func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Iden
 		p, _ := dfs.ParsePath(text) // Check has parsed it
 		roots = append(roots, &proto.JobRoot{Path: string(p)})
 	}
-	if spec.Target != "" {
-		return roots, j.checkTarget(ctx, op, spec, owner)
+	if spec.Target == "" {
+		return roots, nil
 	}
-	return roots, nil
+	if err := j.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun {
+		return roots, err
+	}
+	if err := j.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.NoSpace) && !spec.Delete { // which may make room
+		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target, "its under store takes no file, so nothing was begun: %s", dfs.DetailOf(err))
+	}
+	return roots, nil // what else failed may pass, and tasks are tried again
+}
+
+// Bounds of a probe. It is larger than what file systems keep in an inode.
+const (
+	probeBytes   = 64 << 10
+	probeTimeout = 2 * time.Second
+)
+
+// probe writes an object that no listing shows to the store of a path, and removes it: object stores tell that they are full in no other way.
+// That there is room for it does not say that there is for a whole job, whose size nobody knows before its walk.
+func (j *jobs) probe(ctx context.Context, target dfs.Path) error {
+	ctx, cancel := j.l.m.h.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	at, err := j.l.placeOf(ctx, target)
+	if err != nil || at.store == nil {
+		return err
+	}
+	name := ufs.Staged(fmt.Sprintf("probe-%x", j.l.m.h.Rand().Uint64()))
+	w, err := at.store.Create(ctx, name, 0o600)
+	if err != nil {
+		return err
+	}
+	defer w.Abort()
+	if _, err := w.Write(make([]byte, probeBytes)); err != nil {
+		return err
+	}
+	_, err = w.Commit(ctx)
+	return cmp.Or(err, removeLeft(ctx, at.store, name))
 }
 
 // checkTarget refuses a target that could not be written, and a move out of a mount that keeps everything.
-// It also refuses two paths that are the same files by way of two mounts. It cannot know whether the target has room: under stores do not
-// tell, and a job finds out when it writes.
+// It also refuses two paths that are the same files by way of two mounts.
 func (j *jobs) checkTarget(ctx context.Context, op string, spec *proto.JobSpec, owner *proto.Identity) error {
 	target, source := dfs.MustPath(spec.Target), dfs.MustPath(spec.Paths[0])
 	mounts := j.l.m.machine.Mounts()

@@ -1,0 +1,79 @@
+package master
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// refusing is a store whose commits fail with a kind, unless that is Unknown. It notes what was begun.
+type refusing struct {
+	ufs.Store
+	kind  dfs.Kind
+	begun *[]string
+}
+
+func (s refusing) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+	*s.begun = append(*s.begun, path)
+	w, err := s.Store.Create(ctx, path, mode)
+	if s.kind != dfs.Unknown {
+		w = refusedWriter{w, s.kind}
+	}
+	return w, err
+}
+
+type refusedWriter struct {
+	ufs.Writer
+	kind dfs.Kind
+}
+
+func (w refusedWriter) Commit(context.Context) (ufs.Entry, error) {
+	return ufs.Entry{}, dfs.Errorf(w.kind, "commit", "", "the store's own words")
+}
+
+// TestFullTarget: a store that takes no file is found before a job exists, and the look leaves nothing in it.
+func TestFullTarget(t *testing.T) {
+	for name, test := range map[string]struct {
+		store   dfs.Kind
+		spec    *proto.JobSpec
+		probes  int
+		refused bool
+	}{
+		"room":                 {dfs.Unknown, &proto.JobSpec{Kind: job.Copy}, 1, false},
+		"full":                 {dfs.NoSpace, &proto.JobSpec{Kind: job.Move}, 1, true},
+		"read-only underneath": {dfs.ReadOnly, &proto.JobSpec{Kind: job.Copy}, 1, true},
+		"away for a moment":    {dfs.Unavailable, &proto.JobSpec{Kind: job.Copy}, 1, false},
+		"full, to be pruned":   {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, Delete: true}, 1, false},
+		"dry run":              {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, DryRun: true}, 0, false},
+	} {
+		var begun []string
+		onVirtualTime(t, func(r *rig) {
+			r.must(opMount("/a", "mem://a", false))
+			r.must(opMkdir("/a/dir"))
+			test.spec.Paths, test.spec.Target = []string{"/a/dir"}, "/a/copy"
+			_, err := r.submit(test.spec)
+			if (err != nil) != test.refused || len(begun) != test.probes {
+				t.Errorf("%s: %v, after writes to %q", name, err, begun)
+			}
+			if err != nil && (!dfs.IsKind(err, test.store) || !strings.Contains(err.Error(), "own words")) {
+				t.Errorf("%s: %v does not tell what the store said", name, err)
+			}
+			for _, path := range begun {
+				if _, there := r.stored(path); there {
+					t.Errorf("%s: %s is left", name, path)
+				}
+			}
+		}, func(c *Config) {
+			open := c.OpenStore
+			c.OpenStore = func(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
+				s, err := open(ctx, uri, options)
+				return refusing{s, test.store, &begun}, err
+			}
+		})
+	}
+}
