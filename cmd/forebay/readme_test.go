@@ -254,6 +254,12 @@ func TestWalkthrough(t *testing.T) {
 				r.ok(read)
 			}
 		},
+		"while forebay fs location /go/src/net/net.go | grep 'worker-.*worker-'; do sleep 5; done": func(r *readme, line string) {
+			r.ok(line)
+			if out := r.ok("forebay fs location /go/src/net/net.go"); strings.Count(out, "worker-") != 1 {
+				t.Errorf("a file that has cooled is not on one worker:\n%s", out)
+			}
+		},
 		"mkdir /tmp/forebay/cold && forebay fs mount /cold /tmp/forebay/cold": contains(),
 		"forebay policy add archive /fmt --move-to /cold":                     contains(),
 		"forebay policy run":                   contains("done", " 0 failed"),
