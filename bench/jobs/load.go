@@ -186,6 +186,7 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 		return err
 	}
 	for _, s := range b.cfg.Sets {
+		syscall.Sync() // nobody pays for writing out what came before: the bucket, or the other side's files
 		row := s.row("forebay", run)
 		stored, used, own, began := cluster.ProcessCPU(server.PID), c.CPU(""), cluster.OwnCPU(), time.Now()
 		if err := b.load(ctx, cl, s); err != nil {
@@ -261,6 +262,7 @@ func (b *loading) byRclone(ctx context.Context, run int) error {
 	to := filepath.Join(b.dir, fmt.Sprintf("rclone%d", run))
 	defer discard(to)
 	for _, s := range b.cfg.Sets {
+		syscall.Sync() // as in byForebay
 		row := s.row("rclone", run)
 		cmd := exec.CommandContext(ctx, b.cfg.Rclone, "copy", "--config", "/dev/null", "--transfers", strconv.Itoa(transfers), "--checkers", strconv.Itoa(transfers),
 			"bench:"+bucket+"/"+s.Name, filepath.Join(to, s.Name))
