@@ -46,6 +46,7 @@ type Scheduler struct {
 	// The observers below change nothing of what happens.
 	trace Tracer
 	watch *watchdog
+	stack []byte // of the task that was last asked for it (Task.where)
 }
 
 // Tracer hears of every turn of a task before it happens; see Scheduler.Trace.

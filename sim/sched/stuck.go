@@ -1,6 +1,7 @@
 package sched
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"runtime"
@@ -16,11 +17,20 @@ import (
 type Deadlock struct {
 	At      time.Duration
 	Waiting []string // "group/task", sorted, with how many wait under that name
+	Stacks  []string // of one task for each of the first maxStacks names
+}
+
+const maxStacks = 20
+
+// where tells who started a task that waits, and its stack, which only the coroutine itself can see. It goes on waiting.
+func (t *Task) where() string {
+	t.next()
+	return fmt.Sprintf("\n\n%s/%s, started by %s: %s", t.group.name, t.name, cmp.Or(t.parent, "no task"), t.s.stack)
 }
 
 // Error lists who waits.
 func (d *Deadlock) Error() string {
-	return fmt.Sprintf("at %v, %d kinds of tasks wait for ever: %s", d.At, len(d.Waiting), strings.Join(d.Waiting, ", "))
+	return fmt.Sprintf("at %v, %d kinds of tasks wait for ever: %s", d.At, len(d.Waiting), strings.Join(d.Waiting, ", ")) + strings.Join(d.Stacks, "")
 }
 
 // deadlock is nil when no task is left.
@@ -29,16 +39,19 @@ func (s *Scheduler) deadlock() error {
 	if s.fault != nil {
 		return s.fault
 	}
+	d := &Deadlock{At: time.Duration(s.now)}
 	counts := map[string]int{}
 	for _, g := range s.groups {
 		for t := g.first; t != nil; t = t.right {
-			counts[g.name+"/"+t.name]++
+			name := g.name + "/" + t.name
+			if counts[name]++; counts[name] == 1 && len(d.Stacks) < maxStacks {
+				d.Stacks = append(d.Stacks, t.where())
+			}
 		}
 	}
 	if len(counts) == 0 {
 		return nil
 	}
-	d := &Deadlock{At: time.Duration(s.now)}
 	for name, n := range counts {
 		if n > 1 {
 			name += fmt.Sprintf(" (%d)", n)

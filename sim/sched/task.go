@@ -13,14 +13,15 @@ import (
 // resumption, death and end of work begins another turn. INV-2: a task is in its group's list from Go until its
 // work ends or the group is killed. INV-3: debt is zero while the task is parked.
 type Task struct {
-	s     *Scheduler
-	id    uint64
-	name  string
-	group *Group
-	work  func()
-	turn  uint64 // counts waits: an event for an earlier turn is stale
-	debt  int64  // nanoseconds spent ahead of the scheduler's clock
-	until int64  // what it spent before it waited: it goes on no earlier
+	s      *Scheduler
+	id     uint64
+	name   string
+	parent string // the name of the task that started it; "": a timer, or whoever built the world
+	group  *Group
+	work   func()
+	turn   uint64 // counts waits: an event for an earlier turn is stale
+	debt   int64  // nanoseconds spent ahead of the scheduler's clock
+	until  int64  // what it spent before it waited: it goes on no earlier
 
 	next  func() (struct{}, bool)
 	stop  func()
@@ -76,7 +77,10 @@ func (g *Group) Go(name string, work func()) {
 	s.ids++
 	t.id, t.name, t.group, t.work = s.ids, name, g, work
 	t.killed, t.debt, t.until = false, 0, 0
-	t.parked = true
+	t.parked, t.parent = true, ""
+	if s.current != nil {
+		t.parent = s.current.name
+	}
 	g.add(t)
 	s.push(event{at: s.local(), task: t, turn: t.turn})
 }
@@ -211,9 +215,13 @@ func (t *Task) park() {
 	t.parked = true
 	t.until = t.s.now + t.debt
 	t.debt = 0
-	if !t.yield(struct{}{}) {
-		runtime.Goexit() // killed: unwind; recover cannot catch it
+	for t.yield(struct{}{}) {
+		if !t.parked {
+			return
+		}
+		t.s.stack = debug.Stack() // not resumed, only asked where it is
 	}
+	runtime.Goexit() // killed: unwind; recover cannot catch it
 }
 
 // wake lets a parked task go on now, if it still is in this turn.
