@@ -53,6 +53,7 @@ func fitModel(samples []Sample, cores int, spread float64, quick bool, out io.Wr
 	if quick {
 		turns, starts, shares, passes = turns[1:], starts[1:2], shares[:1], 1
 	}
+	f.slack()
 	f.status()
 	f.reads() // roughly: how they take turns is looked at
 	f.mutations()

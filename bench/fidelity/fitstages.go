@@ -94,3 +94,15 @@ func (f *fitting) solveIn(set func(), goals []goal) {
 	}
 	f.set = nil
 }
+
+// slack is read off and not looked for: of the workloads that wait for nothing but cores, the share of the machine that nobody
+// had. With more cores than they have callers they cannot fill it, and tell nothing.
+func (f *fitting) slack() {
+	full := []Sample{f.real(opWarm, 8, 64*kib, 0), f.real(opWarm, 4, 4*mib, 0), f.real(opCold, 8, 64*kib, 0)}
+	busy := medianOf(full, func(s Sample) float64 {
+		return (s.ClientCPU+s.MasterCPU+s.WorkerCPU)*s.Throughput/1e6/float64(f.m.Cores) + s.Others
+	})
+	if f.m.Cores <= 4 && busy > 0.5 && busy < 1 {
+		f.m.Slack = 1/busy - 1
+	}
+}

@@ -68,7 +68,8 @@ type Config struct {
 	// What a master and its journal have by themselves at 0.
 	SessionTimeout, WorkerLostAfter time.Duration
 	SnapshotEntries                 int
-	// Model is what a calibration found; nil: the defaults of the world. With it the under store is a file system of the machine.
+	// Model is what a calibration found; nil: the defaults of the world. With it the under store is a file system of the machine,
+	// unless Store says otherwise.
 	Model *model.Model
 	// OneMachine has all nodes share the cores and the disk of one machine, as the processes of an experiment do. It wants a Model.
 	OneMachine bool
@@ -237,7 +238,8 @@ func (c *Cluster) StartWorker(i int) {
 // to keep.
 func (c *Cluster) startWorker(i int, server host.Server) error {
 	n := c.Workers[i]
-	peers, err := client.New(client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache})
+	peers, err := client.New(client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
+		KeepAlive: c.cfg.SessionTimeout / 2})
 	if err != nil {
 		return err
 	}

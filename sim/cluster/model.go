@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/simjournal"
+	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -21,7 +22,7 @@ func (c *Cluster) calibrate() {
 	}
 	c.World.Costs = m
 	if c.cfg.OneMachine {
-		c.machine = world.NewMachine(m.Cores)
+		c.machine = m.NewMachine()
 		c.World.Net.Topology = m.Topology()
 	}
 }
@@ -35,6 +36,8 @@ func (c *Cluster) modelled(cfg world.NodeConfig) world.NodeConfig {
 	cfg.Cores, cfg.Disk, cfg.On = m.Cores, m.DiskConfig(), c.machine
 	if c.machine != nil {
 		cfg.NIC = -1
+	} else {
+		cfg.On = m.NewMachine()
 	}
 	return cfg
 }
@@ -54,7 +57,7 @@ func (c *Cluster) Committed() uint64 { return c.quorum.Committed() }
 
 // charged is an under store whose driver works on the node's own cores and disk, as that of a file system does.
 func (c *Cluster) charged(n *world.Node, s ufs.Store) ufs.Store {
-	if c.cfg.Model == nil {
+	if c.cfg.Model == nil || c.cfg.Store != (store.Model{}) {
 		return s
 	}
 	return &localStore{s, n, &c.cfg.Model.Store, &c.cfg.Model.Disk}

@@ -93,6 +93,9 @@ func (m *Model) Check() error {
 	}
 	c.ns("idle_ns", m.IdleNs)
 	c.ns("sleep_ns", m.SleepNs)
+	if !(m.Slack >= 0 && m.Slack <= 1) {
+		c.wrong("slack", m.Slack, "0 to 1")
+	}
 	c.spread("message_spread", m.MessageSpread)
 	for _, name := range slices.Sorted(maps.Keys(m.Methods)) {
 		x := m.Methods[name]

@@ -40,6 +40,7 @@ type Model struct {
 	Machine Machine   `json:"machine"`
 
 	Cores         int                  `json:"cores"` // of one machine of the model
+	Slack         float64              `json:"slack"` // of cores, see world.Machine
 	LatencyNs     float64              `json:"latency_wait_ns"`
 	TurnNs        float64              `json:"turn_ns"`           // of a task that wakes
 	StartNs       float64              `json:"start_wait_ns"`     // until a new task runs
@@ -208,6 +209,13 @@ func Kind(op *proto.Operation) string {
 		return Mkdir
 	}
 	return Other
+}
+
+// NewMachine makes cores as the model's.
+func (m *Model) NewMachine() *world.Machine {
+	on := world.NewMachine(m.Cores)
+	on.Slack = m.Slack
+	return on
 }
 
 // DiskConfig is the model's disk for a node of the simulator.

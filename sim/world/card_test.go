@@ -1,6 +1,8 @@
 package world
 
 import (
+	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -115,4 +117,49 @@ func TestCardRates(t *testing.T) {
 		}
 	}()
 	n.SetCardRate(0)
+}
+
+// TestCardsAreFair: connections share a card equally, whoever came first with how much, and one that cannot use its share leaves it
+// to the others.
+func TestCardsAreFair(t *testing.T) {
+	const rate = 100e6
+	type flow struct {
+		peerRate float64
+		bytes    int
+		seconds  float64
+	}
+	for name, flows := range map[string][]flow{
+		"alone":                     {{rate, 100e6, 1}},
+		"equals":                    {{rate, 100e6, 3}, {rate, 100e6, 3}, {rate, 100e6, 3}},
+		"a short one behind a long": {{rate, 300e6, 3.5}, {rate, 50e6, 1}},
+		"a call beside a transfer":  {{rate, 100e6, 1}, {rate, 100, 0}},
+		"a slow peer":               {{rate / 10, 20e6, 2}, {rate, 90e6, 1}},
+	} {
+		for _, out := range []bool{true, false} {
+			w := New(1)
+			hub, took := w.NewNode("hub", NodeConfig{NIC: rate}), make([]float64, len(flows))
+			for i, f := range flows {
+				p := &pipe{net: w.Net, from: w.NewNode(fmt.Sprint("peer", i), NodeConfig{NIC: f.peerRate}).nic, to: hub.nic}
+				if out {
+					p.from, p.to = p.to, p.from
+				}
+				half := false
+				p.send(f.bytes/2, func() { half = true })
+				p.send(f.bytes/2, func() {
+					if half { // in order
+						took[i] = w.Sched.Elapsed().Seconds()
+					}
+				})
+			}
+			if err := w.Sched.Run(time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			for i, f := range flows {
+				if took[i] == 0 || math.Abs(took[i]-f.seconds) > 0.01 {
+					t.Errorf("%s, out %v: flow %d took %.3f s, want %v", name, out, i, took[i], f.seconds)
+				}
+			}
+			w.Close()
+		}
+	}
 }

@@ -38,10 +38,11 @@ func DefaultCPU(method string, bytes int) time.Duration {
 
 // chargeMessage charges a message that a stream's handler has taken, before the handler sees it: it waits for a core behind
 // other requests, and what follows it on its stream waits behind it. Messages of the data service are left out, which are
-// many and whose cost is their bytes': their opening is charged as a call.
+// many and whose cost is their bytes': their opening is charged as a call. Calibrated costs take the place of these, but for
+// registrations, which no calibration measures.
 func (k *call) chargeMessage() error {
 	n := k.x.server.node
-	if n.w.CPU == nil || n.w.Costs != nil || strings.HasPrefix(k.method, dataStreams) {
+	if n.w.CPU == nil || n.w.Costs != nil && k.method != registerStream || strings.HasPrefix(k.method, dataStreams) {
 		return nil
 	}
 	return n.Compute(k.server, n.w.CPU(k.method, k.fromClient.last))

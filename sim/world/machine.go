@@ -10,6 +10,10 @@ import (
 // Machine is the cores and the disk of one machine, which several nodes may share: processes of one experiment that run side by
 // side. What else a node has (network card, clock, files) is its own, so that a crash of one is none of its neighbours'.
 type Machine struct {
+	// Slack is how long a core is of use to nobody after some work, as a share of that work. However much there is to do, real
+	// cores stand still while threads hand over to each other, and serve the kernel.
+	Slack float64
+
 	cores    []int64 // busy until
 	diskFree int64   // when its disk has done all that was asked
 	commit   int64   // when the file system's transaction that is being written will be durable,
@@ -31,8 +35,9 @@ func (m *Machine) core(at, d time.Duration) time.Duration {
 			first = i
 		}
 	}
-	m.cores[first] = max(now, m.cores[first]) + int64(d)
-	return time.Duration(m.cores[first] - now)
+	done := max(now, m.cores[first]) + int64(d)
+	m.cores[first] = done + int64(m.Slack*float64(d))
+	return time.Duration(done - now)
 }
 
 // disk has the disk work for d, behind what it was asked before, and tells how long it is until that is done.

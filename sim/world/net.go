@@ -152,17 +152,25 @@ func (n *Net) latency(from, to *nic) time.Duration {
 }
 
 // pipe is one direction of a connection: what it carries arrives in the order in which it was sent.
-// INV-1: exactly one timer is set while the queue is not empty, for its first parcel; what comes behind never
-// arrives before it (head-of-line blocking, as in TCP). INV-2: after closed nothing arrives.
+// INV-1: the first parcel has a timer once the cards have taken all of it; what comes behind never arrives before it
+// (head-of-line blocking, as in TCP). INV-2: after closed nothing arrives. INV-3: at most a quantum of it queues at the cards,
+// so that connections take turns there and share them equally, however much each has to send.
 type pipe struct {
 	net         *Net
 	from, to    *nic
 	first, last *parcel // the queue: sent and not arrived; the first has a timer
-	tries       int32   // of the first
+	unsent      *parcel // the first of them that the cards have not taken whole; then a timer is set for feed
+	passed      int64   // when what the cards have taken will have passed them
+	credit      int32   // bytes that they take before that
+	tries       int16   // of the first
 	closed      bool    // what still flies arrives nowhere
 }
 
+// quantum is a connection's turn at a network card, in bytes: what Linux hands to one at a time (segmentation offload).
+const quantum = 64 << 10
+
 type parcel struct {
+	left   int // bytes that the cards have not taken
 	at     int64
 	arrive func()
 	next   *parcel
@@ -172,19 +180,48 @@ type parcel struct {
 // It never waits and never fails: what a broken connection drops, its calls are told by session.fail. arrive must
 // not wait.
 func (p *pipe) send(size int, arrive func()) {
-	n := p.net
-	at := n.travel(p.from, p.to, size)
-	if n.Loss > 0 && n.rng.Float64() < n.Loss {
-		at += int64(firstRetransmit)
-	}
-	sent := &parcel{at: at, arrive: arrive}
+	p.net.count(size)
+	sent := &parcel{left: size, arrive: arrive}
 	if p.first == nil {
 		p.first = sent
-		p.wait(at)
 	} else {
 		p.last.next = sent
 	}
 	p.last = sent
+	if p.unsent == nil {
+		p.unsent = sent
+		p.feed()
+	}
+}
+
+// feed gives the cards what is unsent, as far as this turn goes, and comes again when that has passed them. Most messages fit
+// into one turn, and cost no event here.
+func (p *pipe) feed() {
+	n := p.net
+	now := int64(n.w.Sched.Elapsed())
+	for p.unsent != nil && !p.closed {
+		if now >= p.passed {
+			p.credit = quantum
+		}
+		if p.credit == 0 {
+			n.w.Sched.After(time.Duration(p.passed-now), p.feed)
+			return
+		}
+		x := p.unsent
+		size := min(x.left, int(p.credit))
+		p.credit -= int32(size)
+		p.passed = max(p.passed, n.carry(p.from, p.to, size))
+		if x.left -= size; x.left > 0 {
+			continue
+		}
+		x.at, p.unsent = p.passed+int64(n.latency(p.from, p.to)), x.next
+		if n.Loss > 0 && n.rng.Float64() < n.Loss {
+			x.at += int64(firstRetransmit)
+		}
+		if x == p.first {
+			p.wait(x.at)
+		}
+	}
 }
 
 // wait sets the timer of the first parcel.
@@ -198,39 +235,39 @@ func (p *pipe) wait(at int64) {
 // session.
 func (p *pipe) arrived() {
 	if p.closed {
-		p.first, p.last = nil, nil
+		p.first, p.last, p.unsent = nil, nil, nil
 		return
 	}
 	now := int64(p.net.w.Sched.Elapsed())
 	if p.net.isCut(p.from, p.to) {
-		p.tries++
-		p.wait(now + int64(min(firstRetransmit<<min(p.tries, 10), maxRetransmit)))
+		p.tries = min(p.tries+1, 10)
+		p.wait(now + int64(min(firstRetransmit<<p.tries, maxRetransmit)))
 		return
 	}
 	p.tries = 0
 	first := p.first
 	if p.first = first.next; p.first == nil {
 		p.last = nil
-	} else {
+	} else if p.first != p.unsent {
 		p.wait(max(now, p.first.at))
 	}
 	first.arrive()
 }
 
-// travel has both cards carry a message that leaves now, and tells when it arrives. Its time on the wire comes last, after
-// both queues, though the receiver's card stands behind the wire: else what is slow on the wire would hold the card for as
-// long, and with it the messages of everybody else.
-//
-// It counts messages that are lost or cut off later, too: they were sent.
-func (n *Net) travel(from, to *nic, size int) int64 {
+// count notes a message. Those that are lost or cut off later count, too: they were sent.
+func (n *Net) count(size int) {
 	n.Messages++
 	n.Bytes += uint64(size)
-	at := int64(n.w.Sched.Elapsed())
-	if from != to { // a message to oneself passes no network card
-		at = occupy(&from.sendFree, at, size, from.rate)
-		at = occupy(&to.receiveFree, at, size, to.rate)
+}
+
+// carry has both cards carry bytes from now on, and tells when the later one is done. Neither waits for the other, nor for the
+// wire: else a slow sender would hold the receiver's card idle, and with it the messages of everybody else.
+func (n *Net) carry(from, to *nic, size int) int64 {
+	now := int64(n.w.Sched.Elapsed())
+	if from == to { // a message to oneself passes no network card
+		return now
 	}
-	return at + int64(n.latency(from, to))
+	return max(occupy(&from.sendFree, now, size, from.rate), occupy(&to.receiveFree, now, size, to.rate))
 }
 
 // occupy sends size bytes through a queue that is free at *free, from at on, and tells when the last has passed.

@@ -273,11 +273,11 @@ func TestSharingOfCards(t *testing.T) {
 		rate  float64
 		want  time.Duration // until the last of 10 messages of 1 MB each a flow has arrived
 	}{
-		{"one flow", [][2]int{{0, 1}}, 1e9, 11 * time.Millisecond}, // store and forward: the last queues once more
-		{"two senders to one", [][2]int{{0, 2}, {1, 2}}, 1e9, 21 * time.Millisecond},
-		{"one to two", [][2]int{{0, 1}, {0, 2}}, 1e9, 21 * time.Millisecond},
-		{"there and back", [][2]int{{0, 1}, {1, 0}}, 1e9, 11 * time.Millisecond},
-		{"apart", [][2]int{{0, 1}, {2, 3}}, 1e9, 11 * time.Millisecond},
+		{"one flow", [][2]int{{0, 1}}, 1e9, 10 * time.Millisecond},
+		{"two senders to one", [][2]int{{0, 2}, {1, 2}}, 1e9, 20 * time.Millisecond},
+		{"one to two", [][2]int{{0, 1}, {0, 2}}, 1e9, 20 * time.Millisecond},
+		{"there and back", [][2]int{{0, 1}, {1, 0}}, 1e9, 10 * time.Millisecond},
+		{"apart", [][2]int{{0, 1}, {2, 3}}, 1e9, 10 * time.Millisecond},
 		{"to oneself", [][2]int{{0, 0}}, 1e9, 0},
 		{"without a limit", [][2]int{{0, 1}, {2, 1}}, -1, 0},
 	} {
@@ -297,7 +297,7 @@ func TestSharingOfCards(t *testing.T) {
 		if err := w.Sched.Run(time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		if arrived != 10*len(c.flows) || last != c.want {
+		if arrived != 10*len(c.flows) || last.Round(time.Microsecond) != c.want {
 			t.Errorf("%s: %d arrived, the last at %v, want %v", c.name, arrived, last, c.want)
 		}
 		if w.Net.Messages != uint64(arrived) || w.Net.Bytes != uint64(arrived*mb) {
@@ -394,7 +394,7 @@ func TestPostsOvertake(t *testing.T) {
 	var took time.Duration
 	began := w.Sched.Elapsed()
 	w.Net.Post(a, b, "parcel", 50_000_000, func() { took = w.Sched.Elapsed() - began })
-	if err := w.Sched.Run(time.Hour); err != nil || took != 100*time.Millisecond {
-		t.Errorf("%v; 50 MB at two cards took %v, want 100 ms", err, took)
+	if err := w.Sched.Run(time.Hour); err != nil || took != 50*time.Millisecond {
+		t.Errorf("%v; 50 MB at two cards took %v, want 50 ms", err, took)
 	}
 }

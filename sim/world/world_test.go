@@ -126,11 +126,11 @@ func TestLatency(t *testing.T) {
 		ctx, cancel := p.client.WithTimeout(background, time.Minute)
 		defer cancel()
 		before = p.w.Sched.Elapsed()
-		if _, err := c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(12_500_000)}); err != nil { // 10 ms at 10 Gbit/s, at four cards
+		if _, err := c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(12_500_000)}); err != nil { // 10 ms at 10 Gbit/s, each way
 			t.Error(err)
 		}
-		if took := p.w.Sched.Elapsed() - before; took < 50*time.Millisecond || took > 51*time.Millisecond {
-			t.Errorf("12.5 MB there and back took %v, want 50 ms", took)
+		if took := p.w.Sched.Elapsed() - before; took.Round(time.Millisecond) != 30*time.Millisecond {
+			t.Errorf("12.5 MB there and back took %v, want 30 ms", took)
 		}
 	})
 }

@@ -1,0 +1,25 @@
+package fidelity
+
+import (
+	"math"
+	"testing"
+)
+
+// TestSlack: a simulated machine with enough to do is as busy as the real one was, and no busier.
+func TestSlack(t *testing.T) {
+	for cores, want := range map[int]float64{2: 0.25, 16: 0} {
+		f := &fitting{m: first(cores)}
+		for _, w := range calibration() {
+			f.samples = append(f.samples, Sample{Workload: w, Throughput: 1000 * float64(cores), ClientCPU: 300, WorkerCPU: 400, Others: 0.1})
+		}
+		if f.slack(); math.Abs(f.m.Slack-want) > 1e-9 {
+			t.Errorf("%d cores that were 80%% busy: slack %v, want %v", cores, f.m.Slack, want)
+		}
+	}
+	m := first(1)
+	m.Slack = 0.25
+	s, err := simulate(m, Workload{Op: opList, Callers: 16, Entries: 10, Workers: 1, Ops: 300}, 0, 1)
+	if busy := (s.ClientCPU + s.MasterCPU + s.WorkerCPU) * s.Throughput / 1e6; err != nil || math.Abs(busy-0.8) > 0.02 {
+		t.Errorf("a core with a quarter of slack was %.2f busy, want 0.8: %v", busy, err)
+	}
+}
