@@ -15,6 +15,7 @@
 //	blockmap.go      C3, C6  the leader knows the blocks that workers hold, and they hold nothing of what is gone
 //	copies.go        C2, C3  what is acknowledged with copies has them; a client that lives keeps its session
 //	same.go          C1, C3  what many changed at once is the same in namespace and under store
+//	convergence.go   C3, C6  jobs end, and files get the copies that they are to have
 //	leaks.go         C6      what a load leaves behind is bounded
 //
 // # Doubt

@@ -11,7 +11,9 @@ import (
 // between two tasks, and must not wait.
 var faultKinds = map[string]func(r *run, f Fault, n int) (end func()){
 	"restart-worker": restartWorker,
-	"cut-zone":       cutZone,
+	kindCutZone:      cutZone,
+	"lossy-network":  loseMessages,
+	"deaf-leader":    deafenLeader,
 	kindBrownout:     troubleStore,
 	kindOutage:       troubleStore,
 	"cut-client":     cutClient,
@@ -20,6 +22,7 @@ var faultKinds = map[string]func(r *run, f Fault, n int) (end func()){
 }
 
 const (
+	kindCutZone    = "cut-zone"
 	kindKillLeader = "kill-leader"
 	kindCutLeader  = "cut-leader"
 )
@@ -105,10 +108,10 @@ func cutZone(r *run, f Fault, _ int) func() {
 
 // cutClient cuts one client after the other off from the masters, one way: it asks and hears nothing.
 //
-// The clients' nodes were made last. One way, since a request that took effect and an answer that was lost are
+// One way, since a request that took effect and an answer that was lost are
 // what retries must survive.
 func cutClient(r *run, _ Fault, n int) func() {
-	client := r.w.Nodes()[len(r.w.Nodes())-1-n%r.s.Clients].Name()
+	client := r.users[len(r.users)-1-n%len(r.users)].node.Name()
 	for _, m := range r.cluster.Masters {
 		r.w.Net.Cut(m.Name(), client)
 	}
@@ -150,4 +153,30 @@ func cutLeader(r *run, _ Fault, _ int) func() {
 	leader := []string{r.cluster.Masters[i].Name()}
 	r.w.Net.Partition(leader, others)
 	return func() { r.w.Net.Join(leader, others) } // and not what other faults cut meanwhile
+}
+
+// deafenLeader cuts the way from the other masters to the leader alone. They hear its heartbeats and elect nobody, while it commits
+// nothing: it has to give up by itself.
+func deafenLeader(r *run, _ Fault, n int) func() {
+	leader := r.leaderNode(n)
+	each := func(way func(from, to string)) {
+		for _, m := range r.cluster.Masters {
+			if m != leader {
+				way(m.Name(), leader.Name())
+			}
+		}
+	}
+	each(r.w.Net.Cut)
+	return func() { each(r.w.Net.Heal) }
+}
+
+// loseMessages has the whole network lose one message in twenty, until the last of such faults has ended.
+func loseMessages(r *run, _ Fault, _ int) func() {
+	r.lossy++
+	r.w.Net.Loss = 0.05
+	return func() {
+		if r.lossy--; r.lossy == 0 {
+			r.w.Net.Loss = 0
+		}
+	}
 }

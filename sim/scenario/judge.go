@@ -99,6 +99,9 @@ func (r *run) settle(ctx context.Context) error {
 	if r.working > 0 {
 		r.book.Violation("load", "%d clients have operations that did not end with their time", r.working)
 	}
+	if err := r.judgeJobs(ctx); err != nil {
+		return err
+	}
 	j := &judge{user: newUser(r, -1, r.w.NewNode("judge", world.NodeConfig{Rack: "r0", Zone: "z0"}))}
 	done := false
 	j.node.Go("judge", func() { j.all(); done = true })
@@ -112,6 +115,9 @@ func (r *run) settle(ctx context.Context) error {
 		}
 	}
 	r.leaks()
+	if err := r.judgeReplicas(ctx, j.replicated); err != nil {
+		return err
+	}
 	return r.judgeBlocks(ctx, j.there)
 }
 
@@ -126,7 +132,8 @@ func (r *run) step(ctx context.Context, d time.Duration) error {
 // judge asks for everything, as a client that comes after all others.
 type judge struct {
 	*user
-	there map[dfs.InodeID]uint32 // every file's version; nil: not known
+	there      map[dfs.InodeID]uint32 // every file's version; nil: not known
+	replicated []*dfs.FileStatus      // that are to have copies
 }
 
 // all goes through what every user knows: what is certain first, then what is in doubt. No answer ends it, so that one run tells
@@ -156,6 +163,7 @@ func (j *judge) all() {
 		j.bounded(func(ctx context.Context) error { return j.board(ctx, i) })
 	}
 	j.leftovers()
+	j.copied()
 	if !j.r.crowdInDoubt {
 		j.bounded(j.crowd)
 	}
@@ -172,6 +180,8 @@ func (j *judge) everything(ctx context.Context) error {
 			there[s.ID] = s.Version
 			if !s.Completed {
 				there[s.ID] = beingWritten
+			} else if s.ReplicationMin > 0 && s.Persist == dfs.Persisted {
+				j.replicated = append(j.replicated, s)
 			}
 		}
 		return err

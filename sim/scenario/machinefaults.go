@@ -19,6 +19,7 @@ func init() {
 		"pause-worker": func(r *run, f Fault, n int) func() { return pause(r.workerNode(f, n)) },
 		"cut-worker":   cutWorker,
 		"drift":        drift,
+		"clock-jump":   jumpClock,
 		"slow-card":    slowCard,
 		"slow-disk":    diskFault(world.DiskFaults{Slow: 100}),
 		"full-disk":    diskFault(world.DiskFaults{Full: true}),
@@ -119,6 +120,19 @@ func drift(r *run, f Fault, n int) func() {
 			_ = node.SetDrift(0)
 		}
 	}
+}
+
+// jumpClock sets the clock of one server after the other ten seconds ahead, and back at the end. That is harder than a machine is,
+// where Go measures spans by a clock that never jumps.
+func jumpClock(r *run, f Fault, n int) func() {
+	const jump = 10 * time.Second
+	r.skewed = true
+	node := r.leaderNode(n)
+	if n%2 == 1 {
+		node = r.workerNode(f, n/2)
+	}
+	node.SetSkew(node.Skew() + jump)
+	return func() { node.SetSkew(node.Skew() - jump) }
 }
 
 // slowCard leaves a worker's network card a megabyte a second, so that streams are under way when other things happen.

@@ -57,10 +57,15 @@ type Job struct {
 	Path     string        `yaml:"path"`
 	Target   string        `yaml:"target,omitempty"`
 	Replicas int32         `yaml:"replicas,omitempty"`
+	MaxRate  Size          `yaml:"maxRate,omitempty"` // a second
+	Delete   bool          `yaml:"delete,omitempty"`
+	Verify   bool          `yaml:"verify,omitempty"`
+	Data     bool          `yaml:"data,omitempty"`
 }
 
 func (j Job) spec() *proto.JobSpec {
-	return &proto.JobSpec{Kind: j.Kind, Paths: []string{j.Path}, Target: j.Target, Replicas: j.Replicas}
+	return &proto.JobSpec{Kind: j.Kind, Paths: []string{j.Path}, Target: j.Target, Replicas: j.Replicas,
+		MaxRate: int64(j.MaxRate), Delete: j.Delete, Verify: j.Verify, Data: j.Data}
 }
 
 // checkJobs refuses what the cluster would refuse, as checkPolicies does, and jobs that would begin after the end. All errors are told together:
@@ -86,6 +91,8 @@ type JobOutcome struct {
 	Bytes int64         `json:"bytes"`
 	Fails int64         `json:"failed"`
 	Took  time.Duration `json:"tookNs"` // until it was seen to have ended
+
+	ended bool
 }
 
 // jobLook is how often the operator looks at a job.
@@ -138,7 +145,7 @@ func (r *run) follow(n *world.Node, j Job, out *JobOutcome) {
 		if failed != nil {
 			continue // a leader is being elected, or the cluster is coming up
 		}
-		now = next
+		now, out.ended = next, next.Finished != 0
 		out.State = strings.ToLower(strings.TrimPrefix(now.State.String(), "JOB_"))
 		out.Files, out.Bytes, out.Fails, out.Took = now.Counts.GetDone(), now.Counts.GetBytes(), now.Counts.GetFailed(), r.w.Sched.Elapsed()-began
 	}

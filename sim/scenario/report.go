@@ -35,6 +35,7 @@ type Report struct {
 	Paths          map[string]int     `json:"paths,omitempty"`  // rare ones that were taken
 	Violations     []string           `json:"violations"`
 	ViolationCount int                `json:"violationCount"`
+	Settled        bool               `json:"settled"`          // the scenario has everything looked at again in the end
 	Oracle         string             `json:"oracle,omitempty"` // that saw the first violation
 	History        string             `json:"history"`          // of everything that happened: equal for equal runs
 	Totals         Totals             `json:"totals"`
@@ -59,7 +60,7 @@ type Timing struct {
 
 // newReport begins to measure the machine's time. Violations is an empty list and not nil: scripts that read the JSON count it.
 func newReport(s *Scenario, seed uint64) *Report {
-	r := &Report{Scenario: s.Name, Seed: seed, Workers: s.Workers, Clients: s.Clients, Kinds: map[string]*Timing{}, Violations: []string{}}
+	r := &Report{Scenario: s.Name, Seed: seed, Workers: s.Workers, Clients: s.Clients, Settled: s.Settle > 0, Kinds: map[string]*Timing{}, Violations: []string{}}
 	r.began = r.clock()
 	return r
 }
@@ -136,6 +137,9 @@ func (r *Report) Print(w io.Writer) error {
 		return err
 	}
 	r.printTotals(w)
+	if !r.Settled {
+		fmt.Fprintln(w, "answers were checked as they came; for a last look at everything, give the scenario a time to settle")
+	}
 	for _, v := range r.Violations {
 		fmt.Fprintf(w, "VIOLATION %s\n", v)
 	}

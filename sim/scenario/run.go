@@ -23,7 +23,7 @@ import (
 // Faults may come earlier, and meet a cluster that is starting.
 const warmUp = 3 * time.Second
 
-// progressEvery is how much virtual time passes between two lines of progress.
+// progressEvery is how much time passes between two lines of progress: virtual time, or the machine's where that goes faster.
 const progressEvery = 10 * time.Second
 
 // Options are a run's.
@@ -63,6 +63,7 @@ type run struct {
 
 	faults  []*fault // under way
 	healed  bool     // no fault begins any more
+	lossy   int      // faults under way by which the network loses messages
 	wipes   int      // disks of workers that were lost
 	damaged bool     // bytes on some disk were changed
 	skewed  bool     // clocks differ
@@ -73,7 +74,7 @@ type run struct {
 
 // Run runs a scenario to its end. The report is whole also when the run failed, up to then; an error means that the
 // simulation itself could not go on (a panic, a deadlock), while what the cluster did wrong is in Report.Violations.
-// ctx is looked at every ten simulated seconds; when it ends Run returns what there is with an error. Nothing is
+// ctx is looked at with every sample; when it ends Run returns what there is with an error. Nothing is
 // written but to Progress, Trace and Log, and all tasks have ended when it returns.
 func Run(ctx context.Context, s *Scenario, o Options) (*Report, error) {
 	if err := s.Check(); err != nil {
@@ -121,9 +122,10 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r.book = &oracle.Book{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
 	r.boards, r.races, r.kept = oracle.NewBoards(r.book, max(s.Boards, 1)), oracle.NewRaces(r.book), oracle.NewKept(r.book)
 	model, _ := s.Store.model() // Check has looked
+	costs, _ := s.costs()
 	r.cluster = cluster.New(w, cluster.Config{Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
 		SessionTimeout: s.SessionTimeout, WorkerLostAfter: s.WorkerLostAfter, SnapshotEntries: s.SnapshotEntries,
-		Jobs: len(s.Policies)+len(s.Jobs) > 0, Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model})
+		Jobs: len(s.Policies)+len(s.Jobs) > 0, Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
 	r.sampler = newSampler(r)
 	r.store = r.cluster.Store.On(w.NewNode("auditor", world.NodeConfig{}))
 	for _, name := range spread(s.WriteTypes) {
@@ -172,6 +174,7 @@ func (r *run) fill() {
 // which is what makes long scenarios affordable.
 func (r *run) advance(ctx context.Context, progress io.Writer) error {
 	began := r.report.clock()
+	told := began
 	for at := time.Duration(0); at < r.s.Duration; {
 		at = r.nextStep(at, r.s.Duration)
 		if err := r.w.Sched.Run(at); err != nil {
@@ -181,14 +184,12 @@ func (r *run) advance(ctx context.Context, progress io.Writer) error {
 		if at%r.sampler.series.Step == 0 || at == r.s.Duration {
 			r.sampler.take()
 		}
-		if at%progressEvery != 0 && at != r.s.Duration {
-			continue
-		}
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("interrupted at %v of %v: %w", at, r.s.Duration, err)
 		}
-		if progress != nil {
-			wall := r.report.clock().Sub(began)
+		if progress != nil && (at%progressEvery == 0 || at == r.s.Duration || r.report.clock().Sub(told) >= progressEvery) {
+			told = r.report.clock()
+			wall := told.Sub(began)
 			left := time.Duration(float64(wall) / float64(at) * float64(r.s.Duration-at))
 			fmt.Fprintf(progress, "sim: %v of %v, %d operations, %.1f simulated seconds a second, about %v to go\n",
 				at, r.s.Duration, r.report.Operations(), at.Seconds()/max(wall.Seconds(), 1e-9), left.Round(time.Second))

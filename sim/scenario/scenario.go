@@ -54,6 +54,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/scenarios"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
@@ -96,6 +97,10 @@ type Scenario struct {
 	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads at followers
 
 	Paths []string `yaml:"paths,omitempty"` // rare paths of the code that are taken now and then (package host)
+
+	// Model is what `forebay-lab calibrate` wrote; "": rough costs (world.DefaultCPU). It is the text and not the file's name, since a
+	// scenario must stay a whole run wherever it is sent.
+	Model string `yaml:"model,omitempty"`
 
 	// What a cluster has by itself at 0.
 	SessionTimeout  time.Duration `yaml:"sessionTimeout,omitempty"`
@@ -210,10 +215,29 @@ func (s *Scenario) Check() error {
 	if s.BlockSize < 0 || s.BlockSize%dfs.PageSizeBytes != 0 {
 		err = errors.Join(err, fmt.Errorf("blockSize is %d: want a multiple of 1 MiB, or 0", s.BlockSize))
 	}
+	if s.WorkerCache != 0 && s.WorkerCache < dfs.PageSizeBytes {
+		err = errors.Join(err, fmt.Errorf("workerCache is %d: want a page of 1 MiB at least, or 0", s.WorkerCache))
+	}
 	_, storeErr := s.Store.model()
-	return errors.Join(err, within("tables.count", s.Tables.Count, 0, maxTables), within("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
+	_, costsErr := s.costs()
+	return errors.Join(err, costsErr, within("tables.count", s.Tables.Count, 0, maxTables), within("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
 		within("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(), s.checkPaths(), s.checkPolicies(), s.checkJobs())
 }
+
+// costs is the calibrated model, if there is one.
+func (s *Scenario) costs() (*model.Model, error) {
+	if s.Model == "" {
+		return nil, nil
+	}
+	m, err := model.Parse([]byte(s.Model))
+	if err != nil {
+		return nil, fmt.Errorf("model: %w", err)
+	}
+	return m, nil
+}
+
+// zones are those that have a rack (cluster.Place).
+func (s *Scenario) zones() []string { return []string{"z0", "z1", "z2"}[:min(max(s.Racks, 1), 3)] }
 
 // within says a key's bounds in the words in which all mistakes of a file are told. Both bounds are allowed values.
 func within(key string, value, low, high int) error {
@@ -278,6 +302,12 @@ func (s *Scenario) checkFaults() (err error) {
 		}
 		if f.At < 0 || f.Every < 0 || f.For < 0 {
 			err = errors.Join(err, fmt.Errorf("fault %d: times are 0 or more", i+1))
+		}
+		if f.Every > 0 && f.Every < time.Millisecond {
+			err = errors.Join(err, fmt.Errorf("fault %d: every is %v: want 1ms or more, or 0 for once", i+1, f.Every))
+		}
+		if f.Kind == kindCutZone && !slices.Contains(s.zones(), f.Zone) {
+			err = errors.Join(err, fmt.Errorf("fault %d: zone %q has no machines: want %s, or more racks", i+1, f.Zone, strings.Join(s.zones(), ", ")))
 		}
 		if bad := f.checkStore(); bad != nil {
 			err = errors.Join(err, fmt.Errorf("fault %d: %w", i+1, bad))

@@ -213,7 +213,7 @@ func TestInterrupted(t *testing.T) {
 	cancel()
 	var progress bytes.Buffer
 	r, err := Run(ctx, small(t), Options{Seed: 1, Progress: &progress})
-	if !errors.Is(err, context.Canceled) || r == nil || r.Simulated != 10*time.Second || !strings.Contains(err.Error(), "10s of 20s") {
+	if !errors.Is(err, context.Canceled) || r == nil || r.Simulated != time.Second || !strings.Contains(err.Error(), "1s of 20s") {
 		t.Errorf("%v, %+v", err, r)
 	}
 	if _, err := Run(t.Context(), small(t), Options{Seed: 1, Progress: &progress}); err != nil || strings.Count(progress.String(), "\n") != 2 {

@@ -149,9 +149,10 @@ func TestAllScenariosRun(t *testing.T) {
 			for i := range s.Faults {
 				s.Faults[i].At, s.Faults[i].For = time.Duration(6+5*i)*time.Second, 3*time.Second
 			}
-			s.Rate = min(4, 1000*s.Rate) // 0 with groups
+			s.Jobs = s.Jobs[:min(len(s.Jobs), 1)] // the others come later, and build on it
+			s.Rate = min(4, 1000*s.Rate)          // 0 with groups
 			for i := range s.Groups {
-				s.Groups[i].Rate = 4
+				s.Groups[i].Rate, s.Groups[i].From = 4, 0
 			}
 			r := run1(t, s, 1)
 			if r.ViolationCount > 0 || r.Operations() < 200 || r.Faults < len(s.Faults) || len(r.Trials) != r.Faults {

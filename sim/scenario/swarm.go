@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 )
 
 // Swarm testing (Groce et al. 2012): each seed turns features on and off, so that the runs differ in what they do at all
@@ -61,7 +62,7 @@ func Swarm(seed uint64, kinds []string) *Scenario {
 	}
 	for _, kind := range kinds {
 		if rng.IntN(min(4, 2+len(kinds)/4)) == 0 {
-			s.Faults = append(s.Faults, swarmFault(rng, kind))
+			s.Faults = append(s.Faults, s.swarmFault(rng, kind))
 		}
 	}
 	if rng.IntN(2) == 0 {
@@ -75,7 +76,35 @@ func Swarm(seed uint64, kinds []string) *Scenario {
 		s.Faults, s.Paths = nil, nil
 	}
 	s.FollowerReads = s.Masters > 1 && rng.IntN(3) == 0
+	if rng.IntN(4) == 0 {
+		s.swarmJobs(rng)
+	}
 	return s
+}
+
+// swarmJobs has an operator work on the shared files while clients read them. Copies are asked for only where caches have room.
+func (s *Scenario) swarmJobs(rng *rand.Rand) {
+	for _, j := range []Job{{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Balance}, {Kind: job.Consistency}, {Kind: job.Copy, Target: "/copy"}} {
+		if rng.IntN(2) == 0 {
+			j.Path, j.At = "/shared", time.Duration(4+rng.IntN(20))*time.Second
+			s.Jobs = append(s.Jobs, j)
+		}
+	}
+	if s.WorkerCache == 0 && rng.IntN(2) == 0 {
+		s.Policies = []Policy{{Pattern: "/shared", Replicas: 1 + rng.Int32N(3)}}
+	}
+}
+
+// SetFaults replaces a scenario's faults by one of each kind (nil: of all), at times that follow from the seed as a swarm's do.
+func (s *Scenario) SetFaults(seed uint64, kinds []string) {
+	if kinds == nil {
+		kinds = swarmFaults()
+	}
+	rng := rand.New(rand.NewPCG(seed, 0xfa17))
+	s.Faults = nil
+	for _, kind := range kinds {
+		s.Faults = append(s.Faults, s.swarmFault(rng, kind))
+	}
 }
 
 // swarmPace has things happen within a run that take minutes or many entries by themselves.
@@ -119,7 +148,7 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 
 // swarmFault places a fault in the first half of the load, so that there is time for what follows from it. In half of the cases
 // it comes again, and never before its last one has ended: what overlaps are faults of different kinds.
-func swarmFault(rng *rand.Rand, kind string) Fault {
+func (s *Scenario) swarmFault(rng *rand.Rand, kind string) Fault {
 	between := func(low, high time.Duration) time.Duration { return low + time.Duration(rng.Int64N(int64(high-low))) }
 	f := Fault{Kind: kind, At: between(4*time.Second, 15*time.Second), For: between(100*time.Millisecond, 6*time.Second)}
 	if rng.IntN(6) == 0 {
@@ -128,8 +157,8 @@ func swarmFault(rng *rand.Rand, kind string) Fault {
 	if kind == kindBrownout {
 		f.Slow, f.Errors = 1+20*rng.Float64(), 0.3*rng.Float64()
 	}
-	if kind == "cut-zone" {
-		f.Zone = fmt.Sprintf("z%d", rng.IntN(3))
+	if kind == kindCutZone {
+		f.Zone = s.zones()[rng.IntN(len(s.zones()))]
 	}
 	if rng.IntN(2) == 0 {
 		f.Every = between(f.For+time.Second, f.For+12*time.Second)

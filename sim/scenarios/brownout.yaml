@@ -3,6 +3,7 @@ workers: 12
 clients: 120
 racks: 6
 duration: 160s
+settle: 45s
 rate: 2
 files: 8000
 fileSize: 16KiB

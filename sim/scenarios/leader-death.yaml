@@ -3,6 +3,7 @@ workers: 4
 clients: 40
 racks: 3
 duration: 90s
+settle: 45s
 rate: 2
 files: 300
 fileSize: 8KiB

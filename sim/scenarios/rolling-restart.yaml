@@ -3,6 +3,7 @@ workers: 6
 clients: 40
 racks: 3
 duration: 90s
+settle: 45s
 rate: 1
 files: 500
 fileSize: 16KiB

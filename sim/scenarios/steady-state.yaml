@@ -3,6 +3,7 @@ workers: 20
 clients: 150
 racks: 6
 duration: 90s
+settle: 45s
 rate: 2
 files: 3000
 fileSize: 16KiB

@@ -3,6 +3,7 @@ workers: 9
 clients: 60
 racks: 9
 duration: 120s
+settle: 45s
 rate: 1
 files: 500
 fileSize: 16KiB

@@ -3,6 +3,7 @@ workers: 300
 clients: 100
 racks: 30
 duration: 240s
+settle: 45s
 files: 20000
 fileSize: 1KiB
 store: {model: object}

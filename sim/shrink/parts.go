@@ -20,6 +20,12 @@ func (x *search) rounds() bool {
 		x.list("paths", len(x.best.Scenario.Paths), func(s *scenario.Scenario, from, to int) {
 			s.Paths = slices.Delete(s.Paths, from, to)
 		})
+		x.list("jobs", len(x.best.Scenario.Jobs), func(s *scenario.Scenario, from, to int) {
+			s.Jobs = slices.Delete(s.Jobs, from, to)
+		})
+		x.list("policies", len(x.best.Scenario.Policies), func(s *scenario.Scenario, from, to int) {
+			s.Policies = slices.Delete(s.Policies, from, to)
+		})
 		x.times()
 		x.sizes()
 		if x.over() {

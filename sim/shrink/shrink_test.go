@@ -20,7 +20,7 @@ func large() *scenario.Scenario {
 		FileSize: 10_000, Boards: 3, Replicas: 2, WorkerCache: 8 << 20, BlockSize: 1 << 20, LargeSize: 1 << 20,
 		Mix: map[string]int{"read": 5, "write": 9, "rename": 2, "stat": 7, "list": 3}, WriteTypes: map[string]int{"MUST_CACHE": 2, "THROUGH": 1}}
 	for i, kind := range []string{"kill-leader", "cut-client", "restart-worker", "kill-leader", "cut-leader", "cut-zone", "cut-client"} {
-		s.Faults = append(s.Faults, scenario.Fault{Kind: kind, At: time.Duration(4+i) * time.Second, For: 3 * time.Second, Every: 9 * time.Second})
+		s.Faults = append(s.Faults, scenario.Fault{Kind: kind, Zone: "z0", At: time.Duration(4+i) * time.Second, For: 3 * time.Second, Every: 9 * time.Second})
 	}
 	return s
 }

@@ -68,7 +68,7 @@ func build(ctx context.Context, root string, m *mutant, binary string) error {
 
 // buildCommands is build for any commands; with several of them to is a folder, and ends with a slash.
 func buildCommands(ctx context.Context, root string, m *mutant, to string, commands ...string) error {
-	return overlaid(ctx, root, m, []string{"build", "-o", to}, commands...)
+	return overlaid(ctx, root, m, []string{"build", "-ldflags=-s -w", "-o", to}, commands...)
 }
 
 // overlaid runs go build or go test for packages with a mutant in them.

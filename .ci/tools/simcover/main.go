@@ -1,6 +1,6 @@
 // Command simcover tells how much of the production code the simulator executes: it builds forebay-lab with coverage of
-// system/..., runs the sweep and each scenario once, and prints statement coverage by package. It ends with an error when
-// master, worker or client, each with the packages below it, is covered less than it must be, and when a run fails: what a
+// system/..., runs the sweep and each small scenario once, and prints statement coverage by package. It ends with an error when
+// master, worker, job or client, each with the packages below it, is covered less than it must be, and when a run fails: what a
 // failing run covers shows nothing. make sim-cover runs it.
 //
 // What a process covers is written when it ends by itself. Statements are counted as Go's cover tool has them; generated code
@@ -10,6 +10,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
@@ -24,8 +25,11 @@ import (
 
 const module = "github.com/forebay/forebay/"
 
+// mostWorkers leaves out the scenarios that take minutes and gigabytes to run the same code.
+const mostWorkers = 100
+
 // groups are what must be covered.
-var groups = []string{"system/master", "system/worker", "system/client"}
+var groups = []string{"system/master", "system/worker", "system/job", "system/client"}
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -42,7 +46,7 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	f.SetOutput(progress)
 	root := f.String("root", ".", "the `folder` of the checkout")
 	seeds := f.Int("seeds", 200, "how many seeds to sweep")
-	least := f.Float64("least", 70, "`percent` of the statements of master, worker and client that must be executed")
+	least := f.Float64("least", 70, "`percent` of the statements of master, worker, job and client that must be executed")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -89,13 +93,20 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 	if _, err := run(binary, "sim", "sweep", "--few", "--save=", "--seeds", strconv.Itoa(seeds)); err != nil {
 		return "", err
 	}
-	listed, err := run(binary, "sim", "scenarios")
+	listed, err := run(binary, "sim", "scenarios", "--json")
 	if err != nil {
 		return "", err
 	}
-	for line := range strings.Lines(listed) {
-		if name, _, _ := strings.Cut(line, " "); name != "" {
-			if _, err := run(binary, "sim", "run", "--quiet", "--scenario", name); err != nil {
+	var scenarios []struct {
+		Name    string
+		Workers int
+	}
+	if err := json.Unmarshal([]byte(listed), &scenarios); err != nil {
+		return "", fmt.Errorf("read the list of scenarios: %w", err)
+	}
+	for _, s := range scenarios {
+		if s.Workers <= mostWorkers {
+			if _, err := run(binary, "sim", "run", "--quiet", "--scenario", s.Name); err != nil {
 				return "", err
 			}
 		}

@@ -19,6 +19,7 @@ github.com/forebay/forebay/system/worker/w.go:1.1,2.2 7 1
 github.com/forebay/forebay/system/worker/w.go:3.1,4.2 3 0
 github.com/forebay/forebay/system/client/c.go:1.1,2.2 10 1
 github.com/forebay/forebay/system/client/c.go:1.1,2.2 10 0
+github.com/forebay/forebay/system/job/j.go:1.1,2.2 10 1
 `
 
 // TestProfile: statements are summed by package and by group; a block that one run has executed and another not is executed;
@@ -34,7 +35,7 @@ func TestProfile(t *testing.T) {
 	if got := c.sum("system/master"); got != (statements{10, 9}) {
 		t.Errorf("master and below: %+v", got)
 	}
-	if len(c) != 5 {
+	if len(c) != 6 {
 		t.Errorf("packages: %v", c)
 	}
 	var out bytes.Buffer

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/replay"
 	"github.com/forebay/forebay/sim/scenario"
 )
@@ -36,12 +37,35 @@ type overrides struct {
 	workers, clients, blocks int
 	duration                 time.Duration
 	rate                     float64
+	faults, model            string
 }
 
 // apply changes s and returns the flags that did, as they would be typed: an outcome is that of a seed and of these.
 func (o overrides) apply(s *scenario.Scenario) (typed string) {
 	return override(&s.Workers, "workers", o.workers) + override(&s.Clients, "clients", o.clients) +
 		override(&s.Blocks, "blocks", o.blocks) + override(&s.Duration, "duration", o.duration) + override(&s.Rate, "rate", o.rate)
+}
+
+// load is apply for the flags that can be wrong by themselves.
+func (o overrides) load(s *scenario.Scenario, seed uint64) (typed string, err error) {
+	if o.faults != "" {
+		kinds, err := scenario.ParseFaults(o.faults)
+		if err != nil {
+			return "", err
+		}
+		s.SetFaults(seed, kinds)
+		typed = " --faults " + o.faults
+	}
+	if o.model == "" {
+		return typed, nil
+	}
+	m, err := model.Load(o.model)
+	if err != nil {
+		return "", err
+	}
+	text, err := m.Encode()
+	s.Model = string(text)
+	return typed + " --model " + o.model, err
 }
 
 // override sets one key, unless its flag was not given.
@@ -81,7 +105,11 @@ reads, --trace-turns every turn of every task. None of them changes the history.
 			if err != nil {
 				return err
 			}
-			typed := over.apply(s)
+			typed, err := over.load(s, o.Seed)
+			if err != nil {
+				return err
+			}
+			typed += over.apply(s)
 			if o.Record, err = record.recorder(asJSON); err != nil {
 				return fmt.Errorf("sim run: %w", err)
 			}
@@ -121,6 +149,8 @@ reads, --trace-turns every turn of every task. None of them changes the history.
 	f.IntVar(&over.blocks, "blocks", 0, "that workers report besides those that they hold, instead of the scenario's")
 	f.DurationVar(&over.duration, "duration", 0, "simulated time, instead of the scenario's")
 	f.Float64Var(&over.rate, "rate", 0, "operations a second and client, instead of the scenario's")
+	f.StringVar(&over.faults, "faults", "", "all, none, or `kinds` with commas between them, at times by the seed, instead of the scenario's")
+	f.StringVar(&over.model, "model", "", "charge the costs of this `file`, which calibrate wrote")
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile for go tool pprof to this `file`")
 	f.BoolVar(&turns, "trace-turns", false, "tell every turn of every task on standard error")
 	f.BoolVar(&quiet, "quiet", false, "no progress")
@@ -140,22 +170,32 @@ func firstError(a, b error) error {
 // simScenariosCommand reads each scenario as a run would, so that one which cannot be run is not offered.
 // The names are what --scenario takes besides files.
 func simScenariosCommand() *cobra.Command {
-	return &cobra.Command{
+	var asJSON bool
+	cmd := &cobra.Command{
 		Use:     "scenarios",
 		Short:   "list the scenarios that come with the simulator",
 		Example: "  forebay-lab sim scenarios",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			var all []map[string]any
 			for _, name := range scenario.Names() {
 				s, err := scenario.Load(name)
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "%-18s %s\n", name, s.Description)
+				all = append(all, map[string]any{"name": name, "description": s.Description, "workers": s.Workers, "clients": s.Clients, "files": s.Files})
+			}
+			if asJSON {
+				return writeJSON(cmd.OutOrStdout(), all)
+			}
+			for _, s := range all {
+				fmt.Fprintf(cmd.OutOrStdout(), "%-21s %s\n", s["name"], s["description"])
 			}
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print them as JSON, with their sizes")
+	return cmd
 }
 
 // simSweepCommand prints what the sweep showed before it judges: the figures of a sweep that failed, or was interrupted, are
@@ -211,7 +251,8 @@ Seeds that fail are saved, a file each, for sim replay and sim shrink.`,
 				file := failureFile(save, w.Failed[0])
 				return fmt.Errorf("sim: %d seeds failed, the first is %d: see it with sim replay %s, make it small with sim shrink %s", len(w.Failed), w.Failed[0], file, file)
 			case len(w.Failed) > 0:
-				return fmt.Errorf("sim: %d seeds failed, the first is %d: run it again with sim sweep --first %d --seeds 1", len(w.Failed), w.Failed[0], w.Failed[0])
+				return fmt.Errorf("sim: %d seeds failed, the first is %d: run it again with sim sweep --first %d --seeds 1 --faults %s --keep-statuses=%v",
+					len(w.Failed), w.Failed[0], w.Failed[0], faults, opts.KeepStatuses)
 			case len(w.Missed(opts)) > 0 && !few:
 				return fmt.Errorf("sim: no seed reached %v: run more seeds", w.Missed(opts))
 			}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/scenario"
 )
 
@@ -187,5 +188,40 @@ func TestSimSweep(t *testing.T) {
 	}
 	if _, _, err := separate(ctx, "sim", "run", "--scenario", tiny(t, tinyText), "--quiet"); err == nil {
 		t.Error("an interrupted run is a success")
+	}
+}
+
+// TestSimRunFaultsAndModel: both flags reach the run, and one that is wrong says so before anything runs.
+func TestSimRunFaultsAndModel(t *testing.T) {
+	text, err := (&model.Model{Version: model.Version, Cores: 2, Disk: model.Disk{BytesPerSecond: 1e9},
+		Methods: map[string]model.Method{model.Other: {}}, Operations: map[string]model.Operation{model.Other: {ServerNs: 50e6}}}).Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := []string{"sim", "run", "--scenario", tiny(t, tinyText), "--json", "--quiet", "--duration", "16s"}
+	out, _, err := separate(t.Context(), append(run, "--model", tiny(t, string(text)), "--faults", "drift")...)
+	var r scenario.Report
+	if err != nil || json.Unmarshal([]byte(out), &r) != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	if r.Faults == 0 || r.Kinds["read"].Median < 40*time.Millisecond {
+		t.Errorf("%d faults; reads take %v where a status costs 50 ms", r.Faults, r.Kinds["read"].Median)
+	}
+	for flag, want := range map[string]string{"--faults": "no kind of fault", "--model": "forebay-lab calibrate"} {
+		if out, _, err := separate(t.Context(), append(run, flag, "nonsense")...); err == nil || out != "" || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", flag, err, want)
+		}
+	}
+}
+
+// TestSimScenariosAsJSON: scripts choose scenarios by their size.
+func TestSimScenariosAsJSON(t *testing.T) {
+	out, _, err := separate(t.Context(), "sim", "scenarios", "--json")
+	var all []struct {
+		Name    string
+		Workers int
+	}
+	if err != nil || json.Unmarshal([]byte(out), &all) != nil || len(all) != len(scenario.Names()) || all[0].Name == "" || all[0].Workers == 0 {
+		t.Errorf("%v:\n%s", err, out)
 	}
 }

@@ -1,0 +1,49 @@
+package oracle
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+func convergence() Convergence {
+	return Convergence{&Book{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
+}
+
+// TestJobsConverge: faults excuse a job that failed, and never one that does not end.
+func TestJobsConverge(t *testing.T) {
+	for _, test := range []struct {
+		state        string
+		ended, quiet bool
+		violations   int
+	}{
+		{"done", true, true, 0},
+		{"failed", true, false, 0},
+		{"failed", true, true, 1},
+		{"running", false, false, 1},
+		{"not submitted", false, false, 1},
+	} {
+		o := convergence()
+		if o.Job("load /x", test.state, test.ended, test.quiet); o.Book.Count != test.violations {
+			t.Errorf("%+v: %v", test, o.Book.Told)
+		}
+	}
+}
+
+// TestReplicasConverge: every block counts, also a last one of a byte; nobody owes more copies than there are workers.
+func TestReplicasConverge(t *testing.T) {
+	s := &dfs.FileStatus{Path: "/f", ID: 7, Version: 1, Length: 101, BlockSize: 100, ReplicationMin: 3}
+	for _, test := range []struct{ first, last, workers, violations int }{
+		{3, 4, 5, 0},
+		{3, 2, 5, 1},
+		{0, 3, 5, 1},
+		{2, 2, 2, 0},
+	} {
+		o := convergence()
+		o.Replicas([]*dfs.FileStatus{s}, map[dfs.BlockID]int{{File: s.File()}: test.first, {File: s.File(), Index: 1}: test.last}, test.workers)
+		if o.Book.Count != test.violations {
+			t.Errorf("%+v: %v", test, o.Book.Told)
+		}
+	}
+}

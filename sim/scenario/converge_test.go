@@ -1,0 +1,107 @@
+package scenario
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/world"
+)
+
+const fewReaders = "workers: 3\nclients: 2\nduration: 20s\nrate: 1\nfiles: 12\nmix: {read: 1}\n"
+
+// TestConvergenceIsJudged: a run with a time to settle waits for jobs and copies, and tells of those that never come.
+func TestConvergenceIsJudged(t *testing.T) {
+	for name, test := range map[string]struct{ text, want string }{
+		"a copy that is moved on":  {"fileSize: 1KiB\njobs: [{kind: copy, path: /shared, target: /a}, {at: 15s, kind: move, path: /a, target: /b}]", ""},
+		"copies after a lost disk": {"fileSize: 1KiB\npolicies: [{pattern: /shared, replicas: 2}]\nfaults: [{at: 19s, kind: wipe-worker, for: 1s}]", ""},
+		"a job that cannot begin":  {"jobs: [{kind: load, path: /nothing}]", "job load /nothing is not submitted"},
+	} {
+		s, err := Parse([]byte(fewReaders + "masters: 1\nsettle: 1s\n" + test.text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := run1(t, s, 1)
+		if got := strings.Join(r.Violations, "\n"); (got == "") != (test.want == "") || !strings.Contains(got, test.want) || !r.Settled {
+			t.Errorf("%s: violations %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+// TestCopiesAreRead: the word of a job is not taken for its work. Here none has run, so that whatever is looked for is missing.
+func TestCopiesAreRead(t *testing.T) {
+	for states, want := range map[[2]string]string{
+		{"done", "done"}:   "/b/0000/file-0000000",
+		{"done", "failed"}: "",
+		{"failed", "done"}: "",
+	} {
+		s, err := Parse([]byte(fewReaders + "jobs: [{kind: copy, path: /shared, target: /a}, {kind: move, path: /a, target: /b}]"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := world.New(1)
+		r := newRun(s, w, Options{})
+		r.report.Jobs = []JobOutcome{{State: states[0]}, {State: states[1]}}
+		j := &judge{user: newUser(r, -1, w.NewNode("judge", world.NodeConfig{}))}
+		j.node.Go("judge", j.copied)
+		if err := w.Sched.Run(time.Second); err != nil {
+			t.Error(err)
+		}
+		if (r.book.Count == 0) != (want == "") || want != "" && !strings.Contains(r.book.Told[0].String(), want) {
+			t.Errorf("%v: %v, want %q", states, r.book.Told, want)
+		}
+		w.Close()
+	}
+}
+
+// TestSlipsAreRefused: what would run, and show nothing of what its author meant.
+func TestSlipsAreRefused(t *testing.T) {
+	for text, want := range map[string]string{
+		"faults: [{kind: cut-zone}]":                     `zone "" has no machines`,
+		"racks: 2\nfaults: [{kind: cut-zone, zone: z2}]": "want z0, z1, or more racks",
+		"faults: [{kind: drift, every: 1ns}]":            "want 1ms or more",
+		"workerCache: 4KiB":                              "workerCache is 4096",
+		"model: model.json":                              "model: it is not JSON",
+	} {
+		if _, err := Parse([]byte(fewReaders + text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}
+
+// TestSetFaults: each kind comes once, fits the cluster, and follows from the seed alone.
+func TestSetFaults(t *testing.T) {
+	a, b := small(t), small(t)
+	a.Racks, b.Racks = 1, 1
+	for seed := range uint64(10) {
+		a.SetFaults(seed, nil)
+		b.SetFaults(seed, nil)
+		if err := a.Check(); err != nil || len(a.Faults) != len(faultKinds) || !slices.Equal(a.Faults, b.Faults) {
+			t.Errorf("seed %d: %v: %v and %v", seed, err, a.Faults, b.Faults)
+		}
+	}
+	if a.SetFaults(1, []string{}); len(a.Faults) > 0 {
+		t.Errorf("none: %v", a.Faults)
+	}
+}
+
+// TestFaultsOfWaysAndClocks: each has its effect while it lasts, and leaves nothing behind, also when it overlaps itself.
+func TestFaultsOfWaysAndClocks(t *testing.T) {
+	for kind, lasts := range map[string]func(r *run) bool{
+		"lossy-network": func(r *run) bool { return r.w.Net.Loss > 0 },
+		"deaf-leader":   func(r *run) bool { return r.w.Net.IsCut("m2", "m1") && !r.w.Net.IsCut("m1", "m2") },
+		"clock-jump":    func(r *run) bool { return r.cluster.Masters[0].Skew() != 0 },
+	} {
+		w := world.New(1)
+		r := newRun(small(t), w, Options{})
+		first, second := faultKinds[kind](r, Fault{}, 0), faultKinds[kind](r, Fault{}, 0)
+		during := lasts(r)
+		first()
+		second()
+		if !during || lasts(r) {
+			t.Errorf("%s: in effect %v, and afterwards %v", kind, during, lasts(r))
+		}
+		w.Close()
+	}
+}
