@@ -17,7 +17,7 @@ func TestPersistBackoff(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		lease := r.join("w1", nil)
-		r.async("/m/f", "w1", 4)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0)})
 		full := dfs.Errorf(dfs.NoSpace, "persist", "f", "the store is full")
 		told := r.h.Now()
 		var waits []time.Duration
@@ -55,6 +55,7 @@ func TestPersistLease(t *testing.T) {
 		r.must(opMount("/m", "mem://a", false))
 		first := r.join("w1", nil)
 		s := r.async("/m/f", "w1", 4)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: first, Added: held(s.Id, 1, true, 0)})
 		r.sleep(time.Second)
 		if c := r.commands("w1", first, proto.WorkerCommand_PERSIST); len(c) != 1 {
 			r.t.Fatalf("told %v", c)

@@ -11,14 +11,14 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// refusing is a store whose commits fail with a kind, unless that is Unknown. It notes what was begun.
-type refusing struct {
+// roomless is a store whose commits fail with a kind, unless that is Unknown. It notes what was begun.
+type roomless struct {
 	ufs.Store
 	kind  dfs.Kind
 	begun *[]string
 }
 
-func (s refusing) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (s roomless) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
 	*s.begun = append(*s.begun, path)
 	w, err := s.Store.Create(ctx, path, mode)
 	if s.kind != dfs.Unknown {
@@ -72,7 +72,7 @@ func TestFullTarget(t *testing.T) {
 			open := c.OpenStore
 			c.OpenStore = func(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
 				s, err := open(ctx, uri, options)
-				return refusing{s, test.store, &begun}, err
+				return roomless{s, test.store, &begun}, err
 			}
 		})
 	}

@@ -29,7 +29,8 @@ const (
 func (l *leadership) startUpkeep() {
 	l.every("collect-garbage", garbageInterval, l.collectGarbage)
 	l.every("expire-ttls", ttlInterval, l.expireTTLs)
-	l.every("expire-workers", workerInterval, l.expireWorkers)
+	l.every("expire-workers", workerInterval, l.watchWorkers())
+	l.every("expire-claims", l.m.cfg.WorkerLostAfter, l.m.blocks.ExpireClaims)
 	l.every("expire-sessions", l.m.cfg.SessionTimeout/sessionDivisor, l.expireSessions)
 	l.every("expire-locks", l.lockLease()/sessionDivisor, l.expireLocks)
 	l.every("persist", persistInterval, l.persist.schedule)
@@ -127,6 +128,19 @@ func blocksOf(n *inodestore.Inode) uint32 {
 // It carries no session, so nothing of it is remembered: what upkeep does is done again if need be.
 func (l *leadership) own() namespace.Request {
 	return namespace.Request{Identity: dfs.Identity{User: l.m.cfg.Superuser}, Superuser: l.m.cfg.Superuser}
+}
+
+// watchWorkers is expireWorkers for a leader that may itself stand still, as in a virtual machine that is moved. It has heard nobody
+// then, and would give up every worker at once and tell readers that their data is lost.
+func (l *leadership) watchWorkers() func() {
+	last := l.m.h.Now()
+	return func() {
+		if now := l.m.h.Now(); now.Sub(last) > 2*workerInterval {
+			l.m.workers.Excuse(now.Sub(last)-workerInterval, now)
+		}
+		l.expireWorkers()
+		last = l.m.h.Now()
+	}
 }
 
 // expireWorkers drops what silent workers held, so that no client is sent to them, and makes what they were persisting

@@ -104,7 +104,7 @@ func (m *Map) Add(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) bool {
 }
 
 // Claim is Add of one block by somebody else than the worker itself: a writer who tells where it has put its file. The worker may have dropped
-// the block since, and told so before the writer did; nobody would ever take such an entry out again.
+// the block since, and told so before the writer did, or lost it in a restart. So a claim lasts only until ExpireClaims, unless the worker reports it.
 func (m *Map) Claim(w dfs.WorkerID, b dfs.BlockID) {
 	n, ok := m.number(w)
 	if !ok {
@@ -112,10 +112,41 @@ func (m *Map) Claim(w dfs.WorkerID, b dfs.BlockID) {
 	}
 	s := m.shardOf(b)
 	s.mu.Lock()
-	added := !slices.Contains(s.gone[:], goneBlock{b, n}) && s.add(b, n)
+	_, again := s.claimed[goneBlock{b, n}]
+	added := !again && !slices.Contains(s.gone[:], goneBlock{b, n}) && s.add(b, n)
+	if added {
+		if s.claimed == nil {
+			s.claimed = map[goneBlock]bool{}
+		}
+		s.claimed[goneBlock{b, n}] = false
+	}
 	s.mu.Unlock()
 	if added {
 		m.count(n, 1)
+	}
+}
+
+// ExpireClaims forgets the claims that were there at its last call already, and that their workers have not reported since.
+// Repairs would count such a copy for ever. A report that comes later still brings it back.
+func (m *Map) ExpireClaims() {
+	for i := range m.shards {
+		var from []uint16
+		s := &m.shards[i]
+		s.mu.Lock()
+		for c, seen := range s.claimed {
+			if !seen {
+				s.claimed[c] = true
+				continue
+			}
+			delete(s.claimed, c)
+			if s.remove(c.block, c.worker) {
+				from = append(from, c.worker)
+			}
+		}
+		s.mu.Unlock()
+		for _, n := range from {
+			m.count(n, -1)
+		}
 	}
 }
 
@@ -248,6 +279,7 @@ func (m *Map) Reset() {
 		s.mu.Lock()
 		s.gone = [len(s.gone)]goneBlock{}
 		s.held, s.extra = table{}, nil // the memory goes back: the next leadership may be another master's
+		s.claimed = nil
 		s.mu.Unlock()
 	}
 	m.mu.Lock()

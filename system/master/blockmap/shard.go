@@ -26,6 +26,8 @@ type shard struct {
 	// The last blocks that workers have dropped and were not known to hold: see Claim. A writer is milliseconds late, in which few come.
 	gone     [4]goneBlock
 	nextGone int
+	// What writers have claimed and workers not yet reported, about a heartbeat's worth; true: ExpireClaims has seen it.
+	claimed map[goneBlock]bool
 
 	touched uint16 // of addAll; it means nothing, and is kept so that the loads are not left out
 }
@@ -38,6 +40,7 @@ type goneBlock struct {
 // add returns false when n holds b already. s.mu is held.
 // The first zero place is free and nothing lies behind it, so one pass finds either n or the place for it.
 func (s *shard) add(b dfs.BlockID, n uint16) bool {
+	delete(s.claimed, goneBlock{b, n})
 	e := s.held.entryFor(b)
 	for i := range e.holders {
 		if e.holders[i] == n {

@@ -144,6 +144,17 @@ func (r *Registry) Touch(id dfs.WorkerID, lease uint64, now time.Time) bool {
 	return true
 }
 
+// Excuse takes a time in which nobody listened off the silence of the live workers that were not heard in it.
+func (r *Registry) Excuse(deaf time.Duration, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.workers {
+		if w.live && now.Sub(w.lastSeen) >= deaf {
+			w.lastSeen = w.lastSeen.Add(deaf)
+		}
+	}
+}
+
 // Expire marks workers that were silent too long as lost, and returns them. A lost worker's commands are dropped; its
 // blocks are the caller's to drop. Each loss is told once.
 func (r *Registry) Expire(now time.Time) []dfs.WorkerID {
