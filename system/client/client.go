@@ -43,6 +43,8 @@ type core struct {
 	stats    counters
 	accessed accessed
 
+	farewells *host.Semaphore // that are being repeated
+
 	life context.Context // ends at Close
 	end  context.CancelFunc
 }
@@ -59,6 +61,7 @@ func New(cfg Config) (*Client, error) {
 	h := cfg.Host
 	c := &core{h: h, cfg: cfg, conns: rpc.NewPool(h, 0), budget: newRetryBudget(h.Now()), near: newNeighbours(h, cfg.NotLocal)}
 	c.replay = host.NewSemaphore(h, maxReplayBytes)
+	c.farewells = host.NewSemaphore(h, maxFarewells)
 	c.life, c.end = h.WithCancel(context.Background())
 	c.keeps = newKeeps(c.life, h)
 	cfg.Coalescer.Observe = func(answer *pb.ResultBatch) { c.workers.observe(answer.WorkersVersion) }

@@ -100,7 +100,8 @@
 //
 // An operation that ends by its context ends at once, whatever it waits for: each wait here is one of package host, or a call
 // of gRPC. What it leaves behind ends by itself: an operation that has gone out in a batch is answered to nobody, a stream is
-// cancelled with its owner. Only the farewell of a Writer outlives its context, by abandonTimeout at most.
+// cancelled with its owner. Only the farewell of a Writer outlives its context: by abandonTimeout at most for its caller, and
+// in the background until a leader has heard it.
 //
 // # Bounds
 //

@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// abandonTimeout bounds the farewell of a writer that gives up; the master drops an unfinished file by itself later.
+// abandonTimeout bounds how long a writer that gives up waits for its farewell to be answered.
 const abandonTimeout = 5 * time.Second
 
 // Writer writes a new file from its beginning to its end. The file is visible to readers once Close has returned nil.
@@ -266,9 +266,41 @@ func (w *Writer) end(abandon bool) {
 	}
 	ctx, cancel := w.c.core.h.WithTimeout(context.WithoutCancel(w.ctx), abandonTimeout)
 	defer cancel()
-	// Should it not reach the master, the file stays incomplete and unreadable until the master's own clean-up. A file
-	// that was completed after all is not touched: the master refuses to abandon it.
-	_, _ = w.c.mutate(ctx, "abandon", string(w.status.Path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
-		AbandonFile: &pb.AbandonFile{Inode: uint64(w.status.ID), Version: w.status.Version},
+	abandoned := farewell{w.c, w.status.Path, w.status.File()}
+	if !abandoned.say(ctx) {
+		abandoned.repeat()
+	}
+}
+
+// maxFarewells bounds those that are repeated at a time. The files of further ones stay unfinished until they are removed, or
+// the client's session ends.
+const maxFarewells = 1024
+
+// farewell tells the master of a version that will not be completed. One that was after all is not touched: the master refuses.
+type farewell struct {
+	c    *Client
+	path dfs.Path
+	file dfs.FileVersion
+}
+
+// say tells whether a leader has answered.
+func (f farewell) say(ctx context.Context) bool {
+	_, err := f.c.mutate(ctx, "abandon", string(f.path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
+		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version},
 	}}, shared)
+	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.NotLeader)
+}
+
+// repeat goes on in the background, until Close. The master clears up only when the session ends, and that of a mount never does.
+func (f farewell) repeat() {
+	core := f.c.core
+	if !core.farewells.TryAcquire(1) {
+		return
+	}
+	core.h.Go("farewell", func() {
+		defer core.farewells.Release(1)
+		for said := false; !said && core.h.Sleep(core.life, abandonTimeout) == nil; {
+			said = f.say(core.life)
+		}
+	})
 }
