@@ -28,13 +28,14 @@ type Journal struct {
 	ctx    context.Context // of the journal's tasks
 	cancel context.CancelFunc
 
-	lock      io.Closer
-	log       *logStore
-	snapshots *snapshotStore
-	transport *raft.NetworkTransport
-	proofs    *proofs
-	vigil     *vigil
-	raft      *raft.Raft
+	lock       io.Closer
+	log        *logStore
+	snapshots  *snapshotStore
+	snapshotAt atomic.Int64 // log.appended at the last one that was taken here
+	transport  *raft.NetworkTransport
+	proofs     *proofs
+	vigil      *vigil
+	raft       *raft.Raft
 
 	slots  *host.Semaphore // INV-2 of the package: a slot is held from Propose until the answer
 	notify chan bool       // Raft tells of leadership

@@ -2,13 +2,16 @@ package raftjournal
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
 // oldEntries is a batch from the log's beginning with so many bytes in all.
@@ -53,5 +56,28 @@ func TestPacer(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+// TestTrailingBytesStay: as much of the log stays behind the tenth snapshot as behind the first, for followers that are on their way.
+func TestTrailingBytesStay(t *testing.T) {
+	c := lone(vfs.NewMem())
+	c.TrailingLogs, c.TrailingBytes = 1<<20, 4<<10
+	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
+	lead(t, j)
+	var kept []uint64
+	for round := range 10 {
+		for i := range 20 {
+			if err := propose(t, j, fmt.Sprintf("e%d-%02d", round, i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := j.Snapshot(patient(t)); err != nil {
+			t.Fatal(err)
+		}
+		kept = append(kept, j.raft.ReloadableConfig().TrailingLogs)
+	}
+	if kept[9] < kept[0]/2 {
+		t.Errorf("entries that may stay: %v", kept)
 	}
 }

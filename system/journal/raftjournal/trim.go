@@ -15,21 +15,14 @@ import (
 func (j *Journal) trimLoop() {
 	// Raft's own loop looks at entries only, and at random times; it is switched off (never, in config.go).
 	ticker := host.NewTicker(j.host, j.config.Timing.TrimInterval)
-	marked := int64(0) // log.appended at the last snapshot
 	for ticker.Wait(j.ctx) == nil {
-		entries, bytes := j.untrimmed(), j.log.appended.Load()-marked
+		entries, bytes := j.untrimmed(), j.log.appended.Load()-j.snapshotAt.Load()
 		if entries < j.config.SnapshotEntries && (bytes < j.config.SnapshotBytes || entries == 0) {
 			continue
 		}
-		// Before the snapshot: what is appended while it is being taken counts for the next one.
-		mark := j.log.appended.Load()
-		if _, err := j.Snapshot(j.ctx); err != nil {
-			if j.ctx.Err() == nil {
-				j.logger.Error("no snapshot, so the log grows", "error", err)
-			}
-			continue
+		if _, err := j.Snapshot(j.ctx); err != nil && j.ctx.Err() == nil {
+			j.logger.Error("no snapshot, so the log grows", "error", err)
 		}
-		marked = mark
 	}
 }
 
@@ -53,10 +46,12 @@ func (j *Journal) untrimmed() uint64 {
 // when there is none.
 func (j *Journal) Snapshot(ctx context.Context) (uint64, error) {
 	j.setTrailing()
+	mark := j.log.appended.Load() // what is appended while it is being taken counts for the next one
 	err := j.await(ctx, "snapshot", func() raft.Future { return ignoreNothingNew{j.raft.Snapshot()} })
 	if err != nil {
 		return 0, err
 	}
+	j.snapshotAt.Store(mark)
 	if snap := j.snapshots.newest(); snap != nil {
 		return snap.description.Raft.Index, nil
 	}
@@ -78,7 +73,7 @@ func (f ignoreNothingNew) Error() error {
 func (j *Journal) setTrailing() {
 	trailing := j.config.TrailingLogs
 	if entries := j.untrimmed(); entries > 0 {
-		average := uint64(j.log.appended.Load())/entries + 1 // too high after a snapshot, which keeps fewer
+		average := uint64(j.log.appended.Load()-j.snapshotAt.Load())/entries + 1
 		trailing = min(trailing, uint64(j.config.TrailingBytes)/average)
 	}
 	// Raft reads this when it trims behind the snapshot that the caller takes next.
