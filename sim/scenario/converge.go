@@ -31,7 +31,7 @@ func (r *run) judgeJobs(ctx context.Context) error {
 		return err
 	}
 	for _, j := range r.report.Jobs {
-		oracle.Convergence{Book: r.book}.Job(j.Job, j.State, j.ended, r.quiet())
+		oracle.Convergence{Book: r.book}.Job(j.Job, j.State, j.ended, r.quiet() && r.s.WorkerCache == 0) // a small one may be full
 	}
 	return nil
 }

@@ -91,7 +91,7 @@ func (s *Scenario) swarmJobs(rng *rand.Rand) {
 		}
 	}
 	if s.WorkerCache == 0 && rng.IntN(2) == 0 {
-		s.Policies = []Policy{{Pattern: "/shared", Replicas: 1 + rng.Int32N(3)}}
+		s.Policies = []Policy{{Pattern: "/shared", Replicas: 1 + rng.Int32N(int32(min(s.Workers, 3)))}}
 	}
 }
 

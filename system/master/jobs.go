@@ -224,7 +224,7 @@ func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Iden
 	if spec.Target == "" {
 		return roots, nil
 	}
-	if err := j.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun {
+	if err := j.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 { // the job before it may make room
 		return roots, err
 	}
 	if err := j.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.NoSpace) && !spec.Delete { // which may make room
@@ -258,7 +258,9 @@ func (j *jobs) probe(ctx context.Context, target dfs.Path) error {
 		return err
 	}
 	_, err = w.Commit(ctx)
-	return cmp.Or(err, removeLeft(ctx, at.store, name))
+	tidying, done := j.l.m.h.WithTimeout(j.l.ctx, probeTimeout) // also when the time is up, or the caller gone
+	defer done()
+	return cmp.Or(err, removeLeft(tidying, at.store, name))
 }
 
 // checkTarget refuses a target that could not be written, and a move out of a mount that keeps everything.

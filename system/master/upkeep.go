@@ -135,11 +135,12 @@ func (l *leadership) own() namespace.Request {
 func (l *leadership) watchWorkers() func() {
 	last := l.m.h.Now()
 	return func() {
-		if now := l.m.h.Now(); now.Sub(last) > 2*workerInterval {
+		now := l.m.h.Now()
+		if now.Sub(last) > 2*workerInterval {
 			l.m.workers.Excuse(now.Sub(last)-workerInterval, now)
 		}
+		last = now
 		l.expireWorkers()
-		last = l.m.h.Now()
 	}
 }
 

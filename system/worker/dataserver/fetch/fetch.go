@@ -64,7 +64,7 @@ type Fetcher struct {
 	tasks  *host.Group
 	slots  *host.Semaphore // fetches
 	ahead  *host.Semaphore // prefetches
-	bulk   *host.Semaphore // calls of Keep for more than a page: a quarter of the fetches
+	bulk   *host.Semaphore // calls of Keep: three quarters of the fetches
 	memory *host.Semaphore // bytes held for readers
 	moves  *host.Semaphore // promotions
 
@@ -105,7 +105,7 @@ func New(h host.Host, c Config) *Fetcher {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	f := &Fetcher{h: h, c: c, tasks: host.NewGroup(h, 0), slots: host.NewSemaphore(h, int64(c.MaxFetches)),
-		bulk:  host.NewSemaphore(h, int64(max(c.MaxFetches/4, 1))),
+		bulk:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
 		ahead: host.NewSemaphore(h, int64(c.MaxPrefetches)), memory: host.NewSemaphore(h, c.MaxBytes), moves: host.NewSemaphore(h, 2),
 		flights: map[pageKey]*flight{}, streams: map[dfs.FileVersion]sequence{}}
 	f.ctx, f.cancel = h.WithCancel(context.Background())

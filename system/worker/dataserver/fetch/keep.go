@@ -24,14 +24,16 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 		return 0, nil
 	}
 	end := offset + min(length, ref.Length-offset) // neither overflows
-	// A job asks for hundreds of blocks at once, and each takes long. Without a bound of their own they would have every fetch, and
+	// A job asks for hundreds of blocks at once. Without a bound of their own they would have every fetch, and
 	// readers would queue behind all of them. The wait comes before pages are claimed, which readers would wait for, too.
-	if end-offset > dfs.PageSizeBytes {
-		if err := f.bulk.Acquire(ctx, 1); err != nil {
-			return 0, dfs.Wrap(err, "cache", file.UfsPath)
-		}
-		defer f.bulk.Release(1)
+	weight := int64(1)
+	if end-offset >= keptRunBytes {
+		weight = longKeepWeight
 	}
+	if err := f.bulk.Acquire(ctx, weight); err != nil {
+		return 0, dfs.Wrap(err, "cache", file.UfsPath)
+	}
+	defer f.bulk.Release(weight)
 	for range keepTries {
 		n, err := f.keepMissing(ctx, file, ref, offset, end)
 		fetched += n
@@ -53,6 +55,9 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 	}
 	return fetched, noRoom(file)
 }
+
+// longKeepWeight is for how many short ranges a long one counts. It waits for bandwidth and not for latency, so that fewer fill wire and disk.
+const longKeepWeight = 3
 
 // keepTries is how often missing pages are looked for: another reader's flight, which was relied on, may have failed.
 const keepTries = 3

@@ -125,20 +125,22 @@ func (s slowBeyond) Open(ctx context.Context, path string, offset, length int64)
 	return hanging{}.Open(ctx, path, offset, length)
 }
 
-// TestKeepLeavesFetchesToReaders: of a load that asks for more than a worker fetches at a time a quarter is under way, and the rest waits.
+// TestKeepLeavesFetchesToReaders: of four fetches a load has three for short ranges, or one for a long one; the rest of it waits.
 func TestKeepLeavesFetchesToReaders(t *testing.T) {
-	f := setup(t, 20*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
-	asked := make(chan struct{}, 8)
-	f.ufs.Store = slowBeyond{f.ufs.Store, asked}
-	go func() { _, _ = f.fetcher.Keep(t.Context(), f.ref, 4*mib, 4*mib) }()
-	<-asked
-	for at := int64(8 * mib); at < f.ref.Length; at += 4 * mib {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		_, err := f.fetcher.Keep(ctx, f.ref, at, 4*mib)
-		cancel()
-		if !dfs.IsKind(err, dfs.DeadlineExceeded) || f.fetcher.InFlight() != 4 {
-			t.Fatalf("%d pages are in flight, want those of the first block: %v", f.fetcher.InFlight(), err)
+	for _, test := range []struct{ ranges, pages int64 }{{3, 1}, {1, 32}} {
+		f := setup(t, 37*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
+		asked := make(chan struct{}, 8)
+		f.ufs.Store = slowBeyond{f.ufs.Store, asked}
+		for i := range test.ranges {
+			go func() { _, _ = f.fetcher.Keep(t.Context(), f.ref, (4+i)*mib, test.pages*mib) }()
+			<-asked
 		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		_, err := f.fetcher.Keep(ctx, f.ref, 36*mib, mib)
+		cancel()
+		if !dfs.IsKind(err, dfs.DeadlineExceeded) || int64(f.fetcher.InFlight()) != test.ranges*test.pages {
+			t.Fatalf("%+v: %d pages are in flight: %v", test, f.fetcher.InFlight(), err)
+		}
+		f.ok(fetch.Request{Length: 10})
 	}
-	f.ok(fetch.Request{Length: 10})
 }
