@@ -36,7 +36,7 @@ func predict(m *model.Model, w Workload, others float64, seed uint64) (*predicte
 	defer wd.Close()
 	c := cluster.New(wd, cluster.Config{Masters: 1, Workers: w.Workers, WorkerBytes: 2 << 30, Model: m, OneMachine: true})
 	n := wd.NewNode("client", c.Place(0))
-	s := &simulation{cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, neighbours: wd.NewNode("neighbours", c.Place(0)), others: min(others, mostOthers)}
+	s := &simulation{cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, neighbours: wd.NewNode("neighbours", c.Place(0)), others: min(others, mostOthers/(1+m.Slack))}
 	s.originals = s.put
 	n.Go("driver", func() {
 		s.err = s.work(w)

@@ -23,3 +23,12 @@ func TestSlack(t *testing.T) {
 		t.Errorf("a core with a quarter of slack was %.2f busy, want 0.8: %v", busy, err)
 	}
 }
+
+// TestSlackBesideNeighbours: other processes never get more than slack leaves, or the cores' queue would grow without end.
+func TestSlackBesideNeighbours(t *testing.T) {
+	m := first(2)
+	m.Slack = 0.9
+	if _, err := simulate(m, Workload{Op: opMkdir, Callers: 1, Workers: 1, Ops: 10}, 0.88, 1); err != nil {
+		t.Error(err)
+	}
+}
