@@ -148,7 +148,7 @@ func TestFitFindsAModel(t *testing.T) {
 
 // TestFitRefusesAGap: a calibration that lacks a workload is an error that names it.
 func TestFitRefusesAGap(t *testing.T) {
-	if _, err := fitModel(nil, 2, 0, false, nil); err == nil || !strings.Contains(err.Error(), opStatus) {
+	if _, err := fitModel(nil, 2, 0, false, nil); err == nil || !strings.Contains(err.Error(), opWarm) {
 		t.Errorf("fitted from nothing: %v", err)
 	}
 }
