@@ -288,7 +288,7 @@ func (f farewell) say(ctx context.Context) bool {
 	_, err := f.c.mutate(ctx, "abandon", string(f.path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
 		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version},
 	}}, shared)
-	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.NotLeader)
+	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.KindOf(err).Retryable()
 }
 
 // repeat goes on in the background, until Close. The master clears up only when the session ends, and that of a mount never does.
