@@ -101,6 +101,12 @@ bench-clients: build
 	$(BIN)/forebay-lab remote --out results
 	$(BIN)/forebay-lab cache --out results
 
+## bench-fuse: mounts beside the local disk, go-fuse's loopback and, after `make rclone`, rclone, in results/fuse. Needs root and /dev/fuse
+## (FUSE="--files 20000 --entries 1000000" for a long run)
+.PHONY: bench-fuse
+bench-fuse: build
+	$(BIN)/forebay-lab fuse --out results $(addprefix --rclone ,$(wildcard $(BIN)/rclone)) $(FUSE)
+
 ## lint: vet, staticcheck, formatting, layers and the host seam
 lint: $(BIN)/staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' ':!*.pb.go'))" || { gofmt -l $$(git ls-files '*.go' ':!*.pb.go'); echo "not gofmt'ed"; exit 1; }

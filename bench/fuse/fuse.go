@@ -1,8 +1,8 @@
 // Package fuse measures file systems by what programs do to them: read a data set of small files again and again, read large ones, and
-// make, rename and remove names. It compares the mount of a real cluster, in both profiles, with the local disk below it, and with any
+// make, rename and remove names. It compares the mount of a real cluster, in both profiles, with the local disk below it, go-fuse's loopback, rclone, and any
 // other mounted folder that holds the same files.
 //
-// The figure to look at is CPU time for each operation, summed over this process, the mount's and the cluster's: rates on a shared machine
+// The figure to look at is CPU time for each operation, summed over this process and the target's daemons: rates on a shared machine
 // are noise, and a server that works elsewhere is not free. Bytes are compared with the originals on the way.
 package fuse
 
@@ -15,21 +15,28 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
+	"github.com/forebay/forebay/system/client"
 )
 
 // Config says how much to measure, and where.
 type Config struct {
-	Binary string
-	Runs   int // at least 1, after one to warm up
-	Files  int // small ones, of 100 KiB
-	Peers  []Target
-	Rec    *record.Recorder
+	Binary   string
+	Runs     int      // at least 1, after one to warm up
+	Files    int      // small ones, of 100 KiB
+	Masters  int      // 3 for a replicated journal
+	Names    int      // files of each storm
+	Entries  int      // of the huge directory; 0: none
+	Loopback []string // the command that calls Loopback with two more arguments; nil: not measured
+	Rclone   string   // its program; empty: not measured
+	Peers    []Target
+	Rec      *record.Recorder
 }
 
 // Target is a file system to measure: a folder in which others and this process may make files.
@@ -38,6 +45,10 @@ type Target struct {
 	Dir  string
 	// ReadOnly leaves out what changes files.
 	ReadOnly bool
+	// Daemons are the processes whose CPU time counts for it.
+	Daemons []int
+
+	ours bool // a mount of the cluster
 }
 
 const (
@@ -61,7 +72,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := b.originals(b.under); err != nil {
 		return err
 	}
-	b.c, err = cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "8GiB", RootURI: b.under})
+	b.c, err = cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 1, Capacity: fmt.Sprint(cfg.capacityBytes()), RootURI: b.under})
 	if err != nil {
 		return err
 	}
@@ -71,22 +82,44 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := b.c.Ready(ready); err != nil {
 		return err
 	}
-	targets := []Target{{Name: "native", Dir: b.under}}
-	for _, profile := range []string{"general", "dataset"} {
-		m, err := b.c.Mount(ready, profile, "--profile", profile)
-		if err != nil {
-			return err
-		}
-		defer m.Unmount()
-		targets = append(targets, Target{Name: profile, Dir: m.Point(), ReadOnly: profile == "dataset"})
+	if b.client, err = b.c.Client(nil); err != nil {
+		return err
 	}
-	for _, peer := range cfg.Peers {
+	defer b.client.Close()
+	cfg.Rec.Note("%d masters, %d small files, %d names in a storm, %d threads", cfg.Masters, cfg.Files, cfg.Names, threads)
+	others := cfg.others()
+	if err := b.rounds(ctx, slices.Concat(ours, others)); err != nil {
+		return err
+	}
+	return b.onNewMounts(ctx, others)
+}
+
+// capacityBytes is so much that nothing is evicted, and that the large file may be lent to the kernel, which half of a tier may.
+func (cfg Config) capacityBytes() int64 { return 3 * (int64(largeBytes) + int64(cfg.Files)*smallBytes) }
+
+func (b *bench) native() Target { return Target{Name: "native", Dir: b.under} }
+
+// rounds has the targets take turns, so that a change of the machine's speed meets all of them.
+func (b *bench) rounds(ctx context.Context, servers []server) error {
+	targets := []Target{b.native()}
+	for _, peer := range b.cfg.Peers {
 		if err := b.originals(peer.Dir); err != nil {
 			return fmt.Errorf("peer %s: %w", peer.Name, err)
 		}
+		if len(peer.Daemons) == 0 {
+			b.cfg.Rec.Note("%s: the CPU time of its daemons is missing: name them with --peer-pid", peer.Name)
+		}
 		targets = append(targets, peer)
 	}
-	for run := range cfg.Runs + 1 {
+	for _, s := range servers {
+		t, end, err := b.mount(ctx, s)
+		if err != nil {
+			return err
+		}
+		defer end()
+		targets = append(targets, t)
+	}
+	for run := range b.cfg.Runs + 1 {
 		for _, t := range targets {
 			if err := b.round(ctx, t, run); err != nil {
 				return fmt.Errorf("%s: %w", t.Name, err)
@@ -99,6 +132,22 @@ func Run(ctx context.Context, cfg Config) error {
 	return nil
 }
 
+// onNewMounts comes last, since it empties the worker. There is nothing to warm up for it.
+func (b *bench) onNewMounts(ctx context.Context, others []server) error {
+	servers := append([]server{general}, others...)
+	for run := 1; run <= b.cfg.Runs; run++ {
+		for _, s := range servers {
+			if err := b.uncached(ctx, s, run); err != nil {
+				return err
+			}
+			if err := b.cold(ctx, s, run); err != nil {
+				return err
+			}
+		}
+	}
+	return b.listings(ctx, append(servers, dataset))
+}
+
 // firstEpochs lists the small files and reads them in an order drawn by lot, as a training job does on a machine where the mount is new and the worker holds
 // the files. The local disk does it after the kernel has forgotten the files' pages.
 func (b *bench) firstEpochs(ctx context.Context, run int) error {
@@ -106,15 +155,12 @@ func (b *bench) firstEpochs(ctx context.Context, run int) error {
 	if _, _, err := b.each(local, forget); err != nil {
 		return err
 	}
-	if err := b.measure(firstEpoch+", native", run, func() (int64, int64, error) { return b.epoch(local, run) }); err != nil {
+	if err := b.measure(b.native(), firstEpoch, run, func() (int64, int64, error) { return b.epoch(local, run) }); err != nil {
 		return err
 	}
-	m, err := b.c.Mount(ctx, fmt.Sprintf("epoch%d", run), "--profile", "dataset")
-	if err != nil {
-		return err
-	}
-	defer m.Unmount()
-	return b.measure(firstEpoch+", dataset", run, func() (int64, int64, error) { return b.epoch(filepath.Join(m.Point(), "small"), run) })
+	return b.anew(ctx, dataset, func(t Target) error {
+		return b.measure(t, firstEpoch, run, func() (int64, int64, error) { return b.epoch(filepath.Join(t.Dir, "small"), run) })
+	})
 }
 
 const firstEpoch = "list and read 100 KiB files, first epoch"
@@ -133,11 +179,13 @@ func (b *bench) epoch(dir string, run int) (ops, size int64, err error) {
 
 // bench is the cluster and the bytes that every target holds.
 type bench struct {
-	cfg   Config
-	c     *cluster.Cluster
-	under string
-	small []byte
-	large []byte
+	cfg    Config
+	c      *cluster.Cluster
+	client *client.Client
+	mounts int // so far
+	under  string
+	small  []byte
+	large  []byte
 }
 
 // originals writes the data set below dir, unless it is there. All targets hold the same bytes, which are the same on every machine.
@@ -178,7 +226,7 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 	const known = 1100 * time.Millisecond
 	steps := []struct {
 		name string
-		work func() (ops, size int64, err error)
+		work work
 	}{
 		{"read 100 KiB files, evicted", func() (int64, int64, error) { return b.readSmall(small) }},
 		{"read 100 KiB files, warm", func() (int64, int64, error) { return b.readSmall(small) }},
@@ -186,9 +234,7 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 		{"read 1 GiB, evicted", func() (int64, int64, error) { return b.readLarge(large) }},
 		{"read 1 GiB, warm", func() (int64, int64, error) { return b.readLarge(large) }},
 		{"read 4 KiB at random, warm", func() (int64, int64, error) { return b.readRandom(large) }},
-		{"stat", func() (int64, int64, error) {
-			return b.each(small, func(path string) error { _, err := os.Stat(path); return err })
-		}},
+		{"stat", func() (int64, int64, error) { return b.stat(small) }},
 		{"list with attributes", func() (int64, int64, error) { return b.list(small) }},
 	}
 	if err := b.evict(small, large); err != nil {
@@ -201,27 +247,47 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 		if s.name == later {
 			time.Sleep(known)
 		}
-		if err := b.measure(s.name+", "+t.Name, run, s.work); err != nil {
+		if err := b.measure(t, s.name, run, s.work); err != nil {
+			return err
+		}
+	}
+	if t.Dir != b.under { // or the kernel would hold the data set once for each target
+		if err := b.evict(small, large); err != nil {
 			return err
 		}
 	}
 	if t.ReadOnly {
 		return nil
 	}
-	return b.names(filepath.Join(t.Dir, fmt.Sprintf("names%d", run)), t.Name, run)
+	if err := b.names(ctx, t, run, 1, ""); err != nil {
+		return err
+	}
+	return b.names(ctx, t, run, threads, apart)
 }
 
+// work is one run of a measurement.
+type work func() (ops, size int64, err error)
+
 // measure records one run, unless it is the warm-up (run 0).
-func (b *bench) measure(name string, run int, work func() (ops, size int64, err error)) error {
-	server, own, begin := b.c.CPU(""), cluster.OwnCPU(), time.Now()
-	ops, size, err := work()
+func (b *bench) measure(t Target, name string, run int, do work) error {
+	before, err := t.cpu()
 	if err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+		return err
 	}
-	if run > 0 {
-		b.cfg.Rec.Add(record.Row{Name: name, Run: run, Ops: ops, Bytes: size, Wall: time.Since(begin), ServerCPU: b.c.CPU("") - server, ClientCPU: cluster.OwnCPU() - own})
+	row, own, begin := record.Row{Name: name + ", " + t.Name, Run: run}, cluster.OwnCPU(), time.Now()
+	if row.Ops, row.Bytes, err = do(); err != nil {
+		return fmt.Errorf("%s: %w", row.Name, err)
 	}
-	return nil
+	row.Wall, row.ClientCPU = time.Since(begin), cluster.OwnCPU()-own
+	after, err := t.cpu()
+	if row.ServerCPU = after - before; err == nil && run > 0 {
+		b.cfg.Rec.Add(row)
+	}
+	return err
+}
+
+func (b *bench) stat(dir string) (ops, size int64, err error) {
+	return b.each(dir, func(path string) error { _, err := os.Stat(path); return err })
 }
 
 // each does one thing to every small file, by several threads.
@@ -307,27 +373,4 @@ func (b *bench) list(dir string) (ops, size int64, err error) {
 		err = fmt.Errorf("%s has %d files, want %d", dir, ops, b.cfg.Files)
 	}
 	return ops, 0, err
-}
-
-// names makes, renames and removes files without content.
-func (b *bench) names(dir, target string, run int) error {
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
-	}
-	for _, s := range []struct {
-		name string
-		one  func(path string) error
-	}{
-		{"create", func(path string) error {
-			f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
-			return errors.Join(err, f.Close())
-		}},
-		{"rename", func(path string) error { return os.Rename(path, path+".new") }},
-		{"remove", func(path string) error { return os.Remove(path + ".new") }},
-	} {
-		if err := b.measure(s.name+", "+target, run, func() (int64, int64, error) { return b.each(dir, s.one) }); err != nil {
-			return err
-		}
-	}
-	return os.Remove(dir)
 }

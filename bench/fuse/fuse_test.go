@@ -31,10 +31,11 @@ func TestRun(t *testing.T) {
 	const files = 20
 	peer := Target{Name: "peer", Dir: t.TempDir()}
 	rec := record.New("fuse", io.Discard)
-	if err := Run(t.Context(), Config{Binary: benchtest.Binary(t), Runs: 1, Files: files, Peers: []Target{peer}, Rec: rec}); err != nil {
+	if err := Run(t.Context(), Config{Binary: benchtest.Binary(t), Runs: 1, Masters: 3, Files: files, Names: files, Entries: 300,
+		Loopback: []string{os.Args[0], "loopback"}, Peers: []Target{peer}, Rec: rec}); err != nil {
 		t.Fatal(err)
 	}
-	for _, target := range []string{"native", "general", "dataset", "peer"} {
+	for _, target := range []string{"native", "general", "dataset", "loopback", "peer"} {
 		for _, name := range []string{"read 100 KiB files, evicted", "read 100 KiB files, warm", later, "stat", "list with attributes", "create", "rename", "remove"} {
 			row, ok := rec.Median(name + ", " + target)
 			if changes := name == "create" || name == "rename" || name == "remove"; changes && target == "dataset" {
@@ -56,6 +57,7 @@ func TestRun(t *testing.T) {
 			t.Errorf("the first epoch, %s: %+v", target, row)
 		}
 	}
+	checkFurtherRows(t, rec, files)
 	if mounts, err := os.ReadFile("/proc/self/mounts"); err != nil || bytes.Contains(mounts, []byte("forebay-bench-")) {
 		t.Errorf("something stays mounted: %v", err)
 	}

@@ -2,7 +2,10 @@ package lab
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,26 +20,30 @@ import (
 func fuseCommand() *cobra.Command {
 	cfg := fuse.Config{}
 	var out string
-	var peers []string
+	var peers, pids []string
 	cmd := &cobra.Command{
 		Use:   "fuse",
 		Short: "measure the mount beside the local disk and other file systems",
 		Long: `Reads small and large files, lists, creates, renames and removes through a mount of a cluster of its own, in both profiles, beside the same on
-the local disk, and in any other mounted folder. Compare the CPU time of an operation: it is summed over all processes of Forebay and this one.
-(What a peer's own daemon uses is not in it.) The machine must let this process mount.`,
-		Example: `  forebay-lab fuse --out results
-  forebay-lab fuse --files 20000 --peer other=/mnt/other`,
+the local disk, go-fuse's loopback, rclone, and in any other mounted folder. Compare the CPU time of an operation: it is summed over this process
+and the daemons of what is measured. The machine must let this process mount.`,
+		Example: `  forebay-lab fuse --rclone .bin/rclone --out results
+  forebay-lab fuse --files 20000 --entries 1000000 --peer other=/mnt/other --peer-pid other=4711`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Runs < 1 || cfg.Files < 1 {
 				return fmt.Errorf("fuse: %d runs of %d files measure nothing: want at least 1 of each", cfg.Runs, cfg.Files)
 			}
-			for _, peer := range peers {
-				name, path, ok := strings.Cut(peer, "=")
-				if !ok || name == "" || !filepath.IsAbs(path) {
-					return fmt.Errorf("fuse: --peer %q: want NAME=/MOUNTED/FOLDER", peer)
-				}
-				cfg.Peers = append(cfg.Peers, fuse.Target{Name: name, Dir: path})
+			if cfg.Names < 1 || cfg.Entries < 0 || !slices.Contains([]int{1, 3, 5}, cfg.Masters) {
+				return fmt.Errorf("fuse: %d names, %d entries, %d masters: want at least 1, at least 0, and 1, 3 or 5", cfg.Names, cfg.Entries, cfg.Masters)
+			}
+			self, err := os.Executable()
+			if err != nil {
+				return err
+			}
+			cfg.Loopback = []string{self, "loopback"}
+			if cfg.Peers, err = parsePeers(peers, pids); err != nil {
+				return err
 			}
 			cfg.Rec = record.New("fuse", cmd.ErrOrStderr())
 			if err := fuse.Run(cmd.Context(), cfg); err != nil {
@@ -56,5 +63,39 @@ the local disk, and in any other mounted folder. Compare the CPU time of an oper
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "counted runs of each measurement, after one to warm up")
 	cmd.Flags().IntVar(&cfg.Files, "files", 4000, "files of 100 KiB in the data set")
 	cmd.Flags().StringArrayVar(&peers, "peer", nil, "measure `NAME=PATH` as well: a mounted folder, which gets a copy of the data set")
+	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil, "count the CPU time of a process for a peer: `NAME=PID`, once for each of its daemons")
+	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "of the cluster")
+	cmd.Flags().IntVar(&cfg.Names, "names", 1000, "files that each storm creates, renames or removes")
+	cmd.Flags().IntVar(&cfg.Entries, "entries", 100_000, "of the huge directory; 0: none")
+	cmd.Flags().StringVar(&cfg.Rclone, "rclone", "", "measure a mount by this `program` as well; it needs fusermount3")
 	return cmd
+}
+
+// parsePeers makes targets of the values of --peer and --peer-pid.
+func parsePeers(peers, pids []string) (all []fuse.Target, err error) {
+	for _, peer := range peers {
+		name, path, ok := strings.Cut(peer, "=")
+		if !ok || name == "" || !filepath.IsAbs(path) {
+			return nil, fmt.Errorf("fuse: --peer %q: want NAME=/MOUNTED/FOLDER", peer)
+		}
+		all = append(all, fuse.Target{Name: name, Dir: path})
+	}
+	for _, daemon := range pids {
+		name, number, _ := strings.Cut(daemon, "=")
+		pid, err := strconv.Atoi(number)
+		i := slices.IndexFunc(all, func(t fuse.Target) bool { return t.Name == name })
+		if err != nil || pid < 1 || i < 0 {
+			return nil, fmt.Errorf("fuse: --peer-pid %q: want NAME=PID, with the name of a --peer", daemon)
+		}
+		all[i].Daemons = append(all[i].Daemons, pid)
+	}
+	return all, nil
+}
+
+// loopbackCommand is for fuseCommand alone: a daemon needs a process of its own for its CPU time to be told apart.
+func loopbackCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "loopback FOLDER POINT", Hidden: true, Short: "mount go-fuse's loopback, for the fuse command", Example: "  forebay-lab loopback /data /mnt", Args: cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error { return fuse.Loopback(cmd.Context(), args[0], args[1]) },
+	}
 }

@@ -42,7 +42,7 @@ func Command() *cobra.Command {
 		SilenceUsage: true, SilenceErrors: true,
 	}
 	root.AddCommand(demoCommand(), crashCommand(), failoverCommand(), benchCommand(), fuseCommand(), jobsCommand(), trainingCommand(), catchUpCommand(), clientsCommand(),
-		remoteCommand(), bareStreamCommand(), cacheCommand(), simCommand(), calibrateCommand(), fidelityCommand(), checkCommand(), masterCommand())
+		remoteCommand(), bareStreamCommand(), loopbackCommand(), cacheCommand(), simCommand(), calibrateCommand(), fidelityCommand(), checkCommand(), masterCommand())
 	return root
 }
 

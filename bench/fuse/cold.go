@@ -1,0 +1,148 @@
+package fuse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// This file is what is measured on mounts that are new.
+
+const (
+	uncachedStat = "stat, uncached"
+	coldSmall    = "read 100 KiB files, cold"
+	coldLarge    = "read 1 GiB, cold"
+	hugeListing  = "list a huge directory"
+)
+
+// uncached asks for statuses that neither the kernel nor the daemon has seen. The local disk and peers have no such row: only
+// dropping the caches of the whole machine would make them forget.
+func (b *bench) uncached(ctx context.Context, s server, run int) error {
+	return b.anew(ctx, s, func(t Target) error {
+		return b.measure(t, uncachedStat, run, func() (int64, int64, error) { return b.stat(filepath.Join(t.Dir, "small")) })
+	})
+}
+
+// cold reads what only the under store's disk has. For the local disk that is the row "evicted".
+func (b *bench) cold(ctx context.Context, s server, run int) error {
+	if err := b.free(ctx); err != nil {
+		return err
+	}
+	if err := b.evict(filepath.Join(b.under, "small"), filepath.Join(b.under, "large")); err != nil {
+		return err
+	}
+	return b.anew(ctx, s, func(t Target) error {
+		if err := b.measure(t, coldSmall, run, func() (int64, int64, error) { return b.readSmall(filepath.Join(t.Dir, "small")) }); err != nil {
+			return err
+		}
+		return b.measure(t, coldLarge, run, func() (int64, int64, error) { return b.readLarge(filepath.Join(t.Dir, "large")) })
+	})
+}
+
+// free empties the worker. Its folder is looked at, since what the master knows is a heartbeat old; for the same reason Free is repeated.
+func (b *bench) free(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	dir, looks := b.c.Nodes("worker")[0].Dir(), 0
+	return dfs.Wrap(until(ctx, func() (empty bool, err error) {
+		if !holdsData(dir) {
+			return true, nil
+		}
+		if looks++; looks%10 == 1 {
+			_, err = b.client.Free(ctx, dfs.Root, true, false)
+		}
+		return false, err
+	}), "wait for the worker to drop what it has in", dir)
+}
+
+// holdsData tells whether there is a backing file below a worker's folder.
+func holdsData(dir string) (found bool) {
+	_ = filepath.WalkDir(dir, func(path string, _ os.DirEntry, _ error) error { // what goes meanwhile is no error
+		if found = filepath.Ext(path) == ".data"; found {
+			return filepath.SkipAll
+		}
+		return nil
+	})
+	return found
+}
+
+// listings lists a huge directory once on each target. The cluster has one of its own, made by a client: to take the local one over from the
+// under store would be another measurement.
+func (b *bench) listings(ctx context.Context, servers []server) error {
+	if b.cfg.Entries == 0 {
+		return nil
+	}
+	const callers = 256 // whose creates travel together
+	if err := errors.Join(os.Mkdir(filepath.Join(b.under, "huge"), 0o755), b.client.Mkdir(ctx, "/ours")); err != nil {
+		return err
+	}
+	if err := errors.Join(
+		shared(b.cfg.Entries, 1, func(i int) error { return os.WriteFile(filepath.Join(b.under, "huge", name(i)), nil, 0o644) }),
+		shared(b.cfg.Entries, callers, func(i int) error {
+			_, err := b.client.CreateEmpty(ctx, dfs.Path("/ours/"+name(i)), client.WithWriteType(dfs.WriteMustCache))
+			return err
+		}),
+	); err != nil {
+		return err
+	}
+	for _, s := range servers {
+		if err := b.anew(ctx, s, b.listHuge); err != nil {
+			return err
+		}
+	}
+	return b.listHuge(b.native())
+}
+
+// listHuge notes the daemon's memory on the way: if that is constant, the second half of the listing adds nothing.
+func (b *bench) listHuge(t Target) error {
+	dir := filepath.Join(t.Dir, "huge")
+	if t.ours {
+		dir = filepath.Join(t.Dir, "ours")
+	}
+	before, half, most := t.megabytes(), 0, 0
+	err := b.measure(t, hugeListing, 1, func() (int64, int64, error) {
+		return int64(b.cfg.Entries), 0, listNames(dir, b.cfg.Entries, func(before int) {
+			if most = max(most, t.megabytes()); before <= b.cfg.Entries/2 {
+				half = most
+			}
+		})
+	})
+	if err == nil && len(t.Daemons) > 0 {
+		b.cfg.Rec.Note("%s, %s: the daemon has %d MB before, at most %d up to half of the %d entries, and %d up to the end", hugeListing, t.Name, before, half, b.cfg.Entries, most)
+	}
+	return err
+}
+
+// listNames reads a directory in batches without keeping them, and tells after each how many entries came before it.
+func listNames(dir string, want int, batch func(before int)) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	for n := 0; ; {
+		names, err := f.Readdirnames(4096)
+		batch(n)
+		if n += len(names); errors.Is(err, io.EOF) && n == want {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("list %s: %d entries of %d: %w", dir, n, want, err)
+		}
+	}
+}
+
+// megabytes is the resident memory of the daemon that the kernel talks to (proc(5)); 0 without one.
+func (t Target) megabytes() int {
+	var size, resident int
+	if len(t.Daemons) > 0 {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", t.Daemons[0])) // that it is gone is cpu's to tell
+		_, _ = fmt.Sscan(string(text), &size, &resident)
+	}
+	return resident * os.Getpagesize() / 1e6
+}

@@ -1,0 +1,122 @@
+package fuse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Endings of the storms' rows.
+const (
+	apart   = " in a directory per thread" // the kernel locks a directory for each change, so that in one the threads take turns
+	drained = " until persisted"           // the storm, and what it has left for the cluster to do
+)
+
+// patience bounds waits for what the cluster does in the background.
+const patience = 10 * time.Minute
+
+// storms make, rename and remove files without content. They are the system calls themselves: os.Rename looks its target up first.
+var storms = []struct {
+	name string
+	one  func(path string) error
+}{
+	{"create", func(path string) error {
+		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+		if err != nil {
+			return err
+		}
+		return f.Close()
+	}},
+	{"rename", func(path string) error { return call(path, func() error { return syscall.Rename(path, path+".new") }) }},
+	{"remove", func(path string) error { return call(path, func() error { return syscall.Unlink(path + ".new") }) }},
+}
+
+// call repeats a system call that a signal of Go's scheduler has interrupted, as package os does.
+func call(path string, do func() error) error {
+	for {
+		if err := do(); err == nil {
+			return nil
+		} else if !errors.Is(err, syscall.EINTR) {
+			return fmt.Errorf("%s: %w", path, err)
+		}
+	}
+}
+
+// names runs the storms in so many directories. Targets share the folder below them, so each has a tree of its own.
+func (b *bench) names(ctx context.Context, t Target, run, dirs int, layout string) error {
+	top, err := os.MkdirTemp(t.Dir, "names")
+	if err != nil {
+		return err
+	}
+	for i := range dirs {
+		if err := os.Mkdir(filepath.Join(top, strconv.Itoa(i)), 0o755); err != nil {
+			return err
+		}
+	}
+	n := b.cfg.Names
+	if run == 0 { // there is no cache to fill
+		n = min(n, 100)
+	}
+	for _, s := range storms {
+		err := b.storm(ctx, t, s.name+layout, run, func() (int64, int64, error) {
+			return int64(n), 0, shared(n, threads, func(i int) error { return s.one(filepath.Join(top, strconv.Itoa(i%dirs), name(i))) })
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(top)
+}
+
+// storm has two rows for our mounts: what programs wait for, and all that it costs. Without the wait the next storm would pay for this one.
+func (b *bench) storm(ctx context.Context, t Target, name string, run int, do work) error {
+	if !t.ours {
+		return b.measure(t, name, run, do)
+	}
+	return b.measure(t, name+drained, run, func() (int64, int64, error) {
+		if err := b.measure(t, name, run, do); err != nil {
+			return 0, 0, err
+		}
+		return int64(b.cfg.Names), 0, b.drain(ctx)
+	})
+}
+
+// drain waits until the under store has all that it is to get.
+func (b *bench) drain(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return dfs.Wrap(until(ctx, func() (bool, error) {
+		for _, err := range b.client.PersistStatus(ctx, dfs.Root) {
+			return false, err
+		}
+		return true, nil
+	}), "wait for files to be persisted in", b.under)
+}
+
+// shared does n things by so many threads, of which thread t has those whose number leaves the remainder t.
+func shared(n, threads int, one func(i int) error) error {
+	errs := make(chan error, threads)
+	for t := range threads {
+		go func() {
+			var err error
+			for i := t; i < n && err == nil; i += threads {
+				err = one(i)
+			}
+			errs <- err
+		}()
+	}
+	var first error
+	for range threads {
+		if err := <-errs; first == nil {
+			first = err
+		}
+	}
+	return first
+}
