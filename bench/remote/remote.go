@@ -3,6 +3,8 @@
 // of chunks of the same size, by the same codec, from memory: what is between the two is what Forebay adds (reading, checksums on both
 // sides, and finding the worker).
 //
+// The same file is also read by a client that does know, from the worker's files (local.go).
+//
 // Runs take turns, so that a change of the machine's speed meets both. Compare ratios and CPU time; the rate itself is of the hour.
 package remote
 
@@ -18,6 +20,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -47,9 +50,11 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // The names of the measurements.
 const (
-	bareStream   = "bare gRPC stream"
-	workerStream = "worker's stream, checksums compared"
-	wholeFile    = "Go client, whole file"
+	bareStream    = "bare gRPC stream"
+	workerStream  = "worker's stream, checksums compared"
+	wholeFile     = "Go client, whole file"
+	localFile     = "Go client on the worker's machine"
+	localTogether = "Go client on the worker's machine, a reader for each core"
 )
 
 // Serve answers every read with chunks of a page from memory, until ctx ends. It writes its address to out first.
@@ -154,6 +159,7 @@ type bench struct {
 	ctx     context.Context
 	c       *cluster.Cluster
 	client  *client.Client
+	near    *client.Client                      // knows that it shares the worker's disk
 	conns   map[string]grpc.ClientConnInterface // to the bare server and the worker
 	bare    *process
 	content []byte
@@ -203,6 +209,10 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer b.client.Close()
+	if b.near, err = c.Client(nil); err != nil {
+		return err
+	}
+	defer b.near.Close()
 	if err := b.write(); err != nil {
 		return err
 	}
@@ -232,6 +242,8 @@ func (b *bench) run() error {
 			{bareStream, func() time.Duration { return cluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, false) }},
 			{workerStream, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.stream(b.c.Nodes("worker")[0].Address, true) }},
 			{wholeFile, func() time.Duration { return b.c.CPU("worker") }, b.whole},
+			{localFile, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.local(1) }},
+			{localTogether, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.local(runtime.NumCPU()) }},
 		} {
 			server, own, begin := m.server(), cluster.OwnCPU(), time.Now()
 			n, err := m.read()

@@ -30,7 +30,7 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// TestRun measures little, of real processes: all three ways deliver the whole file, and the notes compare them.
+// TestRun measures little, of real processes: all ways deliver the whole file, and the notes compare them.
 func TestRun(t *testing.T) {
 	t.Setenv(serving, "1")
 	rec := record.New("remote", io.Discard)
@@ -39,7 +39,7 @@ func TestRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	Note(rec)
-	for _, name := range []string{bareStream, workerStream, wholeFile} {
+	for _, name := range []string{bareStream, workerStream, wholeFile, localFile, localTogether} {
 		runs := rec.Runs(name)
 		if len(runs) != 2 || runs[0].Bytes != 8*dfs.PageSizeBytes || runs[0].ServerCPU <= 0 {
 			t.Errorf("%s: %+v", name, runs)
