@@ -11,7 +11,7 @@
 // # Phases
 //
 // Clients arrive (a session, and a file of their own), work at a pace, and work as fast as they can; then one of them asks for many
-// statuses in a call, while the others stay connected. An answer that is wrong, late or missing is an error, and one error makes the
+// statuses in a call, while the others stay connected; then they work at a pace beside slow and dead clients. An answer that is wrong, late or missing is an error, and one error makes the
 // measurement fail.
 package clients
 
@@ -44,6 +44,8 @@ type Config struct {
 	Pause       time.Duration // of each client between operations, in the phase at a pace
 	For         time.Duration // each of the two phases of work
 	Statuses    int           // asked for in large calls at the end; rounded up to whole calls
+	Subscribed  int           // of the clients, so many keep statuses and have a watch at the master, as mounts do
+	Stragglers  int           // so many slow and so many dead clients join for a last phase; 0: there is none
 	// Profiles, if set, is a folder that gets the servers' heap profiles.
 	Profiles string
 	Rec      *record.Recorder
@@ -80,6 +82,9 @@ type Report struct {
 // Reserved descriptors of this process are for all that are no clients' connections.
 const reserved = 300
 
+// perStraggler are the descriptors that a slow client and a dead one leave open.
+const perStraggler = 4
+
 // fits tells why so many clients cannot have connections of their own.
 // It first raises the soft limit to the hard one: Go does so for this process by itself, and would give children the
 // old one. It counts two connections for each client, to the master and to the worker.
@@ -92,7 +97,7 @@ func (cfg Config) fits() error {
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil { // the servers' processes get it, too
 		return err
 	}
-	most := int(min(limit.Max, math.MaxInt32)) - reserved
+	most := int(min(limit.Max, math.MaxInt32)) - reserved - perStraggler*cfg.Stragglers
 	if need := max(2*cfg.Connections, 0); need > most {
 		return fmt.Errorf("clients: %d connections to each of 2 servers: this process may have %d descriptors; ask for at most %d", cfg.Connections, limit.Max, most/2)
 	}
@@ -245,6 +250,7 @@ func (f *fleet) run() (*Report, error) {
 	for i := range f.cfg.Clients {
 		c, err := f.c.Client(func(cfg *client.Config) {
 			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), patience
+			cfg.KeepStatuses = i < f.cfg.Subscribed
 		})
 		if err != nil {
 			return nil, err
@@ -269,6 +275,13 @@ func (f *fleet) run() (*Report, error) {
 	}
 	if err := f.batched(); err != nil {
 		return nil, err
+	}
+	if f.cfg.Stragglers > 0 {
+		p, err := f.besideStragglers()
+		if err != nil {
+			return nil, err
+		}
+		report.Phases = append(report.Phases, p)
 	}
 	return report, f.profiles()
 }

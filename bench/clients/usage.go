@@ -21,6 +21,7 @@ type Usage struct {
 	MemoryBytes int64 `json:"memory_bytes"` // resident
 	Descriptors int   `json:"descriptors"`
 	Goroutines  int   `json:"goroutines"`
+	Watches     int   `json:"watches,omitempty"` // subscriptions that a master serves
 }
 
 // usage asks the kernel, and the process itself.
@@ -30,6 +31,7 @@ func (f *fleet) usage(role string) Usage {
 	u := Usage{MemoryBytes: n.Memory(), Descriptors: n.Descriptors()}
 	if text, err := get(f.ctx, "http://"+f.doors[role]+"/metrics"); err == nil {
 		u.Goroutines = metric(string(text), "go_goroutines")
+		u.Watches = metric(string(text), "forebay_master_watches")
 	}
 	return u
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // clientsCommand prints its table when no client saw an error, and writes results only then.
-// The two phases of work last as long as --for says. A pause longer than that would leave clients without any operation,
+// The phases of work last as long as --for says. A pause longer than that would leave clients without any operation,
 // whose latencies nobody would miss in the table.
 func clientsCommand() *cobra.Command {
 	cfg := clients.Config{Statuses: 1_000_000}
@@ -39,6 +39,12 @@ descriptors of this process go.`,
 				return fmt.Errorf("clients: %d clients on %d connections, an operation each %v for %v: want at least 1 client, and a phase in which each has a turn",
 					cfg.Clients, cfg.Connections, cfg.Pause, cfg.For)
 			}
+			if cfg.Stragglers < 0 || cfg.Stragglers > 200 { // each holds one of the worker's 512 places for writes, and a page
+				return fmt.Errorf("clients: %d stragglers: want 0 to 200", cfg.Stragglers)
+			}
+			if cfg.Subscribed < 0 || cfg.Subscribed > cfg.Clients {
+				cfg.Subscribed = cfg.Clients
+			}
 			stop, err := startProfile(profile)
 			if err != nil {
 				return err
@@ -51,6 +57,10 @@ descriptors of this process go.`,
 			}
 			table := clientsTable(report)
 			cfg.Rec.Note("%d clients on %d connections to each server", report.Clients, report.Connections)
+			cfg.Rec.Note("%d of them subscribe to statuses; %d slow and as many dead ones join at the end", cfg.Subscribed, cfg.Stragglers)
+			for _, p := range report.Phases {
+				cfg.Rec.Note("%s: the master has %d watches at its end", p.Name, p.Master.Watches)
+			}
 			if asJSON {
 				err = writeJSON(cmd.OutOrStdout(), report)
 			} else {
@@ -68,8 +78,10 @@ descriptors of this process go.`,
 	f := cmd.Flags()
 	f.IntVar(&cfg.Clients, "clients", 30_000, "that work at the same time")
 	f.IntVar(&cfg.Connections, "connections", 100, "to each server, shared by all clients; 0: each client has its own")
+	f.IntVar(&cfg.Subscribed, "subscribed", -1, "clients that keep statuses, with a watch at the master; -1: all")
+	f.IntVar(&cfg.Stragglers, "stragglers", 32, "slow clients, and as many dead ones, that join for a last phase; 0: none")
 	f.DurationVar(&cfg.Pause, "pause", 10*time.Second, "between the operations of one client, in the phase at a pace")
-	f.DurationVar(&cfg.For, "for", 20*time.Second, "length of each of the two phases of work")
+	f.DurationVar(&cfg.For, "for", 20*time.Second, "length of each phase of work")
 	f.StringVar(&cfg.Profiles, "profiles", "", "folder for heap and goroutine profiles of the servers, taken at the end")
 	f.StringVar(&profile, "cpuprofile", "", "write the clients' CPU profile to this `file`")
 	f.StringVar(&out, "out", "", "folder to write the manifest, raw data, report and picture into (default: print only)")
