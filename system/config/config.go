@@ -151,6 +151,8 @@ type Worker struct {
 	Eviction  string        `yaml:"eviction" doc:"what a full tier gives up: s3-fifo, lru, sieve, w-tinylfu, or epoch for training on more than fits"`
 	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval of signs of life"`
 	Scrub     Scrub         `yaml:"scrub"`
+	Promote   Promote       `yaml:"promote"`
+	Demote    Demote        `yaml:"demote"`
 }
 
 // Tier is one kind of storage of a worker. Capacity is what the worker fills, not what the disk has: leave room for others.
@@ -167,6 +169,16 @@ type Tier struct {
 type Watermark struct {
 	High float64 `yaml:"high" doc:"share of a tier's capacity at which eviction begins"`
 	Low  float64 `yaml:"low" doc:"share at which it stops"`
+}
+
+// Promote bounds moves to the fastest tier, of blocks that are read often or with CACHE_PROMOTE.
+type Promote struct {
+	Rate Size `yaml:"rate" doc:"bytes a second moved to the fastest tier; 0: none"`
+}
+
+// Demote bounds moves of what a full tier gives up. What exceeds it is dropped, so that writers need not wait for a slow disk.
+type Demote struct {
+	Rate Size `yaml:"rate" doc:"bytes a second moved to a lower tier instead of being dropped; 0: none"`
 }
 
 // Scrub configures the background check of cached pages.
@@ -224,6 +236,7 @@ func Default() *Config {
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},
 			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "s3-fifo", Heartbeat: time.Second, Scrub: Scrub{Rate: 16 << 20},
+			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
 		},
 		Client: Client{
 			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable", WriteType: "CACHE_THROUGH",

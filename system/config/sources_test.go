@@ -194,6 +194,8 @@ func TestLimitsAreInclusive(t *testing.T) {
 		"worker.tiers":               {[]string{"SSD:/x:1MiB", "SSD:/a:b:1MiB"}, []string{"SSD:/x:1048575", "ssd:/x:1MiB", ":/x:1MiB"}},
 		"client.masters":             {[]string{"h:1", "h:1,"}, []string{",", "h:1,h"}},
 		"client.readtype":            {[]string{"no_cache", "Cache"}, []string{"NOCACHE"}},
+		"worker.promote.rate":        {[]string{"0", "1B"}, []string{"-1"}},
+		"worker.demote.rate":         {[]string{"0", "1B"}, []string{"-1"}},
 		"worker.scrub.rate":          {[]string{"0", "1B"}, []string{"-1"}},
 	} {
 		for _, value := range tt.good {

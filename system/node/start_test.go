@@ -473,13 +473,13 @@ func TestPortsDoNotMeet(t *testing.T) {
 // TestWorkerSettings: configuration in the worker's terms: a scrub rate of 0 is none, and watermarks are those of each tier.
 func TestWorkerSettings(t *testing.T) {
 	c := config.Default().Worker
-	c.Scrub.Rate = 0
-	if scrubRate(&c) >= 0 {
-		t.Error("a rate of 0 scrubs")
+	c.Scrub.Rate, c.Promote.Rate, c.Demote.Rate = 0, 0, 0
+	if s := storeConfig(&c); max(s.ScrubBytesPerSecond, s.PromoteBytesPerSecond, s.DemoteBytesPerSecond) >= 0 {
+		t.Errorf("rates of 0 are %+v", s)
 	}
-	c.Scrub.Rate = 7
-	if scrubRate(&c) != 7 {
-		t.Errorf("the rate is %d", scrubRate(&c))
+	c.Scrub.Rate, c.Promote.Rate, c.Demote.Rate = 7, 8, 9
+	if s := storeConfig(&c); s.ScrubBytesPerSecond != 7 || s.PromoteBytesPerSecond != 8 || s.DemoteBytesPerSecond != 9 {
+		t.Errorf("the rates are %+v", s)
 	}
 	c.Tiers = []config.Tier{{Name: "MEM", Dir: "/m", Capacity: 1 << 20}, {Name: "HDD", Dir: "/h", Capacity: 2 << 20}}
 	got := tiers(&c)

@@ -93,7 +93,7 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 	}
 	w.worker, err = worker.New(context.Background(), worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.server.Addr(), Masters: c.Masters, Version: Version, Logger: log, HeartbeatInterval: c.Heartbeat,
-		Tiers: tiers(c), Store: blockstore.Config{Policy: c.Eviction, ScrubBytesPerSecond: scrubRate(c)}, ReadRemote: ReadRemote(w.client),
+		Tiers: tiers(c), Store: storeConfig(c), ReadRemote: ReadRemote(w.client),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, m.Uri, m.Options)
 		},
@@ -106,12 +106,18 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 	return err
 }
 
-// scrubRate passes the configured pace on; 0 means none there and the default below.
-func scrubRate(c *config.Worker) int64 {
-	if c.Scrub.Rate == 0 {
+// storeConfig is the configuration in the block store's terms.
+func storeConfig(c *config.Worker) blockstore.Config {
+	return blockstore.Config{Policy: c.Eviction, ScrubBytesPerSecond: pace(c.Scrub.Rate),
+		PromoteBytesPerSecond: pace(c.Promote.Rate), DemoteBytesPerSecond: pace(c.Demote.Rate)}
+}
+
+// pace passes a configured rate on; 0 means none there and the default below.
+func pace(rate config.Size) int64 {
+	if rate == 0 {
 		return -1
 	}
-	return int64(c.Scrub.Rate)
+	return int64(rate)
 }
 
 // tiers turns configuration into the worker's terms; the watermarks are one for all tiers. The order is kept: fastest first. Folders get

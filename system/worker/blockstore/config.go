@@ -17,8 +17,10 @@ type Config struct {
 	// WriteWait is how long a write waits for the evictor when nothing is free, FillWait a cache fill; 5 s and 100 ms. A
 	// fill that finds no room is not kept, a write is refused.
 	WriteWait, FillWait time.Duration
-	// DemoteBytesPerSecond bounds moves to a lower tier; what would exceed it is dropped instead. 256 MiB.
+	// DemoteBytesPerSecond bounds moves to a lower tier; what would exceed it is dropped instead. 256 MiB; negative: none move.
 	DemoteBytesPerSecond int64
+	// PromoteBytesPerSecond bounds moves to the fastest tier; what would exceed it waits for a later read. 64 MiB; negative: none move.
+	PromoteBytesPerSecond int64
 	// ScrubBytesPerSecond is the pace of the background check of everything held. 8 MiB; negative: none.
 	ScrubBytesPerSecond int64
 	// MaxChanges bounds the changes kept for the next report; past it everything is reported anew. 100,000 blocks.
@@ -32,6 +34,7 @@ func (c *Config) setDefaults() {
 	setDefault(&c.WriteWait, 5*time.Second)
 	setDefault(&c.FillWait, 100*time.Millisecond)
 	setDefault(&c.DemoteBytesPerSecond, 256<<20)
+	setDefault(&c.PromoteBytesPerSecond, 64<<20)
 	setDefault(&c.ScrubBytesPerSecond, 8<<20)
 	setDefault(&c.MaxChanges, 100_000)
 	if c.Logger == nil {

@@ -107,21 +107,11 @@ func (s *Store) evictable(key dfs.BlockID) bool {
 	return b != nil && b.pins == 0 && f.backings[b.tier].lent == 0
 }
 
-// demoteMeter spends DemoteBytesPerSecond: a second's worth may be saved up.
-type demoteMeter struct {
-	at    time.Time
-	spent int64
-}
-
 // demoteTo is the next tier that has room for bytes without evicting for it, or -1. The caller holds mu.
 // It never makes a lower tier evict: what is pushed out there was used more lately than what comes. It spends from the
 // budget for the tier that it answers.
 func (s *Store) demoteTo(tierIndex int, bytes int64) int {
-	now := s.h.Now()
-	if elapsed := now.Sub(s.demoted.at); elapsed < 0 || elapsed > time.Second {
-		s.demoted = demoteMeter{at: now}
-	}
-	if s.demoted.spent+bytes > s.config.DemoteBytesPerSecond {
+	if !s.demoted.allows(s.h.Now(), s.config.DemoteBytesPerSecond, bytes) {
 		return -1
 	}
 	for i := tierIndex + 1; i < len(s.tiers); i++ {

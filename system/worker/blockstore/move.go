@@ -4,38 +4,6 @@ import (
 	"context"
 )
 
-// Promote moves the block at offset to the fastest tier, if nobody uses it now and there is room or room can be made in
-// time. It is an attempt: false says that the block stays where it is. Data that only workers have is never moved, so that
-// a crash in the middle cannot leave two half copies of it.
-// It runs in the caller's task, with the store's own context: it reads and writes a whole block, so that callers
-// on the path of a read hand it to a task of its own.
-func (s *Store) Promote(ref *Ref, offset int64) bool {
-	index, _ := ref.geometry().locate(offset)
-	s.mu.Lock()
-	f, ok := s.files.get(ref.File)
-	if !ok || f.geometry.blockSize != ref.BlockSize {
-		s.mu.Unlock()
-		return false
-	}
-	b := f.blocks.get(index)
-	if b == nil || b.tier == 0 || b.pins > 0 || f.backings[b.tier].lent > 0 || !f.persisted || f.busy[index] != nil || s.tiers[0].Writable() != nil {
-		s.mu.Unlock()
-		return false
-	}
-	bytes := b.used
-	f.setBusy(index, &busy{done: s.h.NewEvent()})
-	s.policies[b.tier].Remove(b.id(f))
-	s.mu.Unlock()
-	if !s.tiers[0].BelowHigh(bytes) {
-		s.waitRoom(s.ctx, 0, bytes, s.config.FillWait)
-	}
-	if !s.move(held{f, b}, 0) {
-		return false
-	}
-	s.Counters.PromotedBlocks.Add(1)
-	return true
-}
-
 // move copies a block to another tier, page by page with its checksums, and frees the old place. The caller owns the
 // index's busy entry, which move ends, and the block has no place in its policy, which move gives it back. False: the
 // block is where it was, or is gone with its tier.

@@ -107,7 +107,8 @@ type Store struct {
 	hand     int                // of the clock over open
 	dirs     []dirSet           // subdirectories that exist, by tier
 	changes  changes            // since the last report
-	demoted  demoteMeter        // what demotion has spent
+	demoted  meter              // what demotion has spent
+	promoted meter              // and promotion
 	lent     map[*backing]int64 // bytes of pairs that may be lent
 	closed   bool
 }
@@ -135,16 +136,18 @@ type busy struct {
 
 // block is the pages of one block that are held. The store's mu guards it.
 type block struct {
-	index uint32
-	dead  bool // dropped; the last unpin cleans up
-	tier  int
-	valid []uint64 // bitmap of pages
-	sums  []uint32 // chunk sums, chunksPerPage for each page, the last page's only as many as it has
-	pages int      // set bits
-	end   int64    // in the file: behind the last page held. Only that page may be short (INV-6)
-	reach int64    // in the file: behind what was ever written, which is what erasing has to cover
-	used  int64    // bytes reserved on the tier
-	pins  int
+	index  uint32
+	dead   bool   // dropped; the last unpin cleans up
+	minute uint8  // in which heat was last brought up to date
+	heat   uint16 // how much of it was read lately, on a lower tier (promote.go)
+	tier   int
+	valid  []uint64 // bitmap of pages
+	sums   []uint32 // chunk sums, chunksPerPage for each page, the last page's only as many as it has
+	pages  int      // set bits
+	end    int64    // in the file: behind the last page held. Only that page may be short (INV-6)
+	reach  int64    // in the file: behind what was ever written, which is what erasing has to cover
+	used   int64    // bytes reserved on the tier
+	pins   int
 }
 
 // backing is a pair of files on one tier. The store's mu guards it; file.lock its making and removal.

@@ -69,7 +69,7 @@ func TestDemotionsHaveABudget(t *testing.T) {
 		}
 		return moved
 	}
-	s.demoted = demoteMeter{at: s.h.Now().Add(time.Minute)} // as after the clock was set back
+	s.demoted = meter{at: s.h.Now().Add(time.Minute)} // as after the clock was set back
 	if moved := move(3*mib) + move(mib); moved != 10*mib {
 		t.Errorf("%d MiB in the first second", moved/mib)
 	}

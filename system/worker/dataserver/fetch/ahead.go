@@ -81,6 +81,15 @@ func (f *Fetcher) claim(ref *blockstore.Ref, from, to, most int64) (run []*fligh
 	return run, to
 }
 
+// Used notes that so many cached bytes of the block at offset were read. The block moves up if the reader asks for that, or if it has become
+// hot. Reads that are to leave the cache alone, such as those that persist a file, count for nothing.
+func (f *Fetcher) Used(ref *blockstore.Ref, readType dfs.ReadType, offset, bytes int64) {
+	asked := readType == dfs.ReadCachePromote && f.c.Store.TierOf(ref, offset) > 0
+	if asked || readType == dfs.ReadCache && f.c.Store.Warm(ref, offset, bytes) {
+		f.promote(*ref, offset)
+	}
+}
+
 // promote moves the block at offset up, beside the read. At most a few at a time: what finds no place is promoted by a
 // later read.
 // The reader that asked has its bytes already. A promotion that is not made costs the next reader a slower disk and nothing else.

@@ -82,9 +82,7 @@ func (r *reader) fromStore() (hit bool, err error) {
 	if err != nil || !hit {
 		return false, err
 	}
-	if r.q.ReadType == dfs.ReadCachePromote && r.f.c.Store.TierOf(r.ref, start) > 0 {
-		r.f.promote(*r.ref, start)
-	}
+	r.f.Used(r.ref, r.q.ReadType, start, end-r.next)
 	r.f.Counters.BytesCached.Add(end - r.next)
 	return true, r.give(Piece{Offset: r.next, Data: buffer.Bytes(), Buffer: buffer, CRC32C: crc, Cached: true})
 }
