@@ -259,6 +259,7 @@ func (b *bench) run() error {
 			}
 		}
 	}
+	b.cfg.Rec.Note("the Go client set at most %d MiB aside for reading ahead, of %d that it may", b.client.Stats().MostReadBufferBytes>>20, client.DefaultReadBufferBytes>>20)
 	return b.check()
 }
 

@@ -40,6 +40,7 @@ type core struct {
 	own      *rpc.Caller // for questions on behalf of no view
 	budget   *retryBudget
 	replay   *host.Semaphore // bytes kept by writers, to be sent again should a worker die
+	ahead    allowance
 	stats    counters
 	accessed accessed
 
@@ -59,6 +60,7 @@ func New(cfg Config) (*Client, error) {
 	h := cfg.Host
 	c := &core{h: h, cfg: cfg, conns: rpc.NewPool(h, 0), budget: newRetryBudget(h.Now()), near: newNeighbours(h, cfg.NotLocal)}
 	c.replay = host.NewSemaphore(h, maxReplayBytes)
+	c.ahead.limit = cfg.ReadBufferBytes
 	c.life, c.end = h.WithCancel(context.Background())
 	c.keeps = newKeeps(c.life, h)
 	cfg.Coalescer.Observe = func(answer *pb.ResultBatch) { c.workers.observe(answer.WorkersVersion) }

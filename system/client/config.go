@@ -14,6 +14,7 @@ const (
 	DefaultKeepAlive       = 30 * time.Second
 	DefaultWorkerListAge   = 2 * time.Second
 	DefaultReadaheadBytes  = 64 << 20
+	DefaultReadBufferBytes = 512 << 20
 	DefaultListPageEntries = 1000
 )
 
@@ -36,6 +37,9 @@ type Config struct {
 	ReadaheadBytes int64 // the largest range asked of a worker ahead of sequential reads
 	NotLocal       bool  // have workers on this machine send their bytes, too, instead of reading their files
 
+	// ReadBufferBytes bounds what all open files together hold ahead of their readers. Beyond it each has a page at most.
+	ReadBufferBytes int64
+
 	// KeepStatuses has Stat remember statuses which the leader has promised to tell changes of. They are as good as asked for each time. It is for processes
 	// that look at the same files again and again, such as mounts; changes that others make of those wait for this client to hear of them.
 	KeepStatuses bool
@@ -56,6 +60,7 @@ func (c Config) withDefaults() (Config, error) {
 	setDefault(&c.KeepAlive, DefaultKeepAlive)
 	setDefault(&c.WorkerListAge, DefaultWorkerListAge)
 	setDefault(&c.ReadaheadBytes, DefaultReadaheadBytes)
+	setDefault(&c.ReadBufferBytes, DefaultReadBufferBytes)
 	setDefault(&c.Coalescer.CallTimeout, c.Timeout)
 	if c.Name == "" {
 		c.Name = "forebay-client"

@@ -28,6 +28,11 @@ type Stats struct {
 	LocksAsked     int64 // changes of locks that a master was told; all others were decided here
 	LocksLost      int64 // times that all locks were lost, since the masters were out of reach
 	AccessesNoted  int64 // files that the masters are told of because they are read here without a worker's help
+
+	ReadBufferBytes     int64 // set aside now for what is read ahead, of Config.ReadBufferBytes
+	MostReadBufferBytes int64 // at any time so far
+	ReadaheadsRefused   int64 // for want of them
+	WriteBufferBytes    int64 // that writers keep now, to be sent again
 }
 
 // counters are the same as they are counted: one for all views of a client, without a lock.
@@ -38,7 +43,9 @@ type counters struct {
 // Stats returns the counts so far, of all views of this client. Each is read by itself: together they are no snapshot.
 func (c *Client) Stats() Stats {
 	s := &c.core.stats
+	held, most, refused := c.core.ahead.counts()
 	return Stats{
+		ReadBufferBytes: held, MostReadBufferBytes: most, ReadaheadsRefused: refused, WriteBufferBytes: c.core.replay.Held(),
 		BytesRead: s.bytesRead.Load(), BytesFromCache: s.bytesFromCache.Load(), BytesLocal: s.bytesLocal.Load(), BytesWritten: s.bytesWritten.Load(),
 		Failovers: s.failovers.Load(), CorruptChunks: s.corruptChunks.Load(),
 		StatusesAsked: s.statusesAsked.Load(), StatusesKept: s.statusesKept.Load(), LocksAsked: s.locksAsked.Load(), LocksLost: s.locksLost.Load(),

@@ -60,6 +60,7 @@
 // at the first, verifies each chunk, and goes on where it stopped at the next candidate when one fails. A round asks each
 // candidate once; between rounds it waits as every retry does, and finds the candidates anew. What no retry can help, such
 // as DataLost or Stale, ends it. Sequential reads keep one rangeReader open ahead of the position, over ranges that double.
+// Long ones are shared among a block's replicas in stripes (ahead.go). ReadRanges and long ReadAts ask several workers at once (ranges.go).
 //
 // # The life of a write
 //
@@ -108,7 +109,8 @@
 // each, 512 MiB in a process), holders of blocks remembered for an open file (about 4,096), candidates in a round (4 for
 // a block that any worker can fill), statuses that are kept (65,536 paths, of which any one goes for the next), retries (the
 // budget delays them, the caller's time ends them). At each bound callers wait, except that a writer that finds no room to keep
-// its bytes goes on without, and then a worker's death fails its file.
+// its bytes goes on without, and then a worker's death fails its file. Nor do readers wait at Config.ReadBufferBytes: they
+// go on without reading ahead. Stats shows both.
 //
 // # What to test a change with
 //

@@ -16,7 +16,7 @@ import (
 // each following one twice as long, up to Config.ReadaheadBytes or the block's end.
 const firstWindowBytes = dfs.PageSizeBytes
 
-// File is an open file: one version of its content. ReadAt and ReadRange may be called concurrently with everything
+// File is an open file: one version of its content. ReadAt, ReadRange and ReadRanges may be called concurrently with everything
 // else; Read, Seek and WriteTo share one position and wait for each other.
 //
 // Close must be called: until then a stream to a worker may be open, ahead of the position, with what its window holds.
@@ -43,6 +43,8 @@ type File struct {
 	pos    int64
 	window int64
 	ahead  *rangeReader // reads at pos, when pos is where the last read ended
+	// INV-2: stripes follow ahead without a gap, are of its content, and are dropped with it.
+	stripes []*rangeReader
 }
 
 // Open opens a complete file for reading, also through symbolic links: File.Status tells which it is. The file's reads end with ctx; see
@@ -170,6 +172,9 @@ func (f *File) readFrom(ctx context.Context, t *content, p []byte, offset int64)
 		}
 		if n == 0 {
 			if n = f.pattern.read(ctx, t, f.o.readType, p, at); n > 0 {
+				continue
+			}
+			if n = t.readLong(ctx, f.o.readType, p, at); n > 0 {
 				continue
 			}
 		}

@@ -34,6 +34,7 @@ type pattern struct {
 	content *content
 	stream  *rangeStream
 	more    []*pb.Range // not begun
+	taken   int64       // of the client's allowance, for stream
 
 	mu      sync.Mutex
 	last    int64 // where the last read began
@@ -164,6 +165,9 @@ func (p *pattern) open(ctx context.Context, t *content, readType dfs.ReadType, o
 	if err != nil {
 		return false
 	}
+	if p.taken = t.c.core.ahead.take(length * int64(len(ranges))); p.taken == 0 {
+		return false
+	}
 	foreseen := len(ranges) - 1
 	if step == length {
 		ranges = []*pb.Range{{Offset: offset, Length: length * int64(len(ranges))}}
@@ -171,6 +175,7 @@ func (p *pattern) open(ctx context.Context, t *content, readType dfs.ReadType, o
 	stream, err := t.c.core.openRange(p.ctx, candidates[0], &pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
 		ReadType: uint32(readType), More: ranges[1:]})
 	if err != nil {
+		t.c.core.ahead.give(&p.taken)
 		return false
 	}
 	p.content, p.stream, p.more = t, stream, ranges[1:]
@@ -184,6 +189,7 @@ func (p *pattern) open(ctx context.Context, t *content, readType dfs.ReadType, o
 func (p *pattern) drop() {
 	if p.stream != nil {
 		p.stream.close()
+		p.stream.c.ahead.give(&p.taken)
 		p.stream, p.content, p.more = nil, nil, nil
 	}
 	p.mu.Lock()

@@ -185,6 +185,7 @@ type rangeReader struct {
 	index    uint32 // of the block
 	next     int64  // file offset of the next byte to deliver
 	end      int64
+	taken    int64 // of the client's allowance, by one that reads ahead; until its end or release
 
 	stream     *rangeStream
 	candidates []*Worker // not yet asked in this round
@@ -243,6 +244,9 @@ func (r *rangeReader) copyTo(p []byte) int {
 func (r *rangeReader) consumed(n int) {
 	r.next += int64(n)
 	r.progress = r.progress || n > 0
+	if r.next >= r.end {
+		r.content.c.core.ahead.give(&r.taken)
+	}
 }
 
 // readFull fills p, whose length is at most what is left of the range.
@@ -276,9 +280,7 @@ func (r *rangeReader) open() error {
 		}
 		w := r.candidates[0]
 		r.candidates = r.candidates[1:]
-		stream, err := r.content.c.core.openRange(r.ctx, w, &pb.ReadRequest{
-			File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: uint32(r.readType), Prefetch: r.prefetch,
-		})
+		stream, err := r.content.c.core.openRange(r.ctx, w, r.request())
 		if err == nil {
 			r.stream = stream
 		} else if err := r.failed(w, err); err != nil {
@@ -286,6 +288,11 @@ func (r *rangeReader) open() error {
 		}
 	}
 	return nil
+}
+
+// request asks for what is left (INV-1).
+func (r *rangeReader) request() *pb.ReadRequest {
+	return &pb.ReadRequest{File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: uint32(r.readType), Prefetch: r.prefetch}
 }
 
 // nextRound finds the candidates anew. It waits first unless the search has just begun, so that rounds over a cluster that

@@ -128,9 +128,12 @@ func (f *File) look(t *content, wanted int64) {
 	if f.ahead != nil { // the window was read to its end: ask for a longer one
 		f.window = min(2*f.window, f.c.core.cfg.ReadaheadBytes)
 	}
-	f.dropAhead()
-	window := max(f.window, wanted)
-	f.ahead = t.newRangeReader(f.ctx, f.pos, f.pos+window, f.o.readType, window)
+	if f.ahead != nil && f.ahead.content == t {
+		f.ahead.release() // the stripes behind it go on
+	} else {
+		f.dropAhead()
+	}
+	f.ahead = f.readAhead(t, wanted)
 }
 
 // advance moves the position over n bytes of what peek returned. The caller holds turn.
@@ -147,7 +150,10 @@ func (f *File) advance(n int) {
 // What was received and not delivered is lost with it, and is asked for again if it is wanted.
 func (f *File) dropAhead() {
 	if f.ahead != nil {
-		f.ahead.close()
-		f.ahead = nil
+		f.ahead.release()
 	}
+	for _, r := range f.stripes {
+		r.release()
+	}
+	f.ahead, f.stripes = nil, nil
 }

@@ -202,6 +202,7 @@ type Client struct {
 	Timeout     time.Duration `yaml:"timeout" doc:"of operations that have no deadline of their own"`
 	KeepAlive   time.Duration `yaml:"keepalive" doc:"interval of a session's signs of life"`
 	ReadAhead   Size          `yaml:"readahead" doc:"largest range asked for ahead of a sequential reader"`
+	ReadBuffers Size          `yaml:"readbuffers" doc:"memory for what all open files of a process read ahead; 0: the default"`
 	Local       bool          `yaml:"local" doc:"read what a worker on this machine has from its files, without asking it for the bytes"`
 }
 
@@ -240,7 +241,7 @@ func Default() *Config {
 		},
 		Client: Client{
 			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable", WriteType: "CACHE_THROUGH",
-			Replication: Replication{Durable: 1}, Timeout: 30 * time.Second, KeepAlive: 30 * time.Second, ReadAhead: 64 << 20, Local: true,
+			Replication: Replication{Durable: 1}, Timeout: 30 * time.Second, KeepAlive: 30 * time.Second, ReadAhead: 64 << 20, ReadBuffers: 512 << 20, Local: true,
 		},
 	}
 }

@@ -185,7 +185,7 @@ func (a *app) connect() (*client.Client, error) {
 		Host: a.h, Masters: c.Masters, Identity: identity(c), Name: "forebay " + what + " on " + hostname,
 		Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType, WriteType: writeType,
 		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable), ReadaheadBytes: int64(c.ReadAhead), NotLocal: !c.Local,
-		KeepStatuses: a.mounts,
+		KeepStatuses: a.mounts, ReadBufferBytes: int64(c.ReadBuffers),
 	})
 	if other, set := consistencies[c.Consistency]; set && err == nil && !a.mounts { // POSIX rests on the leader's promises
 		a.client = a.client.Reading(other)

@@ -1,0 +1,194 @@
+package client_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"testing"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+// drawRanges are in no order and may overlap; some are empty, some reach or lie behind the end.
+func drawRanges(r *rand.Rand, n, size, longest int) []client.Range {
+	ranges := []client.Range{{Offset: int64(size - 1), Data: make([]byte, 9)}, {Offset: math.MaxInt64, Data: make([]byte, 9)}, {Offset: 5, N: 7}}
+	for range n {
+		ranges = append(ranges, client.Range{Offset: int64(r.IntN(size)), Data: make([]byte, 1+r.IntN(longest))})
+	}
+	return ranges
+}
+
+// readsRanges compares with bytes.Reader.
+func (c *cluster) readsRanges(f *client.File, data []byte, ranges []client.Range) {
+	c.t.Helper()
+	c.ok(f.ReadRanges(c.ctx, ranges))
+	for _, r := range ranges {
+		want := make([]byte, len(r.Data))
+		if n, _ := bytes.NewReader(data).ReadAt(want, r.Offset); r.N != n || !bytes.Equal(r.Data, want) {
+			c.t.Fatalf("%d bytes at %d: got %d, want %d, or other ones", len(r.Data), r.Offset, r.N, n)
+		}
+	}
+}
+
+// served sums up the workers' requests and bytes since it was last called.
+func (c *cluster) served() (requests, bytes, workers int) {
+	for _, w := range c.workers {
+		w.with(func() {
+			requests, bytes, workers = requests+w.asked, bytes+w.sent, workers+min(w.asked, 1)
+			w.asked, w.sent = 0, 0
+		})
+	}
+	return requests, bytes, workers
+}
+
+// opens opens /f until the test ends.
+func (c *cluster) opens(cl *client.Client, opts ...client.Option) *client.File {
+	f, err := cl.Open(c.ctx, "/f", opts...)
+	c.ok(err)
+	c.t.Cleanup(func() { _ = f.Close() })
+	return f
+}
+
+// replicated has a block of five stripes and a short one on both of two workers.
+func replicated(t *testing.T) (*cluster, []byte) {
+	c, data := newCluster(t, 2), content(3, 21<<20+77)
+	c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(19<<20), client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)))
+	return c, data
+}
+
+// TestReadRanges: a request for each worker, whichever blocks the ranges lie in or cross.
+func TestReadRanges(t *testing.T) {
+	c, data, r := newCluster(t, 3), content(1, 9<<20+5), rand.New(rand.NewPCG(1, 2))
+	c.ok(c.client.WriteFile(c.ctx, "/f", data))
+	f := c.opens(c.client)
+	for _, shape := range [][2]int{{0, 1}, {1000, 300}, {8, 5 << 20}} {
+		c.readsRanges(f, data, drawRanges(r, shape[0], len(data), shape[1]))
+		if requests, _, workers := c.served(); requests != workers {
+			t.Errorf("%d ranges: %d requests to %d workers", shape[0], requests, workers)
+		}
+	}
+	c.readsRanges(f, data, drawRanges(r, 5000, 1000, 10))
+	if requests, _, _ := c.served(); requests != 2 {
+		t.Errorf("more ranges than a request takes came in %d", requests)
+	}
+}
+
+// TestReadRangesHere: what lies on this machine is asked of nobody.
+func TestReadRangesHere(t *testing.T) {
+	c, _, f, data := hereFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
+	c.readsRanges(f, data, drawRanges(rand.New(rand.NewPCG(1, 2)), 30, len(data), 300_000))
+	if requests, _, _ := c.served(); requests != 0 {
+		t.Errorf("%d requests", requests)
+	}
+}
+
+// TestReadRangesRefused: errors have their kinds, and leave no range looking filled.
+func TestReadRangesRefused(t *testing.T) {
+	c, f, _ := remoteFile(t, 1, 100)
+	c.ok(f.ReadRanges(c.ctx, nil))
+	ranges := []client.Range{{Data: make([]byte, 5), N: 5}, {Offset: -1}}
+	c.wants(dfs.InvalidArgument, f.ReadRanges(c.ctx, ranges))
+	ended, end := context.WithCancel(c.ctx)
+	end()
+	c.wants(dfs.Canceled, f.ReadRanges(ended, ranges[:1]))
+	c.workers[0].with(func() { c.workers[0].damage = 100 })
+	c.wants(dfs.Corrupted, f.ReadRanges(c.ctx, ranges[:1]))
+	c.ok(f.Close())
+	c.wants(dfs.InvalidArgument, f.ReadRanges(c.ctx, ranges[:1]))
+	if ranges[0].N != 0 {
+		t.Errorf("N is %d", ranges[0].N)
+	}
+}
+
+// TestReadRangesOfOneVersion: when half of a version is gone, a file that has given nothing out reads all of the next one, and another is Stale.
+func TestReadRangesOfOneVersion(t *testing.T) {
+	c, through := newCluster(t, 1), client.WithWriteType(dfs.WriteCacheThrough)
+	first, second := content(1, 2*blockBytes), content(2, 2*blockBytes-9)
+	both := func() []client.Range {
+		return []client.Range{{Data: make([]byte, 50)}, {Offset: 2*blockBytes - 50, Data: make([]byte, 50)}}
+	}
+	c.ok(c.client.WriteFile(c.ctx, "/f", first, through))
+	fresh, used := c.opens(c.client), c.opens(c.client)
+	c.readsRanges(used, first, both())
+	c.ok(c.client.WriteFile(c.ctx, "/f", second, through))
+	c.workers[0].with(func() { delete(c.workers[0].blocks, dfs.BlockID{File: used.Status().File(), Index: 1}) })
+	c.readsRanges(fresh, second, both())
+	c.wants(dfs.Stale, used.ReadRanges(c.ctx, both()))
+}
+
+// longReads are the ways to read all of a file.
+var longReads = map[string]func(f *client.File, p []byte) error{
+	"ReadAt":  func(f *client.File, p []byte) error { _, err := f.ReadAt(p, 0); return err },
+	"Read":    func(f *client.File, p []byte) error { _, err := io.ReadFull(f, p); return err },
+	"WriteTo": func(f *client.File, p []byte) error { _, err := f.WriteTo(bytes.NewBuffer(p[:0])); return err },
+	"ReadRanges": func(f *client.File, p []byte) error {
+		return f.ReadRanges(context.Background(), []client.Range{{Data: p}})
+	},
+}
+
+// readsLong reads by a client that suspects nobody yet.
+func (c *cluster) readsLong(way string, data []byte) client.Stats {
+	c.t.Helper()
+	cl, got := c.newClient(c.address), make([]byte, len(data))
+	if err := longReads[way](c.opens(cl), got); err != nil || !bytes.Equal(got, data) || cl.Stats().ReadBufferBytes != 0 {
+		c.t.Fatalf("%s: wrong bytes, or buffers are held at the end: %v, %+v", way, err, cl.Stats())
+	}
+	return cl.Stats()
+}
+
+// TestReplicasInParallel: neither worker sends a byte before both are asked, and no byte is sent twice.
+func TestReplicasInParallel(t *testing.T) {
+	c, data := replicated(t)
+	for way := range longReads {
+		var asked sync.WaitGroup
+		for _, w := range c.workers {
+			asked.Add(1)
+			w.with(func() { w.stall = sync.OnceFunc(func() { asked.Done(); asked.Wait() }) })
+		}
+		stats := c.readsLong(way, data)
+		if _, sent, _ := c.served(); sent != len(data) || stats.Failovers != 0 {
+			t.Fatalf("%s: %d bytes sent for %d, %d failovers", way, sent, len(data), stats.Failovers)
+		}
+	}
+}
+
+// TestReplicaFails: whichever it is and however it fails, the other one has its stripes.
+func TestReplicaFails(t *testing.T) {
+	c, data := replicated(t)
+	for way := range longReads {
+		for _, w := range c.workers {
+			for kind, good := range map[dfs.Kind]int{dfs.Unavailable: 2, dfs.Corrupted: 0} {
+				w.with(func() {
+					w.fault = func(*memWorker, string) error {
+						if good--; good < 0 {
+							return dfs.Errorf(kind, "read", "", "as the test wants")
+						}
+						return nil
+					}
+				})
+				c.readsLong(way, data)
+			}
+			w.with(func() { w.fault = nil })
+		}
+	}
+}
+
+// TestReplicasOfPersisted: no more workers fetch a block from the under store than are to have it.
+func TestReplicasOfPersisted(t *testing.T) {
+	data := content(4, 16<<20)
+	for least, want := range []int{1, 1, 2} {
+		c := newCluster(t, 3)
+		c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(16<<20), client.WithWriteType(dfs.WriteThrough), client.WithReplication(int32(least), 0)))
+		for way := range longReads {
+			c.readsLong(way, data)
+		}
+		if _, _, workers := c.served(); workers != want {
+			t.Errorf("at least %d copies: %d workers were asked", least, workers)
+		}
+	}
+}
