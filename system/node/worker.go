@@ -169,7 +169,7 @@ func ReadRemote(c *client.Client) func(ctx context.Context, ref *proto.FileRef, 
 			ID: dfs.InodeID(ref.Inode), Version: ref.Version, Length: ref.Length, BlockSize: ref.BlockSize, Completed: true,
 			Persist: dfs.NotPersisted, MountID: dfs.MountID(ref.MountId), UfsPath: ref.UfsPath, Path: dfs.Path("/" + ref.UfsPath),
 		}
-		f, err := c.OpenStatus(ctx, status)
+		f, err := c.OpenStatus(ctx, status, client.WithThisVersion()) // and never what lies at the made-up path
 		if err != nil {
 			return nil, err
 		}
