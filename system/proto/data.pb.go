@@ -348,9 +348,10 @@ type WriteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Header        *WriteHeader           `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Cache         bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`   // keep this chunk in the worker's store
-	Crc32C        uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // of data
-	Last          bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // the write is whole: commit it. A stream that ends without it is dropped.
+	Cache         bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`         // keep this chunk in the worker's store
+	Crc32C        uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"`       // of data
+	Last          bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`           // the write is whole: commit it. A stream that ends without it is dropped.
+	Unchanged     bool                   `protobuf:"varint,6,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // in place of data: the whole page at offset of the former version, which must have crc32c
 	Data          []byte                 `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -421,6 +422,13 @@ func (x *WriteRequest) GetLast() bool {
 	return false
 }
 
+func (x *WriteRequest) GetUnchanged() bool {
+	if x != nil {
+		return x.Unchanged
+	}
+	return false
+}
+
 func (x *WriteRequest) GetData() []byte {
 	if x != nil {
 		return x.Data
@@ -434,6 +442,8 @@ type WriteHeader struct {
 	ToUfs         bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // stream everything to the under store, visible at the commit
 	WriteType     uint32                 `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3" json:"write_type,omitempty"`
 	Mode          uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
+	FormerVersion uint32                 `protobuf:"varint,5,opt,name=former_version,json=formerVersion,proto3" json:"former_version,omitempty"` // of Rewrite: of the same inode, with the same block size
+	FormerLength  int64                  `protobuf:"varint,6,opt,name=former_length,json=formerLength,proto3" json:"former_length,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -492,6 +502,20 @@ func (x *WriteHeader) GetWriteType() uint32 {
 func (x *WriteHeader) GetMode() uint32 {
 	if x != nil {
 		return x.Mode
+	}
+	return 0
+}
+
+func (x *WriteHeader) GetFormerVersion() uint32 {
+	if x != nil {
+		return x.FormerVersion
+	}
+	return 0
+}
+
+func (x *WriteHeader) GetFormerLength() int64 {
+	if x != nil {
+		return x.FormerLength
 	}
 	return 0
 }
@@ -1241,20 +1265,23 @@ const file_data_proto_rawDesc = "" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
 	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xad\x01\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xcb\x01\n" +
 	"\fWriteRequest\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
 	"\x05cache\x18\x03 \x01(\bR\x05cache\x12\x16\n" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04last\x18\x05 \x01(\bR\x04last\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\x80\x01\n" +
+	"\x04last\x18\x05 \x01(\bR\x04last\x12\x1c\n" +
+	"\tunchanged\x18\x06 \x01(\bR\tunchanged\x12\x12\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xcc\x01\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x12\x1d\n" +
 	"\n" +
 	"write_type\x18\x03 \x01(\rR\twriteType\x12\x12\n" +
-	"\x04mode\x18\x04 \x01(\rR\x04mode\"a\n" +
+	"\x04mode\x18\x04 \x01(\rR\x04mode\x12%\n" +
+	"\x0eformer_version\x18\x05 \x01(\rR\rformerVersion\x12#\n" +
+	"\rformer_length\x18\x06 \x01(\x03R\fformerLength\"a\n" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\tR\vfingerprint\x12\x16\n" +
@@ -1309,10 +1336,11 @@ const file_data_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\bR\tdirectory\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12 \n" +
-	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint2\xf5\x02\n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint2\xb7\x03\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12>\n" +
-	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12<\n" +
+	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12@\n" +
+	"\aRewrite\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12<\n" +
 	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x129\n" +
 	"\x04Look\x12\x17.forebay.v1.LookRequest\x1a\x18.forebay.v1.LookResponse\x12<\n" +
 	"\x05Local\x12\x18.forebay.v1.LocalRequest\x1a\x19.forebay.v1.LocalResponse\x129\n" +
@@ -1368,18 +1396,20 @@ var file_data_proto_depIdxs = []int32{
 	15, // 13: forebay.v1.LookResponse.entries:type_name -> forebay.v1.StoreEntry
 	1,  // 14: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
 	4,  // 15: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	7,  // 16: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	13, // 17: forebay.v1.Data.Look:input_type -> forebay.v1.LookRequest
-	9,  // 18: forebay.v1.Data.Local:input_type -> forebay.v1.LocalRequest
-	11, // 19: forebay.v1.Data.Keep:input_type -> forebay.v1.KeepRequest
-	3,  // 20: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	6,  // 21: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	8,  // 22: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	14, // 23: forebay.v1.Data.Look:output_type -> forebay.v1.LookResponse
-	10, // 24: forebay.v1.Data.Local:output_type -> forebay.v1.LocalResponse
-	12, // 25: forebay.v1.Data.Keep:output_type -> forebay.v1.KeepResponse
-	20, // [20:26] is the sub-list for method output_type
-	14, // [14:20] is the sub-list for method input_type
+	4,  // 16: forebay.v1.Data.Rewrite:input_type -> forebay.v1.WriteRequest
+	7,  // 17: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	13, // 18: forebay.v1.Data.Look:input_type -> forebay.v1.LookRequest
+	9,  // 19: forebay.v1.Data.Local:input_type -> forebay.v1.LocalRequest
+	11, // 20: forebay.v1.Data.Keep:input_type -> forebay.v1.KeepRequest
+	3,  // 21: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	6,  // 22: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	6,  // 23: forebay.v1.Data.Rewrite:output_type -> forebay.v1.WriteResponse
+	8,  // 24: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	14, // 25: forebay.v1.Data.Look:output_type -> forebay.v1.LookResponse
+	10, // 26: forebay.v1.Data.Local:output_type -> forebay.v1.LocalResponse
+	12, // 27: forebay.v1.Data.Keep:output_type -> forebay.v1.KeepResponse
+	21, // [21:28] is the sub-list for method output_type
+	14, // [14:21] is the sub-list for method input_type
 	14, // [14:14] is the sub-list for extension type_name
 	14, // [14:14] is the sub-list for extension extendee
 	0,  // [0:14] is the sub-list for field type_name

@@ -19,12 +19,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Data_Read_FullMethodName  = "/forebay.v1.Data/Read"
-	Data_Write_FullMethodName = "/forebay.v1.Data/Write"
-	Data_Check_FullMethodName = "/forebay.v1.Data/Check"
-	Data_Look_FullMethodName  = "/forebay.v1.Data/Look"
-	Data_Local_FullMethodName = "/forebay.v1.Data/Local"
-	Data_Keep_FullMethodName  = "/forebay.v1.Data/Keep"
+	Data_Read_FullMethodName    = "/forebay.v1.Data/Read"
+	Data_Write_FullMethodName   = "/forebay.v1.Data/Write"
+	Data_Rewrite_FullMethodName = "/forebay.v1.Data/Rewrite"
+	Data_Check_FullMethodName   = "/forebay.v1.Data/Check"
+	Data_Look_FullMethodName    = "/forebay.v1.Data/Look"
+	Data_Local_FullMethodName   = "/forebay.v1.Data/Local"
+	Data_Keep_FullMethodName    = "/forebay.v1.Data/Keep"
 )
 
 // DataClient is the client API for Data service.
@@ -35,6 +36,8 @@ const (
 type DataClient interface {
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error)
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
+	// Rewrite is Write with chunks that may be unchanged. It has a name of its own so that workers which would pass over those refuse it.
+	Rewrite(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// Look tells what an under store has, past the namespace, for those who compare the two.
 	Look(ctx context.Context, in *LookRequest, opts ...grpc.CallOption) (*LookResponse, error)
@@ -84,6 +87,19 @@ func (c *dataClient) Write(ctx context.Context, opts ...grpc.CallOption) (grpc.C
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_WriteClient = grpc.ClientStreamingClient[WriteRequest, WriteResponse]
 
+func (c *dataClient) Rewrite(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[2], Data_Rewrite_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WriteRequest, WriteResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_RewriteClient = grpc.ClientStreamingClient[WriteRequest, WriteResponse]
+
 func (c *dataClient) Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CheckResponse)
@@ -132,6 +148,8 @@ func (c *dataClient) Keep(ctx context.Context, in *KeepRequest, opts ...grpc.Cal
 type DataServer interface {
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
+	// Rewrite is Write with chunks that may be unchanged. It has a name of its own so that workers which would pass over those refuse it.
+	Rewrite(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
 	// Look tells what an under store has, past the namespace, for those who compare the two.
 	Look(context.Context, *LookRequest) (*LookResponse, error)
@@ -154,6 +172,9 @@ func (UnimplementedDataServer) Read(*ReadRequest, grpc.ServerStreamingServer[Rea
 }
 func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
 	return status.Error(codes.Unimplemented, "method Write not implemented")
+}
+func (UnimplementedDataServer) Rewrite(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
+	return status.Error(codes.Unimplemented, "method Rewrite not implemented")
 }
 func (UnimplementedDataServer) Check(context.Context, *CheckRequest) (*CheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Check not implemented")
@@ -205,6 +226,13 @@ func _Data_Write_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_WriteServer = grpc.ClientStreamingServer[WriteRequest, WriteResponse]
+
+func _Data_Rewrite_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(DataServer).Rewrite(&grpc.GenericServerStream[WriteRequest, WriteResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_RewriteServer = grpc.ClientStreamingServer[WriteRequest, WriteResponse]
 
 func _Data_Check_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CheckRequest)
@@ -311,6 +339,11 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Write",
 			Handler:       _Data_Write_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Rewrite",
+			Handler:       _Data_Rewrite_Handler,
 			ClientStreams: true,
 		},
 	},

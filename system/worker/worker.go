@@ -153,6 +153,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Fetch.Store, c.Fetch.Mount, c.Fetch.Logger = w.store, w.mounts.get, w.log
 	w.fetcher = fetch.New(h, c.Fetch)
 	c.Data.Store, c.Data.Fetcher, c.Data.Mount, c.Data.Logger = w.store, w.fetcher, w.mounts.get, w.log
+	c.Data.ReadRemote = c.ReadRemote
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
 	return w, nil

@@ -5,6 +5,7 @@ package dataserver
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"sync/atomic"
 
@@ -30,8 +31,10 @@ type Config struct {
 	Store   *blockstore.Store
 	Fetcher *fetch.Fetcher
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
+	// ReadRemote reads what other workers hold, for unchanged pages of a new version; nil: only those held here can be had.
+	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
 	// MaxReads and MaxWrites bound the streams served at a time; 4096 and 512. A read holds at most a few pages of
-	// memory, a write two and what its under store's writer buffers. Over the bound a stream waits for its turn.
+	// memory, a write two and what its under store's writer, or its read from another worker, buffers. Over the bound a stream waits for its turn.
 	MaxReads, MaxWrites int64
 	Logger              *slog.Logger
 }

@@ -55,10 +55,13 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		if err := stream.RecvMsg(page); err != nil {
 			return nil, ended(err, u.name)
 		}
-		if len(page.Data) > 0 {
-			if err := u.take(ctx, page.WriteRequest); err != nil {
-				return nil, err
-			}
+		if page.Unchanged {
+			err = u.takeFormer(ctx, page.WriteRequest)
+		} else if len(page.Data) > 0 {
+			err = u.take(ctx, page.WriteRequest)
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
 	return u.commit(ctx)
@@ -87,6 +90,7 @@ type upload struct {
 	ufs      ufs.Writer         // nil without to_ufs
 	received int64
 	next     int64 // with to_ufs: the offset that must come
+	peer     peerRead
 }
 
 // begin checks the header and opens what the write goes to. With an error nothing is left open.
@@ -208,6 +212,7 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 // abort drops what was not committed.
 // It takes no context: it also cleans up after one that has ended.
 func (u *upload) abort() {
+	u.peer.close()
 	if u.cache != nil {
 		u.cache.Abort()
 	}
