@@ -99,6 +99,8 @@ type options struct {
 	exact       bool
 	access      bool
 	checks      *Checks
+	former      *Digests
+	digests     bool
 }
 
 // Option changes one setting of one call; those that a call has no use for are ignored by it.

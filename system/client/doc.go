@@ -40,7 +40,7 @@
 //
 // A Writer's file becomes visible at Close, which returns once the data is where its write type wants it. A worker's
 // death is survived as long as the bytes that it had not yet acknowledged, at most one block of at most 64 MiB, are
-// still buffered.
+// still buffered. WithFormer leaves out the pages that the version before has (digests.go).
 //
 // # The life of an operation
 //
