@@ -43,6 +43,8 @@ type content struct {
 	loan                *loan         // what the kernel reads by itself; nil: it asks
 
 	pages pages // of a data set's file
+
+	digests *client.Digests // of the version that the copy was made from, or sent as; nil: all of it is sent
 }
 
 // open notes a handle that the kernel will read through. keep says whether the pages that it has are right; else it drops them while it makes the
@@ -284,6 +286,7 @@ func (c *content) stage(ctx context.Context, f *fileSystem, keep int64) error {
 		_ = f.staging.resize(keep, 0)
 		return err
 	}
+	c.digests = f.c.DigestsOf(c.status, io.NewSectionReader(local, 0, keep))
 	// A status may be in others' hands, and resized changes its own in place.
 	s := *c.status
 	s.Length = keep
@@ -410,9 +413,14 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 	if err == nil {
 		err = c.settle(ctx, f, n) // the locks may have been lost while the bytes travelled
 	}
-	if err := w.CloseWithError(err); err != nil {
+	if err := w.CloseWithError(err); w.NeedsAll() {
+		f.o.Log.Debug("unchanged pages could not be left out: the whole file is sent", "file", path, "error", err)
+		c.digests = nil
+		return c.sendLocked(ctx, f, n)
+	} else if err != nil {
 		return err
 	}
+	c.digests = w.Digests()
 	c.dirty, c.doubted = false, false
 	c.copies.Add(1)
 	// The kernel has written the same bytes into its pages as into the copy. They are the new version's, if they were
@@ -468,7 +476,7 @@ func (c *content) begins(ctx context.Context, f *fileSystem, n *node) (*client.W
 			}
 			return nil, "", err
 		}
-		o := []client.Option{client.WithMode(c.status.Mode | ownerWrites), client.WithModTime(c.status.ModTime)}
+		o := []client.Option{client.WithMode(c.status.Mode | ownerWrites), client.WithModTime(c.status.ModTime), client.WithFormer(c.digests.Of(c.status.File()))}
 		if !moved {
 			o = append(o, client.WithOverwrite())
 		}
@@ -529,6 +537,7 @@ func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 		return
 	}
 	c.closeRemote()
+	c.digests = nil
 	if c.loan != nil {
 		c.loan.rest()
 	}
