@@ -49,6 +49,7 @@ type Target struct {
 	Daemons []int
 
 	ours bool // a mount of the cluster
+	once bool // measured in run 1 alone: it would take longer than all others together
 }
 
 const (
@@ -121,6 +122,9 @@ func (b *bench) rounds(ctx context.Context, servers []server) error {
 	}
 	for run := range b.cfg.Runs + 1 {
 		for _, t := range targets {
+			if t.once && run != 1 {
+				continue
+			}
 			if err := b.round(ctx, t, run); err != nil {
 				return fmt.Errorf("%s: %w", t.Name, err)
 			}
@@ -137,6 +141,9 @@ func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 	servers := append([]server{general}, others...)
 	for run := 1; run <= b.cfg.Runs; run++ {
 		for _, s := range servers {
+			if s.once && run != 1 {
+				continue
+			}
 			if err := b.uncached(ctx, s, run); err != nil {
 				return err
 			}
@@ -236,6 +243,11 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 		{"read 4 KiB at random, warm", func() (int64, int64, error) { return b.readRandom(large) }},
 		{"stat", func() (int64, int64, error) { return b.stat(small) }},
 		{"list with attributes", func() (int64, int64, error) { return b.list(small) }},
+	}
+	if run == 0 && t.Name == general.name { // fills the worker: passthrough begins when a file was read from there once
+		if _, _, err := b.readLarge(large); err != nil {
+			return err
+		}
 	}
 	if err := b.evict(small, large); err != nil {
 		return err
@@ -342,7 +354,7 @@ func (b *bench) readLarge(path string) (ops, size int64, err error) {
 	return 1, int64(len(b.large)), same(path, b.large)
 }
 
-// readRandom reads pieces at places that are the same in every run.
+// readRandom reads pieces at places that are the same in every run, for a second at most.
 func (b *bench) readRandom(path string) (ops, size int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -351,13 +363,13 @@ func (b *bench) readRandom(path string) (ops, size int64, err error) {
 	defer f.Close()
 	r, room := rand.New(rand.NewPCG(5, 6)), make([]byte, pieceBytes)
 	reads := int64(len(b.large) / pieceBytes / 8)
-	for range reads {
+	for begin := time.Now(); ops < reads && (ops%256 != 0 || time.Since(begin) < time.Second); ops++ {
 		at := r.Int64N(int64(len(b.large) - pieceBytes))
 		if _, err := f.ReadAt(room, at); err != nil || !bytes.Equal(room, b.large[at:at+pieceBytes]) {
 			return 0, 0, fmt.Errorf("%s differs from the original at %d: %w", path, at, err)
 		}
 	}
-	return reads, reads * pieceBytes, nil
+	return ops, ops * pieceBytes, nil
 }
 
 // list reads the directory with what stat would tell of each file, as `ls -l` does.

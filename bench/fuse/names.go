@@ -62,7 +62,7 @@ func (b *bench) names(ctx context.Context, t Target, run, dirs int, layout strin
 	}
 	n := b.cfg.Names
 	if run == 0 { // there is no cache to fill
-		n = min(n, 100)
+		n = min(n, threads)
 	}
 	for _, s := range storms {
 		err := b.storm(ctx, t, s.name+layout, run, func() (int64, int64, error) {

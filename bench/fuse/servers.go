@@ -24,6 +24,7 @@ type server struct {
 	flags    []string // of forebay mount; or
 	command  []string // of another daemon, which gets the folder to serve and the mount point
 	readOnly bool
+	once     bool // see Target
 }
 
 // ours are the mounts of the cluster. Passthrough changes reads alone, so names are not measured twice.
@@ -44,8 +45,8 @@ func (cfg Config) others() (all []server) {
 	} else if _, err := exec.LookPath("fusermount3"); err != nil {
 		cfg.Rec.Note("rclone was not measured: it mounts by fusermount3, which is not on the PATH: install fuse3")
 	} else {
-		all = append(all, server{name: "rclone", command: []string{cfg.Rclone, "mount", "--config", os.DevNull}})
-		cfg.Rec.Note("rclone: a mount of the local folder, with its defaults")
+		all = append(all, server{name: "rclone", once: true, command: []string{cfg.Rclone, "mount", "--config", os.DevNull}})
+		cfg.Rec.Note("rclone: a mount of the local folder, with its defaults; one run, without a warm-up")
 	}
 	return all
 }
@@ -104,7 +105,7 @@ func (s server) start(ctx context.Context, source, point string) (Target, func()
 		said, _ := os.ReadFile(log.Name())
 		return Target{}, nil, fmt.Errorf("%s did not mount %s; it said: %s", s.name, point, bytes.TrimSpace(said))
 	}
-	return Target{Name: s.name, Dir: point, Daemons: []int{cmd.Process.Pid}}, end, nil
+	return Target{Name: s.name, Dir: point, Daemons: []int{cmd.Process.Pid}, once: s.once}, end, nil
 }
 
 func mounted(point string) bool {

@@ -61,12 +61,12 @@ and the daemons of what is measured. The machine must let this process mount.`,
 	binaryFlag(cmd, &cfg.Binary)
 	cmd.Flags().StringVar(&out, "out", "", "folder to write the manifest, raw data and table into (default: print only)")
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "counted runs of each measurement, after one to warm up")
-	cmd.Flags().IntVar(&cfg.Files, "files", 4000, "files of 100 KiB in the data set")
+	cmd.Flags().IntVar(&cfg.Files, "files", 2000, "files of 100 KiB in the data set")
 	cmd.Flags().StringArrayVar(&peers, "peer", nil, "measure `NAME=PATH` as well: a mounted folder, which gets a copy of the data set")
 	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil, "count the CPU time of a process for a peer: `NAME=PID`, once for each of its daemons")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "of the cluster")
-	cmd.Flags().IntVar(&cfg.Names, "names", 1000, "files that each storm creates, renames or removes")
-	cmd.Flags().IntVar(&cfg.Entries, "entries", 100_000, "of the huge directory; 0: none")
+	cmd.Flags().IntVar(&cfg.Names, "names", 300, "files that each storm creates, renames or removes")
+	cmd.Flags().IntVar(&cfg.Entries, "entries", 50_000, "of the huge directory; 0: none")
 	cmd.Flags().StringVar(&cfg.Rclone, "rclone", "", "measure a mount by this `program` as well; it needs fusermount3")
 	return cmd
 }
