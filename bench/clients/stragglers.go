@@ -24,6 +24,9 @@ const (
 
 // besideStragglers is the phase at a pace once more, so that the two can be compared. Slow clients share the others' connections. Dead ones
 // have gone as a machine does that loses power: the servers are not told.
+//
+// They are no members: what they wait for is in no quantile. They are made before the phase begins, so that its CPU time is that of bearing
+// them. The dead die one after the other meanwhile, and only the last ones still have a lease that a change must wait for.
 func (f *fleet) besideStragglers() (Phase, error) {
 	long := bytes.Repeat(content(0), longBytes/fileBytes)
 	if err := f.all[0].c.WriteFile(f.ctx, longPath, long, client.WithWriteType(dfs.WriteMustCache)); err != nil {
@@ -88,6 +91,7 @@ func halfWay(ctx context.Context, c *client.Client, path dfs.Path) (*client.File
 }
 
 // sip reads 4 KiB a second of each file until ctx ends. Slow clients must be served rightly, too.
+// They are behind the first page when it begins, and it ends before their files do.
 func sip(ctx context.Context, files []*client.File) error {
 	got, want := make([]byte, fileBytes), content(0)
 	for left := (longBytes - dfs.PageSizeBytes) / fileBytes; left > 0 && ctx.Err() == nil; left-- {
@@ -102,6 +106,8 @@ func sip(ctx context.Context, files []*client.File) error {
 }
 
 // wire is a host whose connections pass through this process. Once it is cut they stay open and carry nothing.
+// To close a client would not do: the servers would hear of it and free everything at once.
+// One thing is unlike a dead machine: this kernel goes on acknowledging, so that gRPC's pings find it out and not TCP.
 type wire struct {
 	host.Host
 	cut atomic.Bool
@@ -120,6 +126,7 @@ func (w *wire) Dial(target string) (host.Conn, error) {
 }
 
 // before gives an address that leads to target, for one connection.
+// A client that connects again is refused, and so cannot come back to life.
 func (w *wire) before(target string) (string, error) {
 	far, err := net.Dial("tcp", target)
 	if err != nil {

@@ -1,15 +1,19 @@
 package clients
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // TestStragglers: the master has a watch for each subscriber; the servers do not know that the dead are dead; and all others are served beside them.
@@ -68,5 +72,31 @@ func TestWire(t *testing.T) {
 	w.close()
 	if err := hears(time.Minute); !errors.Is(err, io.EOF) {
 		t.Errorf("without the wire: %v", err)
+	}
+}
+
+// TestSip: a slow client that gets wrong bytes, or none, fails the phase; the phase's own end does not.
+func TestSip(t *testing.T) {
+	c, _ := benchtest.Embedded(t)
+	if _, err := halfWay(t.Context(), c, "/unfinished"); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("a straggler without its file: %v", err)
+	}
+	ended, end := context.WithCancel(t.Context())
+	end()
+	for _, data := range [][]byte{content(1), content(0)[:9], nil} {
+		if err := c.WriteFile(t.Context(), longPath, data); err != nil {
+			t.Fatal(err)
+		}
+		f, err := c.Open(t.Context(), longPath)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		if err := sip(t.Context(), []*client.File{f}); err == nil || !strings.Contains(err.Error(), "slow client 0") {
+			t.Errorf("%d bytes: %v", len(data), err)
+		}
+		if err := sip(ended, []*client.File{f}); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -30,6 +30,7 @@ func (b *bench) uncached(ctx context.Context, s server, run int) error {
 }
 
 // cold reads what only the under store's disk has. For the local disk that is the row "evicted".
+// The masters still know the files: it is the bytes that are cold. No other mount runs by now, which could have a file lent.
 func (b *bench) cold(ctx context.Context, s server, run int) error {
 	if err := b.free(ctx); err != nil {
 		return err
@@ -42,6 +43,22 @@ func (b *bench) cold(ctx context.Context, s server, run int) error {
 			return err
 		}
 		return b.measure(t, coldLarge, run, func() (int64, int64, error) { return b.readLarge(filepath.Join(t.Dir, "large")) })
+	})
+}
+
+// load fills the worker before any mount asks it. A mount that has found nothing there reads by streams for its next thousand requests, and
+// lends the kernel only what it has read from the worker's files: the first counted run would be one without passthrough.
+func (b *bench) load(ctx context.Context) error {
+	return shared(b.cfg.Files+1, threads, func(i int) error {
+		path := dfs.Path("/large")
+		if i > 0 {
+			path = dfs.Path("/small/" + name(i-1))
+		}
+		s, err := b.client.Stat(ctx, path)
+		if err == nil {
+			_, err = b.client.Cache(ctx, s, 1)
+		}
+		return err
 	})
 }
 
@@ -100,6 +117,7 @@ func (b *bench) listings(ctx context.Context, servers []server) error {
 }
 
 // listHuge notes the daemon's memory on the way: if that is constant, the second half of the listing adds nothing.
+// The kernel remembers the entries that come with attributes until it needs the memory, and a daemon has to keep a node for each of those.
 func (b *bench) listHuge(t Target) error {
 	dir := filepath.Join(t.Dir, "huge")
 	if t.ours {

@@ -4,6 +4,21 @@
 //
 // The figure to look at is CPU time for each operation, summed over this process and the target's daemons: rates on a shared machine
 // are noise, and a server that works elsewhere is not free. Bytes are compared with the originals on the way.
+//
+// # Who has the bytes
+//
+//   - warm: the kernel, if the daemon lets it keep pages from one open to the next.
+//   - evicted: the kernel has dropped the mount's pages. Those of the files behind it stay, the worker's or the served folder's, so
+//     that the local disk alone really goes to the disk. With passthrough a mount has no pages of its own to drop.
+//   - first epoch: the worker; the mount is new.
+//   - cold: the under store's disk, and nobody else.
+//
+// # What the figures include
+//
+// Masters and the worker use some CPU time while idle, for heartbeats and the scrub. It is in all rows of our mounts, and weighs most
+// in those that wait: "until persisted" of a few names is mostly the pause for which the master leaves a new file alone.
+// Renames and removals are of files that the under store has by then, which is the dear case.
+// Work that the kernel does in threads of its own, such as writing back, is in no row of any target.
 package fuse
 
 import (
@@ -88,6 +103,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer b.client.Close()
 	cfg.Rec.Note("%d masters, %d small files, %d names in a storm, %d threads", cfg.Masters, cfg.Files, cfg.Names, threads)
+	if err := b.load(ctx); err != nil {
+		return err
+	}
 	others := cfg.others()
 	if err := b.rounds(ctx, slices.Concat(ours, others)); err != nil {
 		return err
@@ -98,6 +116,7 @@ func Run(ctx context.Context, cfg Config) error {
 // capacityBytes is so much that nothing is evicted, and that the large file may be lent to the kernel, which half of a tier may.
 func (cfg Config) capacityBytes() int64 { return 3 * (int64(largeBytes) + int64(cfg.Files)*smallBytes) }
 
+// native is the under store's own folder: the same disk and files, without a daemon.
 func (b *bench) native() Target { return Target{Name: "native", Dir: b.under} }
 
 // rounds has the targets take turns, so that a change of the machine's speed meets all of them.
@@ -147,9 +166,12 @@ func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 			if err := b.uncached(ctx, s, run); err != nil {
 				return err
 			}
-			if err := b.cold(ctx, s, run); err != nil {
-				return err
-			}
+		}
+	}
+	b.cfg.Rec.Note("cold reads and the huge listing have one run")
+	for _, s := range servers {
+		if err := b.cold(ctx, s, 1); err != nil {
+			return err
 		}
 	}
 	return b.listings(ctx, append(servers, dataset))
@@ -244,11 +266,6 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 		{"stat", func() (int64, int64, error) { return b.stat(small) }},
 		{"list with attributes", func() (int64, int64, error) { return b.list(small) }},
 	}
-	if run == 0 && t.Name == general.name { // fills the worker: passthrough begins when a file was read from there once
-		if _, _, err := b.readLarge(large); err != nil {
-			return err
-		}
-	}
 	if err := b.evict(small, large); err != nil {
 		return err
 	}
@@ -281,6 +298,7 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 type work func() (ops, size int64, err error)
 
 // measure records one run, unless it is the warm-up (run 0).
+// Calls may nest: the outer row then includes the inner one.
 func (b *bench) measure(t Target, name string, run int, do work) error {
 	before, err := t.cpu()
 	if err != nil {
@@ -298,6 +316,7 @@ func (b *bench) measure(t Target, name string, run int, do work) error {
 	return err
 }
 
+// stat asks by name, without a listing, which would bring the attributes along.
 func (b *bench) stat(dir string) (ops, size int64, err error) {
 	return b.each(dir, func(path string) error { _, err := os.Stat(path); return err })
 }

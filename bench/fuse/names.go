@@ -89,6 +89,7 @@ func (b *bench) storm(ctx context.Context, t Target, name string, run int, do wo
 }
 
 // drain waits until the under store has all that it is to get.
+// The question costs the leader a page of its queue, which is counted with the rest.
 func (b *bench) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -101,6 +102,7 @@ func (b *bench) drain(ctx context.Context) error {
 }
 
 // shared does n things by so many threads, of which thread t has those whose number leaves the remainder t.
+// Unlike each it fixes who does what, so that a directory can belong to one thread. A thread stops at its first error, and the others go on.
 func shared(n, threads int, one func(i int) error) error {
 	errs := make(chan error, threads)
 	for t := range threads {

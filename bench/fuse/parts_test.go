@@ -143,3 +143,45 @@ func TestHoldsData(t *testing.T) {
 		t.Errorf("a cached file is not found: %v", err)
 	}
 }
+
+// TestLoad: afterwards nothing of the data set comes from the under store; a missing file is an error.
+func TestLoad(t *testing.T) {
+	small(t)
+	c, under := benchtest.Embedded(t)
+	b := &bench{cfg: Config{Files: 2}, client: c}
+	if err := errors.Join(b.originals(under), b.load(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{"/large", "/small/" + name(0), "/small/" + name(1)} {
+		_, err := c.ReadFile(t.Context(), dfs.Path(path))
+		if s := c.Stats(); err != nil || s.BytesFromCache != s.BytesRead {
+			t.Errorf("%s: %+v, %v", path, s, err)
+		}
+	}
+	b.cfg.Files++
+	if err := b.load(t.Context()); !dfs.IsKind(err, dfs.NotFound) {
+		t.Error(err)
+	}
+}
+
+// TestStorms: the warm-up has no rows, other targets have none for persistence, and a peer's folder is left as it was.
+func TestStorms(t *testing.T) {
+	b := &bench{cfg: Config{Names: 19, Rec: record.New("fuse", io.Discard)}}
+	peer := Target{Name: "peer", Dir: t.TempDir()}
+	for run := range 2 {
+		if err := b.names(t.Context(), peer, run, threads, apart); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, s := range storms {
+		if rows := b.cfg.Rec.Runs(s.name + apart + ", peer"); len(rows) != 1 || rows[0].Ops != 19 {
+			t.Errorf("%s: %+v", s.name, rows)
+		}
+		if s.one(filepath.Join(peer.Dir, "no/such")) == nil {
+			t.Errorf("%s that fails is counted", s.name)
+		}
+	}
+	if left, err := os.ReadDir(peer.Dir); err != nil || len(left) > 0 || strings.Contains(b.cfg.Rec.Table(), drained) {
+		t.Errorf("%v, %v\n%s", left, err, b.cfg.Rec.Table())
+	}
+}

@@ -52,6 +52,7 @@ func (cfg Config) others() (all []server) {
 }
 
 // mount starts a server at a new point. The caller calls end.
+// Of our mounts all masters count: what followers do is the price of a replicated journal. The mount's own process comes first (megabytes).
 func (b *bench) mount(ctx context.Context, s server) (t Target, end func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -82,6 +83,7 @@ func (b *bench) anew(ctx context.Context, s server, do func(Target) error) error
 }
 
 // start runs another daemon, and returns once it serves. After an error there is neither a process nor a mount.
+// Its end detaches before it kills: a dead daemon's mount would keep the folder from being removed.
 func (s server) start(ctx context.Context, source, point string) (Target, func(), error) {
 	if err := os.Mkdir(point, 0o755); err != nil {
 		return Target{}, nil, err
@@ -108,6 +110,7 @@ func (s server) start(ctx context.Context, source, point string) (Target, func()
 	return Target{Name: s.name, Dir: point, Daemons: []int{cmd.Process.Pid}, once: s.once}, end, nil
 }
 
+// mounted asks the daemon, so that it is true only once that answers.
 func mounted(point string) bool {
 	var s unix.Statfs_t
 	return unix.Statfs(point, &s) == nil && s.Type == unix.FUSE_SUPER_MAGIC

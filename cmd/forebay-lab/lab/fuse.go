@@ -61,7 +61,7 @@ and the daemons of what is measured. The machine must let this process mount.`,
 	binaryFlag(cmd, &cfg.Binary)
 	cmd.Flags().StringVar(&out, "out", "", "folder to write the manifest, raw data and table into (default: print only)")
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "counted runs of each measurement, after one to warm up")
-	cmd.Flags().IntVar(&cfg.Files, "files", 2000, "files of 100 KiB in the data set")
+	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "files of 100 KiB in the data set")
 	cmd.Flags().StringArrayVar(&peers, "peer", nil, "measure `NAME=PATH` as well: a mounted folder, which gets a copy of the data set")
 	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil, "count the CPU time of a process for a peer: `NAME=PID`, once for each of its daemons")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "of the cluster")
