@@ -10,6 +10,8 @@ const (
 )
 
 // Warm notes that so many bytes of the block at offset were read, and tells whether it is on a lower tier and worth a Promote.
+// It is on the path of every hit, so a store of one tier does not even take the lock. A block that is hot and cannot move now stays hot,
+// and the next read asks again: there is no queue to bound. Heat is not kept over a restart.
 func (s *Store) Warm(ref *Ref, offset, bytes int64) (hot bool) {
 	if len(s.tiers) == 1 {
 		return false
@@ -55,6 +57,8 @@ func (s *Store) mayPromote(x held) bool {
 // a crash in the middle cannot leave two half copies of it.
 // It runs in the caller's task, with the store's own context: it reads and writes a whole block, so that callers
 // on the path of a read hand it to a task of its own.
+// Room is made by the fast tier's policy, as for any newcomer. Where more is hot than fits, blocks take turns there, and the budget is what
+// bounds the cost of that. An attempt that finds no room is paid for as well, which bounds the attempts.
 func (s *Store) Promote(ref *Ref, offset int64) bool {
 	s.mu.Lock()
 	x := s.below(ref, offset)
@@ -84,6 +88,7 @@ func (s *Store) Promote(ref *Ref, offset int64) bool {
 }
 
 // meter is a budget of bytes a second. No more than a second's worth is saved up.
+// Each direction has its own, so that promotions cannot use up what keeps their victims from being dropped. The store's mu guards both.
 type meter struct {
 	at    time.Time
 	spent int64

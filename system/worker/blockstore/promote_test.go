@@ -3,6 +3,8 @@ package blockstore
 import (
 	"testing"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // TestMeter: over 100 seconds the rate holds, also for blocks that are larger than a second's worth.
@@ -44,5 +46,70 @@ func TestHeat(t *testing.T) {
 		if got != tt.want {
 			t.Errorf("%s: hot by read %d, want %d", name, got, tt.want)
 		}
+	}
+}
+
+// onSlowTier is a store whose fast tier is empty, with a page on the other one.
+func onSlowTier(t *testing.T) (*Store, *Ref) {
+	s, ref := openInside(t, vfs.NewMem(), 4<<20, 64<<20), smallRef(1, 1<<20)
+	if !s.tiers[0].Reserve(4<<20) || !s.Fill(t.Context(), ref, 0, pages(1)) || s.TierOf(ref, 0) != 1 {
+		t.Fatal("the page is not on the slow tier")
+	}
+	s.tiers[0].Release(4 << 20)
+	return s, ref
+}
+
+// TestHotAndHeld: a hot block that must stay costs no budget, and moves with the first reads after that is over.
+func TestHotAndHeld(t *testing.T) {
+	for name, hold := range map[string]func(f *file, n int){
+		"being read":    func(f *file, n int) { f.blocks.get(0).pins = n },
+		"lent":          func(f *file, n int) { f.backings[1].lent = n },
+		"not persisted": func(f *file, n int) { f.persisted = n == 0 },
+	} {
+		s, ref := onSlowTier(t)
+		f := s.fileOf(1)
+		set := func(n int) { s.mu.Lock(); defer s.mu.Unlock(); hold(f, n) }
+		set(1)
+		for range 5 {
+			if s.Warm(ref, 0, ref.Length) || s.Promote(ref, 0) || s.promoted.spent != 0 {
+				t.Fatalf("%s: it moves, or is paid for", name)
+			}
+		}
+		set(0)
+		hot := s.Warm(ref, 0, ref.Length)
+		if hot = hot || s.Warm(ref, 0, ref.Length); !hot || !s.Promote(ref, 0) { // a minute may have begun
+			t.Errorf("%s no more: it stays", name)
+		}
+		if s.Warm(ref, 0, ref.Length) || f.blocks.get(0).heat != 0 {
+			t.Errorf("%s: it would come down hot", name)
+		}
+	}
+}
+
+// TestHotStrangers: references come from the network; those to nothing that is held warm and move nothing.
+func TestHotStrangers(t *testing.T) {
+	s, ref := onSlowTier(t)
+	otherBlocks := *ref
+	otherBlocks.BlockSize *= 2
+	for stranger, offset := range map[*Ref]int64{smallRef(2, 1<<20): 0, &otherBlocks: 0, smallRef(1, 8<<20): 4 << 20} {
+		for range 5 {
+			if s.Warm(stranger, offset, 1<<20) || s.Promote(stranger, offset) {
+				t.Errorf("%+v at %d", stranger, offset)
+			}
+		}
+	}
+}
+
+// TestHotAndVictimsApart: each direction is turned off by itself.
+func TestHotAndVictimsApart(t *testing.T) {
+	s, ref := onSlowTier(t)
+	s.mu.Lock()
+	s.config.DemoteBytesPerSecond = -1
+	s.mu.Unlock()
+	if !s.Promote(ref, 0) {
+		t.Fatal("nothing moves up")
+	}
+	if !s.evictOne(0) || s.Has(ref, 0) {
+		t.Error("the victim was not dropped")
 	}
 }

@@ -18,12 +18,14 @@ import (
 const peerPatience = 3 * time.Second
 
 // Rewrite implements proto.DataServer.
+// Nothing holds the former version for it: that may be evicted half way, even to make room for this one, and the client then sends all.
 func (s *Server) Rewrite(stream grpc.ClientStreamingServer[proto.WriteRequest, proto.WriteResponse]) error {
 	return s.Write(stream)
 }
 
 // takeFormer takes a page from the former version. From there on it is a chunk like any other: it must have the checksum of the client's bytes,
 // and the new version gets a copy of its own, which is as durable as the rest and outlives the former one.
+// NotFound and Corrupted ask the client for the bytes; InvalidArgument is its mistake. Each ends the stream, of which nothing is kept.
 func (u *upload) takeFormer(ctx context.Context, m *proto.WriteRequest) error {
 	// Not persisted, whatever it is: the under store is slower than the client, and is being written over.
 	file := &proto.FileRef{Inode: u.header.File.Inode, Version: u.header.FormerVersion, Length: u.header.FormerLength, BlockSize: u.header.File.BlockSize}
@@ -41,6 +43,7 @@ func (u *upload) takeFormer(ctx context.Context, m *proto.WriteRequest) error {
 	return u.take(ctx, &proto.WriteRequest{Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Data: page.Bytes()})
 }
 
+// wholePage checks an offset that came from the network before the geometry computes with it.
 func wholePage(ref *blockstore.Ref, offset int64) bool {
 	if offset < 0 || offset >= ref.Length {
 		return false
@@ -57,6 +60,7 @@ type peerRead struct {
 	next   int64
 }
 
+// close may be called at any time. It cancels first, so that nothing that is read ahead is waited for.
 func (p *peerRead) close() {
 	if p.body != nil {
 		p.cancel()
@@ -66,6 +70,8 @@ func (p *peerRead) close() {
 }
 
 // fromPeer fills page from the worker that holds it.
+// The holder serves it from a place for reads, and this stream has one for writes: two workers that need each other's pages do not
+// wait for each other. Patience is for each page and not for the read, which also stands still while the client or the under store does.
 func (u *upload) fromPeer(ctx context.Context, file *proto.FileRef, offset int64, page []byte) error {
 	if u.s.c.ReadRemote == nil {
 		return dfs.Errorf(dfs.NotFound, "read", u.name, "this worker does not hold it, and asks no others")
