@@ -104,3 +104,45 @@ func TestUnchangedPagesOfAnother(t *testing.T) {
 		return c[1].WriteFile(t.Context(), "/f", make([]byte, rewrittenBytes))
 	})
 }
+
+// TestUnchangedPagesOfMaps: what is written through a map of a file that was lent never comes by this process, and is sent all the same.
+func TestUnchangedPagesOfMaps(t *testing.T) {
+	c := cluster(t)
+	here, f := mountLending(t, c, lendAll(Options{}))
+	l, want := &lending{t, f, c, here, here}, make([]byte, 3<<20)
+	ok(t, c.WriteFile(t.Context(), "/f", want))
+	l.open("f", os.O_RDONLY)
+	if len(f.loans.nodes()) != 1 {
+		t.Fatal("the file is not lent")
+	}
+	w := l.open("f", os.O_RDWR)
+	m := l.mapped(w, len(want))
+	for page := range 3 {
+		m[page<<20], want[page<<20] = 1, 1
+		ok(t, w.Sync())
+		if got, err := c.ReadFile(t.Context(), "/f"); err != nil || !bytes.Equal(got, want) {
+			t.Fatalf("page %d has not arrived: %v", page, err)
+		}
+	}
+	if pages := c.Stats().BytesUnchanged >> 20; pages != 4 { // none at first: nothing is known of what was taken over
+		t.Errorf("%d pages were left out, want 4", pages)
+	}
+}
+
+// TestUnchangedPagesOfAppends: a log that is opened for each line sends its end alone.
+func TestUnchangedPagesOfAppends(t *testing.T) {
+	c, want := cluster(t), make([]byte, 2<<20+5)
+	path := filepath.Join(mount(t, c, Options{}), "f")
+	ok(t, os.WriteFile(path, want, 0o644))
+	for range 3 {
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+		ok(t, err)
+		_, err = f.WriteString("line")
+		ok(t, err, f.Close())
+		want = append(want, "line"...)
+	}
+	got, err := c.ReadFile(t.Context(), "/f")
+	if pages := c.Stats().BytesUnchanged >> 20; err != nil || !bytes.Equal(got, want) || pages != 6 {
+		t.Errorf("%d bytes, %d pages left out: %v", len(got), pages, err)
+	}
+}

@@ -16,6 +16,11 @@ const (
 // allowance bounds what all Files of a client have asked for ahead of their readers (Config.ReadBufferBytes).
 //
 // Nobody waits for it: it may be held by files that stay open and are never read again. Who is refused asks for what is wanted now, a page at most.
+//
+// It counts what a worker may send, not what has come: those bytes lie in gRPC's buffers, where they cannot be seen or refused.
+//
+// INV-1: held is the sum of the fields named taken, of rangeReaders and patterns, and at most limit.
+// INV-2: a File that is closed has taken nothing.
 type allowance struct {
 	limit int64
 
@@ -48,6 +53,7 @@ func (a *allowance) give(taken *int64) {
 	*taken = 0
 }
 
+// counts are of one moment, for Stats.
 func (a *allowance) counts() (held, most, refused int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -55,6 +61,8 @@ func (a *allowance) counts() (held, most, refused int64) {
 }
 
 // readAhead makes the reader of the next window. A long one is shared among the block's replicas, if it has several. The caller holds turn.
+// Stripes that were asked for come first, whatever is wanted now: they begin at the position (INV-2 of File). A reader that is refused
+// still tells the worker of its whole window, since to fetch ahead from the under store costs the client nothing.
 func (f *File) readAhead(t *content, wanted int64) *rangeReader {
 	window := max(f.window, wanted)
 	r := t.newRangeReader(f.ctx, f.pos, f.pos+window, f.o.readType, window)
@@ -72,6 +80,8 @@ func (f *File) readAhead(t *content, wanted int64) *rangeReader {
 
 // openStripes asks for the next stripes before end, which lies in the position's block. It takes no tasks: each arrives in its stream's window while
 // the ones before it are read. A stripe whose stream fails goes on as any range does. The caller holds turn.
+// It stays within the block, whose holders the read needs anyway: bytes that are here must not wait for a question about later ones.
+// With one replica it does nothing, since one long stream is cheaper than many short ones.
 func (f *File) openStripes(t *content, end int64) {
 	replicas, at := t.replicas(f.ctx, f.pos), f.pos
 	if n := len(f.stripes); n > 0 {
@@ -89,6 +99,7 @@ func (f *File) openStripes(t *content, end int64) {
 }
 
 // release closes a reader for good.
+// close alone keeps the allowance, for the stream that follows a failed one.
 func (r *rangeReader) release() {
 	r.close()
 	r.content.c.core.ahead.give(&r.taken)

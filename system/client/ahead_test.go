@@ -78,3 +78,38 @@ func TestBuffersModel(t *testing.T) {
 		}
 	}
 }
+
+// TestBuffersAfterFailure: a read that fails gives all its stripes back, and can be tried again.
+func TestBuffersAfterFailure(t *testing.T) {
+	c, data := replicated(t)
+	damage := func(chunks int) {
+		for _, w := range c.workers {
+			w.with(func() { w.damage = chunks })
+		}
+	}
+	f, got := c.opens(c.client), make([]byte, len(data))
+	damage(1000)
+	_, err := f.Read(got)
+	c.wants(dfs.Corrupted, err)
+	if s := c.client.Stats(); s.ReadBufferBytes != 0 || s.MostReadBufferBytes != 16<<20 {
+		t.Errorf("%+v", s)
+	}
+	damage(0)
+	if _, err := io.ReadFull(f, got); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("the second time: %v", err)
+	}
+}
+
+// TestBuffersOfWriters: what is kept to be sent again is shown while it is.
+func TestBuffersOfWriters(t *testing.T) {
+	c := newCluster(t, 1)
+	w, err := c.client.Create(c.ctx, "/f")
+	c.ok(err)
+	_, err = w.Write(make([]byte, pageBytes))
+	c.ok(err)
+	during := c.client.Stats().WriteBufferBytes
+	c.ok(w.Close())
+	if after := c.client.Stats().WriteBufferBytes; during != pageBytes || after != 0 {
+		t.Errorf("%d bytes, then %d", during, after)
+	}
+}

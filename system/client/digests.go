@@ -33,9 +33,12 @@ type Digests struct {
 // all bytes as ever. With nil all are sent, and Writer.Digests serves the next time.
 //
 // Such a write is not taken to another worker when it fails. The caller must be able to write the file again: see Writer.NeedsAll.
+// Digests of another file, or of another block size, are ignored.
 func WithFormer(d *Digests) Option { return func(o *options) { o.former, o.digests = d, true } }
 
 // DigestsOf reads a copy of the version that s tells of, or of its beginning. What cannot be read is unknown, which is no error.
+// The copy must not have been changed yet. If it was, only the worker's CRC32C stands between a changed page and the former one's bytes.
+// A short last page has no digest: it is what an append changes.
 func (c *Client) DigestsOf(s *dfs.FileStatus, copied io.Reader) *Digests {
 	if s.Length < dfs.PageSizeBytes {
 		return nil
@@ -114,6 +117,7 @@ func (w *Writer) unchanged(piece chunk) bool {
 }
 
 // Digests are those of the version that was written WithFormer; nil unless Close has succeeded.
+// After a failure those of the former version are as good as before.
 func (w *Writer) Digests() *Digests {
 	if !w.done || w.err != nil || w.digests == nil {
 		return nil
@@ -128,6 +132,7 @@ func (w *Writer) Digests() *Digests {
 func (w *Writer) NeedsAll() bool { return w.needsAll }
 
 // sinkFailed is the error of a write that workers did not take.
+// Kinds are not told apart: where sending all cannot help, that write fails as well, with the error that it always had.
 func (w *Writer) sinkFailed(err error) error {
 	w.needsAll = w.former != nil && w.ctx.Err() == nil
 	return dfs.Wrap(err, "write", string(w.status.Path))

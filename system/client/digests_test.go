@@ -8,14 +8,19 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/node"
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 const pageBytes = dfs.PageSizeBytes
@@ -34,6 +39,7 @@ func withRealWorkers(t *testing.T, workers int) (c *cluster, under string) {
 		c.ok(nodes.Stop(ctx))
 	})
 	c.ok(nodes.Ready(c.ctx))
+	c.address = nodes.Masters()[0]
 	c.client = c.newClientFor(client.Config{Host: c.h, Masters: nodes.Masters(), Identity: dfs.Identity{User: "root"}, BlockSizeBytes: blockBytes, NotLocal: true})
 	return c, filepath.Join(dir, "under")
 }
@@ -158,4 +164,153 @@ func TestRewriteOfAnother(t *testing.T) {
 	s.Length, s.BlockSize = pageBytes, 2*s.BlockSize
 	_, err = c.rewrite("/f", data, c.client.DigestsOf(&s, bytes.NewReader(data)))
 	c.ok(err)
+}
+
+// tapped is a host on which each step of a Rewrite passes by tap, which may fail it: a message before it is sent, the answer once it has come.
+type tapped struct {
+	host.Host
+	tap func(proto.Message) error
+}
+
+type tappedConn struct {
+	host.Conn
+	h tapped
+}
+
+type tappedStream struct {
+	grpc.ClientStream
+	h tapped
+}
+
+func (h tapped) Dial(target string) (host.Conn, error) {
+	conn, err := h.Host.Dial(target)
+	return tappedConn{conn, h}, err
+}
+
+func (c tappedConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	s, err := c.Conn.NewStream(ctx, d, method, opts...)
+	if err != nil || method != pb.Data_Rewrite_FullMethodName {
+		return s, err
+	}
+	return tappedStream{s, c.h}, nil
+}
+
+func (s tappedStream) SendMsg(m any) error {
+	if err := s.h.tap(m.(proto.Message)); err != nil {
+		return err
+	}
+	return s.ClientStream.SendMsg(m)
+}
+
+func (s tappedStream) RecvMsg(m any) error {
+	if err := s.ClientStream.RecvMsg(m); err != nil {
+		return err
+	}
+	return s.h.tap(m.(proto.Message))
+}
+
+// TestRewriteOnTheWire: for one changed byte one page leaves the client.
+func TestRewriteOnTheWire(t *testing.T) {
+	c, _ := withRealWorkers(t, 2)
+	var sent atomic.Int64
+	c.client = c.newClientOn(tapped{c.h, func(m proto.Message) error { sent.Add(int64(proto.Size(m))); return nil }}, c.address)
+	data := content(1, 8*pageBytes)
+	w, err := c.rewrite("/f", data, nil)
+	c.ok(err)
+	data[3*pageBytes]++
+	_, err = c.rewrite("/f", data, w.Digests())
+	c.ok(err)
+	c.hasBytes("/f", data)
+	if n := sent.Load(); n < pageBytes || n > pageBytes+1000 {
+		t.Errorf("%d bytes were sent", n)
+	}
+}
+
+// TestRewriteBreaksAnywhere: at whichever step the stream breaks, also after the worker has committed, writing again gives the right file.
+func TestRewriteBreaksAnywhere(t *testing.T) {
+	c, under := withRealWorkers(t, 1)
+	var left atomic.Int64
+	c.client = c.newClientOn(tapped{c.h, func(proto.Message) error {
+		if left.Add(-1) == 0 {
+			return dfs.Errorf(dfs.Unavailable, "write", "", "as the test wants")
+		}
+		return nil
+	}}, c.address)
+	for _, kind := range []dfs.WriteType{dfs.WriteMustCache, dfs.WriteCacheThrough} {
+		path, data, as := dfs.Path("/"+kind.String()), content(1, 3*pageBytes), client.WithWriteType(kind)
+		w, err := c.rewrite(path, data, nil, as)
+		c.ok(err)
+		for step := range int64(6) { // the header, three pages, the last message, the answer
+			left.Store(step + 1)
+			data[pageBytes]++
+			if w, err = c.rewrite(path, data, w.Digests(), as); err == nil || !w.NeedsAll() {
+				t.Fatalf("%v, step %d: needs all: %v, after %v", kind, step, w.NeedsAll(), err)
+			}
+			w, err = c.rewrite(path, data, nil, as)
+			c.ok(err)
+			c.hasBytes(path, data)
+			if stored, err := os.ReadFile(under + string(path)); kind == dfs.WriteCacheThrough && !bytes.Equal(stored, data) {
+				t.Fatalf("step %d: the under store has other bytes: %v", step, err)
+			}
+		}
+	}
+}
+
+// TestRewriteOfDamaged: a page that has rotted on the worker's disk does not get into the next version.
+func TestRewriteOfDamaged(t *testing.T) {
+	c, under := withRealWorkers(t, 1)
+	data := content(1, 2*pageBytes)
+	w, err := c.rewrite("/f", data, nil)
+	c.ok(err)
+	c.ok(filepath.WalkDir(filepath.Dir(under), func(path string, _ os.DirEntry, _ error) error {
+		if filepath.Ext(path) != ".data" {
+			return nil
+		}
+		return os.WriteFile(path, content(2, len(data)), 0o600)
+	}))
+	data[0]++
+	if w, err = c.rewrite("/f", data, w.Digests()); !w.NeedsAll() {
+		t.Fatalf("the damage was not met: %v", err)
+	}
+	_, err = c.rewrite("/f", data, nil)
+	c.ok(err)
+	c.hasBytes("/f", data)
+}
+
+// TestRewriteNotAgain: who has given up, or has sent all bytes already, is not told to write again. A mount would do so for ever.
+func TestRewriteNotAgain(t *testing.T) {
+	c, data := newCluster(t, 1), content(1, pageBytes)
+	first, err := c.rewrite("/f", data, nil)
+	c.ok(err)
+	ctx, cancel := context.WithCancel(c.ctx)
+	w, err := c.client.Create(ctx, "/f", client.WithOverwrite(), client.WithFormer(first.Digests()))
+	c.ok(err)
+	cancel()
+	_, err = w.Write(data)
+	if c.wants(dfs.Canceled, w.CloseWithError(err)); w.NeedsAll() {
+		t.Error("after the context's end")
+	}
+	c.workers[0].with(func() {
+		c.workers[0].fault = func(*memWorker, string) error { return dfs.Errorf(dfs.PermissionDenied, "write", "", "no") }
+	})
+	if w, err = c.rewrite("/f", data, nil); err == nil || w.NeedsAll() {
+		t.Errorf("after all was sent: %v", err)
+	}
+}
+
+// TestRewriteOfABeginning: digests are of the whole pages that both the copy and the version have.
+func TestRewriteOfABeginning(t *testing.T) {
+	c, _ := withRealWorkers(t, 1)
+	data := content(1, 4*pageBytes)
+	for copied, want := range map[int]int64{0: 0, pageBytes - 1: 0, 2*pageBytes - 1: pageBytes, len(data): 2 * pageBytes} {
+		c.ok(c.client.WriteFile(c.ctx, "/f", data[:3*pageBytes-1]))
+		s, err := c.client.Stat(c.ctx, "/f")
+		c.ok(err)
+		before := c.client.Stats().BytesUnchanged
+		_, err = c.rewrite("/f", data, c.client.DigestsOf(s, bytes.NewReader(data[:copied])))
+		if got := c.client.Stats().BytesUnchanged - before; err != nil || got != want {
+			t.Errorf("a copy of %d bytes: %d left out, want %d: %v", copied, got, want, err)
+		}
+		c.hasBytes("/f", data)
+	}
 }

@@ -28,6 +28,11 @@ type Range struct {
 // ReadRanges fills all ranges, with one request to each worker that has some of them (for each 4,096). They may be in any order and overlap in the
 // file, but not in memory. All are of one version; the file's end is no error. After an error every N is 0 and no Data is to be used.
 // Like ReadRange it may be called concurrently with everything else.
+//
+// Errors are those of ReadRange. A negative offset is InvalidArgument, and nothing is read. When the version is gone before the File has given out a
+// byte, all ranges are read anew from the current one, also those that had come already (INV-1 of File).
+//
+// Nothing is read ahead, so it takes nothing of Config.ReadBufferBytes; beside the caller's memory it holds the windows of four streams at most.
 func (f *File) ReadRanges(ctx context.Context, ranges []Range) error {
 	least := int64(0)
 	for i := range ranges {
@@ -57,6 +62,7 @@ func (t *content) within(r Range) []byte {
 }
 
 // piece is what is still to be read of a range, within one block and one stripe. One task has it at a time.
+// It shrinks by bytes that were verified and by no others, so that whoever gets it after a failure goes on where that happened.
 type piece struct {
 	offset int64
 	room   []byte
@@ -84,6 +90,7 @@ func (t *content) cut(ranges []Range) (pieces []*piece) {
 }
 
 // readPieces reads them all. What gather leaves goes the way of a single read, which has the retries and knows what each failure means.
+// Those are asked for one by one: slow, but it takes a worker that fails twice and is still the one to ask.
 func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces []*piece) error {
 	for range gatherRounds {
 		pieces = t.gather(ctx, readType, pieces)
@@ -100,6 +107,7 @@ func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces 
 }
 
 // readLong is ReadAt's short cut for what is long enough to be shared among workers. It tells how much of p's beginning is filled.
+// What has come behind the first gap is read again: ReadAt can tell of a beginning only, and failures are rare.
 func (t *content) readLong(ctx context.Context, readType dfs.ReadType, p []byte, offset int64) int {
 	p = t.within(Range{Offset: offset, Data: p})
 	if len(p) < workersAtOnce*stripeBytes {
@@ -118,6 +126,8 @@ type errand struct {
 }
 
 // gather asks for each piece once, and returns those that are not done, in their order.
+// Errors are not told. One that lasts is met again by the single read, which knows whether it means Stale, DataLost or another try.
+// A worker that hangs costs each round the time of a stall, unless there is another one to prefer.
 func (t *content) gather(ctx context.Context, readType dfs.ReadType, pieces []*piece) []*piece {
 	core := t.c.core
 	tasks := host.NewGroup(core.h, workersAtOnce)
@@ -137,6 +147,7 @@ func (t *content) gather(ctx context.Context, readType dfs.ReadType, pieces []*p
 }
 
 // errands reads what lies on this machine, and shares the rest out. It stops at a block for which no worker is found.
+// Errands are in the order of their first pieces, and never in the map's: a simulated run must be the same each time.
 func (t *content) errands(ctx context.Context, readType dfs.ReadType, pieces []*piece) (all []*errand) {
 	open := make(map[dfs.WorkerID]*errand)
 	for _, p := range pieces {
@@ -162,6 +173,7 @@ func (t *content) errands(ctx context.Context, readType dfs.ReadType, pieces []*
 }
 
 // fetch runs an errand. The stream checks each chunk against the piece that it is told to expect.
+// A worker answers ranges in the request's order and puts no two into one chunk, so that nothing is left over when a piece is done.
 func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *errand) error {
 	var ranges []*pb.Range
 	for _, p := range e.pieces {
@@ -185,6 +197,8 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *errand) e
 
 // replicas are the workers among which reads of the block at offset may be shared; none when they cannot be found. Of a persisted file they
 // are as many as are meant to have it: any further one would fetch it from the under store once more.
+// That goes by the status and not by the block map, since persisted files are read on while no master leads. So copies that a job has
+// loaded without a least number of replicas are not used.
 func (t *content) replicas(ctx context.Context, offset int64) []*Worker {
 	index, _ := t.blockAt(offset)
 	all, err := t.candidates(ctx, index)
@@ -202,6 +216,7 @@ func (t *content) replicas(ctx context.Context, offset int64) []*Worker {
 }
 
 // replicaAt is whose turn the stripe at offset is.
+// It goes by the offset and not by who reads: a replica keeps the same stripes warm for all clients that rank the workers alike.
 func replicaAt(replicas []*Worker, offset int64) *Worker {
 	return replicas[offset/stripeBytes%int64(len(replicas))]
 }

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -190,5 +191,96 @@ func TestReplicasOfPersisted(t *testing.T) {
 		if _, _, workers := c.served(); workers != want {
 			t.Errorf("at least %d copies: %d workers were asked", least, workers)
 		}
+	}
+}
+
+// TestReadRangesTogether: calls on one File, beside a sequential reader, do not get each other's bytes.
+func TestReadRangesTogether(t *testing.T) {
+	c, data := replicated(t)
+	f := c.opens(c.client)
+	var wg sync.WaitGroup
+	for seed := range uint64(4) {
+		wg.Go(func() {
+			ranges := drawRanges(rand.New(rand.NewPCG(seed, 1)), 200, len(data), 5000)[3:]
+			if err := f.ReadRanges(c.ctx, ranges); err != nil {
+				t.Error(err)
+			}
+			for _, r := range ranges {
+				if r.N == 0 || !bytes.HasPrefix(data[r.Offset:], r.Data[:r.N]) {
+					t.Errorf("%d wrong bytes at %d", r.N, r.Offset)
+				}
+			}
+		})
+	}
+	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("%d bytes beside them: %v", len(got), err)
+	}
+	wg.Wait()
+}
+
+// TestReadRangesGivenUp: the caller's end ends requests that are under way, and is not held against the worker.
+func TestReadRangesGivenUp(t *testing.T) {
+	c, f, data := remoteFile(t, 1, 1000)
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	w := c.workers[0]
+	w.with(func() { w.stall = func() { cancel(); <-t.Context().Done() } })
+	ranges := []client.Range{{Offset: 7, Data: make([]byte, 9)}}
+	c.wants(dfs.Canceled, f.ReadRanges(ctx, ranges))
+	w.with(func() { w.stall = nil })
+	c.readsRanges(f, data, ranges)
+	if n := c.client.Stats().Failovers; n != 0 {
+		t.Errorf("%d failovers", n)
+	}
+}
+
+// TestReadRangesStayTogether: the ranges of a worker that is away go to the other replica in one request, and not one by one.
+func TestReadRangesStayTogether(t *testing.T) {
+	c, data := replicated(t)
+	w := c.workers[0]
+	w.with(func() { w.fault = func(w *memWorker, _ string) error { return errDying(w) } })
+	c.readsRanges(c.opens(c.client), data, drawRanges(rand.New(rand.NewPCG(5, 5)), 500, len(data), 100))
+	if requests, _, _ := c.served(); requests != 3 {
+		t.Errorf("%d requests, want one to each and one more", requests)
+	}
+}
+
+// TestReplicaHangs: one that takes requests and sends nothing is given up.
+func TestReplicaHangs(t *testing.T) {
+	c, data := replicated(t)
+	w := c.workers[1]
+	w.with(func() { w.stall = func() { <-t.Context().Done() } })
+	for _, way := range []string{"Read", "ReadAt"} {
+		got := make([]byte, len(data))
+		if err := longReads[way](c.opens(c.impatient(time.Second, c.address)), got); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%s: %v", way, err)
+		}
+	}
+}
+
+// TestReplicasKeepReadAt: a long read that begins within a stripe ends with io.EOF, and after a failure it counts no byte behind a gap.
+func TestReplicasKeepReadAt(t *testing.T) {
+	const offset = 12345
+	c, data := replicated(t)
+	f, got := c.opens(c.client), make([]byte, len(data))
+	if n, err := f.ReadAt(got, offset); err != io.EOF || !bytes.Equal(got[:n], data[offset:]) {
+		t.Fatalf("%d bytes, %v", n, err)
+	}
+	for _, w := range c.workers {
+		w.with(func() {
+			w.reads = 0
+			w.fault = func(w *memWorker, _ string) error {
+				if w.reads > 2 {
+					return dfs.Errorf(dfs.Corrupted, "read", "", "as the test wants")
+				}
+				return nil
+			}
+		})
+	}
+	clear(got)
+	n, err := f.ReadAt(got, offset)
+	c.wants(dfs.Corrupted, err)
+	if n == 0 || !bytes.HasPrefix(data[offset:], got[:n]) {
+		t.Errorf("%d bytes are said to be good", n)
 	}
 }
