@@ -85,8 +85,8 @@ func TestHelp(t *testing.T) {
 		}
 	}
 	visit(Command())
-	if leaves != 25 || binaries != 13 {
-		t.Errorf("%d commands, %d of them with a binary; want 25 and 13", leaves, binaries)
+	if leaves != 26 || binaries != 13 {
+		t.Errorf("%d commands, %d of them with a binary; want 26 and 13", leaves, binaries)
 	}
 }
 
