@@ -40,7 +40,7 @@
 //
 // A Writer's file becomes visible at Close, which returns once the data is where its write type wants it. A worker's
 // death is survived as long as the bytes that it had not yet acknowledged, at most one block of at most 64 MiB, are
-// still buffered.
+// still buffered. WithFormer leaves out the pages that the version before has (digests.go).
 //
 // # The life of an operation
 //
@@ -60,6 +60,7 @@
 // at the first, verifies each chunk, and goes on where it stopped at the next candidate when one fails. A round asks each
 // candidate once; between rounds it waits as every retry does, and finds the candidates anew. What no retry can help, such
 // as DataLost or Stale, ends it. Sequential reads keep one rangeReader open ahead of the position, over ranges that double.
+// Long ones are shared among a block's replicas in stripes (ahead.go). ReadRanges and long ReadAts ask several workers at once (ranges.go).
 //
 // # The life of a write
 //
@@ -68,6 +69,15 @@
 // store through one worker, and copies of blocks beside it to the workers that readers will ask. Both send by upload, which
 // keeps what it sent and starts over at another worker when one fails. Close commits the last block, then completes the
 // file at the master with the places of its blocks: the file appears whole, or not at all.
+//
+// # The life of a rewrite
+//
+// A caller that has a whole copy, as a mount does, creates the next version WithFormer and writes all of it. The Writer sums each
+// page; of one that the former version has, upload sends offset and checksum by the call Rewrite, and the worker finds the bytes.
+// Sinks, places and the master's part are those of every write, and so is what an acknowledgement means.
+//
+// Nothing is kept to be sent again. The first failure of a worker abandons the version, and the caller writes another one with
+// all bytes (Writer.NeedsAll), which has the failovers. A side copy of CACHE_THROUGH that fails is left out, as always.
 //
 // # Silence
 //
@@ -109,7 +119,8 @@
 // each, 512 MiB in a process), holders of blocks remembered for an open file (about 4,096), candidates in a round (4 for
 // a block that any worker can fill), statuses that are kept (65,536 paths, of which any one goes for the next), retries (the
 // budget delays them, the caller's time ends them). At each bound callers wait, except that a writer that finds no room to keep
-// its bytes goes on without, and then a worker's death fails its file.
+// its bytes goes on without, and then a worker's death fails its file. Nor do readers wait at Config.ReadBufferBytes: they
+// go on without reading ahead. Stats shows both.
 //
 // # What to test a change with
 //
