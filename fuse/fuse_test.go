@@ -107,11 +107,9 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	return m
 }
 
-// notYet are go-fuse's cases that need what the namespace does not have, or too long.
+// notYet are go-fuse's cases that no file system passes, or that take too long.
 var notYet = map[string]string{
 	"FcntlFlockLocksFile": "a process's locks do not exclude each other: ext4 fails it, too",
-	"Link":                "an inode has one name in the namespace",
-	"LinkUnlinkRename":    "an inode has one name in the namespace",
 	"OpenSymlinkRace":     "a thousand turns take a minute: TestReplacedWhileOpened takes fewer",
 }
 
