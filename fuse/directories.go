@@ -30,6 +30,17 @@ type listing struct {
 // The entries that every directory has, and which the cluster does not list.
 const dots = 2
 
+// toldOf bounds the entries of one listing that come with attributes. Each is a node here and an inode in the kernel until that is short of memory,
+// also for a program that wanted names alone. Those behind the bound are looked up by who uses them.
+//
+// A data set has more, since only files with nodes are read ahead of programs (push.go).
+func toldOf(p Profile) uint64 {
+	if p == Dataset {
+		return 1 << 18
+	}
+	return 1 << 15
+}
+
 // OpenDir opens a directory.
 //
 // It asks the cluster nothing: an error of the directory's comes with the first entries. With the profile Dataset the
@@ -53,7 +64,7 @@ func (f *fileSystem) ReadDir(_ <-chan struct{}, input *fuse.ReadIn, out *fuse.Di
 }
 
 // ReadDirPlus lists names with everything that stat would tell. Where the listing is older than what this mount did to a name, it
-// tells the name alone, and the kernel looks it up when a program wants more.
+// tells the name alone, and the kernel looks it up when a program wants more. So it does far into a large directory (toldOf).
 //
 // The kernel counts each entry that comes with attributes as a lookup, and forgets it later as such. So tell, which
 // counts too, is only called when the entry found a place in the answer. An entry without a node is a name to the
@@ -61,7 +72,7 @@ func (f *fileSystem) ReadDir(_ <-chan struct{}, input *fuse.ReadIn, out *fuse.Di
 func (f *fileSystem) ReadDirPlus(_ <-chan struct{}, input *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.list(input, func(l *listing, e fuse.DirEntry, s *dfs.FileStatus) bool {
 		entry := out.AddDirLookupEntry(e)
-		if entry != nil && s != nil {
+		if entry != nil && s != nil && l.seen <= f.o.told {
 			f.tell(l.node.id, e.Name, s, l.asked, true, entry)
 		}
 		return entry != nil

@@ -29,6 +29,7 @@ type Options struct {
 	Root         dfs.Path // the directory of the namespace that is mounted; "": all of it
 	Profile      Profile  // "": General
 	ReadOnly     bool     // Dataset is always read-only
+	NoExec       bool     // no program can be started from the mount
 	AllowOther   bool     // other users may use the mount, each with the rights that the cluster gives to its name
 	LocalLocks   bool     // programs of other mounts are not excluded, and no lock costs a request; Dataset always has it
 	StagingDir   string   // for files that are being written; "": a folder of this user's among the temporary ones
@@ -43,6 +44,7 @@ type Options struct {
 	prepare func(*client.Client, *dfs.FileStatus, *client.Checks) // of tests, before it is decided whether a file is lent
 	made    func(*fileSystem)
 	valid   time.Duration
+	told    uint64 // entries of a listing that come with attributes
 	views   *views
 }
 
@@ -87,6 +89,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.valid == 0 { // tests set it
 		o.valid = validFor(o.Profile)
+	}
+	if o.told == 0 {
+		o.told = toldOf(o.Profile)
 	}
 	o.views = &views{}
 	return o, nil
@@ -195,6 +200,9 @@ func (o Options) kernel() *fuse.MountOptions {
 		// Files that are read past the kernel's pages (content.open) can be mapped all the same.
 		// Who writes to a set-id file is the mount's to look after: the kernel would ask for an attribute before each write.
 		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_HANDLE_KILLPRIV_V2,
+	}
+	if o.NoExec {
+		k.Options = append(k.Options, "noexec")
 	}
 	if o.ReadOnly {
 		k.DirectMountFlags = syscall.MS_NOSUID | syscall.MS_NODEV | syscall.MS_RDONLY
