@@ -41,6 +41,17 @@ func TestMountCommand(t *testing.T) {
 	}
 }
 
+// TestMountNoExec: the kernel is told, and not only the command.
+func TestMountNoExec(t *testing.T) {
+	s, dir := shared(t)
+	r, point := mounted(t, s, "--root", dir, "--noexec")
+	defer r.end()
+	var fs syscall.Statfs_t
+	if err := syscall.Statfs(point, &fs); err != nil || fs.Flags&syscall.MS_NOEXEC == 0 {
+		t.Errorf("the mount has the flags %#x: %v", fs.Flags, err)
+	}
+}
+
 // TestMountInUse: a mount that is told to stop serves programs to their end, and loses nothing that they write until then.
 func TestMountInUse(t *testing.T) {
 	s, dir := shared(t)
@@ -106,7 +117,9 @@ func TestMountHelper(t *testing.T) {
 		"m1:1,m2:2/data /mnt -o rw,_netdev": "mount --background --master=m1:1,m2:2 --root=/data -- /mnt",
 		"m1:1 /mnt -n -s -o ro,x-systemd.automount,allow_other": "mount --background --read-only --allow-other --master=m1:1 --root=/ -- /mnt",
 		"/ /mnt -o profile=dataset,staging_size=1GiB":           "mount --background --profile=dataset --staging-size=1GiB --root=/ -- /mnt",
-		"": "mount --background",
+		"/ /mnt -o noexec,noatime,nodiratime,relatime":          "mount --background --noexec --root=/ -- /mnt",
+		"/ /mnt -o noexec,exec":                                 "mount --background --noexec --noexec=false --root=/ -- /mnt",
+		"":                                                      "mount --background",
 	} {
 		if got := MountHelper(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q", line, got)

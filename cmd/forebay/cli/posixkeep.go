@@ -181,7 +181,11 @@ func flagOf(option string) []string {
 	switch {
 	case name == "ro":
 		return []string{"--read-only"}
-	case slices.Contains([]string{"", "rw", "defaults", "auto", "noauto", "user", "nouser", "users", "nofail", "_netdev", "dev", "nodev", "suid", "nosuid", "exec", "noexec"}, name),
+	case name == "exec": // it undoes a noexec before it
+		return []string{"--noexec=false"}
+	case name == "noatime", name == "nodiratime", name == "relatime": // they ask for fewer times of access, and reading sets none
+		return nil
+	case slices.Contains([]string{"", "rw", "defaults", "auto", "noauto", "user", "nouser", "users", "nofail", "_netdev", "dev", "nodev", "suid", "nosuid"}, name),
 		strings.HasPrefix(name, "x-"), strings.HasPrefix(name, "comment"):
 		return nil
 	}
