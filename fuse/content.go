@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,7 +24,7 @@ import (
 // INV-5: a program that has bytes of a version gets none of another one's, until it opens the file again or somebody else does, or a lock
 // is taken for which others had to give theirs back (locks.go).
 type content struct {
-	mu      sync.RWMutex // held for writing by whoever changes a field or the copy's length, also while bytes move
+	mu      contentLock // held for writing by whoever changes a field or the copy's length, also while bytes move
 	status  *dfs.FileStatus
 	remote  *client.File // opened by the first read
 	local   *os.File     // the staging copy; nil: none
@@ -43,6 +42,8 @@ type content struct {
 	loan                *loan         // what the kernel reads by itself; nil: it asks
 
 	pages pages // of a data set's file
+
+	appended appended
 }
 
 // open notes a handle that the kernel will read through. keep says whether the pages that it has are right; else it drops them while it makes the
@@ -325,6 +326,11 @@ func (c *content) resized(f *fileSystem, length int64) {
 func (c *content) write(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.writeLocked(ctx, f, p, offset)
+}
+
+// writeLocked is write for who holds mu.
+func (c *content) writeLocked(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, error) {
 	if err := c.stage(ctx, f, c.status.Length); err != nil {
 		return 0, err
 	}
@@ -430,6 +436,7 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 	if c.mode == nil {
 		return nil
 	}
+	c.mu.note() // with that mode a successor may not be let to send it again
 	mode := c.mode
 	c.mode = nil
 	return f.c.SetAttr(ctx, path, client.Attributes{Mode: mode})

@@ -88,8 +88,9 @@ func TestUnmounted(t *testing.T) {
 		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen, "renewed": testRenewed, "warm": testWarm,
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := unmounted(t, c)
+			f := noting(t, c)
 			test(t, f)
+			f.checkLedger(t)
 			f.idle(t)
 		})
 	}

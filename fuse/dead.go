@@ -3,6 +3,7 @@ package fuse
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"syscall"
@@ -41,6 +42,17 @@ func ClearDead(point string) error {
 	}
 	if out, err := exec.Command("fusermount3", "-uz", point).CombinedOutput(); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "unmount", point, "a dead mount lies there, and cannot be taken away: %v: %s", err, bytes.TrimSpace(out))
+	}
+	return nil
+}
+
+// unmountAt ends a mount that nobody uses, with root or without.
+func unmountAt(point string) error {
+	if err := syscall.Unmount(point, 0); !errors.Is(err, syscall.EPERM) {
+		return err
+	}
+	if out, err := exec.Command("fusermount3", "-u", point).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(out))
 	}
 	return nil
 }

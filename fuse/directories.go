@@ -15,8 +15,10 @@ import (
 // listing is one open directory. It fetches entries page by page as the kernel asks for them, so that a directory of any size takes
 // the memory of one page. Entries are numbered from 1, after "." and "..".
 type listing struct {
-	node *node
-	c    *client.Client
+	opening
+	node   *node
+	caller fuse.Caller
+	c      *client.Client
 
 	mu   sync.Mutex
 	next func() (*dfs.FileStatus, error, bool)
@@ -25,6 +27,16 @@ type listing struct {
 	held *dfs.FileStatus // the last of them, if it did not fit into the answer
 
 	asked uint64 // the tree's changes when the listing began
+
+	// Of the last answer. A successor goes on from one of them by its name: to count from the beginning would pass over as many entries as
+	// the program has removed.
+	began, reached bookmark
+}
+
+// bookmark is a place in a listing: after so many entries, of which the last had that name.
+type bookmark struct {
+	entries uint64
+	name    string
 }
 
 // The entries that every directory has, and which the cluster does not list.
@@ -51,7 +63,8 @@ func (f *fileSystem) OpenDir(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.Op
 	if n == nil {
 		return fuse.ENOENT
 	}
-	out.Fh = f.handles.add(&listing{node: n, c: f.as(input.Caller)})
+	f.releaseUntold(&input.InHeader)
+	out.Fh = f.handles.add(&listing{opening: openingOf(&input.InHeader, n), node: n, caller: input.Caller, c: f.as(input.Caller)})
 	if f.o.Profile == Dataset {
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
@@ -104,6 +117,8 @@ func (f *fileSystem) list(input *fuse.ReadIn, add func(*listing, fuse.DirEntry, 
 	if err := l.seek(f, at-dots); err != nil {
 		return f.statusOf(err)
 	}
+	l.began = l.reached
+	defer f.handles.note(l)
 	for {
 		s, err := l.take()
 		if s == nil || err != nil {
@@ -116,13 +131,14 @@ func (f *fileSystem) list(input *fuse.ReadIn, add func(*listing, fuse.DirEntry, 
 			l.held = s
 			return fuse.OK
 		}
+		l.reached = bookmark{l.seen, s.Name}
 	}
 }
 
 // seek makes the next entry the one after the first n. Going back begins anew, as rewinddir wants it.
 //
 // The kernel asks by the number of the last entry that it took, and may ask for any again. Listings of the cluster go on
-// from a name and not from a number, so that going back costs the way there. Programs do that rarely: rewinddir begins
+// from a name and not from a number, so that going back costs the way there from a bookmark. Programs do that rarely: rewinddir begins
 // at nothing.
 func (l *listing) seek(f *fileSystem, n uint64) error {
 	at := l.seen
@@ -136,7 +152,9 @@ func (l *listing) seek(f *fileSystem, n uint64) error {
 			return nil // a removed directory is empty
 		}
 		l.asked = f.tree.now()
-		l.next, l.stop = iter.Pull2(l.c.List(context.Background(), path))
+		l.reached = l.before(n)
+		l.seen = l.reached.entries
+		l.next, l.stop = iter.Pull2(l.c.List(context.Background(), path, client.WithStartAfter(l.reached.name)))
 	}
 	for l.seen < n {
 		if s, err := l.take(); s == nil || err != nil {
@@ -144,6 +162,16 @@ func (l *listing) seek(f *fileSystem, n uint64) error {
 		}
 	}
 	return nil
+}
+
+// before is the last place that is known, of those up to n entries.
+func (l *listing) before(n uint64) bookmark {
+	for _, b := range []bookmark{l.reached, l.began} {
+		if b.entries <= n {
+			return b
+		}
+	}
+	return bookmark{}
 }
 
 // take is the next entry, nil after the last. After an error the listing begins anew: a program that tries again must not take what

@@ -51,7 +51,10 @@
 //
 // # Crashes
 //
-// A mount that dies takes with it what was written since the last close or fsync of each file, as a machine does whose disk has a
+// A Keeper, in another process, holds the kernel's connection and a ledger, into which nodes, handles and contents are written as they change (records.go).
+// After a death the next process reads it (restore.go), takes the connection (resume.go), and gets the requests again that were not answered (resent.go).
+//
+// Without that a mount that dies takes with it what was written since the last close or fsync of each file, as a machine does whose disk has a
 // cache. The copies stay in the staging folder as forebay-*.staged: nobody reads them again, and a person may remove them.
 //
 // # Locks of files

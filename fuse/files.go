@@ -21,13 +21,15 @@ import (
 //
 // Their number is bounded by the descriptors that the machine's processes may have open.
 type handles struct {
-	mu   sync.Mutex
-	open map[uint64]any // *handle or *listing
-	last uint64
+	mu     sync.Mutex
+	open   map[uint64]opened
+	last   uint64
+	ledger *ledger // nil: nothing is written down
 }
 
 // handle is one open(2) of a file.
 type handle struct {
+	opening
 	node   *node
 	append bool
 	writes bool
@@ -36,6 +38,10 @@ type handle struct {
 	locker atomic.Pointer[client.Locker] // nil: it never took a lock
 	wrote  atomic.Uint64                 // to which of the content's copies, last; 0: never
 	failed atomic.Bool                   // what it wrote was set aside
+
+	// The lock of handles guards these; see noteLocks.
+	owners []lockOwner // at most the processes that share it
+	locks  bool        // there are some
 }
 
 // use is each request that the kernel sends for a handle. The first one tells that it has finished to open it.
@@ -51,14 +57,16 @@ func (h *handle) use() *content {
 }
 
 // add gives what was opened the next number.
-func (h *handles) add(what any) uint64 {
+func (h *handles) add(what opened) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.open == nil {
-		h.open = make(map[uint64]any)
+		h.open = make(map[uint64]opened)
 	}
 	h.last++
 	h.open[h.last] = what
+	what.common().id = h.last
+	h.noteLocked(what)
 	return h.last
 }
 
@@ -83,22 +91,26 @@ func (h *handles) files() (all []*handle) {
 }
 
 // take ends a number. Late requests for it find nothing.
-func (h *handles) take(id uint64) any {
+func (h *handles) take(id uint64) opened {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	what := h.open[id]
 	delete(h.open, id)
+	if what != nil {
+		h.ledger.drop(&what.common().cell)
+	}
 	return what
 }
 
 // Create makes a file and opens it. It is there at once for everybody, empty; its first bytes come with close or fsync.
 func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+	defer f.releaseUntold(&input.InHeader)
 	path, err := f.tree.child(input.NodeId, name)
 	if err != nil {
 		return f.statusOf(err)
 	}
 	asked := f.tree.now()
-	s, err := f.make(input.Caller, path, input.Mode|ownerWrites)
+	s, err := f.make(&input.InHeader, path, input.Mode|ownerWrites)
 	made, flags := err == nil, input.Flags
 	if made {
 		flags &^= syscall.O_TRUNC // it is empty
@@ -111,7 +123,7 @@ func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string
 	}
 	n := f.tree.get(out.NodeId)
 	// made has counted a lookup for the kernel, which is taken back below if the answer becomes an error.
-	status := f.open(input.Caller, n, s, flags, &out.OpenOut)
+	status := f.open(&input.InHeader, n, s, flags, &out.OpenOut)
 	if status == fuse.OK && made && input.Mode&ownerWrites == 0 {
 		if err := n.content.begin(context.Background(), f, input.Mode&0o7777); err != nil {
 			f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
@@ -131,8 +143,12 @@ func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string
 const ownerWrites = 0o200
 
 // make makes an empty file. AlreadyExists: there is one.
-func (f *fileSystem) make(caller fuse.Caller, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
-	return f.as(caller).CreateEmpty(context.Background(), path, client.WithMode(mode&0o7777))
+func (f *fileSystem) make(header *fuse.InHeader, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
+	s, err := f.as(header.Caller).CreateEmpty(context.Background(), path, client.WithMode(mode&0o7777))
+	if err != nil {
+		return f.madeBefore(header, path, err, func(s *dfs.FileStatus) bool { return newborn(s, mode) })
+	}
+	return s, nil
 }
 
 // Open opens a file as it is now: who opens after another mount's close sees what that wrote. When another mount has put another
@@ -148,7 +164,8 @@ func (f *fileSystem) Open(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.OpenO
 	if n == nil {
 		return fuse.ENOENT
 	}
-	status := f.open(input.Caller, n, nil, input.Flags, out)
+	defer f.releaseUntold(&input.InHeader)
+	status := f.open(&input.InHeader, n, nil, input.Flags, out)
 	if status == fuse.OK && out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
 		f.forgetAttributes(input.NodeId)
 	}
@@ -168,7 +185,8 @@ func (f *fileSystem) forgetAttributes(id uint64) {
 }
 
 // open opens a node. known is its status, of this request; nil: the cluster is asked.
-func (f *fileSystem) open(caller fuse.Caller, n *node, known *dfs.FileStatus, flags uint32, out *fuse.OpenOut) fuse.Status {
+func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus, flags uint32, out *fuse.OpenOut) fuse.Status {
+	caller := header.Caller
 	hung, s, gone, err := f.tree.hangs(n), known, false, error(nil)
 	if known == nil {
 		s, gone, err = f.status(caller, n)
@@ -218,7 +236,7 @@ func (f *fileSystem) open(caller fuse.Caller, n *node, known *dfs.FileStatus, fl
 			return f.statusOf(err)
 		}
 	}
-	out.Fh = f.handles.add(&handle{node: n, append: flags&syscall.O_APPEND != 0, writes: writing(flags), opened: opened})
+	out.Fh = f.handles.add(&handle{opening: openingOf(header, n), node: n, append: flags&syscall.O_APPEND != 0, writes: writing(flags), opened: opened})
 	return fuse.OK
 }
 
@@ -274,11 +292,13 @@ func (f *fileSystem) Write(_ <-chan struct{}, input *fuse.WriteIn, data []byte) 
 	if err := f.checkLocks(h); err != nil {
 		return 0, f.statusOf(err)
 	}
-	offset := int64(input.Offset)
+	var n int
+	var err error
 	if h.append && input.WriteFlags&fuse.WRITE_CACHE == 0 {
-		offset = -1
+		n, err = h.use().append(f, &input.InHeader, data)
+	} else {
+		n, err = h.use().write(context.Background(), f, data, int64(input.Offset))
 	}
-	n, err := h.use().write(context.Background(), f, data, offset)
 	h.noteWrite()
 	if n > 0 {
 		err = nil // a short write; the next one fails
@@ -364,6 +384,7 @@ func (f *fileSystem) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, n
 	path, err := f.tree.child(header.NodeId, name)
 	if err == nil {
 		err = f.as(header.Caller).Symlink(context.Background(), target, path)
+		_, err = f.madeBefore(header, path, err, func(s *dfs.FileStatus) bool { return s.Symlink() == target })
 	}
 	return f.made(header, name, nil, 0, err, out)
 }

@@ -20,7 +20,7 @@ import (
 // Each ends by the client's timeout.
 //
 // Locks are taken in this order: a listing's, a content's, renames, the tree's. Those of handles, ids, groups and views
-// guard one map each, and nothing here is locked under them.
+// guard one map each, and nothing but the ledger is locked under them.
 type fileSystem struct {
 	fuse.RawFileSystem
 	c       *client.Client
@@ -35,6 +35,9 @@ type fileSystem struct {
 	lonely  sync.Once    // locks that reach no other mount were told of
 	lost    atomic.Int64 // the times of lost locks that were told of
 	pusher  *pusher      // nil: nothing is pushed
+
+	ledger    *ledger             // nil: nobody will go on after this process
+	inherited map[uint64][]uint64 // handles of the processes before, by the requests that opened them; it never changes
 
 	// renames is held for reading by each rename, from before the cluster does it until the tree has it; see content.begins.
 	renames sync.RWMutex
@@ -63,13 +66,13 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 	if n == nil {
 		return false
 	}
-	if s.IsDir() {
-		n.dir.Store(true)
+	if s.IsDir() && !n.dir.Swap(true) {
+		f.tree.note(n)
 	}
 	if f.o.Profile == Dataset && !s.IsDir() {
 		if s = n.content.fix(s); s == nil {
 			f.tree.lose(n)
-			f.tree.forget(n.id, 1)
+			f.Forget(n.id, 1)
 			return false
 		}
 		if !listed && n.content.given.Load() {
@@ -118,6 +121,7 @@ func (f *fileSystem) Lookup(_ <-chan struct{}, header *fuse.InHeader, name strin
 // Forget takes back what the kernel was told of a node.
 func (f *fileSystem) Forget(id, lookups uint64) {
 	for _, n := range f.tree.forget(id, lookups) {
+		f.forgetContent(n)
 		if f.o.Profile == Dataset {
 			n.content.unfix()
 			f.pusher.forgotten(n)
@@ -360,6 +364,7 @@ func (f *fileSystem) Mkdir(_ <-chan struct{}, input *fuse.MkdirIn, name string, 
 	path, err := f.tree.child(input.NodeId, name)
 	if err == nil {
 		err = f.as(input.Caller).Mkdir(context.Background(), path, client.WithMode(input.Mode&0o7777))
+		_, err = f.madeBefore(&input.InHeader, path, err, (*dfs.FileStatus).IsDir)
 	}
 	return f.made(&input.InHeader, name, nil, 0, err, out)
 }
@@ -380,6 +385,9 @@ func (f *fileSystem) remove(header *fuse.InHeader, name string, o client.RemoveO
 	path, err := f.tree.child(header.NodeId, name)
 	if err != nil {
 		return f.statusOf(err)
+	}
+	if f.removedBefore(header, place{header.NodeId, name}, path) {
+		return fuse.OK
 	}
 	n := f.tree.at(header.NodeId, name)
 	if n == nil || !f.keepsName(header.Caller, n) {
@@ -435,7 +443,8 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 	if err != nil {
 		return f.statusOf(err)
 	}
-	if from == to {
+	source, target := place{input.NodeId, oldName}, place{input.Newdir, newName}
+	if from == to || f.renamedBefore(&input.InHeader, source, target, to) {
 		return fuse.OK
 	}
 	old := f.tree.at(input.Newdir, newName)
@@ -450,7 +459,6 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 	if err != nil {
 		return f.statusOf(err)
 	}
-	source, target := place{input.NodeId, oldName}, place{input.Newdir, newName}
 	f.tree.touch(f.tree.at(source.parent, source.name), changed)
 	f.unname(target, left)
 	f.tree.move(source, target)

@@ -88,6 +88,13 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if os.Getenv("FOREBAY_TEST_PASSTHROUGH") == "all" && o.prepare == nil { // `make test-posix` runs the tables in both ways
 		o = lendAll(o)
 	}
+	made := o.made
+	o.made = func(f *fileSystem) { // so that every test is one of what is written down
+		f.keepIn(ledgerIn(make([]byte, 8<<20)))
+		if made != nil {
+			made(f)
+		}
+	}
 	point := t.TempDir()
 	m, err := Mount(c, point, o)
 	if errors.Is(err, syscall.EPERM) {
@@ -103,6 +110,7 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 			return
 		}
 		m.Wait()
+		m.f.checkLedger(t)
 	})
 	return m
 }

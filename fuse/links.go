@@ -40,13 +40,14 @@ func (n *node) prefer(at place) {
 // next tells that the file of n is not at the name that it goes by, and whether it may be at another one.
 func (t *tree) next(n *node) bool {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	if n = n.now(); len(n.also) > 0 {
 		t.takeLocked(n.place())
 		return true
 	}
 	others := n.gone && n.left != ""
 	n.left = ""
+	t.noteLocked(n)
 	return others
 }
 
@@ -76,14 +77,23 @@ func (t *tree) anotherLocked(inode dfs.InodeID, h hook) *node {
 // link notes one more name of a file, at which nothing else can be by now.
 func (t *tree) link(n *node, at place) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	n.lookups++
+	t.noteLocked(n)
 	parent := t.nodes[at.parent]
 	if n = n.now(); parent == nil || t.places[at] == n {
 		return
 	}
 	t.takeLocked(at)
 	t.nameLocked(n, hook{parent, at.name})
+	t.linkLocked(n)
+}
+
+// linkLocked makes n the node that further names of its file lead to.
+func (t *tree) linkLocked(n *node) {
+	if before := t.linked[n.inode]; before != nil {
+		t.noteLocked(before)
+	}
 	t.linked[n.inode] = n
 }
 
@@ -99,7 +109,7 @@ func (f *fileSystem) Link(_ <-chan struct{}, input *fuse.LinkIn, name string, ou
 	}
 	at := place{input.NodeId, name}
 	if f.tree.inodeOf(n) >= namelessInode {
-		if err := n.content.publish(context.Background(), f, f.as(input.Caller), path); err != nil {
+		if err := f.publishOnce(&input.InHeader, n, path); err != nil {
 			return f.statusOf(err)
 		}
 		f.tree.name(n, at, n.content.last().ID)
@@ -109,6 +119,9 @@ func (f *fileSystem) Link(_ <-chan struct{}, input *fuse.LinkIn, name string, ou
 			return f.statusOf(err)
 		}
 		s, err := f.as(input.Caller).Link(context.Background(), from, path)
+		if err != nil {
+			s, err = f.madeBefore(&input.InHeader, path, err, func(s *dfs.FileStatus) bool { return f.tree.is(n, s.ID) })
+		}
 		if dfs.IsKind(err, dfs.NoSpace) {
 			return fuse.Status(syscall.EMLINK)
 		}

@@ -3,6 +3,7 @@ package fuse
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"syscall"
 
@@ -73,6 +74,9 @@ func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse
 	}
 	if input.Lk.Typ == syscall.F_UNLCK {
 		l := lockOf(input)
+		if l.Flock || l.Start == 0 && l.End >= math.MaxInt64 {
+			f.noteLocks(h, lockOwner{l.Owner, l.Flock}, false)
+		}
 		for _, id := range h.node.lockedAs() {
 			f.c.Unlock(context.WithoutCancel(ctx), id, l)
 		}
@@ -94,6 +98,7 @@ func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse
 		f.c.Unlock(context.WithoutCancel(ctx), r.File, r.Lock)
 		return fuse.EIO
 	}
+	f.noteLocks(h, lockOwner{r.Owner, r.Flock}, true)
 	if asked && !f.c.LocksReachAll() {
 		f.lonely.Do(func() {
 			f.o.Log.Warn("the masters are of a release that knows no locks: those of this mount hold among its own programs only, until they are upgraded")
@@ -171,7 +176,7 @@ func (c *content) follow(f *fileSystem, s *dfs.FileStatus) bool {
 			f.o.Log.Warn("a file was locked, and what others have written to it cannot be read", "file", s.Path, "error", err)
 			for _, h := range f.handles.files() {
 				if &h.node.content == c {
-					h.failed.Store(true)
+					f.handles.fail(h)
 				}
 			}
 		}
@@ -208,6 +213,7 @@ func (n *node) lockAs(id dfs.InodeID) {
 
 // unlockOwner ends the locks of ranges that a process has of a file: it has closed a descriptor of it, whichever.
 func (f *fileSystem) unlockOwner(h *handle, owner uint64) {
+	f.noteLocks(h, lockOwner{id: owner}, false)
 	for _, id := range h.node.lockedAs() {
 		f.c.UnlockOwner(context.Background(), id, false, owner)
 	}

@@ -121,7 +121,7 @@ func (f *fileSystem) dropPages(n *node) {
 func (c *content) setAside(f *fileSystem) {
 	for _, h := range f.handles.files() {
 		if &h.node.content == c && h.wrote.Load() == c.copies.Load()+1 {
-			h.failed.Store(true)
+			f.handles.fail(h)
 		}
 	}
 	c.leave(f, c.status.Name)

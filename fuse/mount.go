@@ -40,6 +40,9 @@ type Options struct {
 	// lets this process say so.
 	NoPassthrough bool
 
+	// Kept has the mount outlive this process, or go on after one that had the same options; see Keeper.
+	Kept *Kept
+
 	minLent int64                                                 // bytes of the shortest file that the kernel reads by itself
 	prepare func(*client.Client, *dfs.FileStatus, *client.Checks) // of tests, before it is decided whether a file is lent
 	made    func(*fileSystem)
@@ -60,8 +63,9 @@ type Mounted struct {
 	server *fuse.Server
 	c      *client.Client
 	point  string
-	moved  bool // it was made elsewhere, and server does not know where it is; see succeed
+	moved  bool // it was made elsewhere or by another process, and server does not know where it is; see succeed
 	f      *fileSystem
+	ended  chan struct{}
 	asks   error // why the kernel reads no file by itself
 }
 
@@ -113,10 +117,25 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	if o.StagingDir, err = StagingFolder(o.StagingDir); err != nil {
 		return nil, err
 	}
-	dead := Dead(point)
-	if s, err := os.Stat(point); !dead && (err != nil || !s.IsDir()) {
-		return nil, dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
+	m := &Mounted{point: point, c: c, f: newFileSystem(c, o), ended: make(chan struct{})}
+	begin := m.mount
+	if o.Kept.Resumes() {
+		begin = m.resume
 	}
+	if err := begin(); err != nil {
+		return nil, err
+	}
+	if m.asks = m.f.lendable(); m.asks != nil {
+		o.Log.Debug("large files are read by way of this process, and not by the kernel itself", "why", m.asks)
+		return m, nil
+	}
+	o.Log.Debug("the kernel reads large files by itself that a worker on this machine holds")
+	m.f.loans.on.Store(true)
+	go m.f.recallLoans(m.ended)
+	return m, nil
+}
+
+func newFileSystem(c *client.Client, o Options) *fileSystem {
 	f := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: c, o: o, tree: newTree(o.Root), ids: newIDs(),
 		staging: staging{dir: o.StagingDir, limit: o.StagingBytes},
@@ -128,35 +147,63 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	if o.Profile == Dataset {
 		f.pusher = newPusher(f)
 	}
-	m := &Mounted{point: point, c: c, f: f}
+	if o.Kept != nil {
+		f.keepIn(o.Kept.ledger)
+	}
+	return f
+}
+
+// mount makes a new mount, in the place of a dead one if there is one.
+func (m *Mounted) mount() (err error) {
+	f, o, point := m.f, m.f.o, m.point
+	dead := Dead(point)
+	if s, err := os.Stat(point); !dead && (err != nil || !s.IsDir()) {
+		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
+	}
 	if dead {
 		m.server, m.moved, err = o.succeed(f, point)
 	} else {
 		m.server, err = fuse.NewServer(f, point, o.kernel())
 	}
 	if err != nil {
-		return nil, dfs.Errorf(dfs.Unavailable, "mount", point, "%v: it takes /dev/fuse, and root or fusermount3", err)
+		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: it takes /dev/fuse, and root or fusermount3", err)
 	}
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		m.server.Serve() // ends with the mount
-	}()
-	go f.noteOpen(ended)
-	f.pusher.start(ended)
+	m.serve()
 	if err := m.server.WaitMount(); err != nil && !m.moved {
 		_ = m.server.Unmount()
-		return nil, dfs.Errorf(dfs.Unavailable, "mount", point, "%v", err)
+		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v", err)
 	}
 	m.readAhead()
-	if m.asks = f.lendable(); m.asks != nil {
-		o.Log.Debug("large files are read by way of this process, and not by the kernel itself", "why", m.asks)
-		return m, nil
+	if o.Kept == nil {
+		return nil
 	}
-	o.Log.Debug("the kernel reads large files by itself that a worker on this machine holds")
-	f.loans.on.Store(true)
-	go f.recallLoans(ended)
-	return m, nil
+	if why := f.entrust(); why != nil {
+		o.Log.Warn("if the mount's process dies, programs have to open their files anew", "why", why)
+	}
+	return nil
+}
+
+// resume goes on with the mount that the keeper holds. It never touches the mount point, where it would wait for itself.
+func (m *Mounted) resume() error {
+	finish, err := m.f.resume()
+	if err != nil {
+		m.f.o.Kept.drop(deviceKey) // the next process would do no better
+		return dfs.Errorf(dfs.Unavailable, "resume the mount", m.point, "%v: it has to be mounted anew", err)
+	}
+	m.server, m.moved = m.f.server, true
+	m.serve()
+	go finish()
+	return nil
+}
+
+// serve starts what runs until the mount ends.
+func (m *Mounted) serve() {
+	go func() {
+		defer close(m.ended)
+		m.server.Serve()
+	}()
+	go m.f.noteOpen(m.ended)
+	m.f.pusher.start(m.ended)
 }
 
 // Passthrough tells whether the kernel reads large files by itself: nil, or why not.
@@ -242,7 +289,7 @@ const farewell = 5 * time.Second
 func (m *Mounted) Unmount() error {
 	unmount := m.server.Unmount
 	if m.moved {
-		unmount = func() error { return syscall.Unmount(m.point, 0) }
+		unmount = func() error { return unmountAt(m.point) }
 	}
 	if err := unmount(); err != nil {
 		return dfs.Errorf(dfs.Conflict, "unmount", m.point, "%v: end the programs that use it (`fuser -vm %s` lists them)", err, m.point)

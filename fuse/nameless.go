@@ -21,6 +21,7 @@ const namelessInode = 1 << 62
 // Nothing of it is sent by close or fsync: it has no path, as a file that was removed has none. With its last handle it
 // is gone.
 func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
+	defer f.releaseUntold(&input.InHeader)
 	n := f.tree.nameless()
 	s := &dfs.FileStatus{
 		ID: n.inode, Type: dfs.TypeFile, BlockSize: dfs.DefaultBlockSizeBytes, Completed: true, Mode: input.Mode & 0o7777,
@@ -33,7 +34,7 @@ func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.
 		f.tree.forget(n.id, 1)
 		return f.statusOf(err)
 	}
-	out.Fh = f.handles.add(&handle{node: n, append: input.Flags&syscall.O_APPEND != 0, writes: true})
+	out.Fh = f.handles.add(&handle{opening: openingOf(&input.InHeader, n), node: n, append: input.Flags&syscall.O_APPEND != 0, writes: true})
 	out.NodeId = n.id
 	out.SetAttrTimeout(f.o.valid)
 	f.fill(n, n.content.last(), &out.Attr)
@@ -45,13 +46,13 @@ func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.
 //
 // Until all bytes are there others find a file that is being written. After an error this one goes on without a name,
 // and link may be called again.
-func (c *content) publish(ctx context.Context, f *fileSystem, as *client.Client, path dfs.Path) error {
+func (c *content) publish(ctx context.Context, f *fileSystem, as *client.Client, path dfs.Path, o ...client.Option) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.local == nil {
 		return dfs.Errorf(dfs.NotFound, "link", string(path), "the file was closed")
 	}
-	w, err := as.Create(ctx, path, client.WithMode(c.status.Mode), client.WithModTime(c.status.ModTime))
+	w, err := as.Create(ctx, path, append(o, client.WithMode(c.status.Mode), client.WithModTime(c.status.ModTime))...)
 	if err != nil {
 		return err
 	}
@@ -72,19 +73,21 @@ func (c *content) publish(ctx context.Context, f *fileSystem, as *client.Client,
 // It has a parent, since a node without one is the root; being gone is what keeps it out of places (tree, INV-2).
 func (t *tree) nameless() *node {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	t.last++
 	n := &node{hook: hook{parent: t.nodes[rootNode]}, id: t.last, inode: dfs.InodeID(namelessInode + t.last), gone: true, lookups: 1}
-	t.nodes[n.id] = n
+	t.addLocked(n)
+	t.noteLocked(n)
 	return n
 }
 
 // name hangs a nameless node, which stands for a file of the cluster from now on.
 func (t *tree) name(n *node, at place, inode dfs.InodeID) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	n.lookups++
 	n.inode = inode
+	t.noteLocked(n)
 	parent := t.nodes[at.parent]
 	if parent == nil {
 		return

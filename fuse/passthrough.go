@@ -67,6 +67,7 @@ type loan struct {
 	checks   *client.Checks
 	taken    bool      // it is the content's copy, and the worker's no more
 	spoiled  bool      // it is of no version: nobody may open it any more
+	torn     bool      // another version is being written over it
 	mapped   bool      // somebody may write to it through a map
 	sent     mark      // of what was sent last, or of something before it
 	timeless bool      // its file system does not date what is written through maps
@@ -148,6 +149,7 @@ func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 		if l.locked(stamp, s.Length) && f.c.Lend(context.Background(), s, checks) {
 			var no syscall.Errno
 			if l.id, no = f.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(l.file.Fd())}); no == 0 {
+				_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
 				return l
 			}
 			f.o.Log.Debug("the kernel does not take a worker's file to read", "file", path, "error", no)
@@ -357,6 +359,7 @@ func (f *fileSystem) giveBack(n *node) {
 		_ = f.staging.resize(c.status.Length, 0)
 		c.local = nil
 	}
+	f.o.Kept.drop(c.loan.id) // first: a successor that has the file counts on its name
 	f.server.UnregisterBackingFd(c.loan.id)
 	_ = c.loan.file.Close()
 	c.loan = nil

@@ -26,9 +26,10 @@ func (f *fileSystem) Mknod(_ <-chan struct{}, input *fuse.MknodIn, name string, 
 	}
 	asked, s := f.tree.now(), (*dfs.FileStatus)(nil)
 	if kind := input.Mode & syscall.S_IFMT; kind == syscall.S_IFREG {
-		s, err = f.make(input.Caller, path, input.Mode)
+		s, err = f.make(&input.InHeader, path, input.Mode)
 	} else {
 		err = f.as(input.Caller).Special(context.Background(), path, describe(kind, uint64(input.Rdev)), client.WithMode(input.Mode&0o7777))
+		s, err = f.madeBefore(&input.InHeader, path, err, func(s *dfs.FileStatus) bool { return typeOf(s) == kind })
 	}
 	return f.made(&input.InHeader, name, s, asked, err, out)
 }

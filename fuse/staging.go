@@ -26,6 +26,76 @@ type staging struct {
 	mu    sync.Mutex
 	spare []*os.File // empty, for the next copies: at most maxSpare
 	over  bool       // the mount has ended
+
+	ledger *ledger // nil: nothing is written down
+	noted  map[*os.File]*stagedFile
+	uses   uint64
+}
+
+// stagedFile is what the ledger has of a file in the folder.
+type stagedFile struct {
+	name string
+	use  uint64 // another one for each copy that it holds. Contents name their copy by it, so that none finds another file's bytes after a death
+	cell cell
+}
+
+func (s *stagedFile) layout(f *fields) {
+	f.text(&s.name)
+	integer(f, &s.use)
+}
+
+// renew writes down that a file is nobody's copy so far.
+func (s *staging) renew(file *os.File) {
+	if s.ledger == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	noted := s.noted[file]
+	if noted == nil {
+		noted = &stagedFile{name: file.Name()}
+		s.noted[file] = noted
+	}
+	s.uses++
+	noted.use = s.uses
+	s.ledger.begin()
+	defer s.ledger.commit()
+	noted.layout(s.ledger.blank())
+	s.ledger.put(&noted.cell, ofCopy)
+}
+
+// disown writes down that a file is none of a successor's business.
+func (s *staging) disown(file *os.File) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if noted := s.noted[file]; noted != nil {
+		s.ledger.drop(&noted.cell)
+		delete(s.noted, file)
+	}
+}
+
+// useOf is 0 for what is no file of the folder.
+func (s *staging) useOf(file *os.File) uint64 {
+	if file == nil {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if noted := s.noted[file]; noted != nil {
+		return noted.use
+	}
+	return 0
+}
+
+// reopen opens a copy of the process before, while no request is answered.
+func (s *staging) reopen(noted *stagedFile) (*os.File, error) {
+	file, err := os.OpenFile(noted.name, os.O_RDWR|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		s.ledger.drop(&noted.cell)
+		return nil, err
+	}
+	s.noted[file] = noted
+	return file, nil
 }
 
 // maxSpare bounds the files that wait to be used again. Who unpacks an archive writes thousands of small files, a few at a time, and making
@@ -39,11 +109,13 @@ func (s *staging) create() (*os.File, error) {
 			return file, nil
 		}
 		_ = file.Close() // somebody has cleaned up the folder: what could not be sent would have no name there
+		s.disown(file)
 	}
 	file, err := os.CreateTemp(s.dir, "forebay-*.staged")
 	if err != nil {
 		return nil, dfs.Errorf(dfs.NoSpace, "stage", s.dir, "%v: choose another --staging-dir", err)
 	}
+	s.renew(file)
 	return file, nil
 }
 
@@ -61,6 +133,7 @@ func (s *staging) takeSpare() *os.File {
 
 // discard ends a copy. Its file is kept for another one, or removed; one that cannot be removed is seen in its folder, and harms nobody.
 func (s *staging) discard(file *os.File) {
+	s.renew(file)
 	_, err := file.Seek(0, io.SeekStart)
 	if err == nil {
 		err = file.Truncate(0)
@@ -74,6 +147,7 @@ func (s *staging) discard(file *os.File) {
 	if !again {
 		_ = file.Close()
 		_ = os.Remove(file.Name())
+		s.disown(file)
 	}
 }
 
@@ -113,6 +187,7 @@ func (s *staging) resize(from, to int64) error {
 // keep gives a copy that could not be sent a name that people find, and tells where it is. The name ends with a number of its own,
 // since a file can fail to be sent more than once; with an error the copy is where it was.
 func (s *staging) keep(file *os.File, inode dfs.InodeID, name string) (string, error) {
+	s.disown(file)
 	name = strings.ToValidUTF8(name[:min(len(name), keptNameBytes)], "")
 	kept, err := os.CreateTemp(s.dir, fmt.Sprintf("unsent-%d-%s.*", inode, name))
 	if err != nil {

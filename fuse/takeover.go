@@ -15,7 +15,7 @@ import (
 //
 // Programs of this mount see what others of it write. So the first writer has the mount take the file over: the worker forgets it, and it becomes the
 // content's copy, which is written in place. Writes come to this process as ever; what is written through maps does not, and is found by the file's
-// time when the copy is to be sent (noteMapped). The copy has no name any more: what the cluster does not have of it when this process dies is gone.
+// time when the copy is to be sent (noteMapped). The copy has no name any more: what the cluster does not have of it when this process and its keeper have died is gone.
 
 // takeOver makes what is lent the content's copy, of its first keep bytes. mu is held.
 func (c *content) takeOver(ctx context.Context, f *fileSystem, keep int64) error {
@@ -67,6 +67,9 @@ func (c *content) replace(ctx context.Context, f *fileSystem, s *dfs.FileStatus)
 		c.status = before
 		return err
 	}
+	c.loan.torn = true
+	c.mu.note()
+	c.loan.torn = false
 	_, err = io.Copy(io.NewOffsetWriter(c.local, 0), io.NewSectionReader(fetched, 0, s.Length))
 	if err == nil {
 		err = c.local.Truncate(s.Length)

@@ -23,11 +23,12 @@ func (t *tree) touch(n *node, note func(of *times, now time.Time)) {
 		return
 	}
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	if n.times == nil {
 		n.times = new(times)
 	}
 	note(n.times, time.Now())
+	t.noteLocked(n)
 }
 
 func changed(of *times, now time.Time) { of.change = now }

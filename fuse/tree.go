@@ -26,6 +26,7 @@ type node struct {
 	placed  uint64   // the change of the tree that hung it at its name
 	taken   uint64   // the last change that took one of its names down
 	dir     atomic.Bool
+	cell    cell   // in the ledger
 	times   *times // nil: nothing is known beside the cluster's
 	content content
 	locked  atomic.Pointer[[]dfs.InodeID] // see lockedAs; nil: it never had locks
@@ -70,6 +71,12 @@ type tree struct {
 	last   uint64
 
 	changes uint64 // names that were hung or taken down
+
+	// Who changes a node calls noteLocked, and ends with unlock (records.go).
+	ledger      *ledger // nil: nothing is written down
+	noteContent func(*node)
+	unnoted     []*node
+	scratch     []place
 }
 
 func newTree(root dfs.Path) *tree {
@@ -173,7 +180,7 @@ func (t *tree) now() uint64 {
 // linked tells that the file has several names: they are one node, so that what is written by one is read by all at once.
 func (t *tree) look(dir uint64, name string, inode dfs.InodeID, asked uint64, listed, linked bool) *node {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	at, parent := place{dir, name}, t.nodes[dir]
 	n := t.places[at]
 	if parent == nil || n != nil && n.inode != inode && n.placed > asked || n == nil && listed && parent.taken > asked {
@@ -189,14 +196,15 @@ func (t *tree) look(dir uint64, name string, inode dfs.InodeID, asked uint64, li
 	if n == nil {
 		t.last++
 		n = &node{hook: hook{parent, name}, id: t.last, inode: inode}
-		t.nodes[n.id] = n
+		t.addLocked(n)
 		t.hangLocked(n, n.hook)
 	}
 	if linked {
-		t.linked[inode] = n
+		t.linkLocked(n)
 		n.prefer(at)
 	}
 	n.lookups++
+	t.noteLocked(n)
 	return n
 }
 
@@ -204,6 +212,7 @@ func (t *tree) look(dir uint64, name string, inode dfs.InodeID, asked uint64, li
 func (t *tree) hangLocked(n *node, h hook) {
 	t.changes++
 	n.placed = t.changes
+	t.noteLocked(n)
 	t.places[h.place()] = n
 }
 
@@ -214,6 +223,7 @@ func (t *tree) takeLocked(at place) *node {
 		return nil
 	}
 	delete(t.places, at)
+	t.noteLocked(n)
 	t.changes++
 	i := slices.IndexFunc(n.also, func(h hook) bool { return h.place() == at })
 	switch {
@@ -235,7 +245,7 @@ func (t *tree) takeLocked(at place) *node {
 // The node's handles go on, and its children's paths end with it.
 func (t *tree) remove(at place, left dfs.Path) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	n := t.takeLocked(at)
 	if n == nil || !n.gone {
 		return
@@ -246,17 +256,19 @@ func (t *tree) remove(at place, left dfs.Path) {
 	if other := t.linked[n.inode]; other != nil && other.now() != n && !other.now().gone {
 		n.heir, n.holds = other.now(), other.now().id // the kernel knew the names as two nodes: who has this one open goes where the other goes
 		n.heir.lookups++
+		t.noteLocked(n.heir)
 	} else {
-		t.linked[n.inode] = n
+		t.linkLocked(n)
 	}
 }
 
 // lose notes that the cluster has another file at the name of n, or none, and not by this mount's doing.
 func (t *tree) lose(n *node) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	n = n.now()
 	n.left = ""
+	t.noteLocked(n)
 	switch {
 	case n.gone || n.parent == nil:
 	case t.places[n.place()] == n:
@@ -286,14 +298,17 @@ func (n *node) now() *node {
 // succeed gives the file of n another node, of which the kernel is told; n keeps the version that it stands for. Both have one path from now on.
 func (t *tree) succeed(n *node) *node {
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	if n = n.now(); !n.old.Load() { // another answer was faster
+	defer t.unlock()
+	n = n.now()
+	t.noteLocked(n)
+	if !n.old.Load() { // another answer was faster
 		n.lookups++
 		return n
 	}
 	t.last++
 	heir := &node{hook: n.hook, also: n.also, id: t.last, inode: n.inode, gone: n.gone, left: n.left, lost: n.lost, times: n.times, lookups: 2}
-	t.nodes[heir.id] = heir
+	t.addLocked(heir)
+	t.noteLocked(heir)
 	if !n.gone {
 		for _, h := range heir.hooks() {
 			t.hangLocked(heir, h)
@@ -325,12 +340,13 @@ func (t *tree) inodeOf(n *node) dfs.InodeID {
 // The kernel is not told: it knows the node by its own number, and hears of the inode's with the next attributes.
 func (t *tree) adopt(n *node, inode dfs.InodeID) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	n = n.now()
 	if t.linked[n.inode] == n {
 		delete(t.linked, n.inode)
 	}
 	n.inode = inode
+	t.noteLocked(n)
 }
 
 // move hangs what has one name at another; what hung there is gone.
@@ -339,7 +355,7 @@ func (t *tree) adopt(n *node, inode dfs.InodeID) {
 // differ.
 func (t *tree) move(from, to place) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	n, parent := t.places[from], t.nodes[to.parent]
 	if n == nil || parent == nil || t.places[to] == n {
 		return
@@ -355,9 +371,10 @@ func (t *tree) move(from, to place) {
 // has (INV-1 is of the maps). It returns the nodes that went: with one its heir can go.
 func (t *tree) forget(id, lookups uint64) (went []*node) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlock()
 	for n := t.nodes[id]; n != nil && n.parent != nil; n, lookups = t.nodes[n.holds], 1 {
 		n.lookups -= min(lookups, n.lookups)
+		t.noteLocked(n)
 		if n.lookups > 0 {
 			break
 		}

@@ -103,6 +103,11 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 	if err == nil {
 		err = f.as(input.Caller).SetXattr(context.Background(), path, name, slices.Clone(value), mode)
 	}
+	if resent(&input.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
+		if there, failed := f.as(input.Caller).Xattr(context.Background(), path, name); failed == nil && slices.Equal(there, value) {
+			err = nil
+		}
+	}
 	f.tree.touch(f.tree.get(input.NodeId), changed)
 	return f.attrStatus(err)
 }
@@ -112,6 +117,9 @@ func (f *fileSystem) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name 
 	path, err := f.nodePath(header.NodeId)
 	if err == nil {
 		err = f.as(header.Caller).RemoveXattr(context.Background(), path, name)
+		if resent(header) && dfs.IsKind(err, dfs.NotFound) {
+			err = nil
+		}
 	}
 	f.tree.touch(f.tree.get(header.NodeId), changed)
 	return f.attrStatus(err)
