@@ -4,13 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -47,10 +48,67 @@ func servant(t *testing.T, mount *cluster.Node) int {
 	return 0
 }
 
-// TestMountSurvives: while a program writes and reads files through a mount, the leading master, a worker and the mount's own process are
-// killed, twice each. It meets errors for a moment at most. Every file whose close() succeeded has its bytes, and no read ever gives others.
-func TestMountSurvives(t *testing.T) {
+// survivor is a program that writes and reads files, and keeps a directory, a file to read and an unsent log open all the time.
+type survivor struct {
+	dir         *os.Root
+	reader, log *os.File
+	lines       bytes.Buffer // what the log must have
+	turns       atomic.Int64
+}
+
+func contentOf(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "file %08d ", i), 5000) }
+
+func (s *survivor) open(point string) (err error) {
+	if s.dir, err = os.OpenRoot(point); err != nil {
+		return err
+	}
+	if err := s.dir.WriteFile("held", contentOf(-1), 0o644); err != nil {
+		return err
+	}
+	if s.reader, err = s.dir.OpenFile("held", os.O_RDONLY|syscall.O_DIRECT, 0); err != nil { // each read is the mount's
+		return err
+	}
+	s.log, err = s.dir.OpenFile("log", os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	return err
+}
+
+func (s *survivor) close() error { return errors.Join(s.log.Close(), s.reader.Close(), s.dir.Close()) }
+
+func (s *survivor) turn(i int) error {
+	if err := errors.Join(s.dir.WriteFile("new", contentOf(i), 0o644), s.dir.Rename("new", strconv.Itoa(i))); err != nil {
+		return err
+	}
+	got := make([]byte, len(contentOf(-1)))
+	if _, err := s.reader.ReadAt(got, 0); err != nil || !bytes.Equal(got, contentOf(-1)) {
+		return fmt.Errorf("the file that is open has other bytes: %w", err)
+	}
+	_, err := fmt.Fprintln(io.MultiWriter(s.log, &s.lines), i)
+	return errors.Join(err, s.check(i/2))
+}
+
+func (s *survivor) check(i int) error {
+	got, err := s.dir.ReadFile(strconv.Itoa(i))
+	if err == nil && !bytes.Equal(got, contentOf(i)) {
+		return fmt.Errorf("file %d has %d other bytes", i, len(got))
+	}
+	return err
+}
+
+// resumable skips the test where a mount ends with its process.
+func resumable(t *testing.T) {
+	t.Helper()
 	mountable(t)
+	var major, minor int
+	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	if _, _ = fmt.Sscanf(string(release), "%d.%d", &major, &minor); major*100+minor < 609 {
+		t.Skipf("it takes Linux 6.9, and this is %s", release)
+	}
+}
+
+// TestMountSurvives: while a program works through a mount, the leading master, a worker and the mount's own process are killed, twice each.
+// No call fails, and every file has its bytes.
+func TestMountSurvives(t *testing.T) {
+	resumable(t)
 	c, _ := start(t, 3, 2)
 	ready(t, c)
 	m, err := c.Mount(t.Context(), "mnt", "--restart")
@@ -58,51 +116,32 @@ func TestMountSurvives(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(m.Unmount)
-	content := func(i int) []byte { return bytes.Repeat([]byte(fmt.Sprintf("file %08d ", i)), 5000) }
-	path := func(i int) string { return filepath.Join(m.Point(), fmt.Sprintf("f%d", i)) }
-	var mu sync.Mutex
-	var whole []int // were closed without an error
-	var failed, reads int
-	var last error
-	stop := make(chan struct{})
+	var s survivor
+	if err := s.open(m.Point()); err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+	var stop atomic.Bool
 	var program sync.WaitGroup
+	end := func() { stop.Store(true); program.Wait() }
+	defer end()
 	program.Go(func() {
-		rng := rand.New(rand.NewPCG(7, 7))
-		for i := 0; ; i++ {
-			select {
-			case <-stop:
+		for ; !stop.Load(); s.turns.Add(1) {
+			if err := s.turn(int(s.turns.Load())); err != nil {
+				t.Errorf("%v; the mount says:\n%s", err, m.Log(10))
 				return
-			default:
-			}
-			err := os.WriteFile(path(i), content(i), 0o644)
-			mu.Lock()
-			if err == nil {
-				whole = append(whole, i)
-			} else {
-				failed, last = failed+1, err
-			}
-			mu.Unlock()
-			if len(whole) == 0 {
-				continue
-			}
-			old := whole[rng.IntN(len(whole))]
-			if got, err := os.ReadFile(path(old)); err == nil && !bytes.Equal(got, content(old)) {
-				t.Errorf("file %d has %d other bytes", old, len(got))
-			} else if err == nil {
-				reads++
 			}
 		}
 	})
 	goesOn := func(after string) {
 		t.Helper()
-		mu.Lock()
-		before := len(whole)
-		mu.Unlock()
+		before := s.turns.Load()
 		eventually(t, "write files after "+after, func() error {
-			mu.Lock()
-			defer mu.Unlock()
-			if len(whole) < before+10 {
-				return fmt.Errorf("%d files are written, and the last error is %v; the mount says:\n%s", len(whole)-before, last, m.Log(10))
+			if t.Failed() {
+				t.Fatalf("that was after %s", after)
+			}
+			if n := s.turns.Load() - before; n < 10 {
+				return fmt.Errorf("%d files are written; the mount says:\n%s", n, m.Log(10))
 			}
 			return nil
 		})
@@ -122,21 +161,48 @@ func TestMountSurvives(t *testing.T) {
 		goesOn("a worker's death")
 		restart(t, worker)
 	}
-	close(stop)
-	program.Wait()
-	for _, i := range whole {
-		eventually(t, fmt.Sprintf("read file %d", i), func() error {
-			got, err := os.ReadFile(path(i))
-			if err == nil && !bytes.Equal(got, content(i)) {
-				t.Fatalf("file %d has %d other bytes", i, len(got))
-			}
-			return err
-		})
+	end()
+	for i := range int(s.turns.Load()) {
+		err = errors.Join(err, s.check(i))
 	}
-	t.Logf("%d files were written, %d writes failed, %d reads", len(whole), failed, reads)
+	if err := errors.Join(err, s.close()); err != nil {
+		t.Error(err)
+	}
+	if got, err := connect(t, c).ReadFile(t.Context(), "/log"); err != nil || !bytes.Equal(got, s.lines.Bytes()) {
+		t.Errorf("the log has %d bytes, which are not the %d that were written: %v", len(got), s.lines.Len(), err)
+	}
 	m.Stop()
 	if mounts, err := os.ReadFile("/proc/self/mounts"); err != nil || bytes.Contains(mounts, []byte(m.Point())) {
 		t.Errorf("it stays mounted: %v\n%s\n%s", err, mounts, m.Log(10))
+	}
+}
+
+// TestMountGivesUp: when one process after the other dies, programs are not kept waiting for ever: the mount is made anew.
+func TestMountGivesUp(t *testing.T) {
+	resumable(t)
+	c, _ := start(t, 1, 1)
+	ready(t, c)
+	m, err := c.Mount(t.Context(), "mnt", "--restart")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(m.Unmount)
+	for mounts := 1; ; mounts++ {
+		eventually(t, "serve", func() error {
+			if log := m.Log(100); strings.Count(log, "is mounted at") < mounts {
+				return errors.New(log)
+			}
+			return nil
+		})
+		if err := os.WriteFile(filepath.Join(m.Point(), strconv.Itoa(mounts)), nil, 0o644); err != nil || mounts > 10 {
+			t.Fatalf("process %d: %v\n%s", mounts, err, m.Log(100))
+		}
+		if strings.Contains(m.Log(100), "it is mounted again") {
+			return
+		}
+		if err := syscall.Kill(servant(t, m), syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

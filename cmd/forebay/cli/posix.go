@@ -28,8 +28,8 @@ func (a *app) posixCommand() *cobra.Command {
 			"that. Until then it lies in the staging folder.\n\n" +
 			"Locks (flock, fcntl) exclude programs on all mounts. Each takes a request to the mount's process, some 20 µs. For a database that only programs\n" +
 			"of this mount use, --local-locks saves that: the kernel keeps the locks then, and other mounts do not know of them.\n\n" +
-			"A process of its own serves the mount. When it dies, another one takes its place: programs have to open their files anew then, and what\n" +
-			"they had not closed is lost.\n\n" +
+			"A process of its own serves the mount. When it dies, another one takes its place, and programs go on with their open files; only their\n" +
+			"locks are lost. Before Linux 6.9 they have to open their files anew then, and what they had not closed is lost.\n\n" +
 			"Profiles:\n" +
 			"  general   reading and writing, as on a local disk\n" +
 			"  dataset   reading files that do not change, as training does: files are opened and read again without asking the cluster. What others\n" +
@@ -97,10 +97,15 @@ func (a *app) mount(ctx context.Context, point string, o fuse.Options) error {
 	if o.Log, err = a.logger(a.config.Config); err != nil {
 		return err
 	}
-	if s, err := c.Stat(ctx, o.Root); err != nil {
+	if o.Kept, err = fuse.Inherit(a.environ); err != nil {
 		return err
-	} else if !s.IsDir() {
-		return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
+	}
+	if !o.Kept.Resumes() { // else programs are waiting, and some need no cluster
+		if s, err := c.Stat(ctx, o.Root); err != nil {
+			return err
+		} else if !s.IsDir() {
+			return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
+		}
 	}
 	m, err := fuse.Mount(c, point, o)
 	if err != nil {

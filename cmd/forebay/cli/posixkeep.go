@@ -25,8 +25,8 @@ type childExit int
 func (c childExit) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
 
 // keepMounted has a process of its own serve the mount, and another one when that dies, by a fault or for want of memory: what lives
-// on here is too small to be the victim. The dead mount stays until its successor can serve, since programs that found the bare
-// directory would write their files beside the cluster.
+// on here is too small to be the victim. It holds the kernel's connection, so that programs only wait. Where that cannot be, the dead mount
+// stays until a new one can serve, since programs that found the bare directory would write their files beside the cluster.
 //
 // A process that ends by itself without having died ends this one in the same way. Later ones that cannot begin are tried again: the
 // cluster may be away, and nobody types the command once more at night.
@@ -36,26 +36,48 @@ func (a *app) keepMounted(ctx context.Context, point string) error {
 		return err
 	}
 	runtime.LockOSThread() // a child gets Pdeathsig when the thread ends that started it
-	for wait, died := minUnmountWait, false; ; wait = min(2*wait, maxUnmountWait) {
+	var keeper fuse.Keeper
+	defer keeper.Drop()
+	for deaths := 0; ; deaths++ {
 		begun := time.Now()
-		err := a.serveOnce(ctx, self, args)
-		died = died || fuse.Dead(point)
+		err := a.serveOnce(ctx, &keeper, self, args)
 		// It ended in good order, or no mount has come to serve yet: a wrong flag does not get better by itself.
-		if err == nil || !died {
+		if err == nil || deaths == 0 && !keeper.Holds() && !errors.Is(err, fuse.ErrStuck) && !fuse.Dead(point) {
 			return err
 		}
-		if ctx.Err() != nil {
-			return fuse.ClearDead(point)
+		if time.Since(begun) > servedWell {
+			deaths = 0
 		}
-		// It had served well: this death is a new one, and not the last one again.
-		if time.Since(begun) > time.Minute {
-			wait = minUnmountWait
+		if deaths >= maxResumptions || ctx.Err() != nil {
+			keeper.Drop()
 		}
-		fmt.Fprintf(a.Err, "forebay: the mount at %s died (%v): it is started again; programs have to open their files anew\n", point, err)
-		if a.h.Sleep(ctx, wait) != nil {
+		if errors.Is(err, fuse.ErrStuck) && !keeper.Holds() {
+			_ = syscall.Unmount(point, syscall.MNT_FORCE) // it aborts the connection, which the dead process still has, also of a mount that is in use
+		}
+		if !a.awaitRestart(ctx, point, err, deaths, keeper.Holds()) {
+			keeper.Drop()
 			return fuse.ClearDead(point)
 		}
 	}
+}
+
+// A request that kills each process which gets it would be sent again for ever. So after some deaths in a row the mount is made anew.
+const (
+	maxResumptions = 5
+	servedWell     = 10 * time.Second // a death after that is a new one, and not the last one again
+)
+
+// awaitRestart tells of a death that so many have come before, and pauses the longer the more they were. It is false when ctx has ended.
+func (a *app) awaitRestart(ctx context.Context, point string, why error, deaths int, resumes bool) bool {
+	if ctx.Err() != nil {
+		return false
+	}
+	next := "it is mounted again; programs have to open their files anew"
+	if resumes {
+		next = "another one goes on with the files that are open"
+	}
+	fmt.Fprintf(a.Err, "forebay: the process of the mount at %s died (%v): %s\n", point, why, next)
+	return a.h.Sleep(ctx, min(time.Duration(deaths)*minUnmountWait, maxUnmountWait)) == nil
 }
 
 // again is this program, and its command line with one more flag.
@@ -72,18 +94,22 @@ func (a *app) again(flag string) (self string, args []string, err error) {
 
 // serveOnce runs this program once more until it ends. The end of ctx is passed on as SIGTERM, once: the child decides when it can go.
 // It has a process group of its own, so that the terminal's signals reach it by this way only.
-func (a *app) serveOnce(ctx context.Context, self string, args []string) error {
+func (a *app) serveOnce(ctx context.Context, keeper *fuse.Keeper, self string, args []string) error {
 	cmd := exec.CommandContext(ctx, self, args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = a.environ, a.Out, a.Err
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	err := cmd.Run()
+	wait, err := keeper.Start(cmd)
+	if err != nil {
+		return err
+	}
+	err = wait()
 	// Exited is false for one that a signal killed: that is a death, and err says which signal.
-	if status := cmd.ProcessState; status != nil && status.Exited() {
-		if status.ExitCode() == exitOK {
-			return nil // also when it was asked to end
-		}
-		return childExit(status.ExitCode())
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.Exited() {
+		return childExit(exit.ExitCode())
+	}
+	if errors.Is(err, ctx.Err()) {
+		return nil // it was asked to end, and has in good order
 	}
 	return err
 }
