@@ -40,6 +40,7 @@ type statuses struct {
 	known   map[dfs.Path]*known
 	drawn   []*known // the same, to draw lots from
 	asking  []*asking
+	hearers []*func(dfs.Path, bool) // see OnRecall
 }
 
 // known is what is kept of one path.
@@ -98,16 +99,65 @@ func (s *statuses) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *askin
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.useLocked()
-	if k := s.known[path]; k != nil && s.round-s.lease.round < roundsInLease && s.lease.holds(now) {
-		for i := range k.views {
-			if v := &k.views[i]; v.who == who && v.span.holds(now) {
-				return ownCopy(v.status), nil
-			}
-		}
+	if v := s.viewLocked(who, path, now); v != nil {
+		return ownCopy(v.status), nil
 	}
 	a := &asking{who: who, path: path, watch: s.id, asked: now}
 	s.asking = append(s.asking, a)
 	return nil, a
+}
+
+// viewLocked is what may be used now (INV-1); nil: nothing.
+func (s *statuses) viewLocked(who *rpc.Caller, path dfs.Path, now time.Time) *view {
+	if k := s.known[path]; k != nil && s.round-s.lease.round < roundsInLease && s.lease.holds(now) {
+		for i := range k.views {
+			if v := &k.views[i]; v.who == who && v.span.holds(now) {
+				return v
+			}
+		}
+	}
+	return nil
+}
+
+// Promised is for who keeps a status of Stat's elsewhere, as a mount's kernel does: for so long from now OnRecall tells when what stat(2) shows of it may have
+// changed. 0: it may have already, or nothing was promised.
+// It is never longer than pings go on without another question, since only by them is a leader missed.
+func (c *Client) Promised(path dfs.Path, status *dfs.FileStatus) time.Duration {
+	s, now := c.core.statuses, c.core.h.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v := s.viewLocked(c.reads, path, now)
+	if v == nil || !looksSame(v.status, status) {
+		return 0
+	}
+	s.useLocked()
+	return min(v.span.length-now.Sub(v.span.from), (idleRounds-1)*s.every)
+}
+
+func looksSame(a, b *dfs.FileStatus) bool {
+	return a.File() == b.File() && a.Length == b.Length && a.ModTime.Equal(b.ModTime) &&
+		a.Mode == b.Mode && a.Owner == b.Owner && a.Group == b.Group && a.Links == b.Links
+}
+
+// OnRecall has hear called, until stop is, with each path whose promise is broken; with below, those of all paths under it are too. When the leader
+// is lost that is the root. hear must neither wait nor call the client: whoever made the change is waiting.
+func (c *Client) OnRecall(hear func(path dfs.Path, below bool)) (stop func()) {
+	s := c.core.statuses
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.hearers = append(s.hearers, &hear)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.hearers = slices.DeleteFunc(s.hearers, func(h *func(dfs.Path, bool)) bool { return h == &hear })
+	}
+}
+
+// recallLocked tells also of paths that are not kept here any more: others may have them still.
+func (s *statuses) recallLocked(path dfs.Path, below bool) {
+	for _, hear := range s.hearers {
+		(*hear)(path, below)
+	}
 }
 
 // ownCopy is a status that can be changed without the other's noticing, but for the bytes of extended attributes.
@@ -186,6 +236,7 @@ func (s *statuses) take(w *watching, r *pb.WatchResponse) {
 		s.every = time.Duration(float64(r.LeaseNs) * leaseShare / roundsInLease)
 	}
 	for _, path := range r.Paths {
+		s.recallLocked(dfs.Path(path), false)
 		if k := s.known[dfs.Path(path)]; k != nil {
 			s.dropLocked(k)
 		}
@@ -205,6 +256,7 @@ func (s *statuses) take(w *watching, r *pb.WatchResponse) {
 // forgetLocked forgets a directory and all that lies below it.
 // It goes through all that is kept, 65,536 paths at most: directories are renamed seldom, and an index by tree would cost each question.
 func (s *statuses) forgetLocked(tree dfs.Path) {
+	s.recallLocked(tree, true)
 	for i := len(s.drawn) - 1; i >= 0; i-- { // the last one, which was looked at, takes the place of one that goes
 		if k := s.drawn[i]; tree.Contains(k.path) {
 			s.dropLocked(k)

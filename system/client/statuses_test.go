@@ -334,3 +334,42 @@ func TestRefusedWatches(t *testing.T) {
 		})
 	}
 }
+
+// TestPromised: a promise is passed on for the status that it was given for, no longer than it lasts, and no longer than a silent leader would be noticed.
+func TestPromised(t *testing.T) {
+	for _, promised := range []time.Duration{5 * time.Second, time.Hour} {
+		keeping(t, nil, func(h host.Host, p *promiser, _ func(dfs.Path) int64) {
+			p.promised = promised
+			s, _ := p.c.Stat(context.Background(), "/f")
+			older := *s
+			older.Mode++
+			left := p.c.Promised("/f", s)
+			if left < 4*time.Second || left > promised || p.c.Promised("/f", &older) != 0 || p.c.Promised("/g", s) != 0 {
+				t.Errorf("%v are left of %v, or another status is promised", left, promised)
+			}
+			lost := false
+			defer p.c.OnRecall(func(path dfs.Path, below bool) { lost = path.IsRoot() && below })()
+			_ = h.Sleep(context.Background(), left-time.Second)
+			p.silent = true
+			if _ = h.Sleep(context.Background(), 2*time.Second); !lost || p.c.Promised("/f", s) != 0 {
+				t.Errorf("a leader that falls silent within %v is not told of", left)
+			}
+		})
+	}
+}
+
+// TestOnRecall: what is broken is told, kept here or not, until nobody wants to hear.
+func TestOnRecall(t *testing.T) {
+	keeping(t, nil, func(h host.Host, p *promiser, _ func(dfs.Path) int64) {
+		heard := ""
+		stop := p.c.OnRecall(func(path dfs.Path, below bool) { heard += fmt.Sprintf("%s %v;", path, below) })
+		for number := range uint64(2) {
+			p.watch.out.TrySend(&pb.WatchResponse{Number: number + 1, Paths: []string{"/f"}, Trees: []string{"/d"}})
+			_ = h.Sleep(context.Background(), time.Millisecond)
+			stop()
+		}
+		if heard != "/f false;/d true;" {
+			t.Errorf("heard %q", heard)
+		}
+	})
+}
