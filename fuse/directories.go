@@ -55,7 +55,7 @@ func toldOf(p Profile) uint64 {
 
 // OpenDir opens a directory.
 //
-// It asks the cluster nothing: an error of the directory's comes with the first entries. With the profile Dataset the
+// An error of the directory's comes with the first entries. With the profile Dataset the
 // kernel keeps the listing, also for the next opening, since epochs of a training job list the same directories again
 // and again.
 func (f *fileSystem) OpenDir(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
@@ -64,11 +64,28 @@ func (f *fileSystem) OpenDir(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.Op
 		return fuse.ENOENT
 	}
 	f.releaseUntold(&input.InHeader)
+	if f.replaced(input.Caller, n) {
+		return fuse.Status(syscall.ESTALE)
+	}
 	out.Fh = f.handles.add(&listing{opening: openingOf(&input.InHeader, n), node: n, caller: input.Caller, c: f.as(input.Caller)})
 	if f.o.Profile == Dataset {
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return fuse.OK
+}
+
+// replaced tells whether another client has put something else at the name of a directory, which the kernel still believes. It is to look again before
+// it hears of files there: their nodes would lose their paths with this one, under their writers. The client mostly has the answer by a promise.
+func (f *fileSystem) replaced(caller fuse.Caller, dir *node) bool {
+	if dir == nil || dir.id == rootNode || f.o.Profile == Dataset {
+		return false
+	}
+	path, err := f.tree.path(dir)
+	if err != nil {
+		return false
+	}
+	s, err := f.as(caller).Stat(context.Background(), path)
+	return err == nil && !f.tree.is(dir, s.ID)
 }
 
 // ReadDir lists names and types.

@@ -70,8 +70,8 @@
 //
 // # Names that others change
 //
-// The kernel remembers names and attributes for a second (for a minute with the profile dataset), and no mount hears of
-// what another one does. What this package promises all the same is close-to-open: who opens a path gets the file that
+// The kernel remembers names and attributes for a second (for a minute with the profile dataset), or until a moment after
+// the leader has told of a change (trust.go). What this package promises all the same is close-to-open: who opens a path gets the file that
 // is there now, whole. It takes three things.
 //
 // A name that leads elsewhere by now is noticed at the opening, since the cluster's answer names another inode than the

@@ -31,6 +31,7 @@ type fileSystem struct {
 	staging staging
 	handles handles
 	loans   loans
+	trust   trust
 	server  *fuse.Server // from Init on, before the first request
 	lonely  sync.Once    // locks that reach no other mount were told of
 	lost    atomic.Int64 // the times of lost locks that were told of
@@ -86,7 +87,8 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 	}
 	s = n.content.newest(s)
 	out.NodeId = n.id
-	if !linked { // else an opening would not tell by which of its names a program came, and whether that still leads here
+	// Else an opening would not tell by which of its names a program came, and whether that still leads here. A directory's links are no names.
+	if !linked || s.IsDir() {
 		out.SetEntryTimeout(f.o.valid)
 	}
 	out.SetAttrTimeout(f.o.valid)
@@ -99,13 +101,20 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 // A name that is not there is an error and no negative entry, which the kernel would believe for a while: so a file
 // that another mount has made is found by the next look.
 func (f *fileSystem) Lookup(_ <-chan struct{}, header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	if f.replaced(header.Caller, f.tree.get(header.NodeId)) {
+		return fuse.Status(unix.ESTALE)
+	}
+	return f.lookup(header, name, out)
+}
+
+func (f *fileSystem) lookup(header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	for {
 		path, err := f.tree.child(header.NodeId, name)
 		if err != nil {
 			return f.statusOf(err)
 		}
-		asked := f.tree.now()
-		s, err := f.as(header.Caller).Stat(context.Background(), path)
+		c, asked := f.as(header.Caller), f.tree.now()
+		s, err := c.Stat(context.Background(), path)
 		if err == nil && f.hidden(s) {
 			return fuse.ENOENT
 		}
@@ -113,6 +122,7 @@ func (f *fileSystem) Lookup(_ <-chan struct{}, header *fuse.InHeader, name strin
 			return f.statusOf(err)
 		}
 		if f.tell(header.NodeId, name, s, asked, false, out) {
+			f.prolong(c, path, s, out)
 			return fuse.OK
 		}
 	}
@@ -191,7 +201,9 @@ func (f *fileSystem) attributes(caller fuse.Caller, id uint64, out *fuse.AttrOut
 	if gone {
 		out.Nlink = 0
 	}
-	out.SetTimeout(f.o.valid)
+	if out.SetTimeout(f.o.valid); !gone && f.trust.on.Load() {
+		out.SetTimeout(f.believable(f.as(caller), n, s.Path, s))
+	}
 	return fuse.OK
 }
 
@@ -354,7 +366,7 @@ func (f *fileSystem) made(header *fuse.InHeader, name string, s *dfs.FileStatus,
 	if s != nil && f.tell(header.NodeId, name, s, asked, false, out) {
 		return fuse.OK
 	}
-	return f.Lookup(nil, header, name, out)
+	return f.lookup(header, name, out)
 }
 
 // Mkdir makes a directory.
@@ -444,6 +456,7 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 		return f.statusOf(err)
 	}
 	source, target := place{input.NodeId, oldName}, place{input.Newdir, newName}
+	defer f.trust.renamed(f.tree.at(source.parent, source.name))
 	if from == to || f.renamedBefore(&input.InHeader, source, target, to) {
 		return fuse.OK
 	}
@@ -476,7 +489,7 @@ func (f *fileSystem) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.Statf
 	return fuse.OK
 }
 
-// validFor is how long the kernel may believe what it was told, without asking again.
+// validFor is how long the kernel may believe what it was told, without asking again, unless it was promised (trust.go).
 func validFor(p Profile) time.Duration {
 	if p == Dataset {
 		return time.Minute

@@ -103,6 +103,9 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if os.Getenv("FOREBAY_TEST_TRUST") == "all" { // not by default, since there is no keeper: see trust
+		m.f.startTrust(m.ended)
+	}
 	t.Cleanup(func() {
 		if err := m.Unmount(); err != nil {
 			t.Error(err)

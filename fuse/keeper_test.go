@@ -29,6 +29,8 @@ type keptPlan struct {
 	Root           dfs.Path
 	Profile        Profile
 	Lends          bool
+	Brief          bool // the kernel believes nothing without a promise
+	Timeout        time.Duration
 }
 
 func init() {
@@ -70,11 +72,15 @@ func keepServing() (err error) {
 func (p keptPlan) serve(kept *Kept) error {
 	c, err := client.New(client.Config{
 		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, KeepStatuses: p.Profile != Dataset,
+		Timeout: p.Timeout,
 	})
 	if err != nil {
 		return err
 	}
 	o := Options{Kept: kept, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
+	if p.Brief {
+		o.valid = time.Nanosecond
+	}
 	if p.Lends {
 		o = lendAll(o)
 	}
@@ -103,6 +109,8 @@ func obey(f *fileSystem, order string) int {
 		defer f.loans.mu.Unlock()
 		clear(f.loans.refused)
 		return len(f.loans.lent)
+	case "statuses":
+		return int(f.c.Stats().StatusesAsked + f.c.Stats().StatusesKept)
 	case "void":
 		f.ledger.void()
 	case "hang": // whoever removes a name

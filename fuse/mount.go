@@ -179,7 +179,9 @@ func (m *Mounted) mount() (err error) {
 	}
 	if why := f.entrust(); why != nil {
 		o.Log.Warn("if the mount's process dies, programs have to open their files anew", "why", why)
+		return nil
 	}
+	f.startTrust(m.ended)
 	return nil
 }
 
@@ -191,6 +193,7 @@ func (m *Mounted) resume() error {
 		return dfs.Errorf(dfs.Unavailable, "resume the mount", m.point, "%v: it has to be mounted anew", err)
 	}
 	m.server, m.moved = m.f.server, true
+	m.f.startTrust(m.ended)
 	m.serve()
 	go finish()
 	return nil

@@ -124,7 +124,7 @@ func (f *fileSystem) renamedBefore(h *fuse.InHeader, source, target place, to df
 func (t *tree) unnameBlindly(at place) {
 	t.mu.Lock()
 	defer t.unlock()
-	if n := t.takeLocked(at); n != nil && t.linked[n.inode] == n {
+	if n := t.takeLocked(at); n != nil && t.linked[n.inode] == n && !n.dir.Load() {
 		n.lost = n.gone
 	}
 }

@@ -26,8 +26,9 @@ type node struct {
 	placed  uint64   // the change of the tree that hung it at its name
 	taken   uint64   // the last change that took one of its names down
 	dir     atomic.Bool
-	cell    cell   // in the ledger
-	times   *times // nil: nothing is known beside the cluster's
+	trusted atomic.Bool // the kernel may have been told to believe its name for long (trust.go)
+	cell    cell        // in the ledger
+	times   *times      // nil: nothing is known beside the cluster's
 	content content
 	locked  atomic.Pointer[[]dfs.InodeID] // see lockedAs; nil: it never had locks
 
