@@ -24,6 +24,8 @@ import (
 // INV-5: a program that has bytes of a version gets none of another one's, until it opens the file again or somebody else does, or a lock
 // is taken for which others had to give theirs back (locks.go).
 type content struct {
+	appended appended // so that a request which comes again is known (resent.go)
+
 	mu      contentLock // held for writing by whoever changes a field or the copy's length, also while bytes move
 	status  *dfs.FileStatus
 	remote  *client.File // opened by the first read
@@ -42,8 +44,6 @@ type content struct {
 	loan                *loan         // what the kernel reads by itself; nil: it asks
 
 	pages pages // of a data set's file
-
-	appended appended
 }
 
 // open notes a handle that the kernel will read through. keep says whether the pages that it has are right; else it drops them while it makes the
