@@ -78,8 +78,12 @@ func TestRecalls(t *testing.T) {
 		"directory stays": func(m *mortal, dir, _ dfs.Path) {
 			d := m.reader("d")
 			ok(m.T, c.SetAttr(m.Context(), dir, client.Attributes{Mode: new(uint32(0o700))}))
-			m.becomes("d", func(info os.FileInfo) bool { return info.Mode().Perm() == 0o700 })
-			m.believed("d/f")
+			// Not by its path, which would give it its name back. A later recall shows that the kernel was told of this one.
+			m.until("fstat tells", func() bool { info, err := d.Stat(); return err == nil && info.Mode().Perm() == 0o700 })
+			ok(m.T, c.Mkdir(m.Context(), m.Root.Join("later")))
+			m.believed("later")
+			ok(m.T, c.Rename(m.Context(), m.Root.Join("later"), m.Root.Join("gone")))
+			m.vanishes("later")
 			if at, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", d.Fd())); at != m.at("d") {
 				m.Errorf("who is in it is at %q: %v", at, err)
 			}
@@ -199,11 +203,15 @@ func TestNotBelieved(t *testing.T) {
 	if long("unsent") || long("linked") {
 		t.Error("a file is believed whose changes may not be told")
 	}
+	answers(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
+	if len(f.trust.names.take()) != 1 { // its recall may have been passed on before the kernel moved it
+		t.Error("a name is believed that was promised at another path")
+	}
 	var err error
 	f.c, err = client.New(client.Config{Host: host.NewReal(), Masters: masters, Identity: dfs.Identity{User: "root"}})
 	ok(t, err)
 	defer f.c.Close()
-	if long("plain") {
+	if long("moved") {
 		t.Error("a client without promises is believed")
 	}
 }
