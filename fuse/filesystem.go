@@ -45,7 +45,11 @@ type fileSystem struct {
 }
 
 // Init implements fuse.RawFileSystem.
-func (f *fileSystem) Init(s *fuse.Server) { f.server = s }
+func (f *fileSystem) Init(s *fuse.Server) {
+	if f.server = s; f.o.Kept != nil {
+		touchBuffers(s)
+	}
+}
 
 // OnUnmount implements fuse.RawFileSystem.
 func (f *fileSystem) OnUnmount() {

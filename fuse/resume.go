@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -56,6 +57,26 @@ func deviceOf(s *fuse.Server) *os.File {
 		return nil
 	}
 	return (*os.File)(v.UnsafePointer())
+}
+
+// touchBuffers has the memory be there into which a server, that does not serve yet, reads requests. The kernel gives no new page to a process that was
+// killed: a write that it was copying into one would fail with EIO, in place of being sent again.
+func touchBuffers(s *fuse.Server) {
+	field := reflect.ValueOf(s).Elem().FieldByName("readPool")
+	if !field.IsValid() || field.Type() != reflect.TypeFor[sync.Pool]() {
+		return
+	}
+	pool := (*sync.Pool)(field.Addr().UnsafePointer())
+	fresh := pool.New
+	pool.New = func() any {
+		made := fresh()
+		buffer, _ := made.([]byte)
+		for i := 0; i < len(buffer); i += os.Getpagesize() {
+			buffer[i], buffer[len(buffer)-1-i] = 0, 0 // from both ends, since it does not begin with a page
+		}
+		return made
+	}
+	pool.Get() // that of INIT is not used again
 }
 
 // resume makes f what its predecessor was, with a server that is yet to serve. finish is to be called beside that.

@@ -49,7 +49,7 @@ func TestResumed(t *testing.T) {
 		run  func(*mortal)
 	}{
 		"files": {run: filesGoOn}, "directories": {run: directoriesGoOn}, "locks": {run: locksEnd}, "stuck": {run: killedInNotify},
-		"void": {run: mountedAnew}, "storm": {run: killedAtWork}, "versions": {run: versionsStay},
+		"void": {run: mountedAnew}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy}, "versions": {run: versionsStay},
 		"dataset": {keptPlan{Profile: Dataset}, versionsStay}, "loans": {keptPlan{Lends: true}, loansGoOn},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -246,6 +246,29 @@ func killedAtWork(m *mortal) {
 	}
 	end()
 	m.reads(log, lines.String())
+}
+
+// killedInCopy: the kernel is copying a write into a young process, whose memory is new, when that is killed.
+func killedInCopy(m *mortal) {
+	const deaths = 50
+	var programs sync.WaitGroup
+	var stop atomic.Bool
+	defer programs.Wait()
+	defer stop.Store(true)
+	for p := range 6 {
+		f, content := both(m.T, m.at(fmt.Sprint(p)), os.O_CREATE), patterned(p, 0, maxTransfer)
+		programs.Go(func() {
+			for !stop.Load() {
+				if _, err := f.WriteAt(content, 0); err != nil {
+					m.Error(err)
+					return
+				}
+			}
+		})
+	}
+	for range deaths {
+		m.kill()
+	}
 }
 
 // lifeOfFile is calls of which each fails if it, or the one before, happens twice or not at all.
