@@ -15,8 +15,10 @@ import (
 // listing is one open directory. It fetches entries page by page as the kernel asks for them, so that a directory of any size takes
 // the memory of one page. Entries are numbered from 1, after "." and "..".
 type listing struct {
-	node *node
-	c    *client.Client
+	opening
+	node   *node
+	caller fuse.Caller
+	c      *client.Client
 
 	mu   sync.Mutex
 	next func() (*dfs.FileStatus, error, bool)
@@ -25,14 +27,35 @@ type listing struct {
 	held *dfs.FileStatus // the last of them, if it did not fit into the answer
 
 	asked uint64 // the tree's changes when the listing began
+
+	// Of the last answer. A successor goes on from one of them by its name: to count from the beginning would pass over as many entries as
+	// the program has removed.
+	began, reached bookmark
+}
+
+// bookmark is a place in a listing: after so many entries, of which the last had that name.
+type bookmark struct {
+	entries uint64
+	name    string
 }
 
 // The entries that every directory has, and which the cluster does not list.
 const dots = 2
 
+// toldOf bounds the entries of one listing that come with attributes. Each is a node here and an inode in the kernel until that is short of memory,
+// also for a program that wanted names alone. Those behind the bound are looked up by who uses them.
+//
+// A data set has more, since only files with nodes are read ahead of programs (push.go).
+func toldOf(p Profile) uint64 {
+	if p == Dataset {
+		return 1 << 18
+	}
+	return 1 << 15
+}
+
 // OpenDir opens a directory.
 //
-// It asks the cluster nothing: an error of the directory's comes with the first entries. With the profile Dataset the
+// An error of the directory's comes with the first entries. With the profile Dataset the
 // kernel keeps the listing, also for the next opening, since epochs of a training job list the same directories again
 // and again.
 func (f *fileSystem) OpenDir(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
@@ -40,11 +63,29 @@ func (f *fileSystem) OpenDir(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.Op
 	if n == nil {
 		return fuse.ENOENT
 	}
-	out.Fh = f.handles.add(&listing{node: n, c: f.as(input.Caller)})
+	f.releaseUntold(&input.InHeader)
+	if f.replaced(input.Caller, n) {
+		return fuse.Status(syscall.ESTALE)
+	}
+	out.Fh = f.handles.add(&listing{opening: openingOf(&input.InHeader, n), node: n, caller: input.Caller, c: f.as(input.Caller)})
 	if f.o.Profile == Dataset {
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return fuse.OK
+}
+
+// replaced tells whether another client has put something else at the name of a directory, which the kernel still believes. It is to look again before
+// it hears of files there: their nodes would lose their paths with this one, under their writers. The client mostly has the answer by a promise.
+func (f *fileSystem) replaced(caller fuse.Caller, dir *node) bool {
+	if dir == nil || dir.id == rootNode || f.o.Profile == Dataset {
+		return false
+	}
+	path, err := f.tree.path(dir)
+	if err != nil {
+		return false
+	}
+	s, err := f.as(caller).Stat(context.Background(), path)
+	return err == nil && !f.tree.is(dir, s.ID)
 }
 
 // ReadDir lists names and types.
@@ -53,7 +94,7 @@ func (f *fileSystem) ReadDir(_ <-chan struct{}, input *fuse.ReadIn, out *fuse.Di
 }
 
 // ReadDirPlus lists names with everything that stat would tell. Where the listing is older than what this mount did to a name, it
-// tells the name alone, and the kernel looks it up when a program wants more.
+// tells the name alone, and the kernel looks it up when a program wants more. So it does far into a large directory (toldOf).
 //
 // The kernel counts each entry that comes with attributes as a lookup, and forgets it later as such. So tell, which
 // counts too, is only called when the entry found a place in the answer. An entry without a node is a name to the
@@ -61,7 +102,7 @@ func (f *fileSystem) ReadDir(_ <-chan struct{}, input *fuse.ReadIn, out *fuse.Di
 func (f *fileSystem) ReadDirPlus(_ <-chan struct{}, input *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.list(input, func(l *listing, e fuse.DirEntry, s *dfs.FileStatus) bool {
 		entry := out.AddDirLookupEntry(e)
-		if entry != nil && s != nil {
+		if entry != nil && s != nil && l.seen <= f.o.told {
 			f.tell(l.node.id, e.Name, s, l.asked, true, entry)
 		}
 		return entry != nil
@@ -93,6 +134,8 @@ func (f *fileSystem) list(input *fuse.ReadIn, add func(*listing, fuse.DirEntry, 
 	if err := l.seek(f, at-dots); err != nil {
 		return f.statusOf(err)
 	}
+	l.began = l.reached
+	defer f.handles.note(l)
 	for {
 		s, err := l.take()
 		if s == nil || err != nil {
@@ -105,13 +148,14 @@ func (f *fileSystem) list(input *fuse.ReadIn, add func(*listing, fuse.DirEntry, 
 			l.held = s
 			return fuse.OK
 		}
+		l.reached = bookmark{l.seen, s.Name}
 	}
 }
 
 // seek makes the next entry the one after the first n. Going back begins anew, as rewinddir wants it.
 //
 // The kernel asks by the number of the last entry that it took, and may ask for any again. Listings of the cluster go on
-// from a name and not from a number, so that going back costs the way there. Programs do that rarely: rewinddir begins
+// from a name and not from a number, so that going back costs the way there from a bookmark. Programs do that rarely: rewinddir begins
 // at nothing.
 func (l *listing) seek(f *fileSystem, n uint64) error {
 	at := l.seen
@@ -125,7 +169,9 @@ func (l *listing) seek(f *fileSystem, n uint64) error {
 			return nil // a removed directory is empty
 		}
 		l.asked = f.tree.now()
-		l.next, l.stop = iter.Pull2(l.c.List(context.Background(), path))
+		l.reached = l.before(n)
+		l.seen = l.reached.entries
+		l.next, l.stop = iter.Pull2(l.c.List(context.Background(), path, client.WithStartAfter(l.reached.name)))
 	}
 	for l.seen < n {
 		if s, err := l.take(); s == nil || err != nil {
@@ -133,6 +179,16 @@ func (l *listing) seek(f *fileSystem, n uint64) error {
 		}
 	}
 	return nil
+}
+
+// before is the last place that is known, of those up to n entries.
+func (l *listing) before(n uint64) bookmark {
+	for _, b := range []bookmark{l.reached, l.began} {
+		if b.entries <= n {
+			return b
+		}
+	}
+	return bookmark{}
 }
 
 // take is the next entry, nil after the last. After an error the listing begins anew: a program that tries again must not take what

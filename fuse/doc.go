@@ -51,7 +51,10 @@
 //
 // # Crashes
 //
-// A mount that dies takes with it what was written since the last close or fsync of each file, as a machine does whose disk has a
+// A Keeper, in another process, holds the kernel's connection and a ledger, into which nodes, handles and contents are written as they change (records.go).
+// After a death the next process reads it (restore.go), takes the connection (resume.go), and gets the requests again that were not answered (resent.go).
+//
+// Without that a mount that dies takes with it what was written since the last close or fsync of each file, as a machine does whose disk has a
 // cache. The copies stay in the staging folder as forebay-*.staged: nobody reads them again, and a person may remove them.
 //
 // # Locks of files
@@ -67,8 +70,8 @@
 //
 // # Names that others change
 //
-// The kernel remembers names and attributes for a second (for a minute with the profile dataset), and no mount hears of
-// what another one does. What this package promises all the same is close-to-open: who opens a path gets the file that
+// The kernel remembers names and attributes for a second (for a minute with the profile dataset), or until a moment after
+// the leader has told of a change (trust.go). What this package promises all the same is close-to-open: who opens a path gets the file that
 // is there now, whole. It takes three things.
 //
 // A name that leads elsewhere by now is noticed at the opening, since the cluster's answer names another inode than the

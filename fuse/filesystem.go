@@ -20,7 +20,7 @@ import (
 // Each ends by the client's timeout.
 //
 // Locks are taken in this order: a listing's, a content's, renames, the tree's. Those of handles, ids, groups and views
-// guard one map each, and nothing here is locked under them.
+// guard one map each, and nothing but the ledger is locked under them.
 type fileSystem struct {
 	fuse.RawFileSystem
 	c       *client.Client
@@ -31,17 +31,25 @@ type fileSystem struct {
 	staging staging
 	handles handles
 	loans   loans
+	trust   trust
 	server  *fuse.Server // from Init on, before the first request
 	lonely  sync.Once    // locks that reach no other mount were told of
 	lost    atomic.Int64 // the times of lost locks that were told of
 	pusher  *pusher      // nil: nothing is pushed
+
+	ledger    *ledger             // nil: nobody will go on after this process
+	inherited map[uint64][]uint64 // handles of the processes before, by the requests that opened them; it never changes
 
 	// renames is held for reading by each rename, from before the cluster does it until the tree has it; see content.begins.
 	renames sync.RWMutex
 }
 
 // Init implements fuse.RawFileSystem.
-func (f *fileSystem) Init(s *fuse.Server) { f.server = s }
+func (f *fileSystem) Init(s *fuse.Server) {
+	if f.server = s; f.o.Kept != nil {
+		touchBuffers(s)
+	}
+}
 
 // OnUnmount implements fuse.RawFileSystem.
 func (f *fileSystem) OnUnmount() {
@@ -63,13 +71,13 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 	if n == nil {
 		return false
 	}
-	if s.IsDir() {
-		n.dir.Store(true)
+	if s.IsDir() && !n.dir.Swap(true) {
+		f.tree.note(n)
 	}
 	if f.o.Profile == Dataset && !s.IsDir() {
 		if s = n.content.fix(s); s == nil {
 			f.tree.lose(n)
-			f.tree.forget(n.id, 1)
+			f.Forget(n.id, 1)
 			return false
 		}
 		if !listed && n.content.given.Load() {
@@ -83,7 +91,8 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 	}
 	s = n.content.newest(s)
 	out.NodeId = n.id
-	if !linked { // else an opening would not tell by which of its names a program came, and whether that still leads here
+	// Else an opening would not tell by which of its names a program came, and whether that still leads here. A directory's links are no names.
+	if !linked || s.IsDir() {
 		out.SetEntryTimeout(f.o.valid)
 	}
 	out.SetAttrTimeout(f.o.valid)
@@ -96,13 +105,20 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 // A name that is not there is an error and no negative entry, which the kernel would believe for a while: so a file
 // that another mount has made is found by the next look.
 func (f *fileSystem) Lookup(_ <-chan struct{}, header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	if f.replaced(header.Caller, f.tree.get(header.NodeId)) {
+		return fuse.Status(unix.ESTALE)
+	}
+	return f.lookup(header, name, out)
+}
+
+func (f *fileSystem) lookup(header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	for {
 		path, err := f.tree.child(header.NodeId, name)
 		if err != nil {
 			return f.statusOf(err)
 		}
-		asked := f.tree.now()
-		s, err := f.as(header.Caller).Stat(context.Background(), path)
+		c, asked := f.as(header.Caller), f.tree.now()
+		s, err := c.Stat(context.Background(), path)
 		if err == nil && f.hidden(s) {
 			return fuse.ENOENT
 		}
@@ -110,6 +126,7 @@ func (f *fileSystem) Lookup(_ <-chan struct{}, header *fuse.InHeader, name strin
 			return f.statusOf(err)
 		}
 		if f.tell(header.NodeId, name, s, asked, false, out) {
+			f.prolong(c, path, s, out)
 			return fuse.OK
 		}
 	}
@@ -118,6 +135,7 @@ func (f *fileSystem) Lookup(_ <-chan struct{}, header *fuse.InHeader, name strin
 // Forget takes back what the kernel was told of a node.
 func (f *fileSystem) Forget(id, lookups uint64) {
 	for _, n := range f.tree.forget(id, lookups) {
+		f.forgetContent(n)
 		if f.o.Profile == Dataset {
 			n.content.unfix()
 			f.pusher.forgotten(n)
@@ -187,7 +205,9 @@ func (f *fileSystem) attributes(caller fuse.Caller, id uint64, out *fuse.AttrOut
 	if gone {
 		out.Nlink = 0
 	}
-	out.SetTimeout(f.o.valid)
+	if out.SetTimeout(f.o.valid); !gone && f.trust.on.Load() {
+		out.SetTimeout(f.believable(f.as(caller), n, s.Path, s))
+	}
 	return fuse.OK
 }
 
@@ -350,7 +370,7 @@ func (f *fileSystem) made(header *fuse.InHeader, name string, s *dfs.FileStatus,
 	if s != nil && f.tell(header.NodeId, name, s, asked, false, out) {
 		return fuse.OK
 	}
-	return f.Lookup(nil, header, name, out)
+	return f.lookup(header, name, out)
 }
 
 // Mkdir makes a directory.
@@ -360,6 +380,7 @@ func (f *fileSystem) Mkdir(_ <-chan struct{}, input *fuse.MkdirIn, name string, 
 	path, err := f.tree.child(input.NodeId, name)
 	if err == nil {
 		err = f.as(input.Caller).Mkdir(context.Background(), path, client.WithMode(input.Mode&0o7777))
+		_, err = f.madeBefore(&input.InHeader, path, err, (*dfs.FileStatus).IsDir)
 	}
 	return f.made(&input.InHeader, name, nil, 0, err, out)
 }
@@ -380,6 +401,9 @@ func (f *fileSystem) remove(header *fuse.InHeader, name string, o client.RemoveO
 	path, err := f.tree.child(header.NodeId, name)
 	if err != nil {
 		return f.statusOf(err)
+	}
+	if f.removedBefore(header, place{header.NodeId, name}, path) {
+		return fuse.OK
 	}
 	n := f.tree.at(header.NodeId, name)
 	if n == nil || !f.keepsName(header.Caller, n) {
@@ -435,7 +459,9 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 	if err != nil {
 		return f.statusOf(err)
 	}
-	if from == to {
+	source, target := place{input.NodeId, oldName}, place{input.Newdir, newName}
+	defer f.trust.renamed(f.tree.at(source.parent, source.name))
+	if from == to || f.renamedBefore(&input.InHeader, source, target, to) {
 		return fuse.OK
 	}
 	old := f.tree.at(input.Newdir, newName)
@@ -450,7 +476,6 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 	if err != nil {
 		return f.statusOf(err)
 	}
-	source, target := place{input.NodeId, oldName}, place{input.Newdir, newName}
 	f.tree.touch(f.tree.at(source.parent, source.name), changed)
 	f.unname(target, left)
 	f.tree.move(source, target)
@@ -468,7 +493,7 @@ func (f *fileSystem) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.Statf
 	return fuse.OK
 }
 
-// validFor is how long the kernel may believe what it was told, without asking again.
+// validFor is how long the kernel may believe what it was told, without asking again, unless it was promised (trust.go).
 func validFor(p Profile) time.Duration {
 	if p == Dataset {
 		return time.Minute

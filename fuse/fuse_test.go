@@ -88,6 +88,13 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if os.Getenv("FOREBAY_TEST_PASSTHROUGH") == "all" && o.prepare == nil { // `make test-posix` runs the tables in both ways
 		o = lendAll(o)
 	}
+	made := o.made
+	o.made = func(f *fileSystem) { // so that every test is one of what is written down
+		f.keepIn(ledgerIn(make([]byte, 8<<20)))
+		if made != nil {
+			made(f)
+		}
+	}
 	point := t.TempDir()
 	m, err := Mount(c, point, o)
 	if errors.Is(err, syscall.EPERM) {
@@ -96,6 +103,9 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if os.Getenv("FOREBAY_TEST_TRUST") == "all" { // not by default, since there is no keeper: see trust
+		m.f.startTrust(m.ended)
+	}
 	t.Cleanup(func() {
 		if err := m.Unmount(); err != nil {
 			t.Error(err)
@@ -103,15 +113,14 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 			return
 		}
 		m.Wait()
+		m.f.checkLedger(t)
 	})
 	return m
 }
 
-// notYet are go-fuse's cases that need what the namespace does not have, or too long.
+// notYet are go-fuse's cases that no file system passes, or that take too long.
 var notYet = map[string]string{
 	"FcntlFlockLocksFile": "a process's locks do not exclude each other: ext4 fails it, too",
-	"Link":                "an inode has one name in the namespace",
-	"LinkUnlinkRename":    "an inode has one name in the namespace",
 	"OpenSymlinkRace":     "a thousand turns take a minute: TestReplacedWhileOpened takes fewer",
 }
 
