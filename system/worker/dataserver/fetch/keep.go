@@ -66,6 +66,10 @@ const keepTries = 3
 // request costs the store and the wire a pause; in runs of 8 MiB large files came a sixth slower.
 const keptRunBytes = 32 << 20
 
+// writeBackBytes is how often a long range is handed to the disk and dropped from the machine's memory. A load of terabytes would else push out what is
+// being read, and spend most of its CPU time on finding new pages. A tier in memory keeps everything, of course.
+const writeBackBytes = 4 << 20
+
 func noRoom(file *proto.FileRef) error {
 	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath, "this worker has no room for it: free some files, or give it a larger tier")
 }
@@ -100,6 +104,10 @@ func (f *Fetcher) keepMissing(ctx context.Context, file *proto.FileRef, ref *blo
 			}
 			if !f.c.Store.Has(ref, fl.key.start) {
 				return fetched, noRoom(file)
+			}
+			if end-from >= keptRunBytes && fl.end%writeBackBytes == 0 {
+				start := max(from, fl.key.start-fl.key.start%ref.BlockSize)
+				f.c.Store.WriteBack(ctx, ref, start, fl.end-start)
 			}
 		}
 	}

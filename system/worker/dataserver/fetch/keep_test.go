@@ -144,3 +144,16 @@ func TestKeepLeavesFetchesToReaders(t *testing.T) {
 		f.ok(fetch.Request{Length: 10})
 	}
 }
+
+// TestKeepLong: what was handed to the disk on the way is read from there, and not fetched again.
+func TestKeepLong(t *testing.T) {
+	const size = 33*mib + 5
+	f := setup(t, size, nil)
+	if n, err := f.fetcher.Keep(t.Context(), f.ref, 0, size); n != size || err != nil {
+		t.Fatalf("kept %d bytes: %v", n, err)
+	}
+	opens := f.ufs.opens.Load()
+	if f.ok(fetch.Request{Length: size}); f.ufs.opens.Load() != opens {
+		t.Error("the under store was read again")
+	}
+}
