@@ -31,6 +31,9 @@ const (
 func (f *fileSystem) fill(n *node, s *dfs.FileStatus, out *fuse.Attr) {
 	out.Ino, out.Size, out.Blocks = uint64(s.ID), uint64(s.Length), uint64(s.Length+sectorSize-1)/sectorSize
 	out.Mode, out.Nlink, out.Blksize = s.Mode&0o7777|typeOf(s), uint32(max(s.Links, 1)), blockSize
+	if !f.o.ACL && len(s.Xattr) > 0 { // the kernel goes by the mode alone
+		out.Mode = dfs.ACLIn(s.Xattr, dfs.ACLXattr).Plain(out.Mode)
+	}
 	_, out.Rdev = special(s)
 	if target := linkText(s); target != "" {
 		out.Size = uint64(len(target))

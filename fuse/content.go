@@ -225,7 +225,7 @@ func (c *content) renew(ctx context.Context, f *fileSystem, n *node, stale dfs.F
 	if err != nil || s.File() == stale || s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "" {
 		return false
 	}
-	if s.ID != c.status.ID && (s.Mode != c.status.Mode || s.Owner != c.status.Owner || s.Group != c.status.Group) {
+	if s.ID != c.status.ID && !s.SameRights(c.status) {
 		return false
 	}
 	c.closeRemote()
@@ -302,7 +302,12 @@ func (c *content) stage(ctx context.Context, f *fileSystem, keep int64) error {
 // It reads by a handle of its own: the shared one may be in the middle of other reads, and its read-ahead would mix with
 // theirs.
 func (c *content) fetch(ctx context.Context, cl *client.Client, to io.Writer, n int64) error {
-	from, err := cl.OpenStatus(ctx, c.status, client.WithThisVersion())
+	s := *c.status
+	if s.Unreadable { // to who writes it; the mount itself may have the right, and the kernel lets him read nothing
+		own, err := cl.Stat(ctx, s.Path)
+		s.Unreadable = err != nil || own.ID != s.ID || own.Unreadable
+	}
+	from, err := cl.OpenStatus(ctx, &s, client.WithThisVersion())
 	if err != nil {
 		return err
 	}
@@ -455,7 +460,7 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 //
 // An error is no reason to fail the close: the bytes are safe, and the log says whose rights to look at.
 func (c *content) own(ctx context.Context, f *fileSystem, path dfs.Path, made *dfs.FileStatus) {
-	a := client.Attributes{Mode: &c.status.Mode}
+	a := client.Attributes{Mode: new(c.status.PlainMode())}
 	if made.Owner != c.status.Owner {
 		a.Owner = &c.status.Owner
 	}
@@ -483,7 +488,7 @@ func (c *content) begins(ctx context.Context, f *fileSystem, n *node) (*client.W
 			}
 			return nil, "", err
 		}
-		o := []client.Option{client.WithMode(c.status.Mode | ownerWrites), client.WithModTime(c.status.ModTime), client.WithFormer(c.digests.Of(c.status.File()))}
+		o := []client.Option{client.WithMode(c.status.PlainMode() | ownerWrites), client.WithModTime(c.status.ModTime), client.WithFormer(c.digests.Of(c.status.File()))}
 		if !moved {
 			o = append(o, client.WithOverwrite())
 		}

@@ -106,11 +106,19 @@ func (h *handles) take(id uint64) opened {
 func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
 	defer f.releaseUntold(&input.InHeader)
 	path, err := f.tree.child(input.NodeId, name)
+	if err == nil {
+		err = f.mask(&input.InHeader, &input.Mode, input.Umask)
+	}
 	if err != nil {
 		return f.statusOf(err)
 	}
 	asked := f.tree.now()
 	s, err := f.make(&input.InHeader, path, input.Mode|ownerWrites)
+	if err == nil && s.Mode&ownerWrites == 0 { // by its directory's default list
+		mode := s.Mode | ownerWrites
+		input.Mode = s.Mode
+		err = f.as(input.Caller).SetAttr(context.Background(), path, client.Attributes{Mode: &mode})
+	}
 	made, flags := err == nil, input.Flags
 	if made {
 		flags &^= syscall.O_TRUNC // it is empty

@@ -374,10 +374,11 @@ func (f *fileSystem) made(header *fuse.InHeader, name string, s *dfs.FileStatus,
 }
 
 // Mkdir makes a directory.
-//
-// The umask is taken from the mode already, by the kernel.
 func (f *fileSystem) Mkdir(_ <-chan struct{}, input *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	path, err := f.tree.child(input.NodeId, name)
+	if err == nil {
+		err = f.mask(&input.InHeader, &input.Mode, input.Umask)
+	}
 	if err == nil {
 		err = f.as(input.Caller).Mkdir(context.Background(), path, client.WithMode(input.Mode&0o7777))
 		_, err = f.madeBefore(&input.InHeader, path, err, (*dfs.FileStatus).IsDir)

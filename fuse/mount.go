@@ -31,6 +31,7 @@ type Options struct {
 	ReadOnly     bool     // Dataset is always read-only
 	NoExec       bool     // no program can be started from the mount
 	AllowOther   bool     // other users may use the mount, each with the rights that the cluster gives to its name
+	ACL          bool     // programs can read and set access control lists, and the kernel goes by them
 	LocalLocks   bool     // programs of other mounts are not excluded, and no lock costs a request; Dataset always has it
 	StagingDir   string   // for files that are being written; "": a folder of this user's among the temporary ones
 	StagingBytes int64    // that such files may take together; 0: DefaultStagingBytes
@@ -250,6 +251,9 @@ func (o Options) kernel() *fuse.MountOptions {
 		// Files that are read past the kernel's pages (content.open) can be mapped all the same.
 		// Who writes to a set-id file is the mount's to look after: the kernel would ask for an attribute before each write.
 		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_HANDLE_KILLPRIV_V2,
+	}
+	if k.EnableAcl = o.ACL; o.ACL {
+		k.ExtraCapabilities |= fuse.CAP_DONT_MASK
 	}
 	if o.NoExec {
 		k.Options = append(k.Options, "noexec")

@@ -22,6 +22,9 @@ const namelessInode = 1 << 62
 // is gone.
 func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
 	defer f.releaseUntold(&input.InHeader)
+	if err := f.mask(&input.InHeader, &input.Mode, input.Umask); err != nil {
+		return f.statusOf(err)
+	}
 	n := f.tree.nameless()
 	s := &dfs.FileStatus{
 		ID: n.inode, Type: dfs.TypeFile, BlockSize: dfs.DefaultBlockSizeBytes, Completed: true, Mode: input.Mode & 0o7777,

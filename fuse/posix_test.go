@@ -214,13 +214,15 @@ func reachable(t *testing.T, name, dir string) *side {
 
 // TestPosixTable runs the tables of testdata/posix: each call of a file system with each error that POSIX names for it, and what it does
 // when it succeeds. The machine's own file system must agree with the table, and then the mount must.
-func TestPosixTable(t *testing.T) {
+func TestPosixTable(t *testing.T) { tables(t, Options{AllowOther: true}, "testdata/posix/*.txt") }
+
+func tables(t *testing.T, o Options, pattern string) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root runs programs as somebody else")
 	}
 	native := reachable(t, "the local disk", t.TempDir())
-	mounted := reachable(t, "the mount", mount(t, cluster(t), Options{AllowOther: true}))
-	files, err := filepath.Glob("testdata/posix/*.txt")
+	mounted := reachable(t, "the mount", mount(t, cluster(t), o))
+	files, err := filepath.Glob(pattern)
 	ok(t, err)
 	for _, file := range files {
 		table := strings.TrimSuffix(filepath.Base(file), ".txt")

@@ -14,6 +14,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // caller is a process that makes the calls of the case table, each with its words; see posix_test.go for their meaning. What a call
@@ -345,6 +347,21 @@ func (c *caller) ofAttributes() map[string]func(words) any {
 			all := strings.Split(strings.TrimSuffix(string(names[:max(n, 0)]), "\x00"), "\x00")
 			slices.Sort(all)
 			return either("["+strings.Join(all, ",")+"]", err)
+		},
+		"setacl": func(w words) any { // PATH access|default LIST
+			a, err := dfs.ParseACL(w.at(2))
+			if err == nil {
+				err = unix.Setxattr(w.path(0), "system.posix_acl_"+w.at(1), newIDs().encodeACL(a), 0)
+			}
+			return either(nil, err)
+		},
+		"getacl": func(w words) any { // PATH access|default
+			value := make([]byte, 1000)
+			n, err := unix.Getxattr(w.path(0), "system.posix_acl_"+w.at(1), value)
+			if err != nil {
+				return err
+			}
+			return either(newIDs().decodeACL(value[:n]))
 		},
 		"removexattr": func(w words) any { return either(nil, unix.Removexattr(w.path(0), w.at(1))) },
 	}

@@ -131,6 +131,10 @@ func draw(rnd *rand.Rand, calls []string, i int) string {
 			words[w] = fmt.Sprint(rnd.IntN(8)*4096 + rnd.IntN(3)*rnd.IntN(4096))
 		case "LEN":
 			words[w] = fmt.Sprint(1 + rnd.IntN(10_000))
+		case "MODE":
+			words[w] = fmt.Sprintf("0%o", rnd.IntN(0o1000))
+		case "LIST":
+			words[w] = drawACL(rnd).String()
 		case "TEXT":
 			words[w] = strings.Repeat(string(rune('A'+i%26)), 1+rnd.IntN(5000))
 		}

@@ -21,6 +21,9 @@ var specials = map[string]uint32{"fifo": syscall.S_IFIFO, "socket": syscall.S_IF
 // cannot be opened on a mount.
 func (f *fileSystem) Mknod(_ <-chan struct{}, input *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
 	path, err := f.tree.child(input.NodeId, name)
+	if err == nil {
+		err = f.mask(&input.InHeader, &input.Mode, input.Umask)
+	}
 	if err != nil {
 		return f.statusOf(err)
 	}

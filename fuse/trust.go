@@ -39,7 +39,7 @@ type belief struct {
 }
 
 const (
-	maxBeliefs = 1 << 16 // beyond it the kernel is told Options.valid, as without a promise
+	maxBeliefs = 1 << 18 // beyond it the kernel is told Options.valid, as without a promise
 	maxTrust   = 30 * time.Second
 	gathering  = 10 * time.Millisecond // of recalls. Most are of this mount's own changes: by then the directory is free, and what was removed forgotten
 )

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -17,7 +18,7 @@ import (
 // chosen tells whether programs may choose the name. Of those that begin with trusted. the kernel has checked that the superuser asks.
 // It asks for others of its own accord, such as security.capability before every write: there are none.
 //
-// For the others, lists of access rights above all, programs take the refusal for "not on this file system" and go on
+// For the others, lists of access rights without Options.ACL above all, programs take the refusal for "not on this file system" and go on
 // by the modes.
 func chosen(name string) bool {
 	return strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "trusted.")
@@ -43,6 +44,9 @@ func (f *fileSystem) attrStatus(err error) fuse.Status {
 
 // GetXAttr reads an attribute, or tells its size when there is no room for it.
 func (f *fileSystem) GetXAttr(_ <-chan struct{}, header *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
+	if ours := f.aclName(name); ours != "" {
+		return f.getACL(header, ours, dest)
+	}
 	if !chosen(name) {
 		return 0, fuse.ENOATTR
 	}
@@ -71,13 +75,18 @@ func (f *fileSystem) ListXAttr(_ <-chan struct{}, header *fuse.InHeader, dest []
 	if err != nil {
 		return 0, f.statusOf(err)
 	}
-	all, err := f.as(header.Caller).Xattrs(context.Background(), path)
+	s, err := f.as(header.Caller).Stat(context.Background(), path)
 	if err != nil {
 		return 0, f.statusOf(err)
 	}
 	var names []byte
-	for _, name := range slices.Sorted(maps.Keys(all)) {
+	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
 		if chosen(name) && (header.Uid == 0 || strings.HasPrefix(name, "user.")) {
+			names = append(append(names, name...), 0)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(aclNames)) {
+		if s.Xattr[f.aclName(name)] != nil {
 			names = append(append(names, name...), 0)
 		}
 	}
@@ -89,6 +98,9 @@ func (f *fileSystem) ListXAttr(_ <-chan struct{}, header *fuse.InHeader, dest []
 // The value is copied: its buffer belongs to the next request when this returns, and one that was given up may still be
 // on its way. The time of change moves also when the cluster refuses, which makes somebody look once too often.
 func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
+	if ours := f.aclName(name); ours != "" {
+		return f.statusOf(f.setACL(&input.InHeader, ours, value))
+	}
 	if !chosen(name) {
 		return fuse.Status(syscall.ENOTSUP)
 	}
@@ -116,7 +128,7 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 func (f *fileSystem) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
 	path, err := f.nodePath(header.NodeId)
 	if err == nil {
-		err = f.as(header.Caller).RemoveXattr(context.Background(), path, name)
+		err = f.as(header.Caller).RemoveXattr(context.Background(), path, cmp.Or(f.aclName(name), name))
 		if resent(header) && dfs.IsKind(err, dfs.NotFound) {
 			err = nil
 		}

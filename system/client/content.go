@@ -241,7 +241,7 @@ func (t *content) withoutHolder(ctx context.Context, index uint32, live *ring) (
 			lost = append(lost, all[i].Address)
 		}
 	}
-	remedy := "it was written without the under store, and no worker has it any more: write the file again"
+	remedy := "it was written without the under store, and no worker that the leader knows has it: start workers that are missing, or write the file again"
 	if len(lost) > 0 {
 		remedy = fmt.Sprintf("only lost workers may have it: start %s again, or write the file again", strings.Join(lost, ", "))
 	}

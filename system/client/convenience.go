@@ -55,7 +55,7 @@ func (c *Client) Copy(ctx context.Context, source, target dfs.Path, opts ...Opti
 		return err
 	}
 	defer func() { _ = f.Close() }() // only read from
-	w, err := c.Create(ctx, target, append([]Option{WithMode(f.Status().Mode)}, opts...)...)
+	w, err := c.Create(ctx, target, append([]Option{WithMode(f.Status().PlainMode())}, opts...)...)
 	if err != nil {
 		return err
 	}

@@ -117,7 +117,7 @@
 //
 // Outstanding mutations (4,096 for each route), masters known (16), connections (rpc.Pool), bytes kept by writers (64 MiB
 // each, 512 MiB in a process), holders of blocks remembered for an open file (about 4,096), candidates in a round (4 for
-// a block that any worker can fill), statuses that are kept (65,536 paths, of which any one goes for the next), retries (the
+// a block that any worker can fill), statuses that are kept (262,144 paths, of which any one goes for the next), retries (the
 // budget delays them, the caller's time ends them). At each bound callers wait, except that a writer that finds no room to keep
 // its bytes goes on without, and then a worker's death fails its file. Nor do readers wait at Config.ReadBufferBytes: they
 // go on without reading ahead. Stats shows both.

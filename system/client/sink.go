@@ -36,7 +36,7 @@ func (w *Writer) newUpload(p *places, toUfs bool) *upload {
 	u := &upload{
 		c: w.c.core, ctx: w.ctx, path: w.status.Path, places: p, replayable: true,
 		header: &pb.WriteHeader{
-			File: w.ref, ToUfs: toUfs, WriteType: uint32(w.o.writeType), Mode: w.status.Mode,
+			File: w.ref, ToUfs: toUfs, WriteType: uint32(w.o.writeType), Mode: w.status.PlainMode(),
 		},
 	}
 	if w.former != nil { // the next worker would miss the same pages: the caller writes again (NeedsAll)

@@ -16,7 +16,7 @@ import (
 // Bounds of what is kept. Beyond maxKnown one drawn by lot goes: of files that are read again and again in the same order, the oldest would
 // be the one that is wanted next.
 const (
-	maxKnown = 1 << 16
+	maxKnown = 1 << 18
 	maxViews = 4 // of one path: what a user may see of it
 )
 
@@ -135,8 +135,7 @@ func (c *Client) Promised(path dfs.Path, status *dfs.FileStatus) time.Duration {
 }
 
 func looksSame(a, b *dfs.FileStatus) bool {
-	return a.File() == b.File() && a.Length == b.Length && a.ModTime.Equal(b.ModTime) &&
-		a.Mode == b.Mode && a.Owner == b.Owner && a.Group == b.Group && a.Links == b.Links
+	return a.File() == b.File() && a.Length == b.Length && a.ModTime.Equal(b.ModTime) && a.SameRights(b) && a.Links == b.Links
 }
 
 // OnRecall has hear called, until stop is, with each path whose promise is broken; with below, those of all paths under it are too. When the leader
@@ -254,7 +253,7 @@ func (s *statuses) take(w *watching, r *pb.WatchResponse) {
 }
 
 // forgetLocked forgets a directory and all that lies below it.
-// It goes through all that is kept, 65,536 paths at most: directories are renamed seldom, and an index by tree would cost each question.
+// It goes through all that is kept, maxKnown paths at most: directories are renamed seldom, and an index by tree would cost each question.
 func (s *statuses) forgetLocked(tree dfs.Path) {
 	s.recallLocked(tree, true)
 	for i := len(s.drawn) - 1; i >= 0; i-- { // the last one, which was looked at, takes the place of one that goes

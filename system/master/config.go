@@ -29,14 +29,16 @@ type Config struct {
 
 	WorkerLostAfter time.Duration // 0: DefaultWorkerLostAfter
 	SessionTimeout  time.Duration // 0: DefaultSessionTimeout
-	SafeStart       time.Duration // 0: DefaultSafeStart
+	SafeStart       time.Duration // 0: DefaultSafeStart, and WorkerLostAfter before data is called lost
+
+	awaitWorkers time.Duration // see leadership.awaiting
 }
 
 // Defaults.
 const (
 	DefaultWorkerLostAfter = 30 * time.Second
 	DefaultSessionTimeout  = 10 * time.Minute
-	DefaultSafeStart       = 10 * time.Second // a new leader does not call data lost before
+	DefaultSafeStart       = 10 * time.Second // a new leader repairs and balances nothing before
 )
 
 // withDefaults fills in what was left at zero, and changes nothing else. What operators set has been checked by
@@ -49,7 +51,7 @@ func withDefaults(cfg Config) Config {
 		cfg.SessionTimeout = DefaultSessionTimeout
 	}
 	if cfg.SafeStart == 0 {
-		cfg.SafeStart = DefaultSafeStart
+		cfg.SafeStart, cfg.awaitWorkers = DefaultSafeStart, cfg.WorkerLostAfter
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)

@@ -28,7 +28,7 @@ func (l *leadership) slowly(ctx context.Context, r namespace.Request, op *proto.
 	return l.wherever(ctx, func() (*proto.Result, error) {
 		r := r
 		itself, file := l.itself(&r, op)
-		r.File = file
+		r.File, r.Operation = file, op
 		return l.slowlyItself(ctx, r, itself)
 	})
 }

@@ -23,7 +23,7 @@
 //   - INV-1 What the namespace calls Persisted was seen in the store by this master, or by the worker that wrote it, with
 //     the fingerprint that is logged. What a client says of it is not believed.
 //   - INV-2 Between the change of the store and the entry that follows it, the claim is held: nobody syncs or changes
-//     these paths. A crash between leaves the store ahead, never the namespace; the retry goes on from there.
+//     these paths. A crash between leaves the store ahead, never the namespace; the next leader takes the claim and goes on from there.
 //   - INV-3 What a removal or rename takes away is gone from the store as well, also what an earlier version left there,
 //     or the next sync would bring it back.
 //   - INV-4 Files that only Forebay has are never dropped for what a store says (contract C3).

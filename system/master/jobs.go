@@ -14,7 +14,9 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/metasync"
 	"github.com/forebay/forebay/system/master/mounttable"
+	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
@@ -227,10 +229,20 @@ func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Iden
 	if err := j.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 { // the job before it may make room
 		return roots, err
 	}
+	if !j.mayWrite(owner, dfs.MustPath(spec.Target)) { // nothing is written for him; his tasks tell which files are refused
+		return roots, nil
+	}
 	if err := j.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.NoSpace) && !spec.Delete { // which may make room
 		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target, "its under store takes no file, so nothing was begun: %s", dfs.DetailOf(err))
 	}
 	return roots, nil // what else failed may pass, and tasks are tried again
+}
+
+// mayWrite tells whether who may write to p, or to the nearest directory above it that is known.
+func (j *jobs) mayWrite(who *proto.Identity, p dfs.Path) bool {
+	n, above, _, err := j.l.m.machine.Peek(p)
+	r := namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: j.l.m.cfg.Superuser}
+	return err == nil && namespace.Demand(&r, cmp.Or(n, above), namespace.RightWrite, "probe", p) == nil
 }
 
 // Bounds of a probe. It is larger than what file systems keep in an inode.

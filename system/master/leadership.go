@@ -3,6 +3,7 @@ package master
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -44,6 +45,8 @@ type leadership struct {
 	leaving  leaving
 	heat     heat
 	accesses accesses
+
+	awaitedFrom atomic.Int64 // how long after since a writer last named a worker that is not live; see awaiting
 
 	ttlCursor []byte // of the task that expires TTLs, alone
 
@@ -196,6 +199,10 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 		return nil, err
 	}
 	if err := l.resumeSwaps(ctx); err != nil {
+		l.end()
+		return nil, err
+	}
+	if err := l.resumeIntents(ctx); err != nil {
 		l.end()
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package master
 
 import (
 	"math"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -59,7 +60,7 @@ func (l *leadership) locate(r inodestore.Reader, req *namespace.Request, op *pro
 	res := &proto.Result{}
 	for i := range count {
 		res.Blocks = append(res.Blocks, l.locateBlock(dfs.BlockID{File: file, Index: op.First + i}))
-		if b := res.Blocks[i]; len(b.Workers) == 0 && op.Path == "" && l.starting() {
+		if b := res.Blocks[i]; len(b.Workers) == 0 && op.Path == "" && l.awaiting() {
 			return nil, dfs.Errorf(dfs.Unavailable, "locate blocks", file.String(),
 				"block %d is not reported yet and workers are still registering with the new leader: retry", b.Index)
 		}
@@ -80,4 +81,10 @@ func (l *leadership) locateBlock(b dfs.BlockID) *proto.BlockLocations {
 // SafeStart, and longer while any live worker has not sent all of its blocks.
 func (l *leadership) starting() bool {
 	return l.young() || !l.m.workers.Settled()
+}
+
+// awaiting tells whether it is too early to call a block lost. A worker that this leader has never heard of has as long as one that fell silent,
+// from the election on, and again from when it is known to have taken a write.
+func (l *leadership) awaiting() bool {
+	return l.starting() || l.m.h.Now().Sub(l.since) < time.Duration(l.awaitedFrom.Load())+l.m.cfg.awaitWorkers
 }

@@ -142,7 +142,7 @@ func (p *persister) tell(file namespace.ToPersist) bool {
 	switch {
 	case mount == nil:
 		state.problem = "it lies in no mount: move it into one, or remove it"
-	case worker == "" && p.l.starting():
+	case worker == "" && p.l.awaiting():
 		state.problem = "waiting for workers to register"
 	case worker == "" && file.Inode.Length > 0:
 		state.problem = "no live worker holds its data: start the workers that held it"
@@ -155,7 +155,7 @@ func (p *persister) tell(file namespace.ToPersist) bool {
 	p.tries++
 	p.l.m.workers.Tell(worker, &proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version, MountId: uint64(mount.ID),
-		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize, Mode: file.Inode.Mode,
+		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize, Mode: dfs.ACLIn(file.Inode.Xattr, dfs.ACLXattr).Plain(file.Inode.Mode),
 		Staged: ufs.Staged(fmt.Sprintf("%x-%x-%x-%x", p.nonce, uint64(file.Inode.ID), file.Inode.Version, p.tries)),
 	})
 	return true

@@ -59,7 +59,7 @@ func (p *persister) status(who *namespace.Request, below dfs.Path, from dfs.Inod
 	if err != nil {
 		return nil, err
 	}
-	page, starting := &proto.PersistStatusResponse{}, p.l.starting()
+	page, starting := &proto.PersistStatusResponse{}, p.l.awaiting()
 	if len(queue) == persistPage {
 		page.Next = uint64(queue[len(queue)-1].Inode.ID) + 1
 	}

@@ -49,6 +49,7 @@ func TestFullTarget(t *testing.T) {
 		"read-only underneath": {dfs.ReadOnly, &proto.JobSpec{Kind: job.Copy}, 1, true},
 		"away for a moment":    {dfs.Unavailable, &proto.JobSpec{Kind: job.Copy}, 1, false},
 		"full, to be pruned":   {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, Delete: true}, 1, false},
+		"a stranger's":         {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy}, 0, false},
 		"dry run":              {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, DryRun: true}, 0, false},
 	} {
 		var begun []string
@@ -56,6 +57,9 @@ func TestFullTarget(t *testing.T) {
 			r.must(opMount("/a", "mem://a", false))
 			r.must(opMkdir("/a/dir"))
 			test.spec.Paths, test.spec.Target = []string{"/a/dir"}, "/a/copy"
+			if name == "a stranger's" {
+				r.user = "stranger"
+			}
 			_, err := r.submit(test.spec)
 			if (err != nil) != test.refused || len(begun) != test.probes {
 				t.Errorf("%s: %v, after writes to %q", name, err, begun)

@@ -93,10 +93,7 @@ func statusFor(r inodestore.Reader, req *namespace.Request, n *inodestore.Inode,
 		s.Links = uint32(namespace.Links(r, n))
 	}
 	if s.Unreadable = !namespace.MayRead(req, n); s.Unreadable {
-		s.Xattr = nil
-		if special := n.Xattr[dfs.SpecialXattr]; special != nil { // what it is can be seen by all, as its type can
-			s.Xattr = map[string][]byte{dfs.SpecialXattr: special}
-		}
+		s.Xattr = namespace.PublicXattrs(n.Xattr)
 	}
 	return s
 }

@@ -56,7 +56,7 @@ func (l *leadership) renameClaimed(ctx context.Context, r namespace.Request, fro
 	return l.finish(ctx, string(to))(l.e.Rename(ctx, r, from, to, op, l.forget))
 }
 
-// overtaken tells whether the store has no source any more, and another content than the source's at the target. Claims end with their leader, so
+// overtaken tells whether the store has no source any more, and another content than the source's at the target. A claim ends when the store fails without saying what it did, so
 // somebody may write the target between a rename in the store and its retry. The rename has taken place then, and what is left of it is to take
 // the source's name away: to move its inode would describe the later content by the earlier one's length.
 // A file with further names is not judged so, since those would go with it. Errors count as no: the rename meets them again.

@@ -21,7 +21,7 @@ func plainAnswer(t *namespace.Ticket) (*proto.Result, error) {
 // statusAnswer tells the status of the inode that a mutation made or changed. In a replay the inode is looked up by the
 // id that the session remembers; if it is gone since, id and version alone are told.
 // The status is of the inode as this mutation proposed it, although others may have changed it since: a reply
-// describes its own mutation, and reads tell what is true now. Extended attributes are left out: they are for who may read the file, and
+// describes its own mutation, and reads tell what is true now. Users' attributes are left out: they are for who may read the file, and
 // who changes it need not.
 func (l *leadership) statusAnswer(out namespace.Outcome, text string) answering {
 	return func(t *namespace.Ticket) (*proto.Result, error) {
@@ -39,10 +39,10 @@ func (l *leadership) statusAnswer(out namespace.Outcome, text string) answering 
 		if version != 0 {
 			res.Status.Version = version
 		}
-		res.Status.Xattr = nil
+		res.Status.Xattr = namespace.PublicXattrs(res.Status.Xattr)
 		if out.Left != nil {
 			left := namespace.ToProto(out.Left, out.LeftPath, l.m.machine.Mounts())
-			left.Xattr = nil
+			left.Xattr = namespace.PublicXattrs(left.Xattr)
 			res.Entries = []*proto.FileStatus{left}
 		}
 		return res, nil
@@ -57,7 +57,11 @@ func (l *leadership) completed(op *proto.CompleteFile) func(before, after *inode
 	return func(before, after *inodestore.Inode) {
 		for _, b := range op.Blocks {
 			for _, w := range b.Workers {
-				if b.Index >= blocksOf(after) || !l.m.workers.Live(dfs.WorkerID(w)) {
+				if b.Index >= blocksOf(after) {
+					continue
+				}
+				if !l.m.workers.Live(dfs.WorkerID(w)) { // it has yet to register, or is another by now: whoever took the block will tell
+					l.awaitedFrom.Store(int64(l.m.h.Now().Sub(l.since)))
 					continue
 				}
 				l.m.blocks.Claim(dfs.WorkerID(w), dfs.BlockID{File: fileOf(after, after.Version), Index: b.Index})

@@ -84,7 +84,7 @@ func (l *leadership) setItself(ctx context.Context, r namespace.Request, p dfs.P
 			return nil, err
 		}
 		if n.Persist == dfs.Persisted && (op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil) {
-			fingerprint, err := l.setInStore(ctx, p, n, op, namespace.ModeAfter(&r, n, op))
+			fingerprint, err := l.setInStore(ctx, p, n, op, dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(namespace.ModeAfter(&r, n, op)))
 			if err == nil && fingerprint != n.Fingerprint {
 				err = l.e.SetPersisted(ctx, r.Claim, p, n.ID, n.Version, fingerprint)
 			}

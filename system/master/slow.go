@@ -20,7 +20,7 @@ import (
 //   - A run that begins anew looks for its remembered answer first.
 //
 // What remains is a leader that dies between the steps. It has logged an intent before the first (namespace/intent.go), so
-// that the next leader's retry goes on from the changed store, also when a sync has seen the change meanwhile.
+// that the next leader goes on from the changed store (resume.go).
 
 // slowLimit bounds a run whose caller is gone. A store that hangs must not keep a slot and a claim for ever; the removal
 // of a large tree may take minutes.

@@ -11,7 +11,7 @@ import (
 )
 
 // This file holds mutations that change an under store first and the namespace after, under a claim on the paths. If the
-// leader dies in between, the retry finds the store changed already and goes on from there.
+// leader dies in between, the next one finds the store changed already and goes on from there (resume.go).
 
 // place is a path in a mount's store. store and mount are both nil outside of mounts.
 type place struct {
@@ -49,14 +49,17 @@ func (l *leadership) underClaim(ctx context.Context, r namespace.Request, f func
 	if err != nil {
 		return nil, err
 	}
-	defer claim.Release()
 	r.Claim = claim
+	defer l.release(r)
 	return f(r)
 }
 
 // knownUnderClaim is underClaim for paths that the namespace must know first. They are loaded before the claim is taken,
 // since loading takes claims of its own.
 func (l *leadership) knownUnderClaim(ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path) (*proto.Result, error) {
+	if r.Claim != nil { // resumed: the first try has loaded them
+		return f(r)
+	}
 	for _, p := range paths {
 		if err := l.know(ctx, p); err != nil {
 			return nil, err
@@ -68,10 +71,14 @@ func (l *leadership) knownUnderClaim(ctx context.Context, r namespace.Request, f
 // changeStore logs that this mutation is about to change the store, and changes it. When the store refuses, the intent goes
 // again; when nobody knows what it did, the intent stays for the retry.
 func (l *leadership) changeStore(ctx context.Context, r *namespace.Request, change func() error) error {
-	if err := l.e.Intend(ctx, r); err != nil {
+	plan, err := l.planOf(r)
+	if err != nil {
 		return err
 	}
-	err := change()
+	if err := l.e.Intend(ctx, r, plan); err != nil {
+		return err
+	}
+	err = change()
 	switch dfs.KindOf(err) {
 	case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable, dfs.Unknown:
 		return err
@@ -116,11 +123,21 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 		}
 		persist := at.store != nil && !op.MustCache
 		if persist && !exists {
-			err := l.changeStore(ctx, &r, func() error { return at.store.Mkdir(ctx, at.rel, op.Mode) })
+			err := l.changeStore(ctx, &r, func() error { return at.store.Mkdir(ctx, at.rel, l.modeInStore(p, op.Mode)) })
 			if err != nil {
 				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))
 			}
 		}
 		return l.finish(ctx, string(p))(l.e.MakeDirectory(ctx, r, p, op, persist))
 	}, p)
+}
+
+// modeInStore gives nobody more of a new directory than the list that it inherits.
+func (l *leadership) modeInStore(p dfs.Path, mode uint32) uint32 {
+	if _, above, _, err := l.m.machine.Peek(p); err == nil {
+		if a := dfs.ACLIn(above.Xattr, dfs.DefaultACLXattr); a != nil {
+			return a.Plain(a.Limit(mode))
+		}
+	}
+	return mode
 }

@@ -79,7 +79,7 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 			}
 		}
 		if s.IsDir() {
-			return t.directory(c.Mkdir(t.ctx, at, client.WithParents(), client.WithMode(s.Mode)))
+			return t.directory(c.Mkdir(t.ctx, at, client.WithParents(), client.WithMode(s.PlainMode())))
 		}
 		t.progress.expect(s.Length)
 		return t.start(func() error {
@@ -124,7 +124,7 @@ func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, 
 		return err
 	}
 	defer func() { _ = f.Close() }() // only read from
-	w, err := c.Create(t.ctx, target, append([]client.Option{client.WithMode(s.Mode)}, opts...)...)
+	w, err := c.Create(t.ctx, target, append([]client.Option{client.WithMode(s.PlainMode())}, opts...)...)
 	if err != nil {
 		return err
 	}

@@ -118,7 +118,7 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	defer func() { _ = os.Remove(part.Name()) }() // fails when it has got its name, as it should
 	_, err = f.WriteTo(g.t.progress.writer(part))
 	if err == nil {
-		err = part.Chmod(os.FileMode(s.Mode & 0o777))
+		err = part.Chmod(os.FileMode(s.PlainMode() & 0o777))
 	}
 	if closed := part.Close(); err == nil {
 		err = closed

@@ -71,6 +71,7 @@ func (a *app) posixCommand() *cobra.Command {
 	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
 	f.StringVar(&profile, "profile", profile, "what the mount is for: general or dataset")
 	f.BoolVar(&o.ReadOnly, "read-only", false, "refuse changes")
+	f.BoolVar(&o.ACL, "acl", false, "let programs read and set access control lists (getfacl, setfacl), and have the kernel go by them")
 	f.BoolVar(&o.NoExec, "noexec", false, "let no program be started from the mount")
 	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users in, each with the rights of its name")
 	f.BoolVar(&o.LocalLocks, "local-locks", false, "have locks exclude programs of this mount alone, which is faster")

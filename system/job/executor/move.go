@@ -80,7 +80,7 @@ func (t *try) copyDirectory(ctx context.Context, s *dfs.FileStatus, target dfs.P
 		open.Mode |= ownerWrites
 		s = &open
 	}
-	if err := t.c.Mkdir(ctx, target, client.WithParents(), client.WithMode(s.Mode)); err != nil {
+	if err := t.c.Mkdir(ctx, target, client.WithParents(), client.WithMode(s.PlainMode())); err != nil {
 		return err
 	}
 	made, err := t.c.Stat(ctx, target)
@@ -95,6 +95,9 @@ func (t *try) copyDirectory(ctx context.Context, s *dfs.FileStatus, target dfs.P
 func (t *try) alike(ctx context.Context, s, made *dfs.FileStatus) error {
 	given, err := t.giveAway(ctx, s, made)
 	if err != nil {
+		return err
+	}
+	if err := t.listsAlike(ctx, s, made); err != nil {
 		return err
 	}
 	set := client.Attributes{}
@@ -118,10 +121,28 @@ func (t *try) alike(ctx context.Context, s, made *dfs.FileStatus) error {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
-		if name == dfs.CopiedXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
+		if name == dfs.CopiedXattr || name == dfs.ACLXattr || name == dfs.DefaultACLXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
 			continue
 		}
 		if err := t.c.SetXattr(ctx, made.Path, name, s.Xattr[name], client.XattrAny); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listsAlike gives a copy its source's access control lists. They come before the mode, whose mask would be the group's rights without them.
+// Where the source has none the copy keeps its own, or those that it has inherited, as with rsync.
+func (t *try) listsAlike(ctx context.Context, s, made *dfs.FileStatus) error {
+	for _, name := range []string{dfs.ACLXattr, dfs.DefaultACLXattr} {
+		a := dfs.ACLIn(s.Xattr, name)
+		if name == dfs.ACLXattr {
+			a = a.WithMode(s.Mode) // which copyDirectory may have widened
+		}
+		if a == nil || a.String() == string(made.Xattr[name]) {
+			continue
+		}
+		if err := t.c.SetXattr(ctx, made.Path, name, []byte(a.String()), client.XattrAny); err != nil {
 			return err
 		}
 	}
@@ -173,7 +194,7 @@ func (t *try) copyContent(ctx context.Context, s *dfs.FileStatus, target dfs.Pat
 		return outcome{}, err
 	}
 	defer func() { _ = f.Close() }() // only read from
-	w, err := t.c.Create(ctx, target, client.WithOverwrite(), client.WithParents(), client.WithMode(s.Mode), client.WithModTime(s.ModTime),
+	w, err := t.c.Create(ctx, target, client.WithOverwrite(), client.WithParents(), client.WithMode(s.PlainMode()), client.WithModTime(s.ModTime),
 		client.WithWriteType(dfs.WriteThrough))
 	if err != nil {
 		return outcome{}, err

@@ -92,7 +92,7 @@ const (
 	TableTTL       Table = 't' // expiry ‖ inode id -> nothing
 	TablePersist   Table = 'p' // inode id -> what is to be persisted
 	TableOpenWrite Table = 'w' // inode id -> version, session, write type, parent id, name
-	TableIntent    Table = 'I' // session id ‖ sequence -> nothing: a mutation that may have changed an under store
+	TableIntent    Table = 'I' // session id ‖ sequence -> its plan, or nothing: a mutation that may have changed an under store
 	TableGarbage   Table = 'g' // inode id of a removed directory -> what is left to remove below it
 	TableReplicas  Table = 'r' // inode id of a file with a least number of copies -> nothing
 	TableJob       Table = 'j' // job id -> job; job id ‖ task id -> task that is not done; 0 -> last job id given out

@@ -28,7 +28,7 @@ func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op 
 		if err := setAttributes(n, op, p); err != nil {
 			return err
 		}
-		n.Mode = mode
+		chmod(n, mode)
 		return nil
 	}, onApplied)
 }

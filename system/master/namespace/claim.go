@@ -11,7 +11,7 @@ import (
 // mutations take none; they only check. While a claim is held nothing comes, goes or is renamed by path. Ends of
 // writes (Complete, Abandon, a session's end) name an inode and no path, and are not stopped: whoever holds a claim
 // must leave what is being written alone, as SyncChildren does.
-// Claims are the leader's alone and end with it; nothing of them is logged. A claim that is held by a task whose store
+// Claims are the leader's alone and end with it; those that must go on are named by intents and swaps. A claim that is held by a task whose store
 // hangs is bounded by that task's own deadline (slowLimit of package master).
 type Claim struct {
 	e     *Evaluator
@@ -42,6 +42,9 @@ func (e *Evaluator) Claim(ctx context.Context, paths ...dfs.Path) (*Claim, error
 		}
 	}
 }
+
+// Paths are what is claimed.
+func (c *Claim) Paths() []dfs.Path { return c.paths }
 
 // hold notes what was proposed under a claim, if there is one. e.mu is held.
 func (c *Claim) hold(t *Ticket) {

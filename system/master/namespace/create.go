@@ -126,6 +126,7 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 	case op.Special != "":
 		n.Xattr = map[string][]byte{dfs.SpecialXattr: []byte(op.Special)}
 	}
+	inherit(n, parent)
 	if !op.Empty {
 		t.putInode(n)
 		t.beginWrite(r, n, dfs.WriteType(op.WriteType))

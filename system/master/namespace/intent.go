@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -22,6 +23,7 @@ var stateIntended = host.NewState("a change of the under store is met by its sec
 // INV-1: an intent is applied before its mutation changes the store.
 // INV-2: an intent goes with its mutation's entry, with an answer that says that nothing was done, or with its session. So
 // there are at most as many as mutations that wait for stores, and what leaders left that died.
+// INV-3: an intent has a plan only while nothing else was logged of its paths. So whoever finds one may carry it out.
 
 // intentKey is a mutation's key in TableIntent.
 func intentKey(session dfs.SessionID, sequence uint64) []byte {
@@ -29,16 +31,16 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 }
 
 // Intend logs an intent, and returns when it is applied. r carries from then on that there is one, so that its entry
-// removes it. A request that nobody retries needs none.
-func (e *Evaluator) Intend(ctx context.Context, r *Request) error {
-	if r.Session == 0 || r.Sequence == 0 || r.Intended {
+// removes it. A request that nobody retries needs none. plan is for the next leader, and may be empty.
+func (e *Evaluator) Intend(ctx context.Context, r *Request, plan []byte) error {
+	if r.Session == 0 || r.Sequence == 0 || r.Intended && len(plan) == 0 {
 		return nil
 	}
 	t, err := e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error {
 		if _, err := e.replay(*r); err != nil { // the session has ended: nobody would remove the intent
 			return err
 		}
-		t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), []byte{})
+		t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), append([]byte{}, plan...))
 		return nil
 	})
 	if err == nil {
@@ -46,6 +48,42 @@ func (e *Evaluator) Intend(ctx context.Context, r *Request) error {
 	}
 	r.Intended = err == nil
 	return err
+}
+
+// SuspendIntent takes the plan from r's intent, if there is one: only its client may go on with it. It comes before the claim's
+// end (INV-3). Nobody waits for it, since later entries are not applied without it.
+func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
+	key := intentKey(r.Session, r.Sequence)
+	_, _ = e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error { // if it fails, this leadership logs nothing more
+		if plan, err := e.view.record(inodestore.TableIntent, key); err == nil && len(plan) == 0 {
+			return errNoPlan
+		}
+		t.putRecord(inodestore.TableIntent, key, []byte{})
+		return nil
+	})
+}
+
+// errNoPlan ends an evaluation that has nothing to log.
+var errNoPlan = errors.New("the intent has no plan")
+
+// Intent is a mutation that was under way when its leader went.
+type Intent struct {
+	Session  dfs.SessionID
+	Sequence uint64
+	Plan     []byte
+}
+
+// Planned are the applied intents that have plans.
+func (m *Machine) Planned() (all []Intent, err error) {
+	err = m.View(func(r inodestore.Reader) error {
+		return r.Records(inodestore.TableIntent, nil, nil, func(key, plan []byte) bool {
+			if len(plan) > 0 {
+				all = append(all, Intent{dfs.SessionID(keyID(key[:8])), keyID(key[8:]), slices.Clone(plan)})
+			}
+			return true
+		})
+	})
+	return all, err
 }
 
 // FindIntent tells whether an earlier try of r may have changed the store, and has r carry it.
@@ -127,6 +165,7 @@ func (e *Evaluator) AdoptDirectory(ctx context.Context, r Request, p dfs.Path, o
 		}
 		after := *f.inode
 		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User, groupOf(&r, f.parent), dfs.Persisted
+		inherit(&after, f.parent)
 		t.putInode(&after)
 		out.Inode, t.answer.inode = &after, after.ID
 		return nil

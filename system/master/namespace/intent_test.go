@@ -27,7 +27,7 @@ func TestIntents(t *testing.T) {
 	r.Session, r.Sequence = l.session(t, 1), 5
 	intend := func(r *Request) {
 		t.Helper()
-		if err := l.e.Intend(background, r); err != nil || !r.Intended {
+		if err := l.e.Intend(background, r, nil); err != nil || !r.Intended {
 			t.Fatalf("intended %t: %v", r.Intended, err)
 		}
 	}
@@ -63,7 +63,7 @@ func TestIntents(t *testing.T) {
 		t.Errorf("the session's end left %v: %v", all, err)
 	}
 	other.Sequence, other.Intended = 10, false
-	if err := l.e.Intend(background, &other); !dfs.IsKind(err, dfs.SessionExpired) || other.Intended || l.found(t, other) {
+	if err := l.e.Intend(background, &other, nil); !dfs.IsKind(err, dfs.SessionExpired) || other.Intended || l.found(t, other) {
 		t.Errorf("an intent of a session that has ended, which nobody would remove: %v", err)
 	}
 }
@@ -72,7 +72,7 @@ func TestIntents(t *testing.T) {
 func TestIntentsOfNobody(t *testing.T) {
 	l := newLeader(t)
 	for _, r := range []Request{asRoot, {Session: l.session(t, 1)}, {Sequence: 3}} {
-		if err := l.e.Intend(background, &r); err != nil || r.Intended || l.found(t, r) {
+		if err := l.e.Intend(background, &r, nil); err != nil || r.Intended || l.found(t, r) {
 			t.Errorf("session %d, sequence %d: intended %t, %v", r.Session, r.Sequence, r.Intended, err)
 		}
 		l.e.DropIntent(background, r)
@@ -85,7 +85,7 @@ func TestIntentSurvivesItsLeader(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session, r.Sequence = l.session(t, 1), 1
-	if err := l.e.Intend(background, &r); err != nil {
+	if err := l.e.Intend(background, &r, nil); err != nil {
 		t.Fatal(err)
 	}
 	l.e.Close()

@@ -99,10 +99,13 @@ func (t *txn) parents(r *Request, f found, p dfs.Path, recursive bool, persist d
 	if err := demand(r, f.deepest, permWrite|permExecute, op, p); err != nil {
 		return nil, err
 	}
-	dir := f.deepest
+	dir, mode := f.deepest, uint32(0o755)
+	if dfs.ACLIn(dir.Xattr, dfs.DefaultACLXattr) != nil { // it takes the place of the umask
+		mode = 0o777
+	}
 	names := p.Components()
 	for _, name := range names[len(names)-f.missing : len(names)-1] {
-		dir = t.newDirectory(r, dir, name, 0o755, persist, true)
+		dir = t.newDirectory(r, dir, name, mode, persist, true)
 	}
 	return dir, nil
 }
@@ -114,6 +117,9 @@ func (t *txn) newDirectory(r *Request, parent *inodestore.Inode, name string, mo
 	n := &inodestore.Inode{
 		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: name, Type: dfs.TypeDirectory, Mode: mode&0o7777 | parent.Mode&modeSetGID,
 		Owner: r.Identity.User, Group: groupOf(r, parent), ModTime: t.e.now(), Persist: persist, Loaded: empty,
+	}
+	if empty { // else it is found in an under store, which knows no lists
+		inherit(n, parent)
 	}
 	t.putInode(n)
 	t.putLocation(n)

@@ -21,6 +21,9 @@ func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 	if r.super() {
 		return true
 	}
+	if a := dfs.ACLIn(n.Xattr, dfs.ACLXattr); a != nil && n.Mode&0o070 != 0 { // Linux does not look at a list with an empty mask, either
+		return a.Allows(r.Identity, n.Owner, n.Group, want)
+	}
 	shift := 0
 	switch {
 	case r.Identity.User == n.Owner:

@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
 )
 
 var pathSmallBatch = host.NewPath("an entry of the journal is closed early")
@@ -22,6 +23,8 @@ type Request struct {
 	Unstored   bool        // only what no under store has is renamed or removed; else the answer is ErrNeedsStore
 	File       dfs.InodeID // the file that the path has to lead to, else the answer is ErrElsewhere; 0: any
 	Leaving    dfs.Path    // a directory that is about to go: a file that is removed there moves to a name elsewhere, if it has one
+	// Operation is what a client has asked for, if it may change an under store: its intent carries it.
+	Operation *proto.Operation
 	// More is how many requests the caller evaluates right after this one. With any, its entry is not proposed for its sake before
 	// the ticket's Propose or Wait: the first few would get a sync of their own, and the others wait for two.
 	More int

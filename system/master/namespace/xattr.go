@@ -21,6 +21,9 @@ const (
 func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *proto.SetXattr) (Outcome, error) {
 	const what = "set xattr"
 	return e.change(ctx, r, p, what, func(n *inodestore.Inode) error {
+		if op.Name == dfs.ACLXattr || op.Name == dfs.DefaultACLXattr {
+			return e.setACL(&r, n, op, p)
+		}
 		if err := demand(&r, n, permWrite, what, p); err != nil {
 			return err
 		}

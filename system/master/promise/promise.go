@@ -27,9 +27,10 @@ import (
 
 // Bounds. A promise takes about 200 bytes.
 const (
-	maxOfWatch = 100_000   // beyond, the watch forgets all that it was promised and begins anew
-	maxInAll   = 1_000_000 // beyond, no more are given
-	maxBacklog = 1024      // paths that wait to be sent; beyond, the watch is told to forget everything
+	maxOfWatch = 250_000        // beyond, it gets no new ones; fewer than a client keeps
+	maxRefused = 4 * maxOfWatch // then the watch forgets all that it was promised, which may be of no use any more, and begins anew
+	maxInAll   = 1_000_000      // beyond, no more are given
+	maxBacklog = 1024           // paths that wait to be sent; beyond, the watch is told to forget everything
 )
 
 // Place is where an inode lies. That of the root is the zero value.
@@ -115,8 +116,11 @@ func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 	if w == nil || w.closed || w.flush != 0 || t.promises+len(way) > maxInAll {
 		return false
 	}
-	if len(w.held)+len(way) > maxOfWatch {
-		w.flushLocked()
+	// To begin anew at once would leave nothing to who reads a few more files than fit, again and again.
+	if len(w.held)+len(way) > maxOfWatch && slices.ContainsFunc(way, func(at Place) bool { return w.held[at] == nil }) {
+		if w.refused++; w.refused >= maxRefused {
+			w.flushLocked()
+		}
 		return false
 	}
 	end := 1 // of the place's path in p

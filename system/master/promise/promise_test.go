@@ -159,6 +159,9 @@ func TestBounds(t *testing.T) {
 		"promises": func(table *Table, w *Watch) {
 			for i := 0; table.ask(w, fmt.Sprint(i)); i++ {
 			}
+			for range maxRefused {
+				table.ask(w, "another")
+			}
 		},
 		"backlog": func(table *Table, w *Watch) {
 			for i := range maxBacklog + 1 {

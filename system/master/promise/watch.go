@@ -26,6 +26,7 @@ type Watch struct {
 	leases  int
 	owed    uint64 // the ping that is to be answered once nothing is recalled; 0: none
 	closed  bool   // it gets no promise and no lease any more
+	refused int    // promises, for want of room, since the last flush
 	flush   uint64 // when this response is acknowledged the client has nothing; 0: none such is under way
 	number  uint64 // of the last response that broke something
 	out     *proto.WatchResponse
@@ -136,7 +137,7 @@ func (w *Watch) numberLocked() {
 func (w *Watch) flushLocked() {
 	w.numberLocked()
 	w.out.Paths, w.out.Trees = nil, []string{string(dfs.Root)}
-	w.flush = w.out.Number
+	w.flush, w.refused = w.out.Number, 0
 }
 
 // recallLocked is the recall that ends with the response that is being made.

@@ -1,0 +1,45 @@
+package master
+
+import (
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+func opACL(p, name, list string) *proto.Operation {
+	return &proto.Operation{Kind: &proto.Operation_SetXattr{SetXattr: &proto.SetXattr{Path: p, Name: name, Value: []byte(list), Remove: list == ""}}}
+}
+
+// TestACLWithoutAKernel: the master by itself holds every client to a list.
+func TestACLWithoutAKernel(t *testing.T) {
+	const list = "user::rwx,user:ann:rwx,user:bob:--x,group::---,mask::rwx,other::rwx"
+	r := mounted(t)
+	r.must(opMkdir("/m/d"))
+	r.must(opACL("/m/d", dfs.ACLXattr, list))
+	r.must(opACL("/m/d", dfs.DefaultACLXattr, list))
+	r.mustPut("/m/d/f", "THROUGH")
+	for i, c := range []struct {
+		user    string
+		op      *proto.Operation
+		refusal dfs.Kind // Unknown: none
+	}{
+		{"ann", opMkdir("/m/d/a"), dfs.Unknown},
+		{"bob", opMkdir("/m/d/b"), dfs.PermissionDenied},
+		{"ann", opACL("/m/d", dfs.ACLXattr, list), dfs.PermissionDenied},
+		{"ann", opACL("/m/d", dfs.ACLXattr, ""), dfs.PermissionDenied},
+		{"root", opACL("/m/d", dfs.ACLXattr, "ann"), dfs.InvalidArgument},
+		{"root", opACL("/m/d/f", dfs.DefaultACLXattr, list), dfs.NotDirectory},
+		{"root", opMode("/m/d", 0o757, false), dfs.Unknown},
+		{"ann", opMkdir("/m/d/c"), dfs.PermissionDenied},
+	} {
+		r.user = c.user
+		if _, err := r.do(c.op); dfs.KindOf(err) != c.refusal {
+			t.Errorf("step %d: %v, want %v", i, err, c.refusal)
+		}
+	}
+	r.user = "bob"
+	if s := r.must(opStat("/m/d/f")).Status; !s.Unreadable || dfs.ACLIn(s.Xattr, dfs.ACLXattr) == nil {
+		t.Errorf("who is shut out by an inherited list sees %v", s)
+	}
+}
