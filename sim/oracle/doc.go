@@ -9,6 +9,7 @@
 //	once.go          C2      no change is made twice
 //	versions.go      C2, C4  a file has a new version for each write and no more
 //	races.go         C1, C2  of those who make the same file at once, one does
+//	exclusion.go     C1      no two hold locks that exclude each other
 //	capacity.go      C6      no tier holds more than its capacity
 //	kept.go          C3      pinned and unpersisted pages stay where they are
 //	permissions.go   C1      nobody does what modes forbid

@@ -48,13 +48,14 @@ func (r *run) judgeBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 
 // mustBeGone tells whether a worker may not hold f any more. What is not persisted is never evicted, so that it may not be kept
 // for a file that is gone or has another version, whatever went wrong. The rest is only dropped in time when nothing went wrong;
-// and readers of versions that were overwritten, and writers whose file went, leave some of it to eviction even then.
+// and readers of versions that were overwritten, and writers whose file went, leave some of it to eviction even then. So does a file that goes
+// before the heartbeat that tells who has just read it, as in stories.
 func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted {
 		return !ok || version != beingWritten && version != f.File.Version
 	}
-	return !ok && r.quiet() && r.s.Mix["overwrite"]+r.s.Mix["jostle"] == 0
+	return !ok && r.quiet() && r.s.Mix["overwrite"]+r.s.Mix["jostle"]+r.s.Mix["patch"]+r.s.Mix["mount"]+r.s.Mix["job"]+r.s.Mix["link"] == 0
 }
 
 // held is what workers hold as whole blocks, worker by worker.

@@ -142,6 +142,9 @@ func (j *judge) all() {
 	if !j.connect() {
 		return
 	}
+	if j.r.s.needsJobs() {
+		j.bounded(func(ctx context.Context) error { return recommission(ctx, j.c) })
+	}
 	for _, u := range j.r.users {
 		for _, p := range slices.Clone(u.tree.Files()) {
 			j.file(u, p)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
@@ -44,6 +45,15 @@ var operations = map[string]func(u *user, ctx context.Context) error{
 	"load":      (*user).load,
 	"locate":    (*user).locate,
 	"scan":      (*user).scan,
+	"lock":      (*user).lock,
+	"link":      (*user).link,
+	"patch":     (*user).patch,
+	"browse":    (*user).browse,
+	"walk":      (*user).walk,
+	"mount":     (*user).mount,
+	"job":       (*user).job,
+	"drain":     (*user).drain,
+	"pending":   (*user).pending,
 }
 
 // filesPerDirectory is how the shared files are spread.
@@ -243,12 +253,22 @@ func (u *user) check(ctx context.Context, p dfs.Path, want *oracle.File) error {
 		u.tree.Lost(p, err)
 	case dfs.IsKind(err, dfs.Corrupted) && u.r.book.Count == 0 && !u.r.damaged:
 		u.r.book.Violation("contents", "client %d: %s is damaged, and no disk was: %v", u.id, p, err)
-	case dfs.IsKind(err, dfs.DataLost) && !u.r.mayBeLost(want):
+	case dfs.IsKind(err, dfs.DataLost) && !u.r.mayBeLost(want) && !u.workerGivenUp(ctx):
 		u.r.book.Violation("contents", "client %d: %s is called lost, and no disk was: %v", u.id, p, err)
 	case err == nil:
 		oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got, offset, length)
 	}
 	return err
+}
+
+// workerGivenUp tells whether a leader with a shortened patience lacks a worker. It rightly calls that one's data lost until it is back: a
+// connection alone can take longer to be found dead. The judge reads all of it in the end.
+func (u *user) workerGivenUp(ctx context.Context) bool {
+	if u.r.s.WorkerLostAfter == 0 || u.r.quiet() {
+		return false
+	}
+	all, err := u.c.Workers(ctx)
+	return err != nil || len(slices.DeleteFunc(all, func(w client.Worker) bool { return !w.Live })) < u.r.s.Workers
 }
 
 // fetch reads a part of a file; whole files in one call, as most users do. A file that ends too early is an answer to be judged, and

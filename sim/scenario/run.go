@@ -55,11 +55,12 @@ type run struct {
 
 	writeTypes []dfs.WriteType
 
-	book   *oracle.Book
-	boards *oracle.Boards
-	races  *oracle.Races
-	kept   *oracle.Kept
-	born   []birth // of each worker
+	book      *oracle.Book
+	boards    *oracle.Boards
+	races     *oracle.Races
+	kept      *oracle.Kept
+	exclusion oracle.Exclusion
+	born      []birth // of each worker
 
 	faults  []*fault // under way
 	healed  bool     // no fault begins any more
@@ -121,11 +122,12 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r := &run{s: s, w: w, report: newReport(s, o.Seed), crowdLeft: map[string]bool{}}
 	r.book = &oracle.Book{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
 	r.boards, r.races, r.kept = oracle.NewBoards(r.book, max(s.Boards, 1)), oracle.NewRaces(r.book), oracle.NewKept(r.book)
+	r.exclusion.Book = r.book
 	model, _ := s.Store.model() // Check has looked
 	costs, _ := s.costs()
 	r.cluster = cluster.New(w, cluster.Config{Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
 		SessionTimeout: s.SessionTimeout, WorkerLostAfter: s.WorkerLostAfter, SnapshotEntries: s.SnapshotEntries,
-		Jobs: len(s.Policies)+len(s.Jobs) > 0, Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
+		Jobs: s.needsJobs(), Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
 	r.sampler = newSampler(r)
 	r.store = r.cluster.Store.On(w.NewNode("auditor", world.NodeConfig{}))
 	for _, name := range spread(s.WriteTypes) {

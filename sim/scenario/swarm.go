@@ -49,7 +49,7 @@ func Swarm(seed uint64, kinds []string) *Scenario {
 	s.swarmPace(rng)
 	s.swarmData(rng)
 	for _, name := range swarmOperations() {
-		if rng.IntN(3) > 0 {
+		if !slices.Contains(longOperations, name) && rng.IntN(3) > 0 {
 			s.Mix[name] = 1 + rng.IntN(20)
 		}
 	}
@@ -79,7 +79,23 @@ func Swarm(seed uint64, kinds []string) *Scenario {
 	if rng.IntN(4) == 0 {
 		s.swarmJobs(rng)
 	}
+	if rng.IntN(3) == 0 {
+		s.swarmPrograms(rng)
+	}
 	return s
+}
+
+// longOperations have many steps each. In every seed they would leave the others little of a user's time.
+var longOperations = []string{"browse", "drain", "job", "link", "lock", "mount", "patch", "pending", "walk"}
+
+// swarmPrograms has clients behave as mounts and operators do.
+func (s *Scenario) swarmPrograms(rng *rand.Rand) {
+	s.KeepStatuses = rng.IntN(2) == 0
+	for _, name := range longOperations {
+		if rng.IntN(2) == 0 {
+			s.Mix[name] = 1 + rng.IntN(30)
+		}
+	}
 }
 
 // swarmJobs has an operator work on the shared files while clients read them. Copies are asked for only where caches have room.

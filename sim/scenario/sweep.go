@@ -70,7 +70,7 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 // run runs one seed in a world of its own. It shares nothing with the others but the machine.
 func (o SweepOptions) run(ctx context.Context, seed uint64) Outcome {
 	s := Swarm(seed, o.Kinds)
-	s.KeepStatuses = o.KeepStatuses
+	s.KeepStatuses = s.KeepStatuses || o.KeepStatuses
 	report, err := Run(ctx, s, Options{Seed: seed})
 	return Outcome{Seed: seed, Scenario: s, Report: report, Failure: FailureOf(report, err)}
 }

@@ -1,0 +1,36 @@
+package oracle
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestExclusion: a second lock is a violation only while the first one excludes it and is still believed in.
+func TestExclusion(t *testing.T) {
+	write, read := dfs.Lock{Exclusive: true, End: 9}, dfs.Lock{End: 9}
+	for name, c := range map[string]struct {
+		first, second  dfs.Lock
+		path           dfs.Path
+		lost, released bool
+		want           int
+	}{
+		"two writers":       {first: write, second: write, path: "/f", want: 1},
+		"reader and writer": {first: read, second: write, path: "/f", want: 1},
+		"two readers":       {first: read, second: read, path: "/f"},
+		"other bytes":       {first: write, second: dfs.Lock{Start: 10, End: 19}, path: "/f"},
+		"another file":      {first: write, second: write, path: "/g"},
+		"known to be lost":  {first: write, second: write, path: "/f", lost: true},
+		"given back":        {first: write, second: write, path: "/f", released: true},
+	} {
+		o := Exclusion{Book: &Book{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
+		if release := o.Granted(&Holding{1, "/f", c.first, func() bool { return c.lost }}); c.released {
+			release()
+		}
+		o.Granted(&Holding{2, c.path, c.second, func() bool { return false }})
+		if int(o.Book.Count) != c.want {
+			t.Errorf("%s: %d violations, want %d", name, o.Book.Count, c.want)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package scenario
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// What operators do while the load goes on. These operations need workers that do jobs.
+
+// needsJobs tells whether workers run executors, which cost events in a large cluster also when they have nothing to do.
+func (s *Scenario) needsJobs() bool {
+	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"]
+	for _, g := range s.Groups {
+		n += g.Mix["job"] + g.Mix["drain"]
+	}
+	return n > 0
+}
+
+// job has a small tree persisted, synced over another one, moved and checked. A job may fail under faults; one that says it is done, is.
+func (u *user) job(ctx context.Context) error {
+	dir := u.scratch()
+	from, synced, moved := dir.Join("from"), dir.Join("synced"), dir.Join("moved")
+	f, extra := u.next(from+"/d/f", 100), u.next(synced+"/e/extra", 100)
+	run := func(j Job) func() error { return func() error { return u.runJob(ctx, j) } }
+	return u.story("job", dir,
+		func() error { return u.put(ctx, f.Name, f) },
+		func() error { return u.put(ctx, extra.Name, extra) },
+		run(Job{Kind: job.Persist, Path: string(from)}),
+		func() error { u.r.judgeStored(ctx, u.id, f.Name, f); return nil },
+		run(Job{Kind: job.Copy, Path: string(from), Target: string(synced), Delete: true}),
+		func() error { return u.absent(ctx, extra.Name) },
+		run(Job{Kind: job.Move, Path: string(synced), Target: string(moved), Verify: true}),
+		func() error { return u.absent(ctx, synced+"/d/f") },
+		func() error { return u.check(ctx, moved+"/d/f", f) },
+		run(Job{Kind: job.Consistency, Path: string(dir), Data: true}),
+	)
+}
+
+// runJob waits for a job, which it now and then pauses on the way. The error of one that has failed is Unavailable.
+func (u *user) runJob(ctx context.Context, spec Job) error {
+	j, err := u.c.SubmitJob(ctx, spec.spec())
+	if err == nil && u.rng.IntN(4) == 0 {
+		_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_PAUSE) // it may have ended
+	}
+	for err == nil && j.Finished == 0 {
+		if j.State == proto.JobState_JOB_PAUSED {
+			_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_RESUME) // else with the next look
+		}
+		if err = u.node.Sleep(ctx, jobLook/10); err == nil {
+			j, err = u.c.Job(ctx, j.Id)
+		}
+	}
+	if err == nil && j.State != proto.JobState_JOB_DONE {
+		err = dfs.Errorf(dfs.Unavailable, spec.Kind, spec.Path, "the job is %v", j.State)
+	}
+	return err
+}
+
+// drain has a worker give up what only it has, and stay after all. Nobody's data may suffer. The first user alone does it, and never to the
+// last workers that writers need.
+func (u *user) drain(ctx context.Context) error {
+	if u.id != 0 || u.r.s.Workers <= max(u.r.s.Replicas, 1) {
+		return nil
+	}
+	workers, err := u.c.Workers(ctx)
+	w, ok := choose(u, workers)
+	if !ok {
+		return err
+	}
+	if _, err = u.c.Decommission(ctx, string(w.ID)); err == nil {
+		err = u.node.Sleep(ctx, 3*time.Second)
+	}
+	if err != nil {
+		return err
+	}
+	return recommission(ctx, u.c)
+}
+
+// recommission has all workers stay, also those whose drain was cut off.
+func recommission(ctx context.Context, c *client.Client) error {
+	leaving, err := c.Decommission(ctx)
+	for i := 0; err == nil && i < len(leaving); i++ {
+		_, err = c.Recommission(ctx, leaving[i].Id)
+	}
+	return err
+}
+
+// pending lists what waits for the under store in the user's home: never a file that was written through to it.
+func (u *user) pending(ctx context.Context) error {
+	if u.tree.Len() == 0 {
+		return nil
+	}
+	for waiting, err := range u.c.PersistStatus(ctx, u.home()) {
+		if err != nil {
+			return err
+		}
+		if f := u.tree.File(dfs.Path(waiting.Path)); f != nil && f.Through() {
+			u.r.book.Violation("persisted", "client %d: %s was written %v, and is listed as %v", u.id, waiting.Path, f.WriteType, waiting)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,222 @@
+package scenario
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"time"
+
+	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// What programs do through a mount: locks, links, changes in place, reads in patterns. Each operation is a short story in a directory that
+// nobody uses again. It ends at its first error, so that every step knows for certain what is there, and no doubt has to be kept.
+
+// story runs steps until one fails. None of them is refused by a cluster that has done the ones before exactly once.
+func (u *user) story(what string, p dfs.Path, steps ...func() error) error {
+	for i, step := range steps {
+		if err := step(); err != nil {
+			u.once(fmt.Sprintf("step %d of %s", i+1, what), p, err)
+			return err
+		}
+	}
+	return nil
+}
+
+// scratch is a directory for one story.
+func (u *user) scratch() dfs.Path {
+	u.made++
+	return dfs.Path(fmt.Sprintf("/scratch/%d-%d", u.id, u.made))
+}
+
+// lock holds one of two files that all users lock, or some of its bytes, for a moment.
+// Leases are not judged once clocks were tampered with: they rest on clocks that go at nearly one rate.
+func (u *user) lock(ctx context.Context) error {
+	p := dfs.Path(fmt.Sprintf("/locks/%d", u.rng.IntN(2)))
+	s, err := u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
+	if dfs.IsKind(err, dfs.AlreadyExists) {
+		s, err = u.c.Stat(ctx, p)
+	}
+	if err != nil {
+		return err
+	}
+	l := dfs.Lock{Flock: u.rng.IntN(2) == 0, Exclusive: u.rng.IntN(3) > 0, Owner: 1, End: dfs.LockEnd}
+	if !l.Flock {
+		l.Start = u.rng.Uint64N(10)
+		l.End = l.Start + u.rng.Uint64N(10)
+	}
+	r := client.LockRequest{Lock: l, File: s.ID, Path: p, By: &client.Locker{}, Wait: u.rng.IntN(2) == 0}
+	if _, err = u.c.Lock(ctx, r); dfs.IsKind(err, dfs.Conflict) && !r.Wait {
+		_, err = u.c.LockHolder(ctx, r)
+		return err
+	} else if err != nil {
+		return err
+	}
+	release := u.r.exclusion.Granted(&oracle.Holding{Client: u.id, Path: p, Lock: l, Lost: func() bool { return u.r.skewed || u.c.LocksLost(r.By) }})
+	err = u.node.Sleep(ctx, time.Duration(u.rng.Int64N(int64(time.Second))))
+	release()
+	if u.rng.IntN(2) == 0 {
+		u.c.Unlock(ctx, s.ID, l)
+	} else {
+		u.c.UnlockAll(ctx, s.ID, r.By)
+	}
+	return err
+}
+
+// link gives a file a second name, writes it by that one, and takes the first one away, which is the one that the under store knows.
+func (u *user) link(ctx context.Context) error {
+	dir := u.scratch()
+	first, second, third := dir.Join("d").Join("first"), dir.Join("second"), dir.Join("third")
+	old, now := u.next(first, 100), u.next(second, 200)
+	return u.story("link", dir,
+		func() error { return u.put(ctx, first, old) },
+		func() error { _, err := u.c.Link(ctx, first, second); return err },
+		func() error { return u.put(ctx, second, now, client.WithOverwrite()) },
+		func() error { return u.check(ctx, first, now) },
+		func() error { return u.c.Rename(ctx, second, third) },
+		func() error {
+			gone, _ := choose(u, []dfs.Path{first, first.Parent()})
+			return u.c.Remove(ctx, gone, client.RemoveOptions{Recursive: true})
+		},
+		func() error { return u.absent(ctx, first) },
+		func() error {
+			if now.Through() {
+				u.r.judgeStored(ctx, u.id, third, now)
+			}
+			return u.check(ctx, third, now)
+		},
+		func() error { _, err := u.c.Link(ctx, third, second); return err },
+		func() error { _, err := u.c.Unlink(ctx, second, client.RemoveOptions{}); return err },
+		func() error { return u.c.Copy(ctx, third, second, client.WithWriteType(dfs.WriteThrough)) },
+		func() error { return u.check(ctx, second, now) },
+	)
+}
+
+// patch writes a file with one byte wrong and then puts that right, for which workers take the other pages from the former version.
+func (u *user) patch(ctx context.Context) error {
+	dir := u.scratch()
+	p := dir.Join("patched")
+	f := u.next(p, 2*dfs.PageSizeBytes+u.rng.Int64N(1000))
+	f.Copies = 1
+	data, at := f.Bytes(), u.rng.Int64N(f.Size)
+	var former *client.Digests
+	send := func() (*client.Writer, error) {
+		return u.create(ctx, p, data, client.WithFormer(former), client.WithOverwrite(), client.WithWriteType(f.WriteType), client.WithBlockSize(int64(u.r.s.BlockSize)))
+	}
+	flip := func() error {
+		data[at] ^= 1
+		w, err := send()
+		if w != nil && w.NeedsAll() {
+			former = nil
+			w, err = send()
+		}
+		if err == nil {
+			former = w.Digests()
+		}
+		return err
+	}
+	return u.story("patch", p, flip, flip,
+		func() error { return u.check(ctx, p, f) },
+		func() error { return u.c.Remove(ctx, dir, client.RemoveOptions{Recursive: true}) },
+	)
+}
+
+// browse reads pieces of a file of the user's own, in one of the patterns that the client reads ahead for.
+func (u *user) browse(ctx context.Context) error {
+	p, ok := u.mine()
+	if !ok {
+		return nil
+	}
+	want := u.tree.File(p).Content
+	f, err := u.c.Open(ctx, p)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // its error is of a wait that cannot end
+	pieces := make([]client.Range, 12)
+	stride := want.Size/int64(len(pieces)) + 1
+	length := max(stride>>u.rng.IntN(3), 1)
+	for i := range pieces {
+		pieces[i] = client.Range{Offset: int64(i) * stride, Data: make([]byte, length)}
+	}
+	if u.rng.IntN(3) == 0 {
+		u.rng.Shuffle(len(pieces), func(i, j int) { pieces[i], pieces[j] = pieces[j], pieces[i] })
+	}
+	if way := u.rng.IntN(3); way == 0 {
+		err = f.ReadRanges(ctx, pieces)
+	} else {
+		err = readEach(f, pieces, way == 1)
+	}
+	for i := 0; err == nil && i < len(pieces); i++ {
+		oracle.Contents{Book: u.r.book}.Read(u.id, p, want, pieces[i].Data[:pieces[i].N], pieces[i].Offset, length)
+	}
+	return err
+}
+
+// readEach is ReadRanges by pread, or by lseek and read.
+func readEach(f *client.File, pieces []client.Range, seek bool) (err error) {
+	for i := range pieces {
+		r := &pieces[i]
+		if !seek {
+			r.N, err = f.ReadAt(r.Data, r.Offset)
+		} else if _, err = f.Seek(r.Offset, io.SeekStart); err == nil {
+			r.N, err = io.ReadFull(f, r.Data)
+		}
+		if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+			return err
+		}
+	}
+	return nil
+}
+
+// walk goes through the user's home by io/fs, as a backup would, and reads the first files that it finds.
+func (u *user) walk(ctx context.Context) error {
+	if u.tree.Len() == 0 {
+		return nil
+	}
+	tree, left := u.c.FS(ctx), 2
+	return fs.WalkDir(tree, string(u.home()[1:]), func(name string, _ fs.DirEntry, err error) error {
+		p := dfs.Path("/" + name)
+		want := u.tree.File(p)
+		if err != nil || want == nil || left == 0 {
+			return err
+		}
+		left--
+		f, err := tree.Open(name)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }() // it was only read
+		var got bytes.Buffer
+		if _, err = io.Copy(&got, f); err == nil {
+			oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got.Bytes(), 0, want.Size)
+		}
+		return err
+	})
+}
+
+// mount mounts the under store once more, to be read only, and finds a shared file there until it is unmounted.
+func (u *user) mount(ctx context.Context) error {
+	i, ok := u.shared()
+	if !ok {
+		return nil
+	}
+	name, c := u.scratch().Name(), u.r.sharedContent(i)
+	at := dfs.Root.Join("view-" + name)
+	return u.story("mount", at,
+		func() error {
+			return u.c.Mount(ctx, client.Mount{Path: at, URI: "sim://view-" + name, SyncInterval: -1})
+		},
+		func() error { return u.c.ChangeMount(ctx, at, true, "") },
+		func() error {
+			oracle.Permissions{Book: u.r.book}.Tried(u.id, "removed", at+c.Name, u.c.Remove(ctx, at+c.Name, client.RemoveOptions{}))
+			return u.check(ctx, at+c.Name, &oracle.File{Content: c, WriteType: dfs.WriteThrough})
+		},
+		func() error { return u.c.Unmount(ctx, at) },
+		func() error { return u.absent(ctx, at+c.Name) },
+	)
+}
