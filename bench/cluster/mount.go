@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -37,6 +39,18 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 		}
 	}
 	return n, nil
+}
+
+// Servant is the process that answers the kernel for a mount with --restart, whose PID is its supervisor's.
+func (n *Node) Servant() (pid int, err error) {
+	all, err := filepath.Glob("/proc/[0-9]*/status")
+	for _, name := range all {
+		text, _ := os.ReadFile(name) // it may have ended
+		if strings.Contains(string(text), fmt.Sprintf("\nPPid:\t%d\n", n.PID())) {
+			return strconv.Atoi(filepath.Base(filepath.Dir(name)))
+		}
+	}
+	return 0, errors.Join(fmt.Errorf("%s has started no process", n.Name), err)
 }
 
 // Point is where a mount is.

@@ -31,21 +31,11 @@ func mountable(t *testing.T) {
 // servant is the process that serves a mount on behalf of the command.
 func servant(t *testing.T, mount *cluster.Node) int {
 	t.Helper()
-	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", mount.PID()))
+	pid, err := mount.Servant()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, task := range tasks {
-		if text, err := os.ReadFile(task); err == nil && len(bytes.TrimSpace(text)) > 0 {
-			pid, err := strconv.Atoi(strings.Fields(string(text))[0])
-			if err != nil {
-				t.Fatal(err)
-			}
-			return pid
-		}
-	}
-	t.Fatal("nobody serves the mount")
-	return 0
+	return pid
 }
 
 // survivor is a program that writes and reads files, and keeps a directory, a file to read and an unsent log open all the time.

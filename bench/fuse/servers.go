@@ -61,11 +61,16 @@ func (b *bench) mount(ctx context.Context, s server) (t Target, end func(), err 
 	if s.command != nil {
 		return s.start(ctx, b.under, filepath.Join(filepath.Dir(b.under), name))
 	}
-	m, err := b.c.Mount(ctx, name, s.flags...)
+	m, err := b.c.Mount(ctx, name, append([]string{"--restart"}, s.flags...)...) // as users mount
 	if err != nil {
 		return t, nil, err
 	}
-	t = Target{Name: s.name, Dir: m.Point(), ReadOnly: s.readOnly, Daemons: []int{m.PID()}, ours: true}
+	serving, err := m.Servant()
+	if err != nil {
+		m.Unmount()
+		return t, nil, err
+	}
+	t = Target{Name: s.name, Dir: m.Point(), ReadOnly: s.readOnly, Daemons: []int{serving, m.PID()}, ours: true}
 	for _, n := range slices.Concat(b.c.Nodes("master"), b.c.Nodes("worker")) {
 		t.Daemons = append(t.Daemons, n.PID())
 	}

@@ -49,14 +49,13 @@ type loop struct {
 	tensorFlow bool
 	step       time.Duration
 	script     []string
-	fromS3     bool // it can read from an S3 store by itself
 }
 
 var loops = []loop{
-	{"JPEG files, PyTorch", false, pictureStep, []string{"images_torch.py"}, true},
-	{"JPEG files, TensorFlow", true, pictureStep, []string{"images_tensorflow.py"}, false},
-	{"TFRecords, TensorFlow", true, pictureStep, []string{"images_tensorflow.py", "--records"}, false},
-	{"clicks and embeddings, PyTorch", false, clickStep, []string{"clicks_torch.py"}, true},
+	{"JPEG files, PyTorch", false, pictureStep, []string{"images_torch.py"}},
+	{"JPEG files, TensorFlow", true, pictureStep, []string{"images_tensorflow.py"}},
+	{"TFRecords, TensorFlow", true, pictureStep, []string{"images_tensorflow.py", "--records"}},
+	{"clicks and embeddings, PyTorch", false, clickStep, []string{"clicks_torch.py"}},
 }
 
 // target is where a loop finds its data, and keeps its checkpoints.
@@ -212,9 +211,6 @@ func (r *run) script(ctx context.Context, python, script string, args ...string)
 func (r *run) epoch(ctx context.Context, l loop, epoch int) error {
 	var first *report
 	for _, t := range r.targets {
-		if t.name == "S3" && !l.fromS3 {
-			continue
-		}
 		args := append(l.script[1:], t.data, t.checkpoints, "--epoch", fmt.Sprint(epoch), "--step", fmt.Sprint(l.step.Seconds()))
 		server := r.c.CPU("")
 		out, err := r.script(ctx, r.python(l), l.script[0], args...)

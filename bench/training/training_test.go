@@ -55,7 +55,7 @@ func TestRun(t *testing.T) {
 		for _, target := range []string{"local disk", "S3", "general", "dataset"} {
 			for _, name := range []string{l.name + ", " + target, l.name + ", " + target + ", first epoch"} {
 				row, ok := rec.Median(name)
-				if ran := target != "S3" || l.fromS3; ok != ran || ok && (row.Ops != 1 || row.Wall != seconds(2) || row.ClientCPU != seconds(0.5)) {
+				if !ok || row.Ops != 1 || row.Wall != seconds(2) || row.ClientCPU != seconds(0.5) {
 					t.Errorf("%s: %+v", name, row)
 				}
 			}

@@ -5,6 +5,7 @@ import sys
 
 os.environ.setdefault("TF_CPP_MIN_LOG_LEVEL", "3")
 
+import numpy as np  # noqa: E402
 import tensorflow as tf  # noqa: E402
 
 import common  # noqa: E402
@@ -16,17 +17,39 @@ def decode(data, label):
     return picture, tf.cast(label, tf.int32), tf.strings.to_hash_bucket_fast(data, 1 << 40)
 
 
+def records_in(data):
+    """The records of a TFRecord file: each has its length and that one's checksum before it, and its own checksum behind."""
+    at, found = 0, []
+    while at < len(data):
+        length = int.from_bytes(data[at : at + 8], "little")
+        found.append(data[at + 12 : at + 12 + length])
+        at += 16 + length
+    return np.array(found, object)
+
+
+def readers(files):
+    """How a file and a shard of records are read, by name. TensorFlow itself has no client for S3, so that boto3 reads there, as for PyTorch."""
+    if not files.where.startswith("http"):
+        return lambda n: tf.io.read_file(files.where + "/" + n), lambda n: tf.data.TFRecordDataset(files.where + "/" + n)
+
+    def fetch(name, split, shape):
+        return tf.ensure_shape(tf.numpy_function(lambda n: split(files.read(n.decode())), [name], tf.string), shape)
+
+    return lambda n: fetch(n, bytes, ()), lambda n: tf.data.Dataset.from_tensor_slices(fetch(n, records_in, (None,)))
+
+
 def samples(args, records):
     """All samples of an epoch, in its order."""
-    index = common.Files(args.data).index()
+    source = common.Files(args.data)
+    index, (read_file, read_shard) = source.index(), readers(source)
     if records:
-        shards = tf.data.Dataset.from_tensor_slices([os.path.join(args.data, name) for (name,) in index["records"]])
-        raw = shards.interleave(tf.data.TFRecordDataset, cycle_length=len(index["records"]), num_parallel_calls=args.loaders)
+        shards = tf.data.Dataset.from_tensor_slices([name for (name,) in index["records"]])
+        raw = shards.interleave(read_shard, cycle_length=len(index["records"]), num_parallel_calls=args.loaders)
         pairs = raw.map(lambda r: (tf.strings.substr(r, 1, -1), tf.io.decode_raw(tf.strings.substr(r, 0, 1), tf.uint8)[0]))
         return pairs.shuffle(256, seed=args.epoch)
     names, labels = zip(*index["images"])
-    files = tf.data.Dataset.from_tensor_slices(([os.path.join(args.data, n) for n in names], list(labels)))
-    return files.shuffle(len(names), seed=args.epoch).map(lambda n, l: (tf.io.read_file(n), l), num_parallel_calls=args.loaders)
+    files = tf.data.Dataset.from_tensor_slices((list(names), list(labels)))
+    return files.shuffle(len(names), seed=args.epoch).map(lambda n, l: (read_file(n), l), num_parallel_calls=args.loaders)
 
 
 def main():
