@@ -141,6 +141,9 @@ func TestBookkeeping(t *testing.T) {
 			t.Fatalf("after a write: %v", u.tree.Files())
 		}
 		for _, name := range operationNames() {
+			if name == "job" { // this cluster does none: see TestStoriesEnd
+				continue
+			}
 			for range 6 {
 				if err := operations[name](u, ctx); err != nil && name != "race" && name != "look" && name != "ttl" {
 					t.Errorf("%s: %v", name, err)

@@ -1,0 +1,65 @@
+package scenario
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestStoriesEnd: without faults each comes to its last step, whatever the write type. One that always broke off early would judge nothing,
+// and no sweep would say so.
+func TestStoriesEnd(t *testing.T) {
+	for _, kind := range []dfs.WriteType{dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough} {
+		s := &Scenario{Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 40 * time.Second, Rate: 2, Files: 3, FileSize: 5000,
+			KeepStatuses: true, WriteTypes: map[string]int{kind.String(): 1}, Mix: map[string]int{"write": 1}}
+		for _, name := range longOperations {
+			s.Mix[name] = 1
+		}
+		report := run1(t, s, 1)
+		for _, name := range longOperations {
+			if k := report.Kinds[name]; k == nil || k.Failed > 0 {
+				t.Errorf("%v: %s: %+v", kind, name, k)
+			}
+		}
+		if len(report.Violations) > 0 {
+			t.Errorf("%v: %v", kind, report.Violations)
+		}
+	}
+}
+
+// TestProgramsNotice a file with another write's bytes, in whichever way they read it.
+func TestProgramsNotice(t *testing.T) {
+	inCluster(t, 0, func(ctx context.Context, u *user) {
+		ok(t, u.write(ctx))
+		p, _ := u.mine()
+		ok(t, u.c.WriteFile(ctx, p, oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
+		for _, name := range []string{"browse", "walk"} {
+			for range 10 {
+				before := u.r.book.Count
+				if ok(t, operations[name](u, ctx)); u.r.book.Count == before {
+					t.Errorf("%s notices nothing", name)
+				}
+			}
+		}
+	})
+}
+
+// TestStoryStops at its first error, which is a violation only if it says that an earlier step did not hold.
+func TestStoryStops(t *testing.T) {
+	for kind, want := range map[dfs.Kind]int{dfs.Unavailable: 0, dfs.NotFound: 1} {
+		report := inCluster(t, 0, func(_ context.Context, u *user) {
+			err := u.story("test", "/f",
+				func() error { return dfs.Errorf(kind, "step", "/f", "no") },
+				func() error { t.Error("it goes on"); return nil })
+			if !dfs.IsKind(err, kind) {
+				t.Error(err)
+			}
+		})
+		if len(report.Violations) != want {
+			t.Errorf("%v: %v", kind, report.Violations)
+		}
+	}
+}
