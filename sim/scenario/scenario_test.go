@@ -254,6 +254,9 @@ func TestSweep(t *testing.T) {
 	}
 	alone, err := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3}, nil)
 	together, err2 := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3, Jobs: 3}, nil)
+	if alone.History == w.History {
+		t.Errorf("3 seeds and 12 have the history %q", w.History)
+	}
 	alone.Wall, together.Wall = 0, 0
 	if err != nil || err2 != nil || !reflect.DeepEqual(alone, together) {
 		t.Errorf("one at a time %+v, %v; three at a time %+v, %v", alone, err, together, err2)

@@ -2,7 +2,10 @@ package scenario
 
 import (
 	"context"
+	"fmt"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/forebay/forebay/system/host"
 )
@@ -16,6 +19,7 @@ type Sweep struct {
 	Wall       time.Duration  `json:"wallNs"`    // of the whole sweep
 	Sometimes  map[string]int `json:"sometimes"` // how many seeds reached what should be reached by some
 	Failed     []uint64       `json:"failedSeeds"`
+	History    string         `json:"history"` // of all seeds: two sweeps that differ in it have met something that no seed decides
 	First      string         `json:"firstFailure,omitempty"`
 }
 
@@ -87,6 +91,7 @@ func (w *Sweep) add(o Outcome) {
 	if o.Report == nil {
 		return
 	}
+	w.History = fmt.Sprintf("%016x", xxhash.Sum64String(w.History+o.Report.History))
 	w.Operations += o.Report.Operations()
 	w.Faults += o.Report.Faults
 	w.Simulated += o.Report.Simulated

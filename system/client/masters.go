@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -152,8 +153,8 @@ func (m *masters) close() {
 	known := m.known
 	m.known = make(map[string]*master)
 	m.mu.Unlock()
-	for _, one := range known {
-		one.stream.Close()
+	for _, address := range slices.Sorted(maps.Keys(known)) {
+		known[address].stream.Close()
 	}
 }
 

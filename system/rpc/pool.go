@@ -2,6 +2,8 @@ package rpc
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -77,8 +79,8 @@ func (p *Pool) Close() error {
 	p.conns = make(map[string]host.Conn)
 	p.mu.Unlock()
 	var failures []error
-	for _, conn := range conns {
-		failures = append(failures, conn.Close())
+	for _, address := range slices.Sorted(maps.Keys(conns)) {
+		failures = append(failures, conns[address].Close())
 	}
 	return errors.Join(failures...)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -217,8 +219,8 @@ func (c *Coalescer) broke(stream *callStream, cause error) {
 	c.inFlight = make(map[uint64]*callBatch)
 	c.startSenderLocked()
 	c.mu.Unlock()
-	for _, b := range failed {
-		c.finishBroken(b, err)
+	for _, id := range slices.Sorted(maps.Keys(failed)) { // callers wake in this order, which a seed must decide
+		c.finishBroken(failed[id], err)
 	}
 }
 

@@ -241,8 +241,8 @@ Seeds that fail are saved, a file each, for sim replay and sim shrink.`,
 				for _, name := range slices.Sorted(maps.Keys(w.Sometimes)) {
 					fmt.Fprintf(out, "sometimes %-70s %d seeds\n", name, w.Sometimes[name])
 				}
-				fmt.Fprintf(out, "seeds %d, operations %d, faults %d\nsimulated %.0f s in %.1f s: %.1f times real time\nfailed seeds %d\n", w.Seeds,
-					w.Operations, w.Faults, w.Simulated.Seconds(), w.Wall.Seconds(), w.Simulated.Seconds()/max(w.Wall.Seconds(), 1e-9), len(w.Failed))
+				fmt.Fprintf(out, "seeds %d, operations %d, faults %d, history %s\nsimulated %.0f s in %.1f s: %.1f times real time\nfailed seeds %d\n", w.Seeds,
+					w.Operations, w.Faults, w.History, w.Simulated.Seconds(), w.Wall.Seconds(), w.Simulated.Seconds()/max(w.Wall.Seconds(), 1e-9), len(w.Failed))
 			}
 			switch err = firstError(err, unsaved); {
 			case err != nil:
