@@ -71,7 +71,10 @@ func (d *door) execute(ctx context.Context, b *pb.OperationBatch) *pb.ResultBatc
 	return answer
 }
 
-func newCluster(t testing.TB, workers int) *cluster {
+func newCluster(t testing.TB, workers int) *cluster { return patientCluster(t, workers, time.Second) }
+
+// patientCluster gives up silent workers after lostAfter, and as soon forgets where writers have put blocks: these workers report none.
+func patientCluster(t testing.TB, workers int, lostAfter time.Duration) *cluster {
 	t.Helper()
 	c := &cluster{t: t, h: host.NewReal()}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -79,7 +82,7 @@ func newCluster(t testing.TB, workers int) *cluster {
 	c.ctx = ctx
 	space := &mem.Space{}
 	c.store = space.Open(c.h, "root")
-	address := c.startMaster(space)
+	address := c.startMaster(space, lostAfter)
 	c.address = address
 	for i := range workers {
 		c.workers = append(c.workers, startWorker(t, c.h, string(rune('a'+i)), c.blocks, c.store))
@@ -88,7 +91,7 @@ func newCluster(t testing.TB, workers int) *cluster {
 	return c
 }
 
-func (c *cluster) startMaster(space *mem.Space) (address string) {
+func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (address string) {
 	t := c.t
 	server, err := c.h.Listen("127.0.0.1:0")
 	if err != nil {
@@ -100,7 +103,7 @@ func (c *cluster) startMaster(space *mem.Space) (address string) {
 	}
 	c.master, err = master.New(master.Config{
 		Host: c.h, ID: memjournal.MemberID, Address: server.Addr(), Store: store, Superuser: "root", Group: "root",
-		RootURI: "mem://root", BlockSizeBytes: blockBytes, SafeStart: time.Millisecond, WorkerLostAfter: time.Second,
+		RootURI: "mem://root", BlockSizeBytes: blockBytes, SafeStart: time.Millisecond, WorkerLostAfter: lostAfter,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return memjournal.Open(c.h, sm), nil },
 		OpenStore: func(_ context.Context, uri string, _ map[string]string) (ufs.Store, error) {
 			return space.Open(c.h, strings.TrimPrefix(uri, "mem://")), nil

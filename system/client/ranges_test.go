@@ -57,7 +57,7 @@ func (c *cluster) opens(cl *client.Client, opts ...client.Option) *client.File {
 
 // replicated has a block of five stripes and a short one on both of two workers.
 func replicated(t *testing.T) (*cluster, []byte) {
-	c, data := newCluster(t, 2), content(3, 21<<20+77)
+	c, data := patientCluster(t, 2, time.Hour), content(3, 21<<20+77)
 	c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(19<<20), client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)))
 	return c, data
 }
