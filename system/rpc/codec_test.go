@@ -18,8 +18,8 @@ func pattern(n int) []byte {
 	return b
 }
 
-// slices cuts wire into buffers of at most size bytes, as HTTP/2 frames would.
-func slices(wire []byte, size int) mem.BufferSlice {
+// framed cuts wire into buffers of at most size bytes, as HTTP/2 frames would.
+func framed(wire []byte, size int) mem.BufferSlice {
 	var out mem.BufferSlice
 	for len(wire) > size {
 		out = append(out, mem.SliceBuffer(wire[:size]))
@@ -49,7 +49,7 @@ func TestCodecIsProtobuf(t *testing.T) {
 				continue
 			}
 			page := NewWritePage()
-			if err := (pageCodec{}).Unmarshal(slices(wire, cut), page); err != nil || !proto.Equal(want, page) {
+			if err := (pageCodec{}).Unmarshal(framed(wire, cut), page); err != nil || !proto.Equal(want, page) {
 				t.Errorf("%d bytes cut by %d: the codec does not read what protobuf wrote (%v)", n, cut, err)
 			}
 			page.Free()
@@ -104,7 +104,7 @@ func FuzzCodecUnmarshal(f *testing.F) {
 		f.Add(append(wire, 0xf8, 0x07, 0x01), 300)
 	}
 	f.Fuzz(func(t *testing.T, wire []byte, cut int) {
-		in := slices(wire, max(cut, 1))
+		in := framed(wire, max(cut, 1))
 		var want pb.WriteRequest
 		wantErr := plain.Unmarshal(in, &want)
 		page, unpaged := NewWritePage(), &pb.WriteRequest{}
@@ -156,7 +156,7 @@ func TestPagesInFrames(t *testing.T) {
 			page.InFrames = true
 			for range 2 { // the second time into the same page
 				var in mem.BufferSlice
-				for _, piece := range slices(wire, cut) {
+				for _, piece := range framed(wire, cut) {
 					bytes := append([]byte(nil), piece.ReadOnlyData()...)
 					if !mem.IsBelowBufferPoolingThreshold(cap(bytes)) {
 						frames++

@@ -95,7 +95,7 @@ func TestPlainCodecIsProtobuf(t *testing.T) {
 				t.Fatalf("protobuf reads %v (%v), want %v", read, err, want)
 			}
 			wire, _ := proto.Marshal(want.Interface())
-			if err := plain.Unmarshal(slices(wire, 1+r.IntN(100)), received.Interface()); err != nil || !proto.Equal(received.Interface(), want.Interface()) {
+			if err := plain.Unmarshal(framed(wire, 1+r.IntN(100)), received.Interface()); err != nil || !proto.Equal(received.Interface(), want.Interface()) {
 				t.Fatalf("the codec reads %v (%v), want %v", received, err, want)
 			}
 		}
