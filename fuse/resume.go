@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"runtime"
 	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -76,7 +77,9 @@ func touchBuffers(s *fuse.Server) {
 		}
 		return made
 	}
-	pool.Get() // that of INIT is not used again
+	// The buffer of INIT is in the pool, untouched, and maybe with another processor, where Get does not look. Two collections empty a pool.
+	runtime.GC()
+	runtime.GC()
 }
 
 // resume makes f what its predecessor was, with a server that is yet to serve. finish is to be called beside that.

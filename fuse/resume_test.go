@@ -7,8 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime/debug"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -252,9 +250,6 @@ func killedAtWork(m *mortal) {
 
 // killedInCopy: the kernel is copying a write into a young process, whose memory is new, when that is killed.
 func killedInCopy(m *mortal) {
-	if built, ok := debug.ReadBuildInfo(); ok && slices.Contains(built.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		m.Skip("KNOWN TO FAIL with the race detector, cause not found: a write that is under way at the kill can get EIO (docs/posix.md)")
-	}
 	const deaths = 50
 	var programs sync.WaitGroup
 	var stop atomic.Bool
