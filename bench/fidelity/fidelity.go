@@ -170,11 +170,15 @@ func Run(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 // Each row is simulated with the neighbours that its real side had (Sample.Others).
 func judge(ctx context.Context, cfg Config, m *model.Model, real []Sample) (*Report, error) {
 	r := &Report{Model: m}
+	seeds := []uint64{cfg.Seed}
+	for len(seeds) < min(cfg.Quiet.Slices, DefaultQuiet.Slices) {
+		seeds = append(seeds, cfg.Seed+uint64(len(seeds)))
+	}
 	for _, s := range real {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		p, err := simulate(m, s.Workload, s.Others, cfg.Seed)
+		p, err := simulate(m, s.Workload, s.Others, seeds...)
 		if err != nil {
 			return nil, err
 		}

@@ -56,9 +56,11 @@ func fitModel(samples []Sample, cores int, spread float64, quick bool, out io.Wr
 	f.slack()
 	f.status()
 	f.reads() // roughly: how they take turns is looked at
+	f.spread(&f.m.QueueSpread, f.real(opWarm, 8, 64*kib, 0))
 	f.mutations()
 	f.turns(turns, starts, shares)
 	for range passes {
+		f.crowds()
 		f.lists()
 		f.mutations()
 		f.reads()
@@ -100,13 +102,10 @@ func (f *fitting) real(op string, callers, size int, t dfs.WriteType) Sample {
 	return Sample{}
 }
 
-// sim is the same workload in the simulator by the model of now. Shorter than the real one: it has no noise.
+// sim is the same workload in the simulator by the model of now. Shorter than the real one, and always of one seed.
 func (f *fitting) sim(real Sample) Sample {
 	w := real.Workload
 	w.Ops = min(w.Ops, max(30*w.Callers, 200))
-	if w.Bytes >= mib {
-		w.Ops = min(w.Ops, 5*w.Callers)
-	}
 	if f.err != nil {
 		return Sample{}
 	}
@@ -133,6 +132,12 @@ func (f *fitting) master(s Sample) float64 {
 // Nothing is taken off a worker's time: its messages belong to the one operation that caused them.
 func workerCPU(s Sample) float64 { return s.WorkerCPU * 1e3 }
 func medianNs(s Sample) float64  { return float64(s.Median) }
+
+// typicalNs lies between the median latency and the mean, which is what throughput tells. Costs of operations that share messages are
+// looked for with it: simulated callers share more than real ones, and CPU time alone would make them too fast.
+func typicalNs(s Sample) float64 {
+	return math.Sqrt(medianNs(s) * 1e9 * float64(s.Workload.Callers) / max(s.Throughput, 1e-9))
+}
 
 // maxFigure keeps a search that leads nowhere within what a model may hold.
 const maxFigure = 9e8
@@ -194,7 +199,7 @@ func line(x1, y1, x2, y2 float64) (a, b float64) {
 // status finds what messages and operations cost, and how much that varies.
 func (f *fitting) status() {
 	f.costs()
-	f.spread(f.real(opStatus, 1, 0, 0))
+	f.spread(&f.m.MessageSpread, f.real(opStatus, 1, 0, 0))
 	f.told("status")
 }
 
@@ -228,11 +233,11 @@ func (f *fitting) turns(turns, starts, shares []float64) {
 
 // costs finds what does not depend on candidates. What idle processes spend on waking up is a part of what messages seem to cost.
 // Two workloads tell the two apart badly, and so a message keeps at least half of what it costs when waking up is free. A lone
-// caller's latency and its CPU time bound what waking up costs; what then lacks of the latency is the network's.
-// It changes the stream's messages, the status, IdleNs and LatencyNs, and leaves the rest of the model as it is.
+// caller's latency and its CPU time bound what waking up costs; what then lacks of the latency is the network's, and what is too much
+// is CPU time that nobody waits for. It changes the stream's messages, the status, IdleNs, LatencyNs and SpinShare, and leaves the rest of the model as it is.
 func (f *fitting) costs() {
 	alone, few, many := f.real(opStatus, 1, 0, 0), f.real(opStatus, 8, 0, 0), f.real(opStatus, 64, 0, 0)
-	f.m.IdleNs, f.m.LatencyNs = 0, 0
+	f.m.IdleNs, f.m.LatencyNs, f.m.SpinShare = 0, 0, 0
 	f.messages(few, many)
 	f.messages(few, many) // what turns cost depends on the messages, a little
 	least := f.m.Methods[streamMethod]
@@ -248,25 +253,28 @@ func (f *fitting) costs() {
 		f.m.Methods[streamMethod] = x
 	}
 	f.solve(&f.m.LatencyNs, alone, medianNs, 1)
+	if f.m.LatencyNs == 0 && f.err == nil {
+		f.m.SpinShare = max(0, 1-medianNs(alone)/medianNs(f.sim(alone)))
+	}
 }
 
-// spread finds how much costs vary from how much a lone caller's latency does, by halving.
+// spread finds how much costs or waits vary from how much a workload's latency does, by halving.
 //
 // The ratio of the 90th percentile to the median grows with the spread and depends on little else, so that halving finds
 // it; the median itself stays nearly where it was.
-func (f *fitting) spread(alone Sample) {
+func (f *fitting) spread(figure *float64, real Sample) {
 	const most, halvings = 1.5, 7
 	ratio := func(s Sample) float64 { return float64(s.P90) / float64(max(s.Median, 1)) }
 	low, high := 0.0, most
 	for range halvings {
-		f.m.MessageSpread = (low + high) / 2
-		if ratio(f.sim(alone)) < ratio(alone) {
-			low = f.m.MessageSpread
+		*figure = (low + high) / 2
+		if ratio(f.sim(real)) < ratio(real) {
+			low = *figure
 		} else {
-			high = f.m.MessageSpread
+			high = *figure
 		}
 	}
-	f.m.MessageSpread = low
+	*figure = low
 }
 
 // messages finds the costs of messages and of the status in them from CPU time, where the machine is busy: an idle one spends

@@ -5,6 +5,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
+// crowds: what a status costs beside many others.
+func (f *fitting) crowds() {
+	op := f.m.Operations[model.Status]
+	f.solveIn(func() { f.m.Operations[model.Status] = op }, []goal{{&op.ServerNs, f.real(opStatus, 64, 0, 0), typicalNs, 32}})
+}
+
 // lists: a unary call, and entries.
 func (f *fitting) lists() {
 	short, long := f.real(opList, 4, 10, 0), f.real(opList, 4, 500, 0)
@@ -22,13 +28,13 @@ func (f *fitting) mutations() {
 	op := f.m.Operations[model.Mkdir]
 	f.entries(few, many, &op)
 	f.solveIn(func() { f.m.Operations[model.Mkdir] = op }, []goal{
-		{&op.ClientNs, many, f.client, 1}, {&op.ServerNs, many, f.master, 1},
+		{&op.ClientNs, many, f.client, 1}, {&op.ServerNs, many, typicalNs, 64},
 		{&f.m.SleepNs, alone, f.client, 1}, {&f.m.Journal.SyncNs, alone, medianNs, 1},
 	})
 	made := f.real(opCreate, 64, 0, 0)
 	half := f.m.Operations[model.Create] // a file is created and completed: two operations, taken for alike
 	f.solveIn(func() { f.m.Operations[model.Create], f.m.Operations[model.Complete] = half, half }, []goal{
-		{&half.ClientNs, made, f.client, 1}, {&half.ServerNs, made, f.master, 1},
+		{&half.ClientNs, made, f.client, 1}, {&half.ServerNs, made, typicalNs, 128},
 	})
 	f.told("mkdir and create")
 }
@@ -41,7 +47,7 @@ func (f *fitting) reads() {
 	small, large := f.real(opWarm, 8, 64*kib, 0), f.real(opWarm, 4, 4*mib, 0)
 	x := f.m.Methods[readMethod]
 	f.solveIn(func() { f.m.Methods[readMethod] = x }, []goal{
-		{&x.Client.KiBNs, large, f.client, 4 * mib / kib}, {&x.Client.CallNs, small, f.client, 1},
+		{&x.Client.KiBNs, large, f.client, 4 * mib / kib}, {&x.Client.CallNs, small, typicalNs, 3},
 		{&x.Server.KiBNs, large, workerCPU, 4 * mib / kib}, {&x.Server.CallNs, small, workerCPU, 1},
 	})
 	f.told("warm reads")
@@ -53,6 +59,7 @@ func (f *fitting) writes() {
 	through := func(callers, size int) Sample { return f.real(opWrite, callers, size, dfs.WriteThrough) }
 	both := func(callers, size int) Sample { return f.real(opWrite, callers, size, dfs.WriteCacheThrough) }
 	cached := func(callers, size int) Sample { return f.real(opWrite, callers, size, dfs.WriteMustCache) }
+	cold := f.real(opCold, 8, 64*kib, 0)
 	x, disk, store := f.m.Methods[writeMethod], &f.m.Disk, &f.m.Store
 	x.Server = f.m.Methods[readMethod].Server
 	perKiB := 1024e9 / disk.BytesPerSecond
@@ -64,13 +71,15 @@ func (f *fitting) writes() {
 		{&x.Client.KiBNs, through(4, 4*mib), f.client, 4 * mib / kib}, {&x.Client.CallNs, through(8, 64*kib), f.client, 1},
 		{&store.WriteKiBNs, through(4, 4*mib), workerCPU, 4 * mib / kib}, {&store.WriteNs, through(8, 64*kib), workerCPU, 1},
 		{&disk.WriteKiBNs, cached(4, 4*mib), workerCPU, 4 * mib / kib}, {&disk.CreateNs, both(8, 64*kib), workerCPU, 1},
+		// A cold read makes a file, too, which cannot cost more than all that it spends.
+		{&store.OpenNs, cold, workerCPU, 1}, {&disk.CreateNs, cold, workerCPU, 1},
 		{&disk.SyncCPUNs, cached(8, 64*kib), workerCPU, 1},
 		{&perKiB, cached(4, 4*mib), medianNs, 4 * mib / kib}, {&disk.SyncNs, cached(1, 64*kib), medianNs, 1},
 		{&store.FlushKiBNs, through(4, 4*mib), medianNs, 4 * mib / kib}, {&store.CommitNs, through(1, 64*kib), medianNs, 1},
 	})
 	f.told("writes")
 	f.solveIn(func() {}, []goal{
-		{&store.ReadKiBNs, f.real(opCold, 4, 4*mib, 0), workerCPU, 4 * mib / kib}, {&store.OpenNs, f.real(opCold, 8, 64*kib, 0), workerCPU, 1},
+		{&store.ReadKiBNs, f.real(opCold, 4, 4*mib, 0), workerCPU, 4 * mib / kib}, {&store.OpenNs, cold, workerCPU, 1},
 	})
 	f.told("cold reads")
 }

@@ -119,7 +119,7 @@ func TestSpreadIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := &fitting{m: known()}
-	if f.spread(alone); f.err != nil || math.Abs(f.m.MessageSpread-truth.MessageSpread) > 0.1 {
+	if f.spread(&f.m.MessageSpread, alone); f.err != nil || math.Abs(f.m.MessageSpread-truth.MessageSpread) > 0.1 {
 		t.Errorf("a spread of %v is found as %v: %v", truth.MessageSpread, f.m.MessageSpread, f.err)
 	}
 }

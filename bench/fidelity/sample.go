@@ -145,11 +145,15 @@ func medianOf[T any](all []T, of func(T) float64) float64 {
 }
 
 // simulate is the sample of a workload in the simulator, beside other processes with a share of the machine.
-// The simulator has no noise of its own to average out, so that one slice will do.
-func simulate(m *model.Model, w Workload, others float64, seed uint64) (Sample, error) {
-	p, err := predict(m, w, others, seed)
-	if err != nil {
-		return Sample{}, err
+// Each seed gives a slice.
+func simulate(m *model.Model, w Workload, others float64, seeds ...uint64) (Sample, error) {
+	var all []tried
+	for _, seed := range seeds {
+		p, err := predict(m, w, others, seed)
+		if err != nil {
+			return Sample{}, err
+		}
+		all = append(all, tried{measured: measured{p.slice, p.used}, entries: float64(p.entries)})
 	}
-	return summarize(w, []tried{{measured: measured{p.slice, p.used}, entries: float64(p.entries)}}, Quiet{}), nil
+	return summarize(w, all, Quiet{Slices: len(all)}), nil
 }

@@ -88,14 +88,12 @@ func (m *Model) Check() error {
 	c.ns("latency_wait_ns", m.LatencyNs)
 	c.ns("turn_ns", m.TurnNs)
 	c.ns("start_wait_ns", m.StartNs)
-	if x := m.StartShare; !(x >= 0 && x <= 1) {
-		c.wrong("start_queue_share", x, "0 to 1")
-	}
+	c.share("start_queue_share", m.StartShare)
 	c.ns("idle_ns", m.IdleNs)
 	c.ns("sleep_ns", m.SleepNs)
-	if !(m.Slack >= 0 && m.Slack <= 1) {
-		c.wrong("slack", m.Slack, "0 to 1")
-	}
+	c.share("slack", m.Slack)
+	c.share("spin_share", m.SpinShare)
+	c.spread("queue_spread", m.QueueSpread)
 	c.spread("message_spread", m.MessageSpread)
 	for _, name := range slices.Sorted(maps.Keys(m.Methods)) {
 		x := m.Methods[name]
@@ -168,5 +166,11 @@ func (c *check) known(key string, names, allowed []string) {
 		if allowed != nil && !slices.Contains(allowed, name) {
 			c.err = errors.Join(c.err, fmt.Errorf("%s: there is no %q: want some of %v", key, name, allowed))
 		}
+	}
+}
+
+func (c *check) share(name string, x float64) {
+	if !(x >= 0 && x <= 1) {
+		c.wrong(name, x, "0 to 1")
 	}
 }

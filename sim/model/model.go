@@ -12,9 +12,8 @@
 //
 // # What it leaves out
 //
-// Collections of garbage, contention for locks and for memory, the kernel's caches and their misses, and preemption: cores
-// serve first come, first served. A cost is a constant; on a machine it is a distribution, so that high percentiles come out
-// too low.
+// Collections of garbage, contention for locks and for memory, the kernel's caches and their misses. Costs of messages, waits
+// for cores and syncs vary, but nothing stalls as machines do now and then, so that high percentiles come out too low.
 //
 // # Changing the form
 //
@@ -39,8 +38,10 @@ type Model struct {
 	Time    time.Time `json:"time"`
 	Machine Machine   `json:"machine"`
 
-	Cores         int                  `json:"cores"` // of one machine of the model
-	Slack         float64              `json:"slack"` // of cores, see world.Machine
+	Cores         int                  `json:"cores"`        // of one machine of the model
+	Slack         float64              `json:"slack"`        // of cores, see world.Machine
+	QueueSpread   float64              `json:"queue_spread"` // likewise
+	SpinShare     float64              `json:"spin_share"`   // see world.Costs
 	LatencyNs     float64              `json:"latency_wait_ns"`
 	TurnNs        float64              `json:"turn_ns"`           // of a task that wakes
 	StartNs       float64              `json:"start_wait_ns"`     // until a new task runs
@@ -157,6 +158,9 @@ const sleepAfter = 350 * time.Microsecond
 // Spread implements world.Costs.
 func (m *Model) Spread() float64 { return m.MessageSpread }
 
+// Spin implements world.Costs.
+func (m *Model) Spin() float64 { return m.SpinShare }
+
 // Message implements world.Costs.
 func (m *Model) Message(x world.Message) time.Duration {
 	e := m.end(x.Method, x.Server)
@@ -214,13 +218,13 @@ func Kind(op *proto.Operation) string {
 // NewMachine makes cores as the model's.
 func (m *Model) NewMachine() *world.Machine {
 	on := world.NewMachine(m.Cores)
-	on.Slack = m.Slack
+	on.Slack, on.QueueSpread = m.Slack, m.QueueSpread
 	return on
 }
 
-// DiskConfig is the model's disk for a node of the simulator.
+// DiskConfig is the model's disk for a node of the simulator. What takes no time takes a nanosecond, since zero means the default there.
 func (m *Model) DiskConfig() world.DiskConfig {
-	return world.DiskConfig{Rate: m.Disk.BytesPerSecond, ReadRate: 1e15, Op: 1, Sync: time.Duration(m.Disk.SyncNs), Spread: m.Disk.SyncSpread, Together: true,
+	return world.DiskConfig{Rate: m.Disk.BytesPerSecond, ReadRate: 1e15, Op: 1, Sync: max(time.Duration(m.Disk.SyncNs), 1), Spread: m.Disk.SyncSpread, Together: true,
 		CPU: world.DiskCPU{Create: time.Duration(m.Disk.CreateNs), KiB: time.Duration(m.Disk.WriteKiBNs), Sync: time.Duration(m.Disk.SyncCPUNs)}}
 }
 

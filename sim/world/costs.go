@@ -23,6 +23,8 @@ type Costs interface {
 	Idle(idle time.Duration) time.Duration
 	// Spread is how much the costs of messages vary: the standard deviation of their logarithm. Their mean does not change.
 	Spread() float64
+	// Spin is the share of a message's cost that threads spend on looking for more work. Nobody waits for it, and a busy machine saves it.
+	Spin() float64
 }
 
 // Message is one message at one of its ends, or with a nil Body the beginning of a stream there.
@@ -51,14 +53,23 @@ func (k *call) charge(server, sends bool, body any, size int) {
 		return
 	}
 	d := costs.Message(Message{Method: k.method, Server: server, Sends: sends, Bytes: size, Body: body})
-	if s := costs.Spread(); s > 0 {
-		d = time.Duration(float64(Spread(n.w.costsRand(), d, s)) * math.Exp(-s*s/2))
-	}
+	d = n.w.vary(d, costs.Spread())
 	if idle := n.w.Sched.Elapsed() - n.busyUntil; !sends && idle >= 0 {
 		d += costs.Idle(max(idle, n.idle)) // the task that takes the message has had its turn by now
 		n.idle = 0
 	}
-	n.spend(d)
+	spin := time.Duration(costs.Spin() * float64(d))
+	if n.spend(d - spin); n.Queue() == 0 {
+		n.used += spin
+	}
+}
+
+// vary draws a time whose mean is d; see Spread.
+func (w *World) vary(d time.Duration, spread float64) time.Duration {
+	if spread <= 0 {
+		return d
+	}
+	return time.Duration(float64(Spread(w.costsRand(), d, spread)) * math.Exp(-spread*spread/2))
 }
 
 // costsRand is the stream from which the spread of costs is drawn.

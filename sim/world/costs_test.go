@@ -15,7 +15,7 @@ type priced struct {
 	seen                       []Message
 	send, receive, serve, turn time.Duration
 	start, idle                time.Duration
-	spread                     float64
+	spread, spin               float64
 }
 
 func (p *priced) Message(m Message) time.Duration {
@@ -31,6 +31,7 @@ func (p *priced) Message(m Message) time.Duration {
 func (p *priced) Turn() time.Duration                     { return p.turn }
 func (p *priced) Start(queue time.Duration) time.Duration { return p.start + queue/2 }
 func (p *priced) Idle(time.Duration) time.Duration        { return p.idle }
+func (p *priced) Spin() float64                           { return p.spin }
 func (p *priced) Spread() float64                         { return p.spread }
 
 // TestCostsOfACall: each end of a call pays for each message, in time and on its own cores, and is told which message it is.

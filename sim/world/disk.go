@@ -102,7 +102,7 @@ func (d *disk) written(n int) { d.work(d.cfg.CPU.KiB * time.Duration(n) / 1024) 
 func (d *disk) sync(f *diskFile) {
 	d.work(d.cfg.CPU.Sync)
 	if d.cfg.Together {
-		bytes := time.Duration(d.faults.slowed(float64(f.unsynced) / d.cfg.Rate * 1e9))
+		bytes := d.w.vary(time.Duration(d.faults.slowed(float64(f.unsynced)/d.cfg.Rate*1e9)), d.cfg.Spread)
 		d.w.Sched.Spend(max(bytes, d.n.on.disk(d.w.Sched.Reached(), bytes)-d.ahead()))
 		d.w.Sched.Spend(d.n.on.sync(d.w.Sched.Elapsed(), time.Duration(d.faults.slowed(float64(Spread(d.rng, d.cfg.Sync, d.cfg.Spread))))))
 	} else {
@@ -156,6 +156,11 @@ func (d *disk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 
 // OpenReadWrite implements vfs.FS.
 func (d *disk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	if d.cfg.CPU.Create > 0 {
+		if _, err := d.FS.Stat(name); err != nil {
+			d.work(d.cfg.CPU.Create)
+		}
+	}
 	return d.wrap(d.FS.OpenReadWrite(name, category, opts...))
 }
 

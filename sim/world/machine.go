@@ -13,6 +13,9 @@ type Machine struct {
 	// Slack is how long a core is of use to nobody after some work, as a share of that work. However much there is to do, real
 	// cores stand still while threads hand over to each other, and serve the kernel.
 	Slack float64
+	// QueueSpread is how much waits for a core vary about those of first come, first served, as the standard deviation of their
+	// logarithm: real schedulers let some overtake and leave others lying. The cores do as much work as without.
+	QueueSpread float64
 
 	cores    []int64 // busy until
 	diskFree int64   // when its disk has done all that was asked

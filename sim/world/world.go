@@ -224,7 +224,7 @@ func (n *Node) Compute(ctx context.Context, d time.Duration) error {
 
 // core takes d of a core of the machine, for work that comes at a moment, and tells how long it is until it is done.
 func (n *Node) core(at, d time.Duration) time.Duration {
-	took := n.on.core(at, d)
+	took := d + n.w.vary(n.on.core(at, d)-d, n.on.QueueSpread)
 	n.idle = max(n.idle, at-n.busyUntil)
 	n.busyUntil = max(n.busyUntil, at+took)
 	n.queue = max(n.queue, took-d)
