@@ -23,7 +23,7 @@ type rig struct {
 // readyTimeout is how long a cluster of real processes may take to serve.
 const readyTimeout = 30 * time.Second
 
-// startRig starts a master and workers below dir. Whoever starts it closes it.
+// startRig starts a master and workers below dir, with room for all that many slices write. Whoever starts it closes it.
 //
 // After an error nothing runs any more. The folder is the caller's to remove, in each case.
 func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error) {
@@ -34,7 +34,7 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 	}
 	r.originals = func(dir string, files, size int) error { return writeOriginals(filepath.Join(under, dir), files, size) }
 	var err error
-	r.cluster, err = cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: workers, Capacity: "2GiB", RootURI: under})
+	r.cluster, err = cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: workers, Capacity: "16GiB", RootURI: under})
 	if err != nil {
 		return nil, err
 	}
