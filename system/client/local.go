@@ -20,7 +20,7 @@ import (
 //
 // The worker tells where bytes lie and what they sum to, and keeps nothing there for us. Each chunk is compared with its sum, so that what
 // was dropped, moved or damaged since is noticed, and then comes by a stream, as what lies on other machines does. So a wrong path, or one
-// that means another file here, costs time and never a wrong byte.
+// that means another file here, costs time and never a wrong byte. Who cannot open the path gets a descriptor from the worker.
 
 // Bounds of reading locally.
 const (
@@ -109,7 +109,7 @@ type localPart struct {
 	users int  // reads under way; guarded by content.mu
 	gone  bool // not known any more: the last user closes the file; guarded by content.mu
 
-	file       readCloser
+	file       host.ReadOnlyFile
 	until      time.Time // when the worker is asked again: it notes that the file is still being read
 	address    string    // of the worker
 	from, to   int64
@@ -145,11 +145,6 @@ func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte
 	t.c.core.stats.bytesFromCache.Add(int64(n))
 	t.c.core.stats.bytesLocal.Add(int64(n))
 	return n
-}
-
-type readCloser interface {
-	io.ReaderAt
-	io.Closer
 }
 
 // usePart is the part that holds the byte at offset, if it is known. Its file is open until leavePart.
@@ -253,12 +248,14 @@ func (t *content) openLocal(ctx context.Context, address string, request *pb.Loc
 	if err != nil || told.Path == "" || request.Offset < told.Offset || request.Offset >= told.Offset+told.Length || !plausible(told) {
 		return nil
 	}
-	file, err := t.c.core.h.FS().Open(told.Path)
-	if err != nil {
+	h := t.c.core.h
+	part := &localPart{until: h.Now().Add(access.Interval), address: address, from: told.Offset, to: told.Offset + told.Length, chunkBytes: told.ChunkBytes, sums: told.Sums}
+	if file, err := h.FS().Open(told.Path); err == nil {
+		part.file, part.place = file, t.checks.placeOf(h, address, told.Path, file)
+	} else if part.file, err = t.c.core.near.disk.Redeem(told.Path, told.Ticket); err != nil {
 		return nil
 	}
-	return &localPart{file: file, until: t.c.core.h.Now().Add(access.Interval), address: address, from: told.Offset, to: told.Offset + told.Length, chunkBytes: told.ChunkBytes, sums: told.Sums,
-		place: t.checks.placeOf(t.c.core.h, address, told.Path, file)}
+	return part
 }
 
 // errChanged says that a chunk is not what the worker said.

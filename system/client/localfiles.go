@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -24,6 +26,7 @@ type LocalFile struct {
 	c       *core
 	address string
 	path    string
+	ticket  []byte
 	length  int64
 	chunk   int64
 	sums    []uint32
@@ -105,7 +108,7 @@ func (c *core) askTogether(ctx context.Context, address string, readType uint32,
 			continue
 		}
 		useful = true
-		found[i] = &LocalFile{c: c, address: address, path: one.Path, length: one.Length, chunk: one.ChunkBytes, sums: one.Sums}
+		found[i] = &LocalFile{c: c, address: address, path: one.Path, ticket: one.Ticket, length: one.Length, chunk: one.ChunkBytes, sums: one.Sums}
 	}
 	c.near.answered(address, useful)
 }
@@ -125,7 +128,7 @@ func (l *LocalFile) ReadAt(p []byte, offset int64) (n int, err error) {
 	if offset >= l.length || len(p) == 0 {
 		return 0, nil
 	}
-	part := localPart{file: unopened{l.c.near.disk, l.path}, to: l.length, chunkBytes: l.chunk, sums: l.sums}
+	part := localPart{file: unopened{l.c.near.disk, l.path, l.ticket}, to: l.length, chunkBytes: l.chunk, sums: l.sums}
 	for n < len(p) && offset+int64(n) < l.length {
 		got, err := part.read(p[n:], offset+int64(n))
 		if err != nil {
@@ -141,12 +144,22 @@ func (l *LocalFile) ReadAt(p []byte, offset int64) (n int, err error) {
 
 // unopened is a file that is opened for each read.
 type unopened struct {
-	disk host.SharedDisk
-	path string
+	disk   host.SharedDisk
+	path   string
+	ticket []byte
 }
 
 func (u unopened) ReadAt(p []byte, offset int64) (int, error) {
-	return u.disk.ReadFileAt(u.path, p, offset)
+	n, err := u.disk.ReadFileAt(u.path, p, offset)
+	if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
+		return n, err
+	}
+	file, err := u.disk.Redeem(u.path, u.ticket)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	return file.ReadAt(p, offset)
 }
 
 func (u unopened) Close() error { return nil }

@@ -123,4 +123,9 @@ type SharedDisk interface {
 	// ReadFileAt is ReadAt of a file that is opened for it and closed again. It is for small files, of which there are many: to open one by FS costs more
 	// than to read it.
 	ReadFileAt(path string, p []byte, offset int64) (int, error)
+	// NewTickets begins to pass descriptors to processes that cannot open a path.
+	NewTickets() (Tickets, error)
+	// Redeem has the process that made a ticket open its file. It fails at once where that is on another machine or in another network
+	// namespace, and within a second if it does not answer.
+	Redeem(path string, ticket []byte) (ReadOnlyFile, error)
 }

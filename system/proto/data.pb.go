@@ -832,6 +832,7 @@ type LocalResponse struct {
 	Sums          []uint32               `protobuf:"fixed32,5,rep,packed,name=sums,proto3" json:"sums,omitempty"`                       // CRC32C of each chunk
 	Lent          bool                   `protobuf:"varint,6,opt,name=lent,proto3" json:"lent,omitempty"`                               // the worker changes nothing of the file while its lock is held, and gives it up when it was asked to
 	More          []*LocalResponse       `protobuf:"bytes,7,rep,name=more,proto3" json:"more,omitempty"`                                // in the request's order, as many as find room; a worker that does not know of them answers none
+	Ticket        []byte                 `protobuf:"bytes,8,opt,name=ticket,proto3" json:"ticket,omitempty"`                            // for who cannot open the path: the worker passes him a descriptor (host.Tickets); empty: it passes none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -911,6 +912,13 @@ func (x *LocalResponse) GetLent() bool {
 func (x *LocalResponse) GetMore() []*LocalResponse {
 	if x != nil {
 		return x.More
+	}
+	return nil
+}
+
+func (x *LocalResponse) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
 	}
 	return nil
 }
@@ -1304,7 +1312,7 @@ const file_data_proto_rawDesc = "" +
 	"\x04lend\x18\x04 \x01(\bR\x04lend\x12\x12\n" +
 	"\x04take\x18\x05 \x01(\bR\x04take\x12\x14\n" +
 	"\x05close\x18\x06 \x01(\bR\x05close\x12,\n" +
-	"\x04more\x18\a \x03(\v2\x18.forebay.v1.LocalRequestR\x04more\"\xcb\x01\n" +
+	"\x04more\x18\a \x03(\v2\x18.forebay.v1.LocalRequestR\x04more\"\xe3\x01\n" +
 	"\rLocalResponse\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -1313,7 +1321,8 @@ const file_data_proto_rawDesc = "" +
 	"chunkBytes\x12\x12\n" +
 	"\x04sums\x18\x05 \x03(\aR\x04sums\x12\x12\n" +
 	"\x04lent\x18\x06 \x01(\bR\x04lent\x12-\n" +
-	"\x04more\x18\a \x03(\v2\x19.forebay.v1.LocalResponseR\x04more\"\x93\x01\n" +
+	"\x04more\x18\a \x03(\v2\x19.forebay.v1.LocalResponseR\x04more\x12\x16\n" +
+	"\x06ticket\x18\b \x01(\fR\x06ticket\"\x93\x01\n" +
 	"\vKeepRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +

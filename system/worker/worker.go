@@ -112,6 +112,7 @@ type Worker struct {
 	held    Inventory // of store
 	fetcher *fetch.Fetcher
 	data    *dataserver.Server
+	tickets host.Tickets // nil: no descriptors are passed
 	mounts  *mountCache
 	masters *masters
 	persist *persister
@@ -153,7 +154,12 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Fetch.Store, c.Fetch.Mount, c.Fetch.Logger = w.store, w.mounts.get, w.log
 	w.fetcher = fetch.New(h, c.Fetch)
 	c.Data.Store, c.Data.Fetcher, c.Data.Mount, c.Data.Logger = w.store, w.fetcher, w.mounts.get, w.log
-	c.Data.ReadRemote = c.ReadRemote
+	if disk, ok := h.(host.SharedDisk); ok {
+		if w.tickets, err = disk.NewTickets(); err != nil {
+			w.log.Warn("clients on this machine that cannot open the tiers' files will read by streams", "error", err)
+		}
+	}
+	c.Data.ReadRemote, c.Data.Tickets = c.ReadRemote, w.tickets
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
 	return w, nil
@@ -189,6 +195,9 @@ func (w *Worker) Stop(ctx context.Context) error {
 	w.cancel()
 	w.commands.Close()
 	err := w.tasks.Wait(ctx)
+	if w.tickets != nil {
+		_ = w.tickets.Close()
+	}
 	w.fetcher.Close()
 	w.store.Close()
 	w.mounts.close()

@@ -33,6 +33,8 @@ type Config struct {
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	// ReadRemote reads what other workers hold, for unchanged pages of a new version; nil: only those held here can be had.
 	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
+	// Tickets are for readers on this machine who cannot open the store's files; nil: those get streams.
+	Tickets host.Tickets
 	// MaxReads and MaxWrites bound the streams served at a time; 4096 and 512. A read holds at most a few pages of
 	// memory, a write two and what its under store's writer, or its read from another worker, buffers. Over the bound a stream waits for its turn.
 	MaxReads, MaxWrites int64
