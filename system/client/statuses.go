@@ -29,18 +29,20 @@ const (
 type statuses struct {
 	c *core
 
-	mu      sync.Mutex
-	started bool
-	id      uint64 // of the watch; 0: there is none
-	every   time.Duration
-	lease   lease
-	round   int
-	usedIn  int        // round
-	wanted  host.Event // set by the next question, while no lease is kept; nil: one is
-	known   map[dfs.Path]*known
-	drawn   []*known // the same, to draw lots from
-	asking  []*asking
-	hearers []*func(dfs.Path, bool) // see OnRecall
+	mu       sync.Mutex
+	started  bool
+	id       uint64 // of the watch; 0: there is none
+	every    time.Duration
+	lease    lease
+	round    int
+	until    int        // the last round with a ping
+	asked    time.Time  // for a status, last
+	silences int        // watches in a row that ended for a silent leader
+	wanted   host.Event // set by the next question, while no lease is kept; nil: one is
+	known    map[dfs.Path]*known
+	drawn    []*known // the same, to draw lots from
+	asking   []*asking
+	hearers  []*func(dfs.Path, bool) // see OnRecall
 }
 
 // known is what is kept of one path.
@@ -98,7 +100,15 @@ func (s *statuses) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *askin
 	now := s.c.h.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.useLocked()
+	// A ping costs the leader about what a question does: who asks less than once in a lease has none, and each other question pays for one.
+	rounds := 0
+	if len(s.hearers) > 0 {
+		rounds = idleRounds // a mount's kernel asks seldom just because it has a lease
+	} else if now.Sub(s.asked) < roundsInLease*s.every {
+		rounds = roundsInLease
+	}
+	s.asked = now
+	s.useLocked(rounds)
 	if v := s.viewLocked(who, path, now); v != nil {
 		return ownCopy(v.status), nil
 	}
@@ -130,7 +140,7 @@ func (c *Client) Promised(path dfs.Path, status *dfs.FileStatus) time.Duration {
 	if v == nil || !looksSame(v.status, status) {
 		return 0
 	}
-	s.useLocked()
+	s.useLocked(idleRounds)
 	return min(v.span.length-now.Sub(v.span.from), (idleRounds-1)*s.every)
 }
 
@@ -166,11 +176,11 @@ func ownCopy(s *dfs.FileStatus) *dfs.FileStatus {
 	return &own
 }
 
-// useLocked notes that statuses are wanted: the first one begins the watch, and one after a long time has the lease renewed.
+// useLocked notes that statuses are wanted, and a lease for so many more rounds. The first time it begins the watch.
 // s.mu is held, as for all whose names end like this.
-func (s *statuses) useLocked() {
-	s.usedIn = s.round
-	if s.wanted != nil {
+func (s *statuses) useLocked(rounds int) {
+	s.until = min(max(s.until, s.round)+rounds, s.round+idleRounds)
+	if s.wanted != nil && rounds > 0 {
 		s.wanted.Set()
 		s.wanted = nil
 	}
@@ -184,7 +194,7 @@ func (s *statuses) useLocked() {
 func (s *statuses) needWatch() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.useLocked()
+	s.useLocked(idleRounds)
 }
 
 // answered ends a question, and keeps the answer if it was promised and nothing has broken that since.
@@ -247,7 +257,7 @@ func (s *statuses) take(w *watching, r *pb.WatchResponse) {
 		s.forgetLocked(dfs.Path(tree))
 	}
 	if r.Pong != 0 && r.Pong == w.ping {
-		w.answered = true
+		w.answered, s.silences = true, 0
 		s.lease = lease{span{w.sent, s.every * roundsInLease}, w.inRound}
 	}
 }

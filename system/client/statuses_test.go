@@ -31,6 +31,7 @@ type promiser struct {
 	xattr    map[string][]byte // of all files
 	fails    dfs.Kind          // what statuses are answered; Unknown: as they should
 	c        *Client
+	unhear   func() // makes it a client that is no mount's
 }
 
 func (p *promiser) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -82,7 +83,7 @@ func (w *watchStream) Send(r *pb.WatchRequest) error {
 	return nil
 }
 
-// keeping runs body with a client that keeps statuses and has a lease.
+// keeping runs body with a client that keeps statuses as a mount does, and has a lease.
 func keeping(t *testing.T, h func(host.Host) host.Host, body func(h host.Host, p *promiser, length func(path dfs.Path) int64)) {
 	t.Helper()
 	p := &promiser{promised: 20 * time.Second, length: 1}
@@ -99,6 +100,7 @@ func keeping(t *testing.T, h func(host.Host) host.Host, body func(h host.Host, p
 			}
 			return s.Length
 		}
+		p.unhear = c.OnRecall(func(dfs.Path, bool) {})
 		length("/")
 		_ = v.Sleep(context.Background(), 500*time.Millisecond)
 		body(v, p, length)
@@ -227,6 +229,42 @@ func TestIdleClient(t *testing.T) {
 		_ = h.Sleep(context.Background(), time.Millisecond)
 		p.want(t, "the lease is renewed", length("/f"), 1, begun+1)
 	})
+}
+
+// TestLeasesArePaidFor: who asks seldom sends no pings, and who asks often no questions.
+func TestLeasesArePaidFor(t *testing.T) {
+	for _, tt := range []struct {
+		pause        time.Duration
+		asked, pings int // at most
+	}{{10 * time.Second, 100, 0}, {time.Second, 100, 0}, {500 * time.Millisecond, 5, 170}, {10 * time.Millisecond, 2, 5}} {
+		keeping(t, nil, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+			p.unhear()
+			_ = h.Sleep(context.Background(), time.Minute)
+			p.asked, p.watch.pings = 0, 0
+			for range 100 {
+				length("/f")
+				_ = h.Sleep(context.Background(), tt.pause)
+			}
+			if p.asked > tt.asked || p.watch.pings > tt.pings {
+				t.Errorf("%+v: %d questions and %d pings", tt, p.asked, p.watch.pings)
+			}
+		})
+	}
+}
+
+// TestSlowLeader: clients open watches ever more rarely at a leader that answers no ping; a mount, whose kernel must be told, does not wait longer.
+func TestSlowLeader(t *testing.T) {
+	for _, mount := range []bool{false, true} {
+		keeping(t, nil, func(h host.Host, p *promiser, _ func(dfs.Path) int64) {
+			if p.silent = true; !mount {
+				p.unhear()
+			}
+			_ = h.Sleep(context.Background(), 25*time.Second)
+			if mount && p.watches < 12 || !mount && p.watches > 5 {
+				t.Errorf("a mount: %v; %d watches", mount, p.watches)
+			}
+		})
+	}
 }
 
 // TestStatusesAreBounded: beyond the bound others are forgotten, and the index leads to what is there.

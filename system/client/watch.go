@@ -18,7 +18,8 @@ const (
 	leaseShare    = 0.9                    // of what the leader gives: clocks that go slower than its own by less than this do no harm
 	firstRound    = 300 * time.Millisecond // until the leader has said how long a lease is
 	silentRounds  = 4                      // without an answer, after which the leader is taken for gone
-	idleRounds    = 100                    // without a question for a status, after which there are no more pings
+	idleRounds    = 100                    // for which pings go on without a question for a status, at most
+	maxSilences   = 4                      // that double the patience with a leader
 	watchFloor    = 5 * time.Millisecond   // between attempts, at first
 	watchCeiling  = 200 * time.Millisecond
 	oldMaster     = time.Minute // where the master is of a release that promises nothing
@@ -154,9 +155,17 @@ func (w *watching) next() (ping uint64, wanted host.Event, silent bool) {
 	defer s.mu.Unlock()
 	s.round++
 	if !w.answered || s.id == 0 {
-		return 0, nil, s.round-w.inRound > silentRounds
+		// A new watch is more work for a leader that is merely slow. Those who keep statuses elsewhere must hear of its loss in time, however.
+		patience := silentRounds
+		if s.id == 0 || len(s.hearers) == 0 {
+			patience <<= s.silences
+		}
+		if silent = s.round-w.inRound > patience; silent {
+			s.silences = min(s.silences+1, maxSilences)
+		}
+		return 0, nil, silent
 	}
-	if s.round-s.usedIn > idleRounds {
+	if s.round > s.until {
 		s.lease = lease{}
 		if s.wanted == nil {
 			s.wanted = s.c.h.NewEvent()

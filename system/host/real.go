@@ -22,14 +22,15 @@ import (
 // Windows and buffers of every connection: with 8 MiB windows and 1 MiB socket buffers one stream of 1 MiB chunks is
 // bound by memory copies, not by round trips (DESIGN section 14).
 const (
-	streamWindowBytes  = 8 << 20
-	socketBufferBytes  = 1 << 20
-	maxMessageBytes    = 16 << 20
-	maxStreamsPerConn  = 1 << 20
-	keepaliveInterval  = 10 * time.Second
-	keepaliveTimeout   = 5 * time.Second
-	dialBackoffCeiling = 500 * time.Millisecond
-	cutOffGrace        = time.Second
+	streamWindowBytes   = 8 << 20
+	socketBufferBytes   = 1 << 20
+	metadataBufferBytes = 64 << 10
+	maxMessageBytes     = 16 << 20
+	maxStreamsPerConn   = 1 << 20
+	keepaliveInterval   = 10 * time.Second
+	keepaliveTimeout    = 5 * time.Second
+	dialBackoffCeiling  = 500 * time.Millisecond
+	cutOffGrace         = time.Second
 )
 
 // Real is the machine itself.
@@ -152,7 +153,18 @@ func (*Real) Dial(target string) (Conn, error) {
 // Listen implements Host.
 // The port is taken from here on, while connections are answered only after Serve. Clients that ping more
 // than twice as often as Dial has them do are cut off.
-func (*Real) Listen(addr string) (Server, error) {
+func (*Real) Listen(addr string) (Server, error) { return listen(addr, socketBufferBytes) }
+
+// ListenForMetadata is h.Listen for a server of small messages. A connection that is busy holds two buffers: at the size that pages want
+// they were half of a master's heap.
+func ListenForMetadata(h Host, addr string) (Server, error) {
+	if _, real := h.(*Real); real {
+		return listen(addr, metadataBufferBytes)
+	}
+	return h.Listen(addr)
+}
+
+func listen(addr string, bufferBytes int) (Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w; choose a free port, or 0 for any", addr, err)
@@ -161,8 +173,8 @@ func (*Real) Listen(addr string) (Server, error) {
 	s.Server = grpc.NewServer(
 		grpc.InitialWindowSize(streamWindowBytes),
 		grpc.InitialConnWindowSize(2*streamWindowBytes),
-		grpc.ReadBufferSize(socketBufferBytes),
-		grpc.WriteBufferSize(socketBufferBytes),
+		grpc.ReadBufferSize(bufferBytes),
+		grpc.WriteBufferSize(bufferBytes),
 		experimental.BufferPool(frames),
 		grpc.MaxRecvMsgSize(maxMessageBytes),
 		grpc.MaxSendMsgSize(maxMessageBytes),

@@ -59,7 +59,7 @@ func StartMaster(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	if err != nil {
 		return nil, err
 	}
-	server, err := h.Listen(c.Address)
+	server, err := host.ListenForMetadata(h, c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start master", c.Address, "%v", err)
 	}

@@ -17,6 +17,7 @@ const (
 	garbageBytes     = 128 << 20
 	masterRestBytes  = 256 << 20
 	defaultGCPercent = 100
+	leastGCPercent   = 40
 )
 
 // tuneMemory sets how the process of one master collects garbage. GOGC and GOMEMLIMIT in the environment come first. It is
@@ -33,9 +34,10 @@ func tuneMemory(c *config.Master) {
 	}
 }
 
-// gcPercent is how much garbage there may be for so much that lives.
-func gcPercent(liveBytes uint64) int {
-	return int(min(max(garbageBytes*100/max(liveBytes, 1), defaultGCPercent), masterGCPercent))
+// gcPercent is how much garbage there may be for so much that lives. Go takes it of the stacks, too, which tens of thousands of calls make large.
+func gcPercent(liveBytes, stackBytes uint64) int {
+	scanned := max(liveBytes+stackBytes, 1)
+	return int(min(max((max(garbageBytes, liveBytes)*100+scanned/2)/scanned, leastGCPercent), masterGCPercent))
 }
 
 // collected is garbage from the moment that it is made, so that each collection finds it, and has its finalizer set the pace of the next.
@@ -48,11 +50,11 @@ type collected struct {
 // afterCollection sets the pace of the collection after the next one. A change of less than a tenth is not worth stopping everything for.
 func afterCollection(c *collected) {
 	runtime.SetFinalizer(c, func(c *collected) {
-		live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+		live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
 		metrics.Read(live)
 		percent := c.percent
-		if live[0].Value.Kind() == metrics.KindUint64 {
-			percent = gcPercent(live[0].Value.Uint64())
+		if live[0].Value.Kind() == metrics.KindUint64 && live[1].Value.Kind() == metrics.KindUint64 {
+			percent = gcPercent(live[0].Value.Uint64(), live[1].Value.Uint64())
 		}
 		if 10*max(percent-c.percent, c.percent-percent) > c.percent { // setting it stops the world for a moment
 			debug.SetGCPercent(percent)

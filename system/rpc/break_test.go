@@ -33,11 +33,14 @@ type brittle struct {
 	sizes  []int // of the batches sent
 }
 
-func (m *brittle) Execute(ctx context.Context, _ *pb.OperationBatch, _ ...grpc.CallOption) (*pb.ResultBatch, error) {
+func (m *brittle) Execute(ctx context.Context, b *pb.OperationBatch, _ ...grpc.CallOption) (*pb.ResultBatch, error) {
 	if m.execute != nil {
 		if err := m.execute(ctx); err != nil {
 			return nil, err
 		}
+	}
+	if len(b.Operations) > 0 && m.execute == nil {
+		return m.answer(ctx, b)
 	}
 	return &pb.ResultBatch{}, nil
 }
@@ -365,12 +368,12 @@ func TestProbes(t *testing.T) {
 func TestIdleStreams(t *testing.T) {
 	for name, tt := range map[string]struct {
 		takes, pause time.Duration
-		opened       int
+		onStream     int
 	}{
-		"in use":        {0, 900 * time.Millisecond, 1},
-		"idle":          {0, 1500 * time.Millisecond, 5},
-		"slow":          {10 * time.Second, 900 * time.Millisecond, 1},
-		"slow and idle": {10 * time.Second, 6 * time.Second, 5},
+		"in use":        {0, 900 * time.Millisecond, 5},
+		"idle":          {0, 1500 * time.Millisecond, 1},
+		"slow":          {10 * time.Second, 900 * time.Millisecond, 5},
+		"slow and idle": {10 * time.Second, 6 * time.Second, 1},
 	} {
 		open := 0
 		m := &brittle{}
@@ -393,8 +396,8 @@ func TestIdleStreams(t *testing.T) {
 				_ = h.Sleep(context.Background(), tt.pause)
 			}
 			_ = h.Sleep(context.Background(), 3*time.Second)
-			if m.opened != tt.opened || open != 5 || c.stream != nil {
-				t.Errorf("%s: %d streams were opened, want %d; in the end %v", name, m.opened, tt.opened, c.stream)
+			if m.opened != 1 || open != tt.onStream || c.stream != nil {
+				t.Errorf("%s: %d streams were opened for %d operations, want one for %d; in the end %v", name, m.opened, open, tt.onStream, c.stream)
 			}
 		})
 	}

@@ -119,6 +119,9 @@ type Coalescer struct {
 	patience  float64    // 1 to maxPatience: what silences are multiplied with; see lost
 	begun     host.Event // set when a batch is sent; nil while no watch waits for one
 	closed    bool
+
+	idleSince time.Time          // when the last lone call ended, or the stream's last use; zero: it was never idle (lone.go)
+	endLone   context.CancelFunc // of the lone call that is under way; nil: there is none
 }
 
 // callBatch collects operations until it is sent, then its answer. Its fields up to done are guarded by
@@ -169,6 +172,9 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 	}
 	if err := c.room.Acquire(ctx, 1); err != nil {
 		return nil, FromStatus(err)
+	}
+	if inner := c.beginLone(ctx); inner != nil {
+		return c.doLone(ctx, inner, caller, operation)
 	}
 	b, position, err := c.join(ctx, caller, operation)
 	if err != nil {
@@ -320,8 +326,11 @@ func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 func (c *Coalescer) Close() {
 	c.mu.Lock()
 	c.closed = true
-	stream := c.stream
+	stream, endLone := c.stream, c.endLone
 	c.mu.Unlock()
+	if endLone != nil {
+		endLone()
+	}
 	if stream != nil {
 		stream.cancel() // the receiver fails what is in flight
 	}

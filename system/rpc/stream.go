@@ -78,13 +78,17 @@ func (c *Coalescer) answered(answer *pb.ResultBatch) error {
 		return dfs.Errorf(dfs.Unavailable, "call master", "", "it answered batch %d, which was not asked", answer.BatchId)
 	}
 	c.observe(answer)
-	err := ErrorFromProto(answer.Error)
-	if err == nil && len(answer.Results) != len(b.operations) {
-		err = dfs.Errorf(dfs.Unknown, "call master", "", "it gave %d results for %d operations: see its log",
-			len(answer.Results), len(b.operations))
-	}
-	c.finish(b, answer.Results, err)
+	c.finish(b, answer.Results, batchError(answer, len(b.operations)))
 	return nil
+}
+
+// batchError is what is wrong with an answer as a whole.
+func batchError(answer *pb.ResultBatch, operations int) error {
+	err := ErrorFromProto(answer.Error)
+	if err == nil && len(answer.Results) != operations {
+		return dfs.Errorf(dfs.Unknown, "call master", "", "it gave %d results for %d operations: see its log", len(answer.Results), operations)
+	}
+	return err
 }
 
 // observe shows an answer to whom the configuration names.
@@ -133,14 +137,14 @@ func (c *Coalescer) watch(ctx context.Context, stream *callStream) {
 	}
 }
 
-// retire ends a stream that is not in use. The next batch opens another. False when it came into use meanwhile.
+// retire ends a stream that is not in use. False when it came into use meanwhile.
 func (c *Coalescer) retire(stream *callStream) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.stream != stream || c.sending || len(c.inFlight) > 0 {
 		return false
 	}
-	c.stream, stream.retired = nil, true
+	c.stream, stream.retired, c.idleSince = nil, true, c.h.Now().Add(-c.cfg.IdleStream)
 	stream.cancel()
 	return true
 }
@@ -260,15 +264,19 @@ func malformed(batch *pb.OperationBatch) error {
 // It takes no place of QueueOperations and is not ended by Close: ctx is its bound. Errors are those of Do, InvalidArgument
 // for what cannot be encoded among them; the results' own errors are in the answer.
 func (c *Coalescer) Call(ctx context.Context, batch *pb.OperationBatch) (*pb.ResultBatch, error) {
-	inner, cancel := c.h.WithCancel(ctx)
-	defer cancel()
-	silent := c.h.NewEvent()
 	c.mu.Lock()
 	patience := c.patience
 	c.mu.Unlock()
+	return c.call(ctx, batch, &patience)
+}
+
+func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, patience *float64) (*pb.ResultBatch, error) {
+	inner, cancel := c.h.WithCancel(ctx)
+	defer cancel()
+	silent := c.h.NewEvent()
 	c.h.Go("metadata-watch-call", func() {
 		for inner.Err() == nil {
-			if c.lost(inner, &patience, func() bool { return true }) && inner.Err() == nil {
+			if c.lost(inner, patience, func() bool { return true }) && inner.Err() == nil {
 				silent.Set()
 				cancel()
 			}

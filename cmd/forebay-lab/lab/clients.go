@@ -78,7 +78,7 @@ descriptors of this process go.`,
 	f := cmd.Flags()
 	f.IntVar(&cfg.Clients, "clients", 30_000, "that work at the same time")
 	f.IntVar(&cfg.Connections, "connections", 100, "to each server, shared by all clients; 0: each client has its own")
-	f.IntVar(&cfg.Subscribed, "subscribed", 1000, "clients that keep statuses, with a watch at the master that each renews three times a second; -1: all")
+	f.IntVar(&cfg.Subscribed, "subscribed", 1000, "clients that keep statuses, with a watch at the master; -1: all")
 	f.IntVar(&cfg.Stragglers, "stragglers", 32, "slow clients, and as many dead ones, that join for a last phase; 0: none")
 	f.DurationVar(&cfg.Pause, "pause", 10*time.Second, "between the operations of one client, in the phase at a pace")
 	f.DurationVar(&cfg.For, "for", 20*time.Second, "length of each phase of work")
