@@ -47,13 +47,13 @@ func (f *fileSystem) fill(n *node, s *dfs.FileStatus, out *fuse.Attr) {
 func linkText(s *dfs.FileStatus) string {
 	target := s.Symlink()
 	if _, ours := s.Xattr[dfs.MovedXattr]; !ours {
-		return target
+		return unspelled(target)
 	}
 	way, err := filepath.Rel(string(s.Path.Parent()), target)
 	if err != nil { // both are absolute
 		return target
 	}
-	return way
+	return unspelled(way)
 }
 
 // typeOf is the kernel's word for what s is.

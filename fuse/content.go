@@ -409,6 +409,9 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 	if err := c.noteMapped(f); err != nil {
 		return err
 	}
+	if c.loan != nil && c.loan.direct && c.loan.spoiled && c.writers > 0 {
+		return unix.EIO // the kernel goes on writing to what is no copy any more
+	}
 	if !c.dirty {
 		return nil
 	}
@@ -561,6 +564,9 @@ func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 		return
 	}
 	if c.loan != nil && c.loan.taken { // somebody may have it mapped
+		if c.loan.direct {
+			f.recall(n)
+		}
 		return
 	}
 	f.staging.discard(c.local)

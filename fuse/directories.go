@@ -144,7 +144,7 @@ func (f *fileSystem) list(input *fuse.ReadIn, add func(*listing, fuse.DirEntry, 
 		if f.hidden(s) {
 			continue
 		}
-		if !add(l, fuse.DirEntry{Name: s.Name, Mode: typeOf(s), Ino: uint64(s.ID), Off: l.seen + dots}, s) {
+		if !add(l, fuse.DirEntry{Name: unspelled(s.Name), Mode: typeOf(s), Ino: uint64(s.ID), Off: l.seen + dots}, s) {
 			l.held = s
 			return fuse.OK
 		}

@@ -313,6 +313,10 @@ func (f *fileSystem) Write(_ <-chan struct{}, input *fuse.WriteIn, data []byte) 
 		if input.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0 {
 			err = f.lendLess(input.Caller, h.node)
 		}
+		// Of a loan no fsync follows, as it does behind writes through the kernel's pages.
+		if err == nil && input.Flags&syscall.O_DSYNC != 0 && f.loans.has(h.node) {
+			err = h.node.content.send(context.Background(), f, h.node)
+		}
 	}
 	return uint32(n), f.statusOf(err)
 }
@@ -390,7 +394,7 @@ func (f *fileSystem) Fallocate(_ <-chan struct{}, input *fuse.FallocateIn) fuse.
 // Symlink makes a symbolic link.
 func (f *fileSystem) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
 	path, err := f.tree.child(header.NodeId, name)
-	if err == nil {
+	if target = spelled(target); err == nil {
 		err = f.as(header.Caller).Symlink(context.Background(), target, path)
 		_, err = f.madeBefore(header, path, err, func(s *dfs.FileStatus) bool { return s.Symlink() == target })
 	}

@@ -86,6 +86,7 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 		o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
 	if os.Getenv("FOREBAY_TEST_PASSTHROUGH") == "all" && o.prepare == nil { // `make test-posix` runs the tables in both ways
+		o.PassWrites = true
 		o = lendAll(o)
 	}
 	made := o.made

@@ -29,6 +29,7 @@ type keptPlan struct {
 	Root           dfs.Path
 	Profile        Profile
 	Lends          bool
+	PassWrites     bool
 	Brief          bool // the kernel believes nothing without a promise
 	Timeout        time.Duration
 }
@@ -77,7 +78,7 @@ func (p keptPlan) serve(kept *Kept) error {
 	if err != nil {
 		return err
 	}
-	o := Options{Kept: kept, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
+	o := Options{Kept: kept, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default(), PassWrites: p.PassWrites}
 	if p.Brief {
 		o.valid = time.Nanosecond
 	}

@@ -40,6 +40,8 @@ type Options struct {
 	// NoPassthrough has all reads come to this process. Without it the kernel reads large files of workers on this machine by itself, where it can and
 	// lets this process say so.
 	NoPassthrough bool
+	// PassWrites has the kernel write new files by itself, too. StagingBytes cannot refuse those writes: only the folder's disk does.
+	PassWrites bool
 
 	// Kept has the mount outlive this process, or go on after one that had the same options; see Keeper.
 	Kept *Kept

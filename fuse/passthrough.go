@@ -66,6 +66,8 @@ type loan struct {
 	id       int32    // the kernel's name for it
 	checks   *client.Checks
 	taken    bool      // it is the content's copy, and the worker's no more
+	direct   bool      // the kernel writes it, too (direct.go)
+	losses   int       // of this mount's locks, when it began to
 	spoiled  bool      // it is of no version: nobody may open it any more
 	torn     bool      // another version is being written over it
 	mapped   bool      // somebody may write to it through a map
@@ -78,7 +80,7 @@ type loan struct {
 // rest notes that nobody has the file open any more. Somebody may have it mapped.
 func (l *loan) rest() {
 	l.pause, l.recall = 0, time.Now().Add(idleLoan)
-	if l.mapped {
+	if l.mapped || l.direct {
 		l.recall = time.Now().Add(idleMapped)
 	}
 }
@@ -146,13 +148,8 @@ func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 	l := &loan{checks: checks}
 	var err error
 	if l.file, err = os.OpenFile(path, os.O_RDWR, 0); err == nil {
-		if l.locked(stamp, s.Length) && f.c.Lend(context.Background(), s, checks) {
-			var no syscall.Errno
-			if l.id, no = f.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(l.file.Fd())}); no == 0 {
-				_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
-				return l
-			}
-			f.o.Log.Debug("the kernel does not take a worker's file to read", "file", path, "error", no)
+		if l.locked(stamp, s.Length) && f.c.Lend(context.Background(), s, checks) && f.register(l) {
+			return l
 		}
 		_ = l.file.Close()
 	}
@@ -160,16 +157,44 @@ func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 	return nil
 }
 
+// register gives the kernel and the keeper a loan's file.
+func (f *fileSystem) register(l *loan) bool {
+	var no syscall.Errno
+	if l.id, no = f.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(l.file.Fd())}); no != 0 {
+		f.o.Log.Debug("the kernel does not take a file for passthrough", "file", l.file.Name(), "error", no)
+		return false
+	}
+	_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
+	return true
+}
+
+func (l *loan) learnFileSystem() error {
+	var fs unix.Statfs_t
+	err := unix.Fstatfs(int(l.file.Fd()), &fs)
+	l.timeless = fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC
+	return err
+}
+
+// beginLoan makes the loan of a file that nobody has open, if its first opening can have one. The content's mu is held.
+func (f *fileSystem) beginLoan(n *node, s *dfs.FileStatus, flags uint32) {
+	c := &n.content
+	if c.status != nil && s.Version < c.status.Version { // INV-4
+		s = c.status
+	}
+	if writesDirectly(flags) {
+		f.lendCopy(n, s)
+	} else if !writing(flags) {
+		if c.loan = f.lend(n, s); c.loan != nil {
+			c.status = s
+		}
+	}
+}
+
 // locked takes the file's lock, and tells whether the file is what it was when its bytes were compared.
 func (l *loan) locked(stamp host.FileStamp, length int64) bool {
-	if unix.Flock(int(l.file.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+	if unix.Flock(int(l.file.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil || l.learnFileSystem() != nil {
 		return false
 	}
-	var fs unix.Statfs_t
-	if unix.Fstatfs(int(l.file.Fd()), &fs) != nil {
-		return false
-	}
-	l.timeless = fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC
 	info, err := l.file.Stat()
 	if err != nil || info.Size() != length {
 		return false
@@ -229,17 +254,11 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 	if c.loan != nil && c.handles == 0 && (writes || c.newer(s)) {
 		f.recall(n)
 	}
+	if c.loan == nil && c.handles == 0 {
+		f.beginLoan(n, s, flags)
+	}
 	if c.loan == nil {
-		if writes || c.handles > 0 {
-			return false, nil
-		}
-		if c.status != nil && s.Version < c.status.Version { // INV-4
-			s = c.status
-		}
-		if c.loan = f.lend(n, s); c.loan == nil {
-			return false, nil
-		}
-		c.status = s
+		return false, nil
 	}
 	c.cached = dfs.FileVersion{}
 	c.given.Store(true) // nobody hears of it
@@ -260,7 +279,7 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 			return false, err
 		}
 	}
-	if writes {
+	if writes && !(c.loan.direct && writesDirectly(flags)) {
 		out.OpenFlags |= fuse.FOPEN_DIRECT_IO // of reads and writes; maps are of the file all the same
 	}
 	c.handles++
@@ -310,7 +329,7 @@ func (f *fileSystem) lookAgain(caller fuse.Caller, n *node) error {
 //
 // The kernel grants a lease for writing only to who is alone with a file. The worker may be the other one, and is asked to close it.
 func (c *content) unmapped(f *fileSystem) bool {
-	if !c.loan.taken {
+	if !c.loan.taken && !c.loan.direct {
 		f.c.CloseHere(context.Background(), c.status, c.loan.checks)
 	}
 	fd := c.loan.file.Fd()
@@ -363,6 +382,7 @@ func (f *fileSystem) giveBack(n *node) {
 	f.server.UnregisterBackingFd(c.loan.id)
 	_ = c.loan.file.Close()
 	c.loan = nil
+	c.mu.direct.Store(nil)
 	f.loans.remove(n)
 }
 

@@ -120,6 +120,25 @@ type contentLock struct {
 	node    *node
 	changed func(*node) // nil: nothing is written down
 	cell    cell
+	direct  atomic.Pointer[fileSystem] // nil, unless the kernel writes the copy by itself
+}
+
+// Lock begins a change, with all that the kernel has written (INV-10).
+func (l *contentLock) Lock() {
+	l.RWMutex.Lock()
+	if f := l.direct.Load(); f != nil {
+		l.node.content.noteDirect(f)
+	}
+}
+
+// RLock begins a look, likewise.
+func (l *contentLock) RLock() {
+	if l.direct.Load() != nil {
+		l.Lock()
+		l.note()
+		l.RWMutex.Unlock()
+	}
+	l.RWMutex.RLock()
 }
 
 // Unlock ends a change.
@@ -156,7 +175,7 @@ func (r *contentRecord) layout(f *fields) {
 		integer(f, &l.id)
 		integer(f, &l.sent.at)
 		integer(f, &l.sent.sum)
-		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.timeless, &l.torn)
+		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.timeless, &l.torn, &l.direct)
 	}
 }
 

@@ -166,10 +166,14 @@ func (r *restoring) loan(n *node) {
 	if l.taken {
 		n.content.local = l.file
 	}
+	if l.direct {
+		l.losses = -1 // all locks have ended with the process
+		n.content.mu.direct.Store(r.f)
+	}
 }
 
 // local opens a content's copy, if it has one. Another length than was noted is the work of a request that comes again: what that has added is
-// taken back, since it may append, and what it has cut off is gone.
+// taken back, since it may append, and what it has cut off is gone. What the kernel has written by itself stays.
 func (r *restoring) local(c *content, use uint64) (err error) {
 	if s := r.copies[use]; s != nil {
 		delete(r.copies, use)
@@ -183,9 +187,9 @@ func (r *restoring) local(c *content, use uint64) (err error) {
 	info, err := c.local.Stat()
 	switch {
 	case err != nil, c.loan != nil && c.loan.torn:
-	case info.Size() > c.status.Length:
+	case info.Size() > c.status.Length && (c.loan == nil || !c.loan.direct):
 		err = c.local.Truncate(c.status.Length)
-	case info.Size() < c.status.Length:
+	case info.Size() != c.status.Length:
 		c.resized(r.f, info.Size())
 	}
 	if err == nil {
@@ -251,7 +255,7 @@ func (r *restoring) mend() {
 		switch {
 		case c.loan != nil && c.loan.torn:
 			r.replaceAgain(n)
-		case c.loan != nil && !c.loan.taken:
+		case c.loan != nil && !c.loan.taken && !c.loan.direct:
 			r.findLender(ctx, c)
 		case c.mode != nil && !c.dirty:
 			r.setMode(ctx, n)

@@ -74,6 +74,9 @@ func (c *content) replace(ctx context.Context, f *fileSystem, s *dfs.FileStatus)
 	if err == nil {
 		err = c.local.Truncate(s.Length)
 	}
+	if err == nil && c.loan.direct {
+		err = undate(c.local)
+	}
 	if err == nil {
 		c.loan.sent, err = c.changed()
 	}

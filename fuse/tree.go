@@ -114,7 +114,7 @@ func (t *tree) path(n *node) (dfs.Path, error) {
 	}
 	p := t.root
 	for i := len(names) - 1; i >= 0; i-- {
-		p = p.Join(names[i])
+		p = p.Join(spelled(names[i]))
 	}
 	return p, nil
 }
@@ -125,6 +125,7 @@ func (t *tree) child(dir uint64, name string) (dfs.Path, error) {
 	if n == nil {
 		return "", dfs.Errorf(dfs.NotFound, "find", name, "its directory is unknown")
 	}
+	name = spelled(name)
 	if err := dfs.CheckName(name); err != nil {
 		return "", err
 	}

@@ -54,7 +54,7 @@ func (f *fileSystem) GetXAttr(_ <-chan struct{}, header *fuse.InHeader, name str
 	if err != nil {
 		return 0, f.attrStatus(err)
 	}
-	value, err := f.as(header.Caller).Xattr(context.Background(), path, name)
+	value, err := f.as(header.Caller).Xattr(context.Background(), path, spelled(name))
 	if err != nil {
 		return 0, f.attrStatus(err)
 	}
@@ -82,7 +82,7 @@ func (f *fileSystem) ListXAttr(_ <-chan struct{}, header *fuse.InHeader, dest []
 	var names []byte
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
 		if chosen(name) && (header.Uid == 0 || strings.HasPrefix(name, "user.")) {
-			names = append(append(names, name...), 0)
+			names = append(append(names, unspelled(name)...), 0)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(aclNames)) {
@@ -113,10 +113,10 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 	}
 	path, err := f.nodePath(input.NodeId)
 	if err == nil {
-		err = f.as(input.Caller).SetXattr(context.Background(), path, name, slices.Clone(value), mode)
+		err = f.as(input.Caller).SetXattr(context.Background(), path, spelled(name), slices.Clone(value), mode)
 	}
 	if resent(&input.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
-		if there, failed := f.as(input.Caller).Xattr(context.Background(), path, name); failed == nil && slices.Equal(there, value) {
+		if there, failed := f.as(input.Caller).Xattr(context.Background(), path, spelled(name)); failed == nil && slices.Equal(there, value) {
 			err = nil
 		}
 	}
@@ -128,7 +128,7 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 func (f *fileSystem) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
 	path, err := f.nodePath(header.NodeId)
 	if err == nil {
-		err = f.as(header.Caller).RemoveXattr(context.Background(), path, cmp.Or(f.aclName(name), name))
+		err = f.as(header.Caller).RemoveXattr(context.Background(), path, cmp.Or(f.aclName(name), spelled(name)))
 		if resent(header) && dfs.IsKind(err, dfs.NotFound) {
 			err = nil
 		}

@@ -168,6 +168,9 @@ func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 			}
 		}
 	}
+	if err := b.writes(ctx, servers); err != nil {
+		return err
+	}
 	b.cfg.Rec.Note("cold reads and the huge listing have one run")
 	for _, s := range servers {
 		if err := b.cold(ctx, s, 1); err != nil {

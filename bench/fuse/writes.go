@@ -1,0 +1,54 @@
+package fuse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// writes has each target write a sixteenth of the large file anew: in small pieces as logs and archives are, and in large ones as checkpoints.
+func (b *bench) writes(ctx context.Context, servers []server) error {
+	servers = append(slices.Clone(servers), server{name: "general with passthrough of writes", flags: []string{"--passthrough", "all"}})
+	for run := range b.cfg.Runs + 1 {
+		write := func(t Target) error { return errors.Join(b.write(t, run, pieceBytes), b.write(t, run, 1<<20)) }
+		if err := write(b.native()); err != nil {
+			return err
+		}
+		for _, s := range servers {
+			if s.once && run != 1 {
+				continue
+			}
+			if err := b.anew(ctx, s, write); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// write has two rows, since our mounts do in close what a local disk leaves for later: they make the bytes safe.
+func (b *bench) write(t Target, run, piece int) error {
+	content := b.large[:len(b.large)/16]
+	path, name := filepath.Join(t.Dir, fmt.Sprintf("written-%d-%d", b.mounts, piece)), fmt.Sprintf("write in pieces of %d KiB", piece>>10)
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	ops, size := int64((len(content)+piece-1)/piece), int64(len(content))
+	err = b.measure(t, name+" and close", run, func() (int64, int64, error) {
+		err := b.measure(t, name, run, func() (int64, int64, error) {
+			for p := range slices.Chunk(content, piece) {
+				if _, err := f.Write(p); err != nil {
+					return 0, 0, err
+				}
+			}
+			return ops, size, nil
+		})
+		return ops, size, errors.Join(err, f.Close())
+	})
+	return errors.Join(err, same(path, content), os.Remove(path))
+}
