@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"os"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -17,11 +18,8 @@ import (
 //
 // The kernel holds the file's own lock for each write, and for each request that appends, cuts or allocates: the length does not change under those.
 
-// writesDirectly tells whether an opening may. Who wants each write to be safe needs the cluster for each; who also reads is mostly a database,
-// which does better with the kernel's pages and must hear of lost locks at once.
-func writesDirectly(flags uint32) bool {
-	return flags&(syscall.O_ACCMODE|syscall.O_DSYNC|syscall.O_DIRECT) == syscall.O_WRONLY
-}
+// writesDirectly tells whether an opening may. Who wants each write to be safe needs the cluster for each.
+func writesDirectly(flags uint32) bool { return flags&(syscall.O_DSYNC|syscall.O_DIRECT) == 0 }
 
 // lendCopy begins the copy of an empty file as a loan, if it can be one. The content's mu is held, and nobody has the file open.
 func (f *fileSystem) lendCopy(n *node, s *dfs.FileStatus) {
@@ -54,12 +52,17 @@ func (c *content) noteDirect(f *fileSystem) {
 	if !c.loan.taken || c.loan.torn || c.local == nil {
 		return
 	}
+	losses := c.loan.losses
+	c.loan.losses = f.c.LockLosses()
 	info, err := c.local.Stat()
 	if err == nil && info.ModTime().UnixNano() == 0 {
 		return
 	}
-	c.dirty, c.losses = true, c.loan.losses // nobody knows under which locks it was written
-	c.mu.note()                             // before the only other trace of it is gone
+	if !c.dirty {
+		c.dirty, c.losses = true, losses
+	}
+	c.distrusted = c.distrusted || f.writtenWithoutLock(c.mu.node)
+	c.mu.note() // before the only other trace of it is gone
 	if err == nil {
 		c.status.ModTime, err = info.ModTime(), undate(c.local)
 	}
@@ -72,4 +75,21 @@ func (c *content) noteDirect(f *fileSystem) {
 	}
 	f.staging.used.Add(info.Size() - c.status.Length) // it is too late to refuse
 	c.status.Length = info.Size()
+}
+
+// writtenWithoutLock tells whether one of a file's writers has lost his lock. The kernel goes on writing for him.
+func (f *fileSystem) writtenWithoutLock(n *node) bool {
+	return n.lockedAs() != nil && slices.ContainsFunc(f.handles.files(), func(h *handle) bool {
+		by := h.locker.Load()
+		return h.node == n && h.writes && (h.failed.Load() || by != nil && f.c.LocksLost(by))
+	})
+}
+
+// overtaken tells whether the kernel has written to the copy since mu was locked.
+func (c *content) overtaken() bool {
+	if !c.loan.direct || c.loan.torn {
+		return false
+	}
+	info, err := c.local.Stat()
+	return err != nil || info.ModTime().UnixNano() != 0
 }

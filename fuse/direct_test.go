@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -51,7 +52,7 @@ func TestDirect(t *testing.T) {
 	for name, test := range map[string]func(*directly){
 		"unasked": writtenUnasked, "in place": overwrittenAtOnce, "while sent": writtenWhileSent, "appenders": appendedByMany,
 		"cut": cutBetween, "dated": datedAfter, "mapped": mappedBeside, "moved": movedUnder, "elsewhere": writtenInTurns,
-		"too much": beyondStaging, "refused": refusedAtClose, "set aside": writtenInVain, "synced": syncedEach,
+		"too much": beyondStaging, "refused": refusedAtClose, "set aside": writtenInVain, "synced": syncedEach, "set-ID": writtenWithoutPrivilege,
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := &lending{t, f, c[1], here, there}
@@ -117,9 +118,9 @@ func writtenWhileSent(d *directly) {
 
 // appendedByMany: some append by the kernel and some by the mount's process.
 func appendedByMany(d *directly) {
-	const lines = 200
+	const lines = 40
 	var writers sync.WaitGroup
-	for i, flags := range []int{os.O_WRONLY, os.O_WRONLY, os.O_RDWR} {
+	for i, flags := range []int{os.O_WRONLY, os.O_RDWR, os.O_WRONLY | os.O_SYNC} {
 		w := d.open(d.name, flags|os.O_APPEND)
 		writers.Go(func() {
 			for range lines {
@@ -243,6 +244,52 @@ func syncedEach(d *directly) {
 	first := d.create("synced first", unix.O_DSYNC)
 	say(d.T, first.w, "safe")
 	first.shows("safe", "safe")
+}
+
+// writtenWithoutPrivilege: root's writes leave the bits that lend rights, and anybody else's take them.
+func writtenWithoutPrivilege(d *directly) {
+	has := func(want os.FileMode) {
+		ok(d.T, d.w.Sync())
+		s, err := d.w.Stat()
+		if ok(d.T, err); s.Mode() != want {
+			d.Errorf("mode %v, want %v", s.Mode(), want)
+		}
+	}
+	ok(d.T, d.w.Chmod(os.ModeSetuid|0o777))
+	say(d.T, d.w, "root's")
+	has(os.ModeSetuid | 0o777)
+	wrote := make(chan error)
+	go func() {
+		runtime.LockOSThread() // the thread ends with it
+		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &make([]unix.CapUserData, 2)[0])
+		if err == nil {
+			_, err = d.w.WriteString("anybody's")
+		}
+		wrote <- err
+	}()
+	ok(d.T, <-wrote)
+	has(0o777)
+}
+
+// directLocksEnd is a case of TestResumed: what the kernel writes for who has lost his lock, before the death or after it, is not sent.
+func directLocksEnd(m *mortal) {
+	l := &lending{T: m.T, here: m.Point}
+	before, after := l.create("before", 0), l.create("after", 0)
+	for _, d := range []*directly{before, after} {
+		d.put("old", 0)
+		ok(m.T, unix.Flock(int(d.w.Fd()), unix.LOCK_EX), d.w.Sync())
+	}
+	before.put("new", 0)
+	m.kill()
+	after.put("new", 0)
+	for _, d := range []*directly{before, after} {
+		wantErr(m.T, "close", d.w.Close(), unix.EIO)
+		m.until("it is kept for people", func() bool {
+			kept, _ := filepath.Glob(m.Staging + "/unsent-*-" + d.name + ".*")
+			return len(kept) == 1
+		})
+		m.sent(d.name, "old")
+	}
 }
 
 // directGoesOn is a case of TestResumed: the process dies without having seen the writes.

@@ -358,6 +358,9 @@ func (f *fileSystem) send(id uint64) fuse.Status {
 // Nobody waits for it, and nobody hears of an error: close(2) has returned after Flush. What Flush could not send is
 // tried once more here.
 func (f *fileSystem) Release(_ <-chan struct{}, input *fuse.ReleaseIn) {
+	if h := f.handles.file(input.Fh); h != nil {
+		h.node.content.mu.refresh() // while it can be told whose writes they may be
+	}
 	if h, ok := f.handles.take(input.Fh).(*handle); ok {
 		_ = f.checkLocks(h) // what it has written is not sent then
 		if h.writes {

@@ -234,6 +234,12 @@ func (f *fileSystem) SetAttr(_ <-chan struct{}, input *fuse.SetAttrIn, out *fuse
 			return f.statusOf(err)
 		}
 	}
+	// A request to change nothing is all that is heard before the kernel writes, for somebody without privileges, to a file that lends rights.
+	if input.Valid == 0 && n.content.mu.direct.Load() != nil {
+		if err := f.lendLess(input.Caller, n); err != nil {
+			return f.statusOf(err)
+		}
+	}
 	if err := f.change(input, n); err != nil {
 		return f.statusOf(err)
 	}

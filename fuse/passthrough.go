@@ -67,7 +67,7 @@ type loan struct {
 	checks   *client.Checks
 	taken    bool      // it is the content's copy, and the worker's no more
 	direct   bool      // the kernel writes it, too (direct.go)
-	losses   int       // of this mount's locks, when it began to
+	losses   int       // of this mount's locks, when such writes were looked for last
 	spoiled  bool      // it is of no version: nobody may open it any more
 	torn     bool      // another version is being written over it
 	mapped   bool      // somebody may write to it through a map
@@ -181,7 +181,8 @@ func (f *fileSystem) beginLoan(n *node, s *dfs.FileStatus, flags uint32) {
 	if c.status != nil && s.Version < c.status.Version { // INV-4
 		s = c.status
 	}
-	if writesDirectly(flags) {
+	// Who writes and reads is mostly a database, which must hear of lost locks at once.
+	if flags&syscall.O_ACCMODE == syscall.O_WRONLY && writesDirectly(flags) {
 		f.lendCopy(n, s)
 	} else if !writing(flags) {
 		if c.loan = f.lend(n, s); c.loan != nil {

@@ -133,12 +133,16 @@ func (l *contentLock) Lock() {
 
 // RLock begins a look, likewise.
 func (l *contentLock) RLock() {
+	l.refresh()
+	l.RWMutex.RLock()
+}
+
+func (l *contentLock) refresh() {
 	if l.direct.Load() != nil {
 		l.Lock()
 		l.note()
 		l.RWMutex.Unlock()
 	}
-	l.RWMutex.RLock()
 }
 
 // Unlock ends a change.

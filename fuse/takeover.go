@@ -59,10 +59,11 @@ func (c *content) replace(ctx context.Context, f *fileSystem, s *dfs.FileStatus)
 		defer f.staging.discard(fetched)
 		err = c.fetch(ctx, f.c, fetched, s.Length)
 	}
-	if err == nil && s.Length > 0 {
+	overtaken := c.overtaken() // then the copy stays, as every dirty one does
+	if err == nil && s.Length > 0 && !overtaken {
 		err = noSpace(unix.Fallocate(int(c.local.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, s.Length))
 	}
-	if err != nil {
+	if err != nil || overtaken {
 		_ = f.staging.resize(s.Length, before.Length)
 		c.status = before
 		return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,8 +34,9 @@ const (
 
 // neighbours is what a client knows of the workers that may be on its machine.
 type neighbours struct {
-	disk host.SharedDisk // nil: workers cannot be there at all
-	open atomic.Int64    // at most maxLocalParts
+	disk    host.SharedDisk           // nil: workers cannot be there at all
+	open    atomic.Int64              // at most maxLocalParts
+	stalled atomic.Pointer[time.Time] // when a ticket was last waited for in vain
 
 	mu  sync.Mutex
 	shy map[string]*shyness  // by address, of those that had nothing for us the last time
@@ -252,10 +254,22 @@ func (t *content) openLocal(ctx context.Context, address string, request *pb.Loc
 	part := &localPart{until: h.Now().Add(access.Interval), address: address, from: told.Offset, to: told.Offset + told.Length, chunkBytes: told.ChunkBytes, sums: told.Sums}
 	if file, err := h.FS().Open(told.Path); err == nil {
 		part.file, part.place = file, t.checks.placeOf(h, address, told.Path, file)
-	} else if part.file, err = t.c.core.near.disk.Redeem(told.Path, told.Ticket); err != nil {
+	} else if part.file, err = t.c.core.redeem(told.Path, told.Ticket); err != nil {
 		return nil
 	}
 	return part
+}
+
+// redeem has a worker open a file. Any process of the machine can keep its socket busy: then streams serve for a minute, and nobody waits for each file.
+func (c *core) redeem(path string, ticket []byte) (host.ReadOnlyFile, error) {
+	if at := c.near.stalled.Load(); at != nil && c.h.Now().Sub(*at) < time.Minute {
+		return nil, os.ErrDeadlineExceeded
+	}
+	file, err := c.near.disk.Redeem(path, ticket)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		c.near.stalled.Store(new(c.h.Now()))
+	}
+	return file, err
 }
 
 // errChanged says that a chunk is not what the worker said.

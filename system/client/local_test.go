@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"hash/crc32"
 	"math/rand/v2"
+	"os"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -84,6 +86,38 @@ func TestLocalPartChanged(t *testing.T) {
 	part.to, part.sums = 1280, append(part.sums, part.sums...)
 	if _, err := part.read(make([]byte, 64), 640); err == nil {
 		t.Error("bytes behind the end of the file were read")
+	}
+}
+
+// refusing is a machine on which no ticket is honoured.
+type refusing struct {
+	*host.Real
+	err   error
+	now   time.Time
+	asked int
+}
+
+func (r *refusing) Now() time.Time { return r.now }
+
+func (r *refusing) Redeem(string, []byte) (host.ReadOnlyFile, error) {
+	r.asked++
+	return nil, r.err
+}
+
+// TestStalledTickets: a worker that keeps readers waiting does so once in a minute; a file that is gone says nothing of the next.
+func TestStalledTickets(t *testing.T) {
+	for err, want := range map[error]int{os.ErrDeadlineExceeded: 2, os.ErrNotExist: 100} {
+		h := &refusing{err: err}
+		c := &core{h: h, near: newNeighbours(h, false)}
+		for range 100 {
+			if _, err := c.redeem("f", nil); err == nil {
+				t.Fatal("a file was opened")
+			}
+			h.now = h.now.Add(time.Second)
+		}
+		if h.asked != want {
+			t.Errorf("%v: asked %d times, want %d", err, h.asked, want)
+		}
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -128,7 +127,7 @@ func (l *LocalFile) ReadAt(p []byte, offset int64) (n int, err error) {
 	if offset >= l.length || len(p) == 0 {
 		return 0, nil
 	}
-	part := localPart{file: unopened{l.c.near.disk, l.path, l.ticket}, to: l.length, chunkBytes: l.chunk, sums: l.sums}
+	part := localPart{file: unopened{l}, to: l.length, chunkBytes: l.chunk, sums: l.sums}
 	for n < len(p) && offset+int64(n) < l.length {
 		got, err := part.read(p[n:], offset+int64(n))
 		if err != nil {
@@ -143,18 +142,14 @@ func (l *LocalFile) ReadAt(p []byte, offset int64) (n int, err error) {
 }
 
 // unopened is a file that is opened for each read.
-type unopened struct {
-	disk   host.SharedDisk
-	path   string
-	ticket []byte
-}
+type unopened struct{ *LocalFile }
 
 func (u unopened) ReadAt(p []byte, offset int64) (int, error) {
-	n, err := u.disk.ReadFileAt(u.path, p, offset)
+	n, err := u.c.near.disk.ReadFileAt(u.path, p, offset)
 	if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
 		return n, err
 	}
-	file, err := u.disk.Redeem(u.path, u.ticket)
+	file, err := u.c.redeem(u.path, u.ticket)
 	if err != nil {
 		return 0, err
 	}
