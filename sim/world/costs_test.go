@@ -356,3 +356,60 @@ func TestSpread(t *testing.T) {
 		t.Error("a time without a spread drew from the stream, or is another")
 	}
 }
+
+// TestSpin: nobody waits for threads that look for work, and a machine that has work spends nothing on it.
+func TestSpin(t *testing.T) {
+	for busy, want := range map[bool]time.Duration{false: 200 * time.Millisecond, true: 150 * time.Millisecond} {
+		p := newPair(t, 1)
+		p.w.Costs = &priced{serve: 100 * time.Millisecond, spin: 0.25}
+		if busy {
+			p.server.on = NewMachine(1)
+			p.server.on.Slack = 0.001 // its one core is not free when a piece of work ends
+		}
+		p.run(func(c client) {
+			before := p.w.Sched.Elapsed()
+			err := p.call(c, time.Minute)
+			if took := p.w.Sched.Elapsed() - before; err != nil || took.Truncate(10*time.Millisecond) != 150*time.Millisecond || p.server.Used() != want {
+				t.Errorf("busy %v: a call took %v, and %v of the server: %v", busy, took, p.server.Used(), err)
+			}
+		})
+	}
+}
+
+// TestQueueSpread: some overtake others, and waits are as long as ever on average.
+func TestQueueSpread(t *testing.T) {
+	const pieces = 2000
+	w := New(1)
+	defer w.Close()
+	n := w.NewNode("n", NodeConfig{Cores: 1})
+	n.on.QueueSpread = 0.5
+	var sum, last time.Duration
+	overtaken := 0
+	for range pieces {
+		took := n.core(0, time.Millisecond)
+		if took < last {
+			overtaken++
+		}
+		sum, last = sum+took, took
+	}
+	if mean := sum / pieces; overtaken < pieces/4 || mean.Round(100*time.Millisecond) != time.Second || n.Queue() != pieces*time.Millisecond {
+		t.Errorf("%d overtook, the mean is %v, and the core is busy for %v", overtaken, mean, n.Queue())
+	}
+}
+
+// TestCostOfNewFiles: workers make their files by opening them.
+func TestCostOfNewFiles(t *testing.T) {
+	w := New(1)
+	defer w.Close()
+	n := w.NewNode("n", NodeConfig{Disk: DiskConfig{CPU: DiskCPU{Create: time.Millisecond}}})
+	n.Go("open", func() {
+		for _, name := range []string{"a", "b", "a"} {
+			if _, err := n.FS().OpenReadWrite(name, ""); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	if err := w.Sched.Run(time.Second); err != nil || n.Used() != 2*time.Millisecond {
+		t.Errorf("two new files cost %v: %v", n.Used(), err)
+	}
+}
