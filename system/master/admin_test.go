@@ -24,7 +24,8 @@ type staged struct {
 	members   []journal.Member
 	fault     error
 	barrier   error
-	refuse    error // of the next proposal
+	refuse    error  // of the next proposal
+	refusing  func() // takes the time of a refusal; nil: none
 	transfers []string
 	onMove    func(target string) error
 }
@@ -93,6 +94,9 @@ func (j *staged) Propose(ctx context.Context, data []byte) journal.Pending {
 	var err error
 	j.with(func() { err, j.refuse = j.refuse, nil })
 	if err != nil {
+		if j.refusing != nil {
+			j.refusing()
+		}
 		return refused{err}
 	}
 	return j.Journal.Propose(ctx, data)

@@ -35,6 +35,7 @@ type jobs struct {
 	scheduler *job.Scheduler // nil before the first question
 	waiting   []host.Event   // one for each executor that waits, the longest first
 	closed    bool
+	logged    func(context.Context) error // waits for the scheduler's last change; nil: there was none
 }
 
 // maxLeaseWait bounds how long an executor's question for a task is left open.
@@ -44,11 +45,13 @@ func newJobs(l *leadership) *jobs { return &jobs{l: l, lock: host.NewMutex(l.m.h
 
 // with calls f with the scheduler and logs what it changed. It returns once that is applied; f's own error comes first. What f has
 // changed stays changed, whatever becomes of ctx.
+//
+// It waits for others' changes too, which f has seen. The next leader gives the numbers of jobs and tasks out again that were not committed:
+// who had been given one of them would report another job's work as done.
 func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler) error) error {
 	if err := j.lock.Lock(ctx); err != nil {
 		return err
 	}
-	var wait func(context.Context) error
 	err := j.load()
 	if err == nil {
 		err = f(j.l.m.h.Now(), j.scheduler)
@@ -58,10 +61,10 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 				j.lock.Unlock()
 				return failed
 			}
-			wait = ticket.Wait
+			j.logged = ticket.Wait
 		}
 	}
-	wake := j.wakeLocked()
+	wake, wait := j.wakeLocked(), j.logged
 	j.lock.Unlock()
 	if wake != nil {
 		wake.Set()
@@ -124,8 +127,12 @@ func (j *jobs) lease(ctx context.Context, r *proto.LeaseTaskRequest, wait time.D
 			}
 			return nil
 		})
-		if err != nil || given != nil {
-			return given, err
+		if err != nil {
+			j.leave(work)
+			return nil, err
+		}
+		if given != nil {
+			return given, nil
 		}
 		if work == nil {
 			return &proto.LeaseTaskResponse{}, nil

@@ -259,3 +259,27 @@ func TestFormerExecutors(t *testing.T) {
 		t.Error("one that knows got nothing")
 	}
 }
+
+// TestNoTasksOfLostJobs: a job whose entry is lost has its number given to the next one. No executor may have a task under it by then, or its
+// report would end a job that nobody has done (seed 1639).
+func TestNoTasksOfLostJobs(t *testing.T) {
+	j := &staged{}
+	onVirtualTime(t, func(r *rig) {
+		ctx := context.Background()
+		r.must(opMkdir("/d"))
+		j.with(func() {
+			j.refuse, j.refusing = dfs.Errorf(dfs.Unavailable, "append", "", "no majority"), func() { _ = r.h.Sleep(ctx, time.Second) }
+		})
+		submitted := r.h.NewEvent()
+		r.h.Go("submit", func() {
+			defer submitted.Set()
+			if _, err := r.submit(&proto.JobSpec{Kind: job.Free, Paths: []string{"/d"}}); err == nil {
+				t.Error("the job is taken")
+			}
+		})
+		if given, _ := r.jobs().Lease(ctx, &proto.LeaseTaskRequest{Executor: "x", WaitNs: int64(time.Minute)}); given.GetTask() != nil {
+			t.Errorf("an executor has %v", given.Task)
+		}
+		_ = submitted.Wait(ctx)
+	}, stage(j))
+}
