@@ -147,9 +147,12 @@ func (l *leadership) watchWorkers() func() {
 // expireWorkers drops what silent workers held, so that no client is sent to them, and makes what they were persisting
 // due again. What has too few copies then is seen at once.
 func (l *leadership) expireWorkers() {
-	for _, id := range l.m.workers.Expire(l.m.h.Now()) {
+	lost := l.m.workers.Expire(l.m.h.Now())
+	for _, id := range lost {
 		l.m.log.Warn("worker lost", "worker", id, "blocks", l.m.blocks.Blocks(id))
-		l.m.blocks.RemoveWorker(id)
+	}
+	l.m.blocks.RemoveWorker(lost...)
+	for _, id := range lost {
 		l.persist.again(id, "the worker that was writing it was lost")
 	}
 	l.replicas.look()

@@ -174,27 +174,38 @@ func (m *Map) Remove(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) {
 	m.count(n, -removed)
 }
 
-// RemoveWorker forgets everything that w holds, shard by shard, so that lookups go on meanwhile.
-// It looks at every block, so it costs as much as the map is large; workers are lost rarely. An Add of the same worker
+// RemoveWorker forgets everything that the workers hold, shard by shard, so that lookups go on meanwhile.
+// It looks at every block of the shards in which they have one: give it all that are lost at once. A worker that writers have only claimed a
+// few blocks of, as thousands are that register after a failover, costs little. An Add of the same worker
 // at the same time may leave blocks behind: the caller has ended its lease before.
-func (m *Map) RemoveWorker(w dfs.WorkerID) {
-	m.mu.RLock()
-	n, ok := m.numbers[w]
-	m.mu.RUnlock()
-	if !ok {
+func (m *Map) RemoveWorker(ids ...dfs.WorkerID) {
+	gone := m.setOf(ids)
+	if gone == nil {
 		return
 	}
 	for i := range m.shards {
 		s := &m.shards[i]
 		s.mu.Lock()
-		s.removeAll(n)
+		s.removeAll(gone)
 		s.mu.Unlock()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if int(n) < len(m.counts) {
-		m.counts[n] = 0
+	for _, w := range ids {
+		m.counts[m.numbers[w]] = 0
 	}
+}
+
+// setOf leaves out workers that are not known.
+func (m *Map) setOf(ids []dfs.WorkerID) (set workers) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, w := range ids {
+		if n, ok := m.numbers[w]; ok {
+			set.add(n)
+		}
+	}
+	return set
 }
 
 // Locate lists the workers that hold a block, in the order in which they reported it.
@@ -279,7 +290,7 @@ func (m *Map) Reset() {
 		s.mu.Lock()
 		s.gone = [len(s.gone)]goneBlock{}
 		s.held, s.extra = table{}, nil // the memory goes back: the next leadership may be another master's
-		s.claimed = nil
+		s.claimed, s.known = nil, nil
 		s.mu.Unlock()
 	}
 	m.mu.Lock()

@@ -268,3 +268,34 @@ func TestRemovalBesideReports(t *testing.T) {
 		t.Errorf("%d blocks of the one that is gone, %d in all", m.Blocks("gone"), m.Len())
 	}
 }
+
+// TestRemovalOfMany: workers that are lost together go from inline places and from those beside, and may come back and go again.
+func TestRemovalOfMany(t *testing.T) {
+	m := New()
+	var lost, stay []dfs.WorkerID
+	for i := range 200 {
+		w := dfs.WorkerID(fmt.Sprint("w", i))
+		m.Add(w, file(0), []uint32{0})
+		if m.Add(w, file(1+i), []uint32{0, 1}); i%3 == 2 {
+			stay = append(stay, w)
+		} else {
+			lost = append(lost, w)
+		}
+	}
+	for range 2 {
+		m.RemoveWorker(append(lost, "unknown")...)
+		if got := m.Locate(dfs.BlockID{File: file(0)}); !slices.Equal(got, stay) || m.Len() != int64(1+2*len(stay)) || m.Copies() != int64(3*len(stay)) {
+			t.Errorf("%d blocks and %d copies are left, the shared one at %v", m.Len(), m.Copies(), got)
+		}
+		m.Add(lost[100], file(0), []uint32{0})
+	}
+	searched := 0
+	for i := range m.shards {
+		if m.shards[i].known.has(m.numbers[lost[100]]) {
+			searched++
+		}
+	}
+	if searched != 1 {
+		t.Errorf("%d shards would be searched for a worker with one block", searched)
+	}
+}

@@ -22,6 +22,7 @@ type shard struct {
 	mu    sync.RWMutex
 	held  table
 	extra map[dfs.BlockID][]uint16
+	known workers // that may hold a block here
 
 	// The last blocks that workers have dropped and were not known to hold: see Claim. A writer is milliseconds late, in which few come.
 	gone     [4]goneBlock
@@ -30,6 +31,27 @@ type shard struct {
 	claimed map[goneBlock]bool
 
 	touched uint16 // of addAll; it means nothing, and is kept so that the loads are not left out
+}
+
+// workers is a set of workers' numbers, a bit for each.
+type workers []uint64
+
+func (w *workers) add(n uint16) {
+	for int(n/64) >= len(*w) {
+		*w = append(*w, 0)
+	}
+	(*w)[n/64] |= 1 << (n % 64)
+}
+
+func (w workers) has(n uint16) bool { return int(n/64) < len(w) && w[n/64]&(1<<(n%64)) != 0 }
+
+// take removes others from the set, and tells whether it had any of them.
+func (w workers) take(others workers) (had bool) {
+	for i := range min(len(w), len(others)) {
+		had = had || w[i]&others[i] != 0
+		w[i] &^= others[i]
+	}
+	return had
 }
 
 type goneBlock struct {
@@ -41,6 +63,7 @@ type goneBlock struct {
 // The first zero place is free and nothing lies behind it, so one pass finds either n or the place for it.
 func (s *shard) add(b dfs.BlockID, n uint16) bool {
 	delete(s.claimed, goneBlock{b, n})
+	s.known.add(n)
 	e := s.held.entryFor(b)
 	for i := range e.holders {
 		if e.holders[i] == n {
@@ -94,12 +117,16 @@ func (s *shard) removeAt(at int, b dfs.BlockID, n uint16) bool {
 	return true
 }
 
-// removeAll takes n out of every block. s.mu is held.
+// removeAll takes workers out of every block. s.mu is held.
 // A removal may move another entry to the place under the cursor, which is then looked at again. What it moves to a place
 // before the cursor comes from there: over the table's end, where it was looked at already.
-func (s *shard) removeAll(n uint16) {
+func (s *shard) removeAll(gone workers) {
+	if !s.known.take(gone) {
+		return
+	}
 	for i := 0; i < len(s.held.entries); {
-		if e := &s.held.entries[i]; e.holders[0] == 0 || !s.holds(e, n) {
+		e := &s.held.entries[i]
+		if n := s.holder(e, gone); n == 0 {
 			i++
 		} else {
 			s.removeAt(i, e.block(), n)
@@ -107,9 +134,19 @@ func (s *shard) removeAll(n uint16) {
 	}
 }
 
-// holds looks beside the inline places only when all of them are taken (INV-1).
-func (s *shard) holds(e *entry, n uint16) bool {
-	return slices.Contains(e.holders[:], n) || e.holders[inlineHolders-1] != 0 && slices.Contains(s.extra[e.block()], n)
+// holder is one of the workers that holds e's block; 0: none does. It looks beside the inline places only when all of them are taken (INV-1).
+func (s *shard) holder(e *entry, of workers) uint16 {
+	for _, n := range e.holders {
+		if n == 0 || of.has(n) {
+			return n
+		}
+	}
+	for _, n := range s.extra[e.block()] {
+		if of.has(n) {
+			return n
+		}
+	}
+	return 0
 }
 
 // setExtra keeps the holders beside the inline ones; a block without any takes no place in the map. s.mu is held.

@@ -41,7 +41,7 @@ func TestTableAgainstMap(t *testing.T) {
 			switch rng.IntN(20) {
 			case 0:
 				n := uint16(1 + rng.IntN(3))
-				s.removeAll(n)
+				s.removeAll(workers{1 << n})
 				for b, holder := range model {
 					if holder == n {
 						delete(model, b)
