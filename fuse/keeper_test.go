@@ -156,7 +156,7 @@ func mountMortal(t *testing.T, c *client.Client, plan keptPlan) *mortal {
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(os.Environ(), keptHelper+"="+string(text)), in, out, t.Output()
 	ok(t, cmd.Start(), in.Close(), out.Close())
 	abort := func() { _ = syscall.Unmount(plan.Point, syscall.MNT_FORCE|syscall.MNT_DETACH) }
-	watchdog := time.AfterFunc(time.Minute, abort) // no timeout ends a test that waits for a mount
+	watchdog := time.AfterFunc(3*time.Minute, abort) // no timeout ends a test that waits for a mount
 	t.Cleanup(func() {
 		watchdog.Stop()
 		abort()

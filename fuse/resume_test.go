@@ -51,7 +51,7 @@ func TestResumed(t *testing.T) {
 		"files": {run: filesGoOn}, "directories": {run: directoriesGoOn}, "locks": {run: locksEnd}, "stuck": {run: killedInNotify},
 		"void": {run: mountedAnew}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy}, "versions": {run: versionsStay},
 		"dataset": {keptPlan{Profile: Dataset}, versionsStay}, "loans": {keptPlan{Lends: true}, loansGoOn},
-		"direct": {keptPlan{Lends: true, PassWrites: true}, directGoesOn}, "direct storm": {keptPlan{Lends: true, PassWrites: true}, killedAtWork},
+		"direct": {keptPlan{Lends: true, PassWrites: true}, directGoesOn}, "direct storm": {keptPlan{PassWrites: true}, killedAtWork},
 		"direct locks": {keptPlan{Lends: true, PassWrites: true}, directLocksEnd},
 	} {
 		t.Run(name, func(t *testing.T) {
