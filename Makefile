@@ -176,7 +176,7 @@ sim-cover:
 	cd $(TOOLS) && $(GO) build -o $(BIN)/simcover ./simcover
 	$(BIN)/simcover $(SIMCOVER)
 
-## results-sim: every scenario of the simulator, with reports, raw data and plots in results/sim-*; tens of minutes and 17 GB, most of it for load-million and zone-repair-large (the storm of 100 million blocks takes 8 GB and several: forebay-lab sim results --scenario registration-storm --blocks 100000000)
+## results-sim: every scenario of the simulator, with reports, raw data and plots in results/sim-*; tens of minutes and 17 GB, most of it for load-million and zone-repair-large (the storm of 100 million blocks takes 9 GB and four: forebay-lab sim results --scenario registration-storm --blocks 100000000)
 .PHONY: results-sim
 results-sim: build
 	$(BIN)/forebay-lab sim results --out results
