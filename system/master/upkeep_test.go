@@ -136,6 +136,26 @@ func TestFreeNamesTheVersion(t *testing.T) {
 	})
 }
 
+// TestReportOfFormerVersion: a file that was written anew while it was being persisted still waits, also when its length is the same.
+func TestReportOfFormerVersion(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.join("w1", nil)
+		r.async("/m/f", "w1", 4)
+		r.sleep(time.Second)
+		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
+		again := opCreate("/m/f", dfs.WriteAsyncThrough)
+		again.GetCreateFile().Overwrite = true
+		r.must(opComplete(r.must(again).Status, dfs.WriteAsyncThrough, 4, "", "w1"))
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c[0], "old!")})
+		r.sleep(time.Second)
+		s := rpc.StatusFromProto(r.must(opStat("/m/f")).Status)
+		if content, there := r.stored("f"); there || s.Persist != dfs.ToBePersisted {
+			t.Errorf("version %d is %v, and the store has %q", s.Version, s.Persist, content)
+		}
+	})
+}
+
 // TestReportAfterUnmount: results for a mount that is gone change nothing and are not tried again.
 func TestReportAfterUnmount(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
