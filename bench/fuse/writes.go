@@ -13,7 +13,9 @@ import (
 func (b *bench) writes(ctx context.Context, servers []server) error {
 	servers = append(slices.Clone(servers), server{name: "general with passthrough of writes", flags: []string{"--passthrough", "all"}})
 	for run := range b.cfg.Runs + 1 {
-		write := func(t Target) error { return errors.Join(b.write(t, run, pieceBytes), b.write(t, run, 1<<20)) }
+		write := func(t Target) error { // the first is not counted: a new mount serves a moment before it knows that passthrough works
+			return errors.Join(b.write(t, 0, 2<<20), b.write(t, run, pieceBytes), b.write(t, run, 1<<20))
+		}
 		if err := write(b.native()); err != nil {
 			return err
 		}
