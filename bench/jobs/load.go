@@ -291,9 +291,12 @@ func (s Set) row(side string, run int) record.Row {
 	return record.Row{Name: fmt.Sprintf("%d files of %s, %s", s.Files, size(s.Bytes), side), Run: run, Ops: int64(s.Files), Bytes: int64(s.Files) * s.Bytes}
 }
 
-// noteServer keeps what the S3 server used: it shares the machine's cores with whom it serves.
+// noteServer keeps what the S3 server used: it shares the machine's cores with whom it serves. And how long the disk takes for what the run has left in
+// the machine's memory, which neither side waits for.
 func (b *loading) noteServer(row record.Row, cpu time.Duration) {
-	b.cfg.Rec.Note("S3 server during %s, run %d: %.1f CPU-s", row.Name, row.Run, cpu.Seconds())
+	began := time.Now()
+	syscall.Sync()
+	b.cfg.Rec.Note("S3 server during %s, run %d: %.1f CPU-s; the run took %.1f s, and a sync after it %.1f s", row.Name, row.Run, cpu.Seconds(), row.Wall.Seconds(), time.Since(began).Seconds())
 }
 
 func size(n int64) string {

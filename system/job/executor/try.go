@@ -17,10 +17,11 @@ import (
 
 // Bounds of one try.
 const (
-	fileTries   = 3 // before the task reports a file as failed; the task is tried again later
-	checkTries  = 8 // of a check, of which another try of the task finds nothing done
-	filePause   = 100 * time.Millisecond
-	listingTime = 2 * time.Second // after which a listing reports what it has, so that work on it begins
+	fileTries        = 3 // before the task reports a file as failed; the task is tried again later
+	checkTries       = 8 // of a check, of which another try of the task finds nothing done
+	filePause        = 100 * time.Millisecond
+	listingTime      = 2 * time.Second        // after which a listing reports what it has, so that work on it begins
+	firstListingTime = 250 * time.Millisecond // likewise for a job's first one, during which nobody has anything to do
 	// Each text goes into the job's record if it has room: a task of a thousand files that all fail says so twenty
 	// times.
 	maxTryProblems = 20
@@ -109,6 +110,10 @@ func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	r.Began = t.task.Range
 	l := job.NewListing(t.task.Range)
 	began, after := t.h.Now(), dfs.Path(t.task.Range.After)
+	patience := listingTime
+	if t.task.Range.Root == 0 && after == "" {
+		patience = firstListingTime
+	}
 	for _, root := range t.job.Roots[t.task.Range.Root:] {
 		w := &walk{ctx: ctx, c: t.c, root: root, opts: []client.Option{fresh}}
 		if kind.Name == job.Consistency {
@@ -120,7 +125,7 @@ func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 			if s.IsDir() && !kind.Directories {
 				return nil
 			}
-			if l.Add(s) || t.h.Now().Sub(began) > listingTime {
+			if l.Add(s) || t.h.Now().Sub(began) > patience {
 				return errEnough
 			}
 			return nil
@@ -151,7 +156,7 @@ func (t *try) work(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	g := host.NewGroup(t.h, t.files)
+	g := host.NewGroup(t.h, t.atOnce())
 	err = t.each(ctx, func(s *dfs.FileStatus) error {
 		if s.IsDir() && !kind.Directories {
 			return nil
@@ -182,6 +187,21 @@ func (t *try) work(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// A load of small files has smallFactor times as many under way. They take no memory here, the client packs those for one worker into one call, and
+// each worker bounds what it asks of the under store.
+const (
+	smallBytes  = 256 << 10 // on average
+	smallFactor = 8
+)
+
+// atOnce is how many of the task's files are worked on at a time.
+func (t *try) atOnce() int {
+	if t.job.Spec.Kind == job.Load && t.task.Bytes < t.task.Files*smallBytes {
+		return t.files * smallFactor
+	}
+	return t.files
 }
 
 // look is how files are looked at, the first time and again.

@@ -70,6 +70,31 @@ const keptRunBytes = 32 << 20
 // being read, and spend most of its CPU time on finding new pages. A tier in memory keeps everything, of course.
 const writeBackBytes = 4 << 20
 
+// A load may be behindBytes ahead of the disk, so that neither the wire nor the disk waits for the other's bad moments. Each of the writers holds a
+// thread while it waits for the disk.
+const (
+	behindBytes   = 512 << 20
+	behindWriters = 2
+)
+
+// writeBehind has a range written back, of which writeBackBytes are new. It waits only while the disk is too far behind; an error is ctx's.
+func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, length int64) error {
+	if err := f.behind.Acquire(ctx, writeBackBytes); err != nil {
+		return err
+	}
+	if f.tasks.Go(f.ctx, "write-back", func() error {
+		defer f.behind.Release(writeBackBytes)
+		if f.writers.Acquire(f.ctx, 1) == nil { // else the worker stops, and leaves it to the kernel
+			defer f.writers.Release(1)
+			f.c.Store.WriteBack(f.ctx, ref, offset, length)
+		}
+		return nil
+	}) != nil {
+		f.behind.Release(writeBackBytes)
+	}
+	return nil
+}
+
 func noRoom(file *proto.FileRef) error {
 	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath, "this worker has no room for it: free some files, or give it a larger tier")
 }
@@ -107,7 +132,9 @@ func (f *Fetcher) keepMissing(ctx context.Context, file *proto.FileRef, ref *blo
 			}
 			if end-from >= keptRunBytes && fl.end%writeBackBytes == 0 {
 				start := max(from, fl.key.start-fl.key.start%ref.BlockSize)
-				f.c.Store.WriteBack(ctx, ref, start, fl.end-start)
+				if err := f.writeBehind(ctx, ref, start, fl.end-start); err != nil {
+					return fetched, err
+				}
 			}
 		}
 	}
