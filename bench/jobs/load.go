@@ -21,6 +21,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
@@ -186,7 +188,7 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 		return err
 	}
 	for _, s := range b.cfg.Sets {
-		syscall.Sync() // nobody pays for writing out what came before: the bucket, or the other side's files
+		level(server, s)
 		row := s.row("forebay", run)
 		stored, used, own, began := cluster.ProcessCPU(server.PID), c.CPU(""), cluster.OwnCPU(), time.Now()
 		if err := b.load(ctx, cl, s); err != nil {
@@ -204,6 +206,18 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 		}
 		return errors.Join(b.data.same(s, i, f), f.Close())
 	})
+}
+
+// level gives each run the same beginning. Nobody pays for writing out what came before. Large files are on the server's disk alone: they do not fit
+// into memory beside their copies, and how much of them is left there would depend on who ran last.
+func level(server *s3server.Server, s Set) {
+	syscall.Sync()
+	for i := 0; i < s.Files && s.Bytes >= discardedBytes; i++ {
+		if f, err := os.Open(filepath.Join(server.Dir, bucket, s.name(i))); err == nil { // else the run fails, and says why
+			_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+			_ = f.Close()
+		}
+	}
 }
 
 // discard frees the disk of large files. The small ones stay until the end: ext4 passes by inodes that were deleted in the last minutes, so
@@ -262,7 +276,7 @@ func (b *loading) byRclone(ctx context.Context, run int) error {
 	to := filepath.Join(b.dir, fmt.Sprintf("rclone%d", run))
 	defer discard(to)
 	for _, s := range b.cfg.Sets {
-		syscall.Sync() // as in byForebay
+		level(server, s)
 		row := s.row("rclone", run)
 		cmd := exec.CommandContext(ctx, b.cfg.Rclone, "copy", "--config", "/dev/null", "--transfers", strconv.Itoa(transfers), "--checkers", strconv.Itoa(transfers),
 			"bench:"+bucket+"/"+s.Name, filepath.Join(to, s.Name))

@@ -97,10 +97,10 @@ type HolePuncher interface {
 	PunchHole(offset, length int64) error
 }
 
-// WriteBacker is implemented by a vfs.File behind which the machine keeps pages in its memory.
-type WriteBacker interface {
-	// WriteBack waits for what was on its way to the disk of a range, frees the memory of that, and sends the rest on its way. It makes nothing durable.
-	WriteBack(offset, length int64) error
+// DirectWriter is implemented by a vfs.File behind which the machine keeps pages in its memory.
+type DirectWriter interface {
+	// WriteDirect is WriteAt past that memory, where the file system and the alignment of p allow it. It makes nothing durable.
+	WriteDirect(p []byte, offset int64) (int, error)
 }
 
 // Lendable is implemented by a vfs.File that another process of the machine may have lent to the kernel, which then reads it past everybody. That

@@ -56,7 +56,10 @@ type fixture struct {
 }
 
 func setup(t *testing.T, size int64, change func(*fetch.Config, *blockstore.Config)) *fixture {
-	h := workertest.NewNode()
+	return setupOn(t, workertest.NewNode(), size, change)
+}
+
+func setupOn(t *testing.T, h host.Host, size int64, change func(*fetch.Config, *blockstore.Config)) *fixture {
 	f := &fixture{T: t, ufs: &counting{Store: mem.New(h), pages: map[int64]int{}}, content: make([]byte, size)}
 	_, _ = rand.NewChaCha8([32]byte{}).Read(f.content)
 	e := ufstest.Put(t.Context(), t, f.ufs.Store, "dir/file", f.content)

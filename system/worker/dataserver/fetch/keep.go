@@ -28,7 +28,7 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 	// readers would queue behind all of them. The wait comes before pages are claimed, which readers would wait for, too.
 	weight := int64(1)
 	if end-offset >= keptRunBytes {
-		weight = longKeepWeight
+		weight, ref.Bulk = longKeepWeight, true
 	}
 	if err := f.bulk.Acquire(ctx, weight); err != nil {
 		return 0, dfs.Wrap(err, "cache", file.UfsPath)
@@ -66,35 +66,6 @@ const keepTries = 3
 // request costs the store and the wire a pause; in runs of 8 MiB large files came a sixth slower.
 const keptRunBytes = 32 << 20
 
-// writeBackBytes is how often a long range is handed to the disk and dropped from the machine's memory. A load of terabytes would else push out what is
-// being read, and spend most of its CPU time on finding new pages. A tier in memory keeps everything, of course.
-const writeBackBytes = 4 << 20
-
-// A load may be behindBytes ahead of the disk, so that neither the wire nor the disk waits for the other's bad moments. Each of the writers holds a
-// thread while it waits for the disk.
-const (
-	behindBytes   = 512 << 20
-	behindWriters = 2
-)
-
-// writeBehind has a range written back, of which writeBackBytes are new. It waits only while the disk is too far behind; an error is ctx's.
-func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, length int64) error {
-	if err := f.behind.Acquire(ctx, writeBackBytes); err != nil {
-		return err
-	}
-	if f.tasks.Go(f.ctx, "write-back", func() error {
-		defer f.behind.Release(writeBackBytes)
-		if f.writers.Acquire(f.ctx, 1) == nil { // else the worker stops, and leaves it to the kernel
-			defer f.writers.Release(1)
-			f.c.Store.WriteBack(f.ctx, ref, offset, length)
-		}
-		return nil
-	}) != nil {
-		f.behind.Release(writeBackBytes)
-	}
-	return nil
-}
-
 func noRoom(file *proto.FileRef) error {
 	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath, "this worker has no room for it: free some files, or give it a larger tier")
 }
@@ -129,12 +100,6 @@ func (f *Fetcher) keepMissing(ctx context.Context, file *proto.FileRef, ref *blo
 			}
 			if !f.c.Store.Has(ref, fl.key.start) {
 				return fetched, noRoom(file)
-			}
-			if end-from >= keptRunBytes && fl.end%writeBackBytes == 0 {
-				start := max(from, fl.key.start-fl.key.start%ref.BlockSize)
-				if err := f.writeBehind(ctx, ref, start, fl.end-start); err != nil {
-					return fetched, err
-				}
 			}
 		}
 	}
