@@ -97,10 +97,10 @@ type HolePuncher interface {
 	PunchHole(offset, length int64) error
 }
 
-// DirectWriter is implemented by a vfs.File behind which the machine keeps pages in its memory.
-type DirectWriter interface {
-	// WriteDirect is WriteAt past that memory, where the file system and the alignment of p allow it. It makes nothing durable.
-	WriteDirect(p []byte, offset int64) (int, error)
+// WriteBacker is implemented by a vfs.File behind which the machine keeps pages in its memory.
+type WriteBacker interface {
+	// WriteBack has the disk take a range, waits for that, and frees its memory. It makes nothing durable.
+	WriteBack(offset, length int64) error
 }
 
 // Lendable is implemented by a vfs.File that another process of the machine may have lent to the kernel, which then reads it past everybody. That

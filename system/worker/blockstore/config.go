@@ -57,7 +57,6 @@ type Ref struct {
 	BlockSize int64
 	Persisted bool // the under store has it
 	Pinned    bool
-	Bulk      bool   // fills go past the machine's memory: a load of terabytes would push out what is being read, and spend its time on finding new pages
 	Name      string // for messages: where it lies in the namespace or under store
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 )
 
 // Fill keeps one page that was read from the under store. stored is false when there is no room for it, when its block
@@ -27,7 +26,7 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 		return true // it was there
 	}
 	sums := sum(data)
-	err := s.writePage(ctx, x, ref, page, data, &sums)
+	err := s.writePage(ctx, x, g, page, data, &sums)
 	s.mu.Lock()
 	if err != nil || x.block.dead || x.block.has(page) {
 		x.block.used -= cost(int64(len(data)))
@@ -111,15 +110,14 @@ func (s *Store) complete(f *file, b *block) bool {
 // writePage writes a page's bytes and then its record. The caller pins the block.
 // It does not sync: the under store has the page, and what a crash takes is fetched again. A record whose bytes
 // were lost fails the checksums when it is read.
-func (s *Store) writePage(ctx context.Context, x held, ref *Ref, page int, data []byte, sums *pageSums) error {
+func (s *Store) writePage(ctx context.Context, x held, g geometry, page int, data []byte, sums *pageSums) error {
 	b, err := s.use(ctx, x.file, x.block.tier)
 	if err != nil {
 		return err
 	}
 	defer s.done(b)
-	g := ref.geometry()
 	start, _ := g.span(x.block.index, page)
-	if err := s.writeData(b, start, data, ref.Bulk); err != nil {
+	if err := s.writeData(b, start, data); err != nil {
 		return err
 	}
 	return s.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), sums)
@@ -127,17 +125,13 @@ func (s *Store) writePage(ctx context.Context, x held, ref *Ref, page int, data 
 
 // writeData writes a page's bytes to an open pair. Without a record they are nothing.
 // What a kernel reads past this store is not written to: a mount may have taken it over, and there is no telling from here.
-func (s *Store) writeData(b *backing, start int64, data []byte, bulk bool) error {
+func (s *Store) writeData(b *backing, start int64, data []byte) error {
 	free, end := b.guard()
 	if !free {
 		return dfs.Errorf(dfs.Unavailable, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix, "a mount of this machine has lent the file to its kernel: another worker can take the data")
 	}
 	defer end()
-	write := b.data.WriteAt
-	if direct, ok := b.data.(host.DirectWriter); ok && bulk {
-		write = direct.WriteDirect
-	}
-	if _, err := write(data, start); err != nil {
+	if _, err := b.data.WriteAt(data, start); err != nil {
 		return s.diskError(b.tier, err, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix)
 	}
 	return nil

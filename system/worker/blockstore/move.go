@@ -81,7 +81,7 @@ func (s *Store) copyBlock(ctx context.Context, x held, target int, records bool)
 		if _, err := s.readVerified(ctx, x, stored, stored.start, data); err != nil {
 			return err
 		}
-		if err := s.writeData(to, stored.start, data, false); err != nil {
+		if err := s.writeData(to, stored.start, data); err != nil {
 			return err
 		}
 		var sums pageSums

@@ -101,7 +101,7 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 	}
 	defer s.done(bk)
 	start, _ := w.endless().span(index, page)
-	if err := s.writeData(bk, start, data, false); err != nil {
+	if err := s.writeData(bk, start, data); err != nil {
 		return err
 	}
 	b.set(w.endless(), page, &sums, int64(len(data)))

@@ -57,16 +57,18 @@ type Counters struct {
 // Locks: mu guards flights, streams and the readers' accounts. The block store is asked under it (Has), so the
 // store's lock is inside of this one and the store never calls back. Semaphores are waited for without mu.
 type Fetcher struct {
-	h      host.Host
-	c      Config
-	ctx    context.Context
-	cancel context.CancelFunc
-	tasks  *host.Group
-	slots  *host.Semaphore // fetches
-	ahead  *host.Semaphore // prefetches
-	bulk   *host.Semaphore // calls of Keep: three quarters of the fetches
-	memory *host.Semaphore // bytes held for readers
-	moves  *host.Semaphore // promotions
+	h       host.Host
+	c       Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	tasks   *host.Group
+	slots   *host.Semaphore // fetches
+	ahead   *host.Semaphore // prefetches
+	bulk    *host.Semaphore // calls of Keep: three quarters of the fetches
+	behind  *host.Semaphore // bytes that were kept and wait for the disk
+	writing *host.Mutex     // held by who hands some to it
+	memory  *host.Semaphore // bytes held for readers
+	moves   *host.Semaphore // promotions
 
 	// Written without mu by the tasks that store pages.
 	refused atomic.Int64 // when the store last had no room for a page; Unix nanoseconds
@@ -105,6 +107,7 @@ func New(h host.Host, c Config) *Fetcher {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	f := &Fetcher{h: h, c: c, tasks: host.NewGroup(h, 0), slots: host.NewSemaphore(h, int64(c.MaxFetches)),
+		behind: host.NewSemaphore(h, behindBytes), writing: host.NewMutex(h),
 		bulk:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
 		ahead: host.NewSemaphore(h, int64(c.MaxPrefetches)), memory: host.NewSemaphore(h, c.MaxBytes), moves: host.NewSemaphore(h, 2),
 		flights: map[pageKey]*flight{}, streams: map[dfs.FileVersion]sequence{}}

@@ -28,7 +28,7 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 	// readers would queue behind all of them. The wait comes before pages are claimed, which readers would wait for, too.
 	weight := int64(1)
 	if end-offset >= keptRunBytes {
-		weight, ref.Bulk = longKeepWeight, true
+		weight = longKeepWeight
 	}
 	if err := f.bulk.Acquire(ctx, weight); err != nil {
 		return 0, dfs.Wrap(err, "cache", file.UfsPath)
@@ -49,7 +49,9 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 			missing = !f.c.Store.Has(ref, page)
 			at = next
 		}
-		if !missing {
+		if !missing && fetched >= keptRunBytes {
+			return fetched, f.writeBehind(ctx, ref, offset, end-offset)
+		} else if !missing {
 			return fetched, nil
 		}
 	}
@@ -65,6 +67,27 @@ const keepTries = 3
 // keptRunBytes is how much Keep asks the under store for at a time: more than readers, since nobody waits for its first page. Each
 // request costs the store and the wire a pause; in runs of 8 MiB large files came a sixth slower.
 const keptRunBytes = 32 << 20
+
+// behindBytes is how far loads may be ahead of the disk, so that neither the wire nor the disk waits for the other's bad moments.
+const behindBytes = 1 << 30
+
+// writeBehind has a long range handed to the disk and then dropped from the machine's memory: a load of terabytes would else push out what is being read.
+// Ranges go whole, one after the other, which disks take faster than pieces of many in turns. It waits only while the disk is too far behind; an error is ctx's.
+func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, length int64) error {
+	weight := min(length, behindBytes)
+	if err := f.behind.Acquire(ctx, weight); err != nil {
+		return dfs.Wrap(err, "cache", ref.Name)
+	}
+	_ = f.tasks.Go(f.ctx, "write-back", func() error { // a worker that stops leaves it to the kernel
+		defer f.behind.Release(weight)
+		if f.writing.Lock(f.ctx) == nil {
+			defer f.writing.Unlock()
+			f.c.Store.WriteBack(f.ctx, ref, offset, length)
+		}
+		return nil
+	})
+	return nil
+}
 
 func noRoom(file *proto.FileRef) error {
 	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath, "this worker has no room for it: free some files, or give it a larger tier")

@@ -2,6 +2,7 @@ package host
 
 import (
 	"bytes"
+	"errors"
 	"path/filepath"
 	"testing"
 	"unsafe"
@@ -10,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestWriteDirect: the file has the bytes, and the machine's memory only those that were not aligned.
-func TestWriteDirect(t *testing.T) {
+// TestWriteBack: the range has left the machine's memory, and the file has its bytes.
+func TestWriteBack(t *testing.T) {
 	dir, data := t.TempDir(), bytes.Repeat([]byte("page"), 1<<20)
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil || fs.Type != unix.EXT4_SUPER_MAGIC && fs.Type != unix.XFS_SUPER_MAGIC {
@@ -22,13 +23,10 @@ func TestWriteDirect(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	for from, to := range map[int]int{0: 3 << 20, 3 << 20: 3<<20 + 7, 3<<20 + 7: len(data)} {
-		if n, err := f.(DirectWriter).WriteDirect(data[from:to], int64(from)); err != nil || n != to-from {
-			t.Fatalf("%d to %d: %d bytes, %v", from, to, n, err)
-		}
-	}
-	mapped, err := unix.Mmap(int(f.Fd()), 0, len(data), unix.PROT_READ, unix.MAP_SHARED)
-	if err != nil {
+	_, err = f.WriteAt(data, 0)
+	err = errors.Join(err, f.(WriteBacker).WriteBack(0, int64(len(data))))
+	mapped, failed := unix.Mmap(int(f.Fd()), 0, len(data), unix.PROT_READ, unix.MAP_SHARED)
+	if err = errors.Join(err, failed); err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Munmap(mapped)

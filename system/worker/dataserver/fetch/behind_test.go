@@ -1,0 +1,50 @@
+package fetch_test
+
+import (
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/worker/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/workertest"
+)
+
+// lateDisk takes nothing that is written back until it is opened.
+type lateDisk struct {
+	vfs.FS
+	open  chan struct{}
+	taken atomic.Int64
+}
+
+type lateFile struct {
+	vfs.File
+	disk *lateDisk
+}
+
+func (d *lateDisk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.FS.OpenReadWrite(name, category, opts...)
+	return lateFile{f, d}, err
+}
+
+func (f lateFile) WriteBack(_, length int64) error {
+	<-f.disk.open
+	f.disk.taken.Add(length)
+	return nil
+}
+
+// TestKeepGoesAheadOfTheDisk: a long range is kept, and can be read, while the disk is busy; it is written back later. A short one stays in memory.
+func TestKeepGoesAheadOfTheDisk(t *testing.T) {
+	const short, long = 4 * mib, 32 * mib
+	h := workertest.NewNode()
+	disk := &lateDisk{FS: h.Disk, open: make(chan struct{})}
+	h.Disk = disk
+	f := setupOn(t, h, short+long, nil)
+	for _, r := range []fetch.Request{{Length: short}, {Offset: short, Length: long}} {
+		if n, err := f.fetcher.Keep(t.Context(), f.ref, r.Offset, r.Length); n != r.Length || err != nil || f.ok(r) != n {
+			t.Errorf("kept %d bytes of %d, %v", n, r.Length, err)
+		}
+	}
+	close(disk.open)
+	workertest.WaitFor(t, "the disk has it", func() bool { return disk.taken.Load() == long })
+}
