@@ -185,6 +185,11 @@ func (c *content) read(ctx context.Context, f *fileSystem, node *node, p []byte,
 // readVersion is read of what is readable now, and tells which version that was.
 func (c *content) readVersion(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, dfs.FileVersion, error) {
 	c.mu.RLock()
+	if c.local == nil && c.remote == nil && c.handles > 0 && c.status.Length < f.o.minLent && offset == 0 && f.c.ReadNearby(ctx, c.status, p) {
+		defer c.mu.RUnlock()
+		c.given.Store(true)
+		return int(c.status.Length), c.status.File(), nil
+	}
 	for c.local == nil && c.remote == nil { // again when somebody opens a newer version between the two locks
 		c.mu.RUnlock()
 		if err := c.openRemote(ctx, f); err != nil {

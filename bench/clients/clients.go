@@ -6,7 +6,8 @@
 // # Connections
 //
 // A machine gives a process some thousands of descriptors, and an address 28,000 ports. So clients share connections, as the threads of an
-// application do, or as many as fit have their own. Sharing is below the clients: each has its own streams, and knows nothing of the others.
+// application do, or as many as fit have their own. Those of one connection have a carrier (client.Config), and so share its two streams to the master;
+// each has its own session, watch and streams to the worker. With OwnStreams they share nothing but the connection.
 //
 // # Phases
 //
@@ -41,6 +42,7 @@ type Config struct {
 	Binary      string
 	Clients     int
 	Connections int           // to each server, shared by all clients; 0: two for each client
+	OwnStreams  bool          // clients that share a connection have no carrier
 	Pause       time.Duration // of each client between operations, in the phase at a pace
 	For         time.Duration // each of the two phases of work
 	Statuses    int           // asked for in large calls at the end; rounded up to whole calls
@@ -148,12 +150,13 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 // fleet is all clients.
 // Its phases run one after the other. In each a member belongs to one goroutine, and between them to the fleet's.
 type fleet struct {
-	cfg    Config
-	ctx    context.Context
-	c      *cluster.Cluster
-	doors  map[string]string // where the servers' processes tell of themselves
-	shared *lines
-	all    []*member
+	cfg      Config
+	ctx      context.Context
+	c        *cluster.Cluster
+	doors    map[string]string // where the servers' processes tell of themselves
+	shared   *lines
+	all      []*member
+	carriers []*client.Client // one for each connection, or none
 }
 
 // member is one client and what it knows.
@@ -241,21 +244,38 @@ func inTurns(n, atATime int, one func(i int) error) error {
 	return nil
 }
 
+// gather makes the clients, which ask nobody yet.
+func (f *fleet) gather() error {
+	for i := 0; i < f.cfg.Connections && !f.cfg.OwnStreams; i++ {
+		c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout = f.shared.host(i), patience })
+		if err != nil {
+			return err
+		}
+		f.carriers = append(f.carriers, c)
+	}
+	for i := range f.cfg.Clients {
+		c, err := f.c.Client(func(cfg *client.Config) {
+			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), patience
+			if cfg.KeepStatuses = i < f.cfg.Subscribed; f.carriers != nil {
+				cfg.Carrier = f.carriers[i%len(f.carriers)]
+			}
+		})
+		if err != nil {
+			return err
+		}
+		f.all = append(f.all, &member{number: i, c: c, path: dfs.Path(fmt.Sprintf("/own/%03d/%05d", i/perFolder, i)), mode: 0o644})
+	}
+	return nil
+}
+
 // run goes through the phases.
 func (f *fleet) run() (*Report, error) {
 	report := &Report{Clients: f.cfg.Clients, Connections: f.cfg.Connections, Idle: f.usage("master")}
 	if f.cfg.Connections == 0 {
 		report.Connections = f.cfg.Clients
 	}
-	for i := range f.cfg.Clients {
-		c, err := f.c.Client(func(cfg *client.Config) {
-			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), patience
-			cfg.KeepStatuses = i < f.cfg.Subscribed
-		})
-		if err != nil {
-			return nil, err
-		}
-		f.all = append(f.all, &member{number: i, c: c, path: dfs.Path(fmt.Sprintf("/own/%03d/%05d", i/perFolder, i)), mode: 0o644})
+	if err := f.gather(); err != nil {
+		return nil, err
 	}
 	for _, phase := range []struct {
 		name string
@@ -409,6 +429,9 @@ func (m *member) operation(ctx context.Context) error {
 // In this order, since a client that closes tells the master that its session ends, by a connection that others share.
 func (f *fleet) close() {
 	_ = inTurns(len(f.all), 64, func(i int) error { return f.all[i].c.Close() })
+	for _, c := range f.carriers {
+		_ = c.Close()
+	}
 	f.shared.close()
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 
@@ -16,6 +17,7 @@ import (
 
 const (
 	uncachedStat = "stat, uncached"
+	shuffledStat = "stat, uncached, shuffled"
 	coldSmall    = "read 100 KiB files, cold"
 	coldLarge    = "read 1 GiB, cold"
 	hugeListing  = "list a huge directory"
@@ -24,8 +26,20 @@ const (
 // uncached asks for statuses that neither the kernel nor the daemon has seen. The local disk and peers have no such row: only
 // dropping the caches of the whole machine would make them forget.
 func (b *bench) uncached(ctx context.Context, s server, run int) error {
-	return b.anew(ctx, s, func(t Target) error {
+	err := b.anew(ctx, s, func(t Target) error {
 		return b.measure(t, uncachedStat, run, func() (int64, int64, error) { return b.stat(filepath.Join(t.Dir, "small")) })
+	})
+	if err != nil {
+		return err
+	}
+	order := rand.New(rand.NewPCG(7, uint64(run))).Perm(b.cfg.Files) // which nobody can foresee
+	return b.anew(ctx, s, func(t Target) error {
+		return b.measure(t, shuffledStat, run, func() (int64, int64, error) {
+			return int64(len(order)), 0, shared(len(order), threads, func(i int) error {
+				_, err := os.Stat(filepath.Join(t.Dir, "small", name(order[i])))
+				return err
+			})
+		})
 	})
 }
 

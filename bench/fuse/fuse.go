@@ -23,6 +23,7 @@ package fuse
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,7 +46,9 @@ import (
 type Config struct {
 	Binary   string
 	Runs     int      // at least 1, after one to warm up
-	Files    int      // small ones, of 100 KiB
+	Files    int      // small ones
+	KiB      int      // of each; 0: 100
+	Small    bool     // nothing but reads and statuses of those is measured
 	Masters  int      // 3 for a replicated journal
 	Names    int      // files of each storm
 	Entries  int      // of the huge directory; 0: none
@@ -114,7 +118,11 @@ func Run(ctx context.Context, cfg Config) error {
 }
 
 // capacityBytes is so much that nothing is evicted, and that the large file may be lent to the kernel, which half of a tier may.
-func (cfg Config) capacityBytes() int64 { return 3 * (int64(largeBytes) + int64(cfg.Files)*smallBytes) }
+func (cfg Config) capacityBytes() int64 {
+	return 3 * (int64(largeBytes) + int64(cfg.Files)*cfg.fileBytes())
+}
+
+func (cfg Config) fileBytes() int64 { return cmp.Or(int64(cfg.KiB)<<10, smallBytes) }
 
 // native is the under store's own folder: the same disk and files, without a daemon.
 func (b *bench) native() Target { return Target{Name: "native", Dir: b.under} }
@@ -168,6 +176,9 @@ func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 			}
 		}
 	}
+	if b.cfg.Small {
+		return nil
+	}
 	if err := b.writes(ctx, servers); err != nil {
 		return err
 	}
@@ -206,7 +217,7 @@ func (b *bench) epoch(dir string, run int) (ops, size int64, err error) {
 	order := rand.New(rand.NewPCG(7, uint64(run))).Perm(len(entries))
 	var next atomic.Int64
 	ops, _, err = b.each(dir, func(string) error { return same(filepath.Join(dir, entries[order[next.Add(1)-1]].Name()), b.small) })
-	return ops, ops * smallBytes, err
+	return ops, ops * b.cfg.fileBytes(), err
 }
 
 // bench is the cluster and the bytes that every target holds.
@@ -224,7 +235,7 @@ type bench struct {
 func (b *bench) originals(dir string) error {
 	if b.large == nil {
 		rng := rand.NewChaCha8([32]byte{2})
-		b.small, b.large = make([]byte, smallBytes), make([]byte, largeBytes)
+		b.small, b.large = make([]byte, b.cfg.fileBytes()), make([]byte, largeBytes)
 		_, _ = rng.Read(b.small) // it cannot fail
 		_, _ = rng.Read(b.large)
 	}
@@ -269,6 +280,9 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 		{"stat", func() (int64, int64, error) { return b.stat(small) }},
 		{"list with attributes", func() (int64, int64, error) { return b.list(small) }},
 	}
+	if b.cfg.Small {
+		steps = steps[:3]
+	}
 	if err := b.evict(small, large); err != nil {
 		return err
 	}
@@ -288,7 +302,7 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 			return err
 		}
 	}
-	if t.ReadOnly {
+	if t.ReadOnly || b.cfg.Small {
 		return nil
 	}
 	if err := b.names(ctx, t, run, 1, ""); err != nil {
@@ -307,6 +321,7 @@ func (b *bench) measure(t Target, name string, run int, do work) error {
 	if err != nil {
 		return err
 	}
+	name = strings.Replace(name, "100 KiB", fmt.Sprintf("%d KiB", b.cfg.fileBytes()>>10), 1)
 	row, own, begin := record.Row{Name: name + ", " + t.Name, Run: run}, cluster.OwnCPU(), time.Now()
 	if row.Ops, row.Bytes, err = do(); err != nil {
 		return fmt.Errorf("%s: %w", row.Name, err)
@@ -369,7 +384,7 @@ func same(path string, want []byte) error {
 
 func (b *bench) readSmall(dir string) (ops, size int64, err error) {
 	ops, _, err = b.each(dir, func(path string) error { return same(path, b.small) })
-	return ops, ops * smallBytes, err
+	return ops, ops * b.cfg.fileBytes(), err
 }
 
 func (b *bench) readLarge(path string) (ops, size int64, err error) {

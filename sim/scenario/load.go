@@ -137,10 +137,14 @@ func (u *user) work() {
 // It asks nobody, so that no fault excuses a failure.
 //
 // Each user has a client of its own, with its own sessions and its own idea of who leads, as separate processes would
-// have.
+// have. Of those that keep statuses every third goes by way of a carrier.
 func (u *user) connect() bool {
 	var err error
-	if u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses = u.r.s.KeepStatuses }); err != nil {
+	u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses = u.r.s.KeepStatuses })
+	if err == nil && u.r.s.KeepStatuses && u.id%3 == 2 {
+		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses, cfg.Carrier = true, u.c })
+	}
+	if err != nil {
 		u.r.book.Violation("load", "client %d cannot be made: %v", u.id, err)
 	} else if u.r.s.FollowerReads && u.id%2 == 1 {
 		u.c = u.c.Reading(client.Followers)

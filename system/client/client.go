@@ -60,23 +60,51 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	h := cfg.Host
-	c := &core{h: h, cfg: cfg, conns: rpc.NewPool(h, 0), budget: newRetryBudget(h.Now()), near: newNeighbours(h, cfg.NotLocal)}
+	c := &core{h: h, cfg: cfg, budget: newRetryBudget(h.Now()), near: newNeighbours(h, cfg.NotLocal)}
 	c.replay = host.NewSemaphore(h, maxReplayBytes)
 	c.farewells = host.NewSemaphore(h, maxFarewells)
 	c.ahead.limit = cfg.ReadBufferBytes
-	c.life, c.end = h.WithCancel(context.Background())
+	c.connect()
 	c.keeps = newKeeps(c.life, h)
-	cfg.Coalescer.Observe = func(answer *pb.ResultBatch) { c.workers.observe(answer.WorkersVersion) }
-	c.masters = newMasters(h, c.conns, cfg)
 	for way := range c.sessions {
 		c.sessions[way] = newSessions(c)
 	}
-	c.workers = newWorkerList(c)
 	c.statuses = newStatuses(c)
 	c.own = &rpc.Caller{Identity: rpc.IdentityToProto(cfg.Identity)}
 	first := c.as(cfg.Identity)
 	c.locks = newLocks(first)
 	return first, nil
+}
+
+// connect begins the client's life, and makes its ways to masters and workers, or takes the carrier's.
+func (c *core) connect() {
+	cfg := c.cfg
+	if cfg.Carrier != nil {
+		carrier := cfg.Carrier.core
+		c.life, c.end = c.h.WithCancel(carrier.life)
+		c.conns, c.masters, c.workers = carrier.conns, carrier.masters, carrier.workers
+		return
+	}
+	c.life, c.end = c.h.WithCancel(context.Background())
+	c.conns, c.workers = rpc.NewPool(c.h, 0), newWorkerList(c)
+	cfg.Coalescer.Observe = func(answer *pb.ResultBatch) { c.workers.observe(answer.WorkersVersion) }
+	c.masters = newMasters(c.h, c.conns, cfg)
+}
+
+// refusal is not nil once the client is closed, which a carrier's connections know nothing of.
+func (c *core) refusal() error {
+	if c.cfg.Carrier != nil && c.life.Err() != nil {
+		return dfs.Errorf(dfs.Canceled, "call", "", "the client is closed")
+	}
+	return nil
+}
+
+// leader is that of the masters, for a client that is not closed.
+func (c *core) leader() (*master, error) {
+	if err := c.refusal(); err != nil {
+		return nil, err
+	}
+	return c.masters.leader()
 }
 
 // as makes a view that has its own identity and Callers, and shares all else.
@@ -127,9 +155,12 @@ func (c *Client) Identity() dfs.Identity { return c.who }
 // Close ends the client and all views of it. Operations under way fail with Canceled, later ones too; open Files and
 // Writers fail with their next request. It does not end the sessions at the master, which forgets them by itself. It may
 // be called more than once.
-// Its error is of connections that failed to close; the client is closed all the same.
+// Its error is of connections that failed to close; the client is closed all the same. With a carrier, what is under way
+// goes on to its end, so close Files and Writers first.
 func (c *Client) Close() error {
-	c.core.end()
+	if c.core.end(); c.core.cfg.Carrier != nil {
+		return nil
+	}
 	c.core.masters.close()
 	return c.core.conns.Close()
 }
@@ -154,7 +185,7 @@ func (c *Client) caller(s *session, way route) *rpc.Caller {
 // have no path of the caller's yet.
 // It may be answered by any execution of it, and is never in doubt.
 func (c *Client) read(ctx context.Context, operation *pb.Operation, way route) (*pb.Result, error) {
-	if c.anyMaster != nil && rpc.ForAnyMaster(operation) {
+	if c.anyMaster != nil && rpc.ForAnyMaster(operation) && c.core.refusal() == nil {
 		if result, answered, err := c.readAtFollower(ctx, operation, way); answered {
 			return result, err
 		}

@@ -44,11 +44,18 @@ type Config struct {
 	// that look at the same files again and again, such as mounts; changes that others make of those wait for this client to hear of them.
 	KeepStatuses bool
 
+	// Carrier, if set, is a client whose connections and streams this one uses, for processes with hundreds of clients, such as one for each tenant. Sessions,
+	// locks and kept statuses stay its own. Host, Masters, Coalescer and WorkerListAge are the carrier's, and it is closed with the carrier at the latest.
+	Carrier *Client
+
 	Coalescer rpc.CoalescerConfig
 }
 
 // withDefaults fills in what is not set, and refuses what has no default.
 func (c Config) withDefaults() (Config, error) {
+	if c.Carrier != nil {
+		c.Host, c.Masters = c.Carrier.core.h, c.Carrier.core.cfg.Masters
+	}
 	if c.Host == nil {
 		return c, dfs.Errorf(dfs.InvalidArgument, "make client", "", "Config.Host is missing: give host.NewReal()")
 	}

@@ -97,7 +97,7 @@ func askJobs[T any](ctx context.Context, c *core, op string, try time.Duration, 
 
 // askLeader is one try, at the master that probably leads.
 func askLeader[T any](ctx context.Context, c *core, try time.Duration, ask func(context.Context, pb.JobsClient) (T, error)) (answer T, err error) {
-	m, err := c.masters.leader()
+	m, err := c.leader()
 	if err != nil {
 		return answer, err
 	}

@@ -15,10 +15,17 @@ import (
 // TestKeepingClientsSeeEveryChange: clients that keep statuses see whatever was answered before they looked, whoever changed it, and
 // nothing that has moved away. Each file's time counts its changes; its directory moves between two names.
 func TestKeepingClientsSeeEveryChange(t *testing.T) {
-	c := newCluster(t, 0)
+	t.Run("apart", func(t *testing.T) { seeEveryChange(t, newCluster(t, 0), nil) })
+	t.Run("with one carrier", func(t *testing.T) {
+		c := newCluster(t, 0)
+		seeEveryChange(t, c, c.client)
+	})
+}
+
+func seeEveryChange(t *testing.T, c *cluster, carrier *client.Client) {
 	clients := make([]*client.Client, 3)
 	for i := range clients {
-		clients[i] = c.newClientFor(client.Config{Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, KeepStatuses: true})
+		clients[i] = c.newClientFor(client.Config{Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, KeepStatuses: true, Carrier: carrier})
 	}
 	const files = 4
 	dirs := [2]dfs.Path{"/a", "/b"}

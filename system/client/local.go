@@ -41,6 +41,13 @@ type neighbours struct {
 	mu  sync.Mutex
 	shy map[string]*shyness  // by address, of those that had nothing for us the last time
 	one map[string]time.Time // by address, of workers of former versions: until when they are asked for one file at a time
+
+	here sync.Map // has the addresses of those whose files were opened
+}
+
+func (n *neighbours) isHere(address string) bool {
+	_, ok := n.here.Load(address)
+	return ok
 }
 
 // shyness makes questions rarer as long as the answers are of no use.
@@ -234,6 +241,7 @@ func (t *content) askLocal(ctx context.Context, readType dfs.ReadType, offset in
 		near.open.Add(-1)
 		return nil
 	}
+	near.here.LoadOrStore(address, true)
 	t.setPart(part)
 	return part
 }

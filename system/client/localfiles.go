@@ -23,6 +23,7 @@ const (
 // keeps it there; reads notice when it does not.
 type LocalFile struct {
 	c       *core
+	version dfs.FileVersion
 	address string
 	path    string
 	ticket  []byte
@@ -37,6 +38,11 @@ type LocalFile struct {
 //
 // Failures are those of reading to find and to tell.
 func (c *Client) LocalFiles(ctx context.Context, files []*dfs.FileStatus) []*LocalFile {
+	return c.localFiles(ctx, files, false)
+}
+
+// localFiles is LocalFiles. A guess leaves times of access alone, and goes only to workers whose files were read here before: nobody waits for others.
+func (c *Client) localFiles(ctx context.Context, files []*dfs.FileStatus, guess bool) []*LocalFile {
 	found := make([]*LocalFile, len(files))
 	if c.core.near.disk == nil || len(files) > MaxLocalFiles {
 		return found
@@ -45,7 +51,7 @@ func (c *Client) LocalFiles(ctx context.Context, files []*dfs.FileStatus) []*Loc
 	asked := make(map[string][]int) // by address
 	var order []string
 	for i, s := range files {
-		if s.Length <= 0 || s.Length > MaxLocalBytes || s.Persist != dfs.Persisted || s.Unreadable {
+		if !mayLieHere(s) {
 			continue
 		}
 		workers, err := newContent(c, s).candidates(ctx, 0)
@@ -59,15 +65,21 @@ func (c *Client) LocalFiles(ctx context.Context, files []*dfs.FileStatus) []*Loc
 		asked[address] = append(asked[address], i)
 	}
 	for _, address := range order {
-		c.core.askTogether(ctx, address, uint32(o.readType), files, asked[address], found)
+		if !guess || c.core.near.isHere(address) {
+			c.core.askTogether(ctx, address, &pb.LocalRequest{ReadType: uint32(o.readType), Guess: guess}, files, asked[address], found)
+		}
 	}
 	return found
+}
+
+func mayLieHere(s *dfs.FileStatus) bool {
+	return s.Length > 0 && s.Length <= MaxLocalBytes && s.Persist == dfs.Persisted && !s.Unreadable
 }
 
 // askTogether asks one worker for those files that which names, and puts what it tells into found.
 // Only files that the worker has whole are taken. No failure is told: a place in found stays nil, and that file is read the usual way.
 // A worker of a former version answers for the first file alone, which is remembered, so that it is not asked for many again soon.
-func (c *core) askTogether(ctx context.Context, address string, readType uint32, files []*dfs.FileStatus, which []int, found []*LocalFile) {
+func (c *core) askTogether(ctx context.Context, address string, how *pb.LocalRequest, files []*dfs.FileStatus, which []int, found []*LocalFile) {
 	if !c.near.worthAsking(address) || len(which) > 1 && !c.near.answersMany(c.h.Now(), address) {
 		return
 	}
@@ -77,7 +89,7 @@ func (c *core) askTogether(ctx context.Context, address string, readType uint32,
 	}
 	var request *pb.LocalRequest
 	for _, i := range which {
-		one := &pb.LocalRequest{File: refOf(files[i]), ReadType: readType}
+		one := &pb.LocalRequest{File: refOf(files[i]), ReadType: how.ReadType, Guess: how.Guess}
 		if request == nil {
 			request = one
 		} else {
@@ -107,7 +119,7 @@ func (c *core) askTogether(ctx context.Context, address string, readType uint32,
 			continue
 		}
 		useful = true
-		found[i] = &LocalFile{c: c, address: address, path: one.Path, ticket: one.Ticket, length: one.Length, chunk: one.ChunkBytes, sums: one.Sums}
+		found[i] = &LocalFile{c: c, version: files[i].File(), address: address, path: one.Path, ticket: one.Ticket, length: one.Length, chunk: one.ChunkBytes, sums: one.Sums}
 	}
 	c.near.answered(address, useful)
 }

@@ -44,6 +44,9 @@ type master struct {
 	address string
 	stream  *rpc.Coalescer
 	watches pb.WatchesClient
+
+	mu    sync.Mutex
+	trunk *trunk // the last one; nil: there was none
 }
 
 // newMasters begins with the first configured master as the guess.

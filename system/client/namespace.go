@@ -86,11 +86,19 @@ func (c *Client) listPage(ctx context.Context, dir dfs.Path, token string, o *op
 	for i, e := range result.Entries {
 		entries[i] = rpc.StatusFromProto(e)
 		entries[i].Located = o.locations
-		if !strings.HasPrefix(e.Path, "/") { // a master may spare the parent's path
-			entries[i].Path, entries[i].Name = dir.Join(e.Path), e.Path
+		if path := listedPath(dir, e); path != entries[i].Path {
+			entries[i].Path, entries[i].Name = path, e.Path
 		}
 	}
 	return entries, result.NextToken, nil
+}
+
+// listedPath is where an entry of dir lies. A master may spare the parent's path.
+func listedPath(dir dfs.Path, e *pb.FileStatus) dfs.Path {
+	if strings.HasPrefix(e.Path, "/") {
+		return dfs.Path(e.Path)
+	}
+	return dir.Join(e.Path)
 }
 
 // Symlink makes a symbolic link at path, to wherever target says. It is for doors that follow links, such as a mount: to this client

@@ -180,7 +180,7 @@ func (c *core) ended(ctx context.Context) error {
 // NotLeader and Unavailable move the guess, for all callers. Other errors are the operation's own, or say that time ran out,
 // which a slow under store can cause as well: neither speaks against this master.
 func (c *core) attempt(ctx context.Context, caller *rpc.Caller, operation *pb.Operation, way route) (*pb.Result, error) {
-	m, err := c.masters.leader()
+	m, err := c.leader()
 	if err != nil {
 		return nil, err
 	}

@@ -42,7 +42,13 @@ type statuses struct {
 	known    map[dfs.Path]*known
 	drawn    []*known // the same, to draw lots from
 	asking   []*asking
+	aheads   []*statahead
 	hearers  []*func(dfs.Path, bool) // see OnRecall
+
+	// Small files were read so often since counted; the manyReads before took less than a second (nearby.go).
+	reads   int
+	counted time.Time
+	hurried bool
 }
 
 // known is what is kept of one path.
@@ -50,6 +56,8 @@ type known struct {
 	path  dfs.Path
 	at    int // in drawn
 	views []view
+	lot   *lot       // nil: nobody has asked where it lies since it was read
+	here  *LocalFile // nil: not known, or not on this machine
 }
 
 // view is a status as one identity sees it.
@@ -60,13 +68,14 @@ type view struct {
 }
 
 // asking is a question under way.
-// Questions are few at a time, and looked through one by one when something is broken.
+// Questions are some hundreds at a time, and looked through one by one when something is broken.
 type asking struct {
 	who    *rpc.Caller
 	path   dfs.Path
 	watch  uint64
 	asked  time.Time
 	broken bool // the answer may be old when it comes
+	again  bool // the path is kept, but not for use now: most often the lease is missing, which asking ahead would not help
 }
 
 func newStatuses(c *core) *statuses {
@@ -90,6 +99,9 @@ func (s *statuses) stat(ctx context.Context, c *Client, path dfs.Path) (*dfs.Fil
 		status, err = statusOf(result, "stat", path)
 	}
 	s.answered(a, status, time.Duration(result.GetPromisedNs()))
+	if result.GetPromisedNs() > 0 && !a.again {
+		s.missed(c, path, a.asked)
+	}
 	return status, dfs.Wrap(err, "stat", string(path))
 }
 
@@ -112,9 +124,14 @@ func (s *statuses) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *askin
 	if v := s.viewLocked(who, path, now); v != nil {
 		return ownCopy(v.status), nil
 	}
-	a := &asking{who: who, path: path, watch: s.id, asked: now}
+	return nil, s.askLocked(who, path, now)
+}
+
+// askLocked begins a question; answered must follow.
+func (s *statuses) askLocked(who *rpc.Caller, path dfs.Path, now time.Time) *asking {
+	a := &asking{who: who, path: path, watch: s.id, asked: now, again: s.known[path] != nil}
 	s.asking = append(s.asking, a)
-	return nil, a
+	return a
 }
 
 // viewLocked is what may be used now (INV-1); nil: nothing.

@@ -18,6 +18,7 @@ import (
 
 // promiser is a leader that gives promises, as the test says. It tells versions of files by their length.
 type promiser struct {
+	pb.WatchesClient
 	h        host.Host
 	length   int64
 	asked    int

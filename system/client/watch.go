@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
@@ -29,7 +27,7 @@ const (
 // Two tasks work with it: one receives and acknowledges (watchOnce), the other one pings (renew). What both know of the lease is in statuses.
 type watching struct {
 	s       *statuses
-	stream  grpc.BidiStreamingClient[pb.WatchRequest, pb.WatchResponse]
+	stream  conversation
 	sending *host.Mutex
 
 	// Guarded by s.mu.
@@ -44,12 +42,15 @@ type watching struct {
 // It is started by the first question for a status, so that clients which keep nothing cost the leader nothing. Pauses between attempts are drawn
 // by lot: after a failover all clients come at once.
 func (s *statuses) watch() {
-	pause := watchFloor
+	pause, carried := watchFloor, s.c.cfg.Carrier != nil
 	for s.c.life.Err() == nil {
 		began := s.c.h.Now()
-		current, address, err := s.watchOnce()
+		current, address, err := s.watchOnce(carried)
 		s.forgetAll()
 		switch kind := dfs.KindOf(err); {
+		case kind == dfs.UnsupportedFeature && carried: // a master of a former release
+			carried = false
+			continue
 		case kind == dfs.SessionExpired && current != nil:
 			s.c.sessions[shared].expired(current)
 		case address != "" && (kind == dfs.NotLeader || kind == dfs.Unavailable):
@@ -71,7 +72,7 @@ func (s *statuses) watch() {
 // watchOnce watches until the stream ends, and tells why, and in which session and at which master that was.
 // The watch belongs to a session, by which the next leader knows whom it has to wait for. It has no retries of its own: every end is an
 // end of all promises, and watch begins anew.
-func (s *statuses) watchOnce() (current *session, address string, err error) {
+func (s *statuses) watchOnce(carried bool) (current *session, address string, err error) {
 	ctx, cancel := s.c.h.WithCancel(s.c.life)
 	defer cancel()
 	if current, err = s.c.sessions[shared].get(ctx); err != nil {
@@ -82,7 +83,14 @@ func (s *statuses) watchOnce() (current *session, address string, err error) {
 		return nil, "", err
 	}
 	w := s.newWatching()
-	if w.stream, err = m.watches.Watch(ctx); err == nil {
+	if !carried {
+		w.stream, err = m.watches.Watch(ctx)
+	} else {
+		ch := m.channel(ctx, s.c.h)
+		defer ch.leave()
+		w.stream = ch
+	}
+	if err == nil {
 		err = w.send(ctx, &pb.WatchRequest{Session: current.id})
 	}
 	if err != nil {

@@ -249,6 +249,9 @@ func (w *workerList) preferred(ranked []*Worker) []*Worker {
 
 // data is the stub of the worker at address. That the worker is away shows in calls.
 func (c *core) data(address string) (pb.DataClient, error) {
+	if err := c.refusal(); err != nil {
+		return nil, err
+	}
 	conn, err := c.conns.Get(address)
 	if err != nil {
 		return nil, err

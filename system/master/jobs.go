@@ -43,7 +43,7 @@ const maxLeaseWait = time.Minute
 
 func newJobs(l *leadership) *jobs { return &jobs{l: l, lock: host.NewMutex(l.m.h)} }
 
-// with calls f with the scheduler and logs what it changed. It returns once that is applied; f's own error comes first. What f has
+// with calls f with the scheduler and logs what it changed. It returns once that is applied, with f's error too. What f has
 // changed stays changed, whatever becomes of ctx.
 //
 // It waits for others' changes too, which f has seen. The next leader gives the numbers of jobs and tasks out again that were not committed:
@@ -69,10 +69,10 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 	if wake != nil {
 		wake.Set()
 	}
-	if err != nil || wait == nil {
+	if wait == nil {
 		return err
 	}
-	return wait(ctx)
+	return cmp.Or(wait(ctx), err)
 }
 
 // load makes the scheduler from the records, once. The caller holds lock.

@@ -33,20 +33,22 @@ type watchesServer struct {
 type watchStream = grpc.BidiStreamingServer[proto.WatchRequest, proto.WatchResponse]
 
 // Watch implements proto.WatchesServer.
-func (s *watchesServer) Watch(stream watchStream) error {
+func (s *watchesServer) Watch(stream watchStream) error { return s.serve(stream, (*leadership).watch) }
+
+// serve has the leadership of this moment serve a stream, and names the next leader when that ends.
+func (s *watchesServer) serve(stream watchStream, how func(*leadership, watchStream) error) error {
 	l := s.m.leader.Load()
 	if l == nil {
 		return rpc.ToStatus(s.m.notLeader("watch"))
 	}
-	err := l.watch(stream)
+	err := how(l, stream)
 	if dfs.IsKind(err, dfs.NotLeader) {
 		err = s.m.notLeader("watch")
 	}
 	return rpc.ToStatus(err)
 }
 
-// watch serves one client until it goes or the leadership ends. The session is marked before anything is promised in it, and for as long as the
-// client may go by that.
+// watch serves one client until it goes or the leadership ends.
 // The client counts on three things: the first response has the watch's id and the length of a lease; everything that a response breaks was true until
 // then; and the end of the stream is the end of all promises, whatever the reason.
 func (l *leadership) watch(stream watchStream) error {
@@ -55,22 +57,11 @@ func (l *leadership) watch(stream watchStream) error {
 	if err != nil {
 		return err
 	}
-	id := dfs.SessionID(first.Session)
-	if _, err := l.keepSession(ctx, namespace.Request{Session: id}); err != nil {
+	w, err := l.openWatch(ctx, dfs.SessionID(first.Session))
+	if err != nil {
 		return err
 	}
-	w := l.promises.Open(id)
-	defer l.task("end-watch", func() {
-		w.Close()
-		if w.Gone(l.ctx) == nil {
-			_ = l.e.Watched(l.ctx, id, func() bool { return l.promises.Watched(id) }) // a mark that stays costs the next failover a lease
-		}
-	})
-	// A client that opens a watch has forgotten everything of the one before, also of one with another leader.
-	l.former.returned(id)
-	if err := l.e.Watched(ctx, id, func() bool { return true }); err != nil {
-		return err
-	}
+	defer l.endWatch(w)
 	l.m.h.Go("watch-requests", func() {
 		l.hear(ctx, stream, w)
 		w.Close()
@@ -84,6 +75,35 @@ func (l *leadership) watch(stream watchStream) error {
 			return err
 		}
 	}
+}
+
+// openWatch begins a session's watch; endWatch must follow. The session is marked before anything is promised in it, and for as long as the
+// client may go by that.
+func (l *leadership) openWatch(ctx context.Context, id dfs.SessionID) (*promise.Watch, error) {
+	if _, err := l.keepSession(ctx, namespace.Request{Session: id}); err != nil {
+		return nil, err
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err // its client may have another by now, which this one would end
+	}
+	w := l.promises.Open(id)
+	// A client that opens a watch has forgotten everything of the one before, also of one with another leader.
+	l.former.returned(id)
+	if err := l.e.Watched(ctx, id, func() bool { return true }); err != nil {
+		l.endWatch(w)
+		return nil, err
+	}
+	return w, nil
+}
+
+// endWatch does not wait.
+func (l *leadership) endWatch(w *promise.Watch) {
+	l.task("end-watch", func() {
+		w.Close()
+		if w.Gone(l.ctx) == nil {
+			_ = l.e.Watched(l.ctx, w.Session, func() bool { return l.promises.Watched(w.Session) }) // a mark that stays costs the next failover a lease
+		}
+	})
 }
 
 // hear takes in what a client acknowledges, and answers its pings. It returns when the stream ends, or leadership cannot be proved.

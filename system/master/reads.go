@@ -53,6 +53,9 @@ func (rd *reader) status(r inodestore.Reader, req *namespace.Request, op *proto.
 	}
 	n, at, err := rd.m.machine.Status(r, req, p)
 	sync := rd.mustSync(at, n, err, interval(op.SyncOverride, op.SyncInterval), false)
+	if op.Ahead && (sync || rd.leading == nil || rd.leading.promises.Crowded()) {
+		return &proto.Result{}, false, nil
+	}
 	if err != nil {
 		return nil, sync, err
 	}

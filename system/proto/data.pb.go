@@ -737,7 +737,8 @@ type LocalRequest struct {
 	Take bool `protobuf:"varint,5,opt,name=take,proto3" json:"take,omitempty"`
 	// The caller has the file lent, and is about to find out whether anybody else has it open, as who has mapped it: the worker closes it until it needs it.
 	Close         bool            `protobuf:"varint,6,opt,name=close,proto3" json:"close,omitempty"`
-	More          []*LocalRequest `protobuf:"bytes,7,rep,name=more,proto3" json:"more,omitempty"` // of other files, answered with it; theirs are empty
+	More          []*LocalRequest `protobuf:"bytes,7,rep,name=more,proto3" json:"more,omitempty"`    // of other files, answered with it; theirs are empty
+	Guess         bool            `protobuf:"varint,8,opt,name=guess,proto3" json:"guess,omitempty"` // nobody may read it: its time of access stays, and a caller who does tells the master
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -819,6 +820,13 @@ func (x *LocalRequest) GetMore() []*LocalRequest {
 		return x.More
 	}
 	return nil
+}
+
+func (x *LocalRequest) GetGuess() bool {
+	if x != nil {
+		return x.Guess
+	}
+	return false
 }
 
 // LocalResponse promises nothing for the future: the worker may move or drop what it told at any time. So whoever reads compares every
@@ -1304,7 +1312,7 @@ const file_data_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12*\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12\x1a\n" +
 	"\bcompared\x18\x05 \x01(\x03R\bcompared\x12\x1c\n" +
-	"\tdifferent\x18\x06 \x01(\x03R\tdifferent\"\xd8\x01\n" +
+	"\tdifferent\x18\x06 \x01(\x03R\tdifferent\"\xee\x01\n" +
 	"\fLocalRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1b\n" +
@@ -1312,7 +1320,8 @@ const file_data_proto_rawDesc = "" +
 	"\x04lend\x18\x04 \x01(\bR\x04lend\x12\x12\n" +
 	"\x04take\x18\x05 \x01(\bR\x04take\x12\x14\n" +
 	"\x05close\x18\x06 \x01(\bR\x05close\x12,\n" +
-	"\x04more\x18\a \x03(\v2\x18.forebay.v1.LocalRequestR\x04more\"\xe3\x01\n" +
+	"\x04more\x18\a \x03(\v2\x18.forebay.v1.LocalRequestR\x04more\x12\x14\n" +
+	"\x05guess\x18\b \x01(\bR\x05guess\"\xe3\x01\n" +
 	"\rLocalResponse\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +

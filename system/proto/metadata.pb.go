@@ -156,6 +156,8 @@ type WatchRequest struct {
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`           // in the first one
 	Ping          uint64                 `protobuf:"varint,2,opt,name=ping,proto3" json:"ping,omitempty"`                 // not 0: give it back in pong once this leader has proved that it leads
 	Acknowledged  uint64                 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"` // what responses up to this number have broken is forgotten
+	Channel       uint64                 `protobuf:"varint,4,opt,name=channel,proto3" json:"channel,omitempty"`           // of WatchMany: chosen by the client, and used for one watch alone
+	Leave         bool                   `protobuf:"varint,5,opt,name=leave,proto3" json:"leave,omitempty"`               // the channel's last request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -211,6 +213,20 @@ func (x *WatchRequest) GetAcknowledged() uint64 {
 	return 0
 }
 
+func (x *WatchRequest) GetChannel() uint64 {
+	if x != nil {
+		return x.Channel
+	}
+	return 0
+}
+
+func (x *WatchRequest) GetLeave() bool {
+	if x != nil {
+		return x.Leave
+	}
+	return false
+}
+
 // WatchResponse takes effect in the order of its fields: what is broken is forgotten before the pong counts.
 type WatchResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -221,6 +237,8 @@ type WatchResponse struct {
 	Trees         []string               `protobuf:"bytes,5,rep,name=trees,proto3" json:"trees,omitempty"`                     // the same, with everything below
 	Pong          uint64                 `protobuf:"varint,6,opt,name=pong,proto3" json:"pong,omitempty"`
 	Locks         []uint64               `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"` // inodes: give back what is not needed of their locks, or ask again for one that was refused
+	Channel       uint64                 `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"`    // of WatchMany
+	End           *Error                 `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`             // why this is the channel's last response
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,6 +318,20 @@ func (x *WatchResponse) GetPong() uint64 {
 func (x *WatchResponse) GetLocks() []uint64 {
 	if x != nil {
 		return x.Locks
+	}
+	return nil
+}
+
+func (x *WatchResponse) GetChannel() uint64 {
+	if x != nil {
+		return x.Channel
+	}
+	return 0
+}
+
+func (x *WatchResponse) GetEnd() *Error {
+	if x != nil {
+		return x.End
 	}
 	return nil
 }
@@ -1099,6 +1131,7 @@ type GetStatus struct {
 	SyncOverride  bool                   `protobuf:"varint,4,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
 	Watch         uint64                 `protobuf:"varint,5,opt,name=watch,proto3" json:"watch,omitempty"`   // not 0: promise to tell this watch when the answer changes
 	Access        bool                   `protobuf:"varint,6,opt,name=access,proto3" json:"access,omitempty"` // fill access_time
+	Ahead         bool                   `protobuf:"varint,7,opt,name=ahead,proto3" json:"ahead,omitempty"`   // nobody wants it yet: where the under store would have to be asked, or promises are scarce, the result is empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1171,6 +1204,13 @@ func (x *GetStatus) GetWatch() uint64 {
 func (x *GetStatus) GetAccess() bool {
 	if x != nil {
 		return x.Access
+	}
+	return false
+}
+
+func (x *GetStatus) GetAhead() bool {
+	if x != nil {
+		return x.Ahead
 	}
 	return false
 }
@@ -3167,11 +3207,13 @@ const file_metadata_proto_rawDesc = "" +
 	"forebay.v1\x1a\fcommon.proto\"\x12\n" +
 	"\x10ReadIndexRequest\")\n" +
 	"\x11ReadIndexResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"`\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\x90\x01\n" +
 	"\fWatchRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04ping\x18\x02 \x01(\x04R\x04ping\x12\"\n" +
-	"\facknowledged\x18\x03 \x01(\x04R\facknowledged\"\xae\x01\n" +
+	"\facknowledged\x18\x03 \x01(\x04R\facknowledged\x12\x18\n" +
+	"\achannel\x18\x04 \x01(\x04R\achannel\x12\x14\n" +
+	"\x05leave\x18\x05 \x01(\bR\x05leave\"\xed\x01\n" +
 	"\rWatchResponse\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12\x19\n" +
 	"\blease_ns\x18\x02 \x01(\x03R\aleaseNs\x12\x16\n" +
@@ -3179,7 +3221,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05paths\x18\x04 \x03(\tR\x05paths\x12\x14\n" +
 	"\x05trees\x18\x05 \x03(\tR\x05trees\x12\x12\n" +
 	"\x04pong\x18\x06 \x01(\x04R\x04pong\x12\x14\n" +
-	"\x05locks\x18\a \x03(\x04R\x05locks\"\xc8\x02\n" +
+	"\x05locks\x18\a \x03(\x04R\x05locks\x12\x18\n" +
+	"\achannel\x18\b \x01(\x04R\achannel\x12#\n" +
+	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\"\xc8\x02\n" +
 	"\x0eOperationBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1f\n" +
@@ -3252,14 +3296,15 @@ const file_metadata_proto_rawDesc = "" +
 	"\vpromised_ns\x18\r \x01(\x03R\n" +
 	"promisedNs\x12*\n" +
 	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
-	"\bposition\x18\x0f \x01(\x04R\bposition\"\xb5\x01\n" +
+	"\bposition\x18\x0f \x01(\x04R\bposition\"\xcb\x01\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
 	"\rsync_interval\x18\x03 \x01(\x03R\fsyncInterval\x12#\n" +
 	"\rsync_override\x18\x04 \x01(\bR\fsyncOverride\x12\x14\n" +
 	"\x05watch\x18\x05 \x01(\x04R\x05watch\x12\x16\n" +
-	"\x06access\x18\x06 \x01(\bR\x06access\"\xd7\x01\n" +
+	"\x06access\x18\x06 \x01(\bR\x06access\x12\x14\n" +
+	"\x05ahead\x18\a \x01(\bR\x05ahead\"\xd7\x01\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -3441,9 +3486,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
 	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
 	"\tFollowers\x12H\n" +
-	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse2K\n" +
+	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse2\x91\x01\n" +
 	"\aWatches\x12@\n" +
-	"\x05Watch\x12\x18.forebay.v1.WatchRequest\x1a\x19.forebay.v1.WatchResponse(\x010\x01B)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x05Watch\x12\x18.forebay.v1.WatchRequest\x1a\x19.forebay.v1.WatchResponse(\x010\x01\x12D\n" +
+	"\tWatchMany\x12\x18.forebay.v1.WatchRequest\x1a\x19.forebay.v1.WatchResponse(\x010\x01B)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_metadata_proto_rawDescOnce sync.Once
@@ -3500,70 +3546,73 @@ var file_metadata_proto_goTypes = []any{
 	(*ListLocks)(nil),         // 37: forebay.v1.ListLocks
 	(*HeldLock)(nil),          // 38: forebay.v1.HeldLock
 	nil,                       // 39: forebay.v1.MountUfs.OptionsEntry
-	(*Identity)(nil),          // 40: forebay.v1.Identity
-	(*Error)(nil),             // 41: forebay.v1.Error
+	(*Error)(nil),             // 40: forebay.v1.Error
+	(*Identity)(nil),          // 41: forebay.v1.Identity
 	(*FileStatus)(nil),        // 42: forebay.v1.FileStatus
 	(*Mount)(nil),             // 43: forebay.v1.Mount
 	(*WorkerInfo)(nil),        // 44: forebay.v1.WorkerInfo
 	(*FileAccess)(nil),        // 45: forebay.v1.FileAccess
 }
 var file_metadata_proto_depIdxs = []int32{
-	40, // 0: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
-	7,  // 1: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
-	0,  // 2: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	8,  // 3: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	41, // 4: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	9,  // 5: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	10, // 6: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	12, // 7: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	14, // 8: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	15, // 9: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	37, // 10: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	11, // 11: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	18, // 12: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	19, // 13: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
-	20, // 14: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	21, // 15: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	23, // 16: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	24, // 17: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	26, // 18: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	27, // 19: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	28, // 20: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	29, // 21: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	30, // 22: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	32, // 23: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	33, // 24: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	34, // 25: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	22, // 26: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	31, // 27: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	35, // 28: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	25, // 29: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	41, // 30: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	42, // 31: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	42, // 32: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	13, // 33: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	43, // 34: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	44, // 35: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	38, // 36: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	45, // 37: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	17, // 38: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	13, // 39: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	39, // 40: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	36, // 41: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	36, // 42: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	5,  // 43: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	5,  // 44: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 45: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,  // 46: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
-	6,  // 47: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	6,  // 48: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 49: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,  // 50: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
-	47, // [47:51] is the sub-list for method output_type
-	43, // [43:47] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	40, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
+	41, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	7,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
+	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
+	8,  // 4: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	40, // 5: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	9,  // 6: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	10, // 7: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	12, // 8: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	14, // 9: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	15, // 10: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	37, // 11: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	11, // 12: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	18, // 13: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	19, // 14: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
+	20, // 15: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	21, // 16: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	23, // 17: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	24, // 18: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	26, // 19: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	27, // 20: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	28, // 21: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	29, // 22: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	30, // 23: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	32, // 24: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	33, // 25: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	34, // 26: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	22, // 27: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	31, // 28: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	35, // 29: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	25, // 30: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	40, // 31: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	42, // 32: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	42, // 33: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	13, // 34: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	43, // 35: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	44, // 36: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	38, // 37: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	45, // 38: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	17, // 39: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	13, // 40: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	39, // 41: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	36, // 42: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	36, // 43: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	5,  // 44: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	5,  // 45: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	1,  // 46: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,  // 47: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
+	3,  // 48: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
+	6,  // 49: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	6,  // 50: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	2,  // 51: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,  // 52: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
+	4,  // 53: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
+	49, // [49:54] is the sub-list for method output_type
+	44, // [44:49] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }

@@ -272,7 +272,8 @@ var Followers_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	Watches_Watch_FullMethodName = "/forebay.v1.Watches/Watch"
+	Watches_Watch_FullMethodName     = "/forebay.v1.Watches/Watch"
+	Watches_WatchMany_FullMethodName = "/forebay.v1.Watches/WatchMany"
 )
 
 // WatchesClient is the client API for Watches service.
@@ -284,6 +285,8 @@ const (
 type WatchesClient interface {
 	// The first request names the session, the first response the watch. One for a client; when it ends, all its promises have ended.
 	Watch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error)
+	// WatchMany carries the watches of several clients. Each has a channel, which goes as a stream of Watch does.
+	WatchMany(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error)
 }
 
 type watchesClient struct {
@@ -307,6 +310,19 @@ func (c *watchesClient) Watch(ctx context.Context, opts ...grpc.CallOption) (grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Watches_WatchClient = grpc.BidiStreamingClient[WatchRequest, WatchResponse]
 
+func (c *watchesClient) WatchMany(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Watches_ServiceDesc.Streams[1], Watches_WatchMany_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchRequest, WatchResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Watches_WatchManyClient = grpc.BidiStreamingClient[WatchRequest, WatchResponse]
+
 // WatchesServer is the server API for Watches service.
 // All implementations must embed UnimplementedWatchesServer
 // for forward compatibility.
@@ -316,6 +332,8 @@ type Watches_WatchClient = grpc.BidiStreamingClient[WatchRequest, WatchResponse]
 type WatchesServer interface {
 	// The first request names the session, the first response the watch. One for a client; when it ends, all its promises have ended.
 	Watch(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error
+	// WatchMany carries the watches of several clients. Each has a channel, which goes as a stream of Watch does.
+	WatchMany(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error
 	mustEmbedUnimplementedWatchesServer()
 }
 
@@ -328,6 +346,9 @@ type UnimplementedWatchesServer struct{}
 
 func (UnimplementedWatchesServer) Watch(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
+}
+func (UnimplementedWatchesServer) WatchMany(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchMany not implemented")
 }
 func (UnimplementedWatchesServer) mustEmbedUnimplementedWatchesServer() {}
 func (UnimplementedWatchesServer) testEmbeddedByValue()                 {}
@@ -357,6 +378,13 @@ func _Watches_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Watches_WatchServer = grpc.BidiStreamingServer[WatchRequest, WatchResponse]
 
+func _Watches_WatchMany_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(WatchesServer).WatchMany(&grpc.GenericServerStream[WatchRequest, WatchResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Watches_WatchManyServer = grpc.BidiStreamingServer[WatchRequest, WatchResponse]
+
 // Watches_ServiceDesc is the grpc.ServiceDesc for Watches service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -368,6 +396,12 @@ var Watches_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Watch",
 			Handler:       _Watches_Watch_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "WatchMany",
+			Handler:       _Watches_WatchMany_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

@@ -25,10 +25,10 @@ func clientsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "clients",
 		Short: "let thousands of clients work on one master and one worker, and see what they need",
-		Long: `Starts a master, a worker and many clients, each with a session, streams and work of its own, whose answers it checks. Prints latencies, how evenly
+		Long: `Starts a master, a worker and many clients, each with a session, a subscription and work of its own, whose answers it checks. Prints latencies, how evenly
 the clients are served, and the memory, descriptors and goroutines of both servers. Any error makes the command fail.
 
-Clients share connections, as the threads of an application do. With --connections 0 each has its own, one to each server, as far as the
+Clients share connections and streams to the master, as the threads of an application do. With --connections 0 each has its own, one to each server, as far as the
 descriptors of this process go.`,
 		Example: `  forebay-lab clients --out results
   forebay-lab clients --clients 9000 --connections 0
@@ -56,7 +56,7 @@ descriptors of this process go.`,
 				return err
 			}
 			table := clientsTable(report)
-			cfg.Rec.Note("%d clients on %d connections to each server", report.Clients, report.Connections)
+			cfg.Rec.Note("%d clients on %d connections to each server; streams to the master are shared: %v", report.Clients, report.Connections, !cfg.OwnStreams && cfg.Connections > 0)
 			cfg.Rec.Note("%d of them subscribe to statuses; %d slow and as many dead ones join at the end", cfg.Subscribed, cfg.Stragglers)
 			for _, p := range report.Phases {
 				cfg.Rec.Note("%s: the master has %d watches at its end", p.Name, p.Master.Watches)
@@ -78,7 +78,8 @@ descriptors of this process go.`,
 	f := cmd.Flags()
 	f.IntVar(&cfg.Clients, "clients", 30_000, "that work at the same time")
 	f.IntVar(&cfg.Connections, "connections", 100, "to each server, shared by all clients; 0: each client has its own")
-	f.IntVar(&cfg.Subscribed, "subscribed", 1000, "clients that keep statuses, with a watch at the master; -1: all")
+	f.IntVar(&cfg.Subscribed, "subscribed", -1, "clients that keep statuses, with a watch at the master; -1: all")
+	f.BoolVar(&cfg.OwnStreams, "own-streams", false, "clients that share a connection do not share their streams to the master")
 	f.IntVar(&cfg.Stragglers, "stragglers", 32, "slow clients, and as many dead ones, that join for a last phase; 0: none")
 	f.DurationVar(&cfg.Pause, "pause", 10*time.Second, "between the operations of one client, in the phase at a pace")
 	f.DurationVar(&cfg.For, "for", 20*time.Second, "length of each phase of work")

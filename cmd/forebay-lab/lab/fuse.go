@@ -34,6 +34,9 @@ and the daemons of what is measured. The machine must let this process mount.`,
 			if cfg.Runs < 1 || cfg.Files < 1 {
 				return fmt.Errorf("fuse: %d runs of %d files measure nothing: want at least 1 of each", cfg.Runs, cfg.Files)
 			}
+			if cfg.KiB < 1 || cfg.KiB > 1024 {
+				return fmt.Errorf("fuse: files of %d KiB: want 1 to 1024", cfg.KiB)
+			}
 			if cfg.Names < 1 || cfg.Entries < 0 || !slices.Contains([]int{1, 3, 5}, cfg.Masters) {
 				return fmt.Errorf("fuse: %d names, %d entries, %d masters: want at least 1, at least 0, and 1, 3 or 5", cfg.Names, cfg.Entries, cfg.Masters)
 			}
@@ -61,7 +64,9 @@ and the daemons of what is measured. The machine must let this process mount.`,
 	binaryFlag(cmd, &cfg.Binary)
 	cmd.Flags().StringVar(&out, "out", "", "folder to write the manifest, raw data and table into (default: print only)")
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "counted runs of each measurement, after one to warm up")
-	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "files of 100 KiB in the data set")
+	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "small files in the data set")
+	cmd.Flags().IntVar(&cfg.KiB, "kib", 100, "size of each: a warm data set is in the machine's memory up to three times")
+	cmd.Flags().BoolVar(&cfg.Small, "small", false, "measure nothing but reads and statuses of the small files")
 	cmd.Flags().StringArrayVar(&peers, "peer", nil, "measure `NAME=PATH` as well: a mounted folder, which gets a copy of the data set")
 	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil, "count the CPU time of a process for a peer: `NAME=PID`, once for each of its daemons")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "of the cluster")

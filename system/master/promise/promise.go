@@ -100,6 +100,9 @@ func (t *Table) Busy() bool { return t.busy.Load() != 0 || t.waits.Load() != 0 }
 // Recalling tells whether replies may have to wait. It is asked for each.
 func (t *Table) Recalling() bool { return t.waits.Load() != 0 }
 
+// Crowded tells whether the room that is left is for statuses that somebody wants.
+func (t *Table) Crowded() bool { return t.busy.Load() > maxInAll/2 }
+
 // Len is how many promises and watches there are.
 func (t *Table) Len() (promises, watches int) {
 	t.mu.Lock()
@@ -113,11 +116,12 @@ func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	w := t.watches[watch]
-	if w == nil || w.closed || w.flush != 0 || t.promises+len(way) > maxInAll {
+	if w == nil || w.closed || w.flush != 0 {
 		return false
 	}
 	// To begin anew at once would leave nothing to who reads a few more files than fit, again and again.
-	if len(w.held)+len(way) > maxOfWatch && slices.ContainsFunc(way, func(at Place) bool { return w.held[at] == nil }) {
+	full := len(w.held)+len(way) > maxOfWatch || t.promises+len(way) > maxInAll
+	if full && slices.ContainsFunc(way, func(at Place) bool { return w.held[at] == nil }) {
 		if w.refused++; w.refused >= maxRefused {
 			w.flushLocked()
 		}
@@ -211,11 +215,20 @@ func (t *Table) changedLocked(changes []Change) {
 // standLocked has each of the places wait for r.
 func (t *Table) standLocked(r *recall, changes []Change) {
 	for i := range changes {
-		if at := changes[i].Place; !slices.Contains(t.recalled[at], r) {
+		if at := changes[i].Place; !t.standsLocked(r, at) {
 			t.recalled[at] = append(t.recalled[at], r)
 			r.places = append(r.places, at)
 		}
 	}
+}
+
+// standsLocked tells whether a place waits for r. Each of them lists the other; one list is long when a directory that all clients know changes, the
+// other when a tree is removed.
+func (t *Table) standsLocked(r *recall, at Place) bool {
+	if len(r.places) < len(t.recalled[at]) {
+		return slices.Contains(r.places, at)
+	}
+	return slices.Contains(t.recalled[at], r)
 }
 
 // ChangedAll breaks every promise: what all statuses rest on has changed, as the mount table.
@@ -282,7 +295,7 @@ var errEnded = dfs.Errorf(dfs.NotLeader, "watch", "", "this master no longer lea
 // At gives the recalls under way of these places, and of all names in the directory below; 0: of none.
 func (t *Table) At(places []Place, below dfs.InodeID) Recalls {
 	return t.find(func(r *recall) bool {
-		return r.all || slices.ContainsFunc(places, func(at Place) bool { return slices.Contains(t.recalled[at], r) }) ||
+		return r.all || slices.ContainsFunc(places, func(at Place) bool { return t.standsLocked(r, at) }) ||
 			below != 0 && slices.ContainsFunc(r.places, func(at Place) bool { return at.Parent == below })
 	})
 }
@@ -323,6 +336,6 @@ func (t *Table) End() {
 	for _, w := range t.inOrderLocked() {
 		w.recalls = nil
 		w.closed = true
-		w.wake.Set()
+		w.wakeLocked()
 	}
 }

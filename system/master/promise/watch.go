@@ -33,6 +33,7 @@ type Watch struct {
 	open    *recall    // of out
 	recalls []*recall  // not acknowledged, in order
 	wake    host.Event // set when there is something to send
+	news    func()     // called when wake is set; nil: somebody waits for that
 }
 
 // Open begins a watch, and ends the session's one before: the client has given that up. Close it.
@@ -52,7 +53,7 @@ func (t *Table) Open(session dfs.SessionID) *Watch {
 	}
 	t.sessions[session] = append(t.sessions[session], w)
 	w.out.Watch, w.out.LeaseNs = w.ID, int64(t.lease)
-	w.wake.Set()
+	w.wakeLocked()
 	return w
 }
 
@@ -90,6 +91,23 @@ func (w *Watch) Next(ctx context.Context) (*proto.WatchResponse, error) {
 	}
 }
 
+// OnNews has news called whenever Next would return at once, and not again until it has: for who serves many watches by one task. It is called under the
+// table's lock.
+func (w *Watch) OnNews(news func()) {
+	w.t.mu.Lock()
+	defer w.t.mu.Unlock()
+	if w.news = news; w.wake.IsSet() {
+		news()
+	}
+}
+
+func (w *Watch) wakeLocked() {
+	if w.news != nil && !w.wake.IsSet() {
+		w.news()
+	}
+	w.wake.Set()
+}
+
 // Tell has a session's client look at its locks of a file. It rests on nobody's promise, and nobody waits for it: who wants a lock asks again. Beyond
 // maxBacklog, and without a watch, the word is lost for that reason.
 func (t *Table) Tell(session dfs.SessionID, locks dfs.InodeID) {
@@ -104,7 +122,7 @@ func (t *Table) Tell(session dfs.SessionID, locks dfs.InodeID) {
 		return
 	}
 	w.out.Locks = append(w.out.Locks, uint64(locks))
-	w.wake.Set()
+	w.wakeLocked()
 }
 
 // tellLocked has the client forget a path. It returns the recall to wait for; nil: the client has no lease.
@@ -130,7 +148,7 @@ func (w *Watch) numberLocked() {
 		w.number++
 		w.out.Number = w.number
 	}
-	w.wake.Set()
+	w.wakeLocked()
 }
 
 // flushLocked has the client forget everything. Its promises hold until it has: a change that comes before is recalled like any other.
@@ -185,7 +203,7 @@ func (w *Watch) grantLocked() {
 	}
 	w.out.Pong, w.owed = w.owed, 0
 	w.leases++
-	w.wake.Set()
+	w.wakeLocked()
 	w.t.h.Go("promise-lease", func() {
 		_ = w.t.h.Sleep(context.Background(), w.t.lease) // it ends with the node alone
 		w.lapse()
@@ -203,7 +221,7 @@ func (w *Watch) lapse() {
 	if len(w.recalls) > 0 && !w.closed {
 		w.closed = true
 		w.t.count.Lapsed.Add(1)
-		w.wake.Set()
+		w.wakeLocked()
 	}
 	if w.closed {
 		w.removeLocked()
@@ -220,7 +238,7 @@ func (w *Watch) Close() {
 // closeLocked ends a watch. Its promises stay until the last lease has run out, since the client goes by them for so long.
 func (w *Watch) closeLocked() {
 	w.closed = true
-	w.wake.Set()
+	w.wakeLocked()
 	if w.leases == 0 {
 		w.removeLocked()
 	}

@@ -81,7 +81,9 @@ func (s *Server) local(q *proto.LocalRequest) (*proto.LocalResponse, error) {
 	}
 	// How much will be read is not known: a page counts, which is all of a small file. Large ones had better stay on one tier, to be lent.
 	s.c.Fetcher.Used(ref, dfs.ReadType(q.ReadType), q.Offset, min(part.Length, dfs.PageSizeBytes))
-	s.notes.Add(s.h.Now(), q.File) // reads past this worker are not seen; clients ask again now and then
+	if !q.Guess {
+		s.notes.Add(s.h.Now(), q.File) // reads past this worker are not seen; clients ask again now and then
+	}
 	told := &proto.LocalResponse{Path: part.Path, Offset: part.Offset, Length: part.Length, ChunkBytes: blockstore.ChunkBytes, Sums: part.Sums}
 	if s.c.Tickets != nil {
 		told.Ticket = s.c.Tickets.For(part.Path)
