@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -22,6 +23,32 @@ const (
 	coldLarge    = "read 1 GiB, cold"
 	hugeListing  = "list a huge directory"
 )
+
+// uncachedRuns has the servers take turns.
+func (b *bench) uncachedRuns(ctx context.Context, servers []server) error {
+	for run := 1; run <= b.cfg.Runs; run++ {
+		for _, s := range servers {
+			if s.once && run != 1 {
+				continue
+			}
+			if err := b.uncached(ctx, s, run); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// coldRun is the one run of each server.
+func (b *bench) coldRun(ctx context.Context, servers []server) error {
+	b.cfg.Rec.Note("cold reads have one run")
+	for _, s := range servers {
+		if err := b.cold(ctx, s, 1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // uncached asks for statuses that neither the kernel nor the daemon has seen. The local disk and peers have no such row: only
 // dropping the caches of the whole machine would make them forget.
@@ -122,7 +149,8 @@ func (b *bench) listings(ctx context.Context, servers []server) error {
 	); err != nil {
 		return err
 	}
-	for _, s := range servers {
+	b.cfg.Rec.Note("the huge listing has one run")
+	for _, s := range append(slices.Clone(servers), dataset) {
 		if err := b.anew(ctx, s, b.listHuge); err != nil {
 			return err
 		}

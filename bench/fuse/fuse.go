@@ -48,7 +48,7 @@ type Config struct {
 	Runs     int      // at least 1, after one to warm up
 	Files    int      // small ones
 	KiB      int      // of each; 0: 100
-	Small    bool     // nothing but reads and statuses of those is measured
+	Only     []Part   // that are measured; empty: all
 	Masters  int      // 3 for a replicated journal
 	Names    int      // files of each storm
 	Entries  int      // of the huge directory; 0: none
@@ -57,6 +57,25 @@ type Config struct {
 	Peers    []Target
 	Rec      *record.Recorder
 }
+
+// Part is some measurements that can be had without the others.
+type Part string
+
+// The parts.
+const (
+	Small    Part = "small"    // reads of the small files: evicted, warm, and a first epoch
+	Large    Part = "large"    // reads of the large file
+	Statuses Part = "statuses" // stat, also uncached, and a listing with attributes
+	Names    Part = "names"    // storms of creates, renames and removals
+	Cold     Part = "cold"     // reads of what the under store alone has
+	Writes   Part = "writes"
+	Listing  Part = "listing" // of the huge directory
+)
+
+// Parts has all of them.
+var Parts = []Part{Small, Large, Statuses, Names, Cold, Writes, Listing}
+
+func (cfg Config) has(p Part) bool { return len(cfg.Only) == 0 || slices.Contains(cfg.Only, p) }
 
 // Target is a file system to measure: a folder in which others and this process may make files.
 type Target struct {
@@ -156,6 +175,9 @@ func (b *bench) rounds(ctx context.Context, servers []server) error {
 				return fmt.Errorf("%s: %w", t.Name, err)
 			}
 		}
+		if !b.cfg.has(Small) {
+			continue
+		}
 		if err := b.firstEpochs(ctx, run); err != nil {
 			return err
 		}
@@ -166,29 +188,18 @@ func (b *bench) rounds(ctx context.Context, servers []server) error {
 // onNewMounts comes last, since it empties the worker. There is nothing to warm up for it.
 func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 	servers := append([]server{general}, others...)
-	for run := 1; run <= b.cfg.Runs; run++ {
-		for _, s := range servers {
-			if s.once && run != 1 {
-				continue
-			}
-			if err := b.uncached(ctx, s, run); err != nil {
-				return err
-			}
+	for _, p := range []struct {
+		part Part
+		do   func(context.Context, []server) error
+	}{{Statuses, b.uncachedRuns}, {Cold, b.coldRun}, {Writes, b.writes}, {Listing, b.listings}} {
+		if !b.cfg.has(p.part) {
+			continue
 		}
-	}
-	if b.cfg.Small {
-		return nil
-	}
-	if err := b.writes(ctx, servers); err != nil {
-		return err
-	}
-	b.cfg.Rec.Note("cold reads and the huge listing have one run")
-	for _, s := range servers {
-		if err := b.cold(ctx, s, 1); err != nil {
+		if err := p.do(ctx, servers); err != nil {
 			return err
 		}
 	}
-	return b.listings(ctx, append(servers, dataset))
+	return nil
 }
 
 // firstEpochs lists the small files and reads them in an order drawn by lot, as a training job does on a machine where the mount is new and the worker holds
@@ -268,20 +279,18 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 	// known is for how long the kernel believes what a mount has told it of a file.
 	const known = 1100 * time.Millisecond
 	steps := []struct {
+		part Part
 		name string
 		work work
 	}{
-		{"read 100 KiB files, evicted", func() (int64, int64, error) { return b.readSmall(small) }},
-		{"read 100 KiB files, warm", func() (int64, int64, error) { return b.readSmall(small) }},
-		{later, func() (int64, int64, error) { return b.readSmall(small) }},
-		{"read 1 GiB, evicted", func() (int64, int64, error) { return b.readLarge(large) }},
-		{"read 1 GiB, warm", func() (int64, int64, error) { return b.readLarge(large) }},
-		{"read 4 KiB at random, warm", func() (int64, int64, error) { return b.readRandom(large) }},
-		{"stat", func() (int64, int64, error) { return b.stat(small) }},
-		{"list with attributes", func() (int64, int64, error) { return b.list(small) }},
-	}
-	if b.cfg.Small {
-		steps = steps[:3]
+		{Small, "read 100 KiB files, evicted", func() (int64, int64, error) { return b.readSmall(small) }},
+		{Small, "read 100 KiB files, warm", func() (int64, int64, error) { return b.readSmall(small) }},
+		{Small, later, func() (int64, int64, error) { return b.readSmall(small) }},
+		{Large, "read 1 GiB, evicted", func() (int64, int64, error) { return b.readLarge(large) }},
+		{Large, "read 1 GiB, warm", func() (int64, int64, error) { return b.readLarge(large) }},
+		{Large, "read 4 KiB at random, warm", func() (int64, int64, error) { return b.readRandom(large) }},
+		{Statuses, "stat", func() (int64, int64, error) { return b.stat(small) }},
+		{Statuses, "list with attributes", func() (int64, int64, error) { return b.list(small) }},
 	}
 	if err := b.evict(small, large); err != nil {
 		return err
@@ -289,6 +298,9 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 	for _, s := range steps {
 		if err := ctx.Err(); err != nil {
 			return err
+		}
+		if !b.cfg.has(s.part) {
+			continue
 		}
 		if s.name == later {
 			time.Sleep(known)
@@ -302,7 +314,7 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 			return err
 		}
 	}
-	if t.ReadOnly || b.cfg.Small {
+	if t.ReadOnly || !b.cfg.has(Names) {
 		return nil
 	}
 	if err := b.names(ctx, t, run, 1, ""); err != nil {

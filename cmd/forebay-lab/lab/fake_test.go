@@ -88,7 +88,7 @@ func TestCrashTellsItsSeed(t *testing.T) {
 func TestNothingIsNoSuccess(t *testing.T) {
 	for _, args := range [][]string{
 		{"crash", "--kills", "0"}, {"crash", "--kills", "-3"}, {"bench", "--runs", "0"}, {"bench", "--runs", "-1"}, {"bench", "--files", "0"},
-		{"bench", "--files", "-5"}, {"bench", "--only", "lookups", "--files", "100"}, {"bench", "--only", "lookups,"},
+		{"bench", "--files", "-5"}, {"bench", "--only", "lookups", "--files", "100"}, {"bench", "--only", "lookups,"}, {"fuse", "--only", "small,nothing"},
 	} {
 		dir := temporary(t)
 		out, errs, err := separate(t.Context(), append(args, "--forebay", filepath.Join(dir, "none"))...)

@@ -20,7 +20,7 @@ import (
 func fuseCommand() *cobra.Command {
 	cfg := fuse.Config{}
 	var out string
-	var peers, pids []string
+	var peers, pids, only []string
 	cmd := &cobra.Command{
 		Use:   "fuse",
 		Short: "measure the mount beside the local disk and other file systems",
@@ -28,7 +28,8 @@ func fuseCommand() *cobra.Command {
 the local disk, go-fuse's loopback, rclone, and in any other mounted folder. Compare the CPU time of an operation: it is summed over this process
 and the daemons of what is measured. The machine must let this process mount.`,
 		Example: `  forebay-lab fuse --rclone .bin/rclone --out results
-  forebay-lab fuse --files 20000 --entries 1000000 --peer other=/mnt/other --peer-pid other=4711`,
+  forebay-lab fuse --files 20000 --entries 1000000 --peer other=/mnt/other --peer-pid other=4711
+  forebay-lab fuse --files 200000 --kib 16 --only small,statuses`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Runs < 1 || cfg.Files < 1 {
@@ -39,6 +40,11 @@ and the daemons of what is measured. The machine must let this process mount.`,
 			}
 			if cfg.Names < 1 || cfg.Entries < 0 || !slices.Contains([]int{1, 3, 5}, cfg.Masters) {
 				return fmt.Errorf("fuse: %d names, %d entries, %d masters: want at least 1, at least 0, and 1, 3 or 5", cfg.Names, cfg.Entries, cfg.Masters)
+			}
+			for _, part := range only {
+				if cfg.Only = append(cfg.Only, fuse.Part(part)); !slices.Contains(fuse.Parts, fuse.Part(part)) {
+					return fmt.Errorf("fuse: --only %q: want some of %v", part, fuse.Parts)
+				}
 			}
 			self, err := os.Executable()
 			if err != nil {
@@ -66,7 +72,7 @@ and the daemons of what is measured. The machine must let this process mount.`,
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "counted runs of each measurement, after one to warm up")
 	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "small files in the data set")
 	cmd.Flags().IntVar(&cfg.KiB, "kib", 100, "size of each: a warm data set is in the machine's memory up to three times")
-	cmd.Flags().BoolVar(&cfg.Small, "small", false, "measure nothing but reads and statuses of the small files")
+	cmd.Flags().StringSliceVar(&only, "only", nil, fmt.Sprintf("measure these `parts` alone, of %v", fuse.Parts))
 	cmd.Flags().StringArrayVar(&peers, "peer", nil, "measure `NAME=PATH` as well: a mounted folder, which gets a copy of the data set")
 	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil, "count the CPU time of a process for a peer: `NAME=PID`, once for each of its daemons")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "of the cluster")
