@@ -33,6 +33,9 @@ func (l *leadership) free(ctx context.Context, r namespace.Request, p dfs.Path, 
 		if n.IsDir() || n.Persist != dfs.Persisted || n.Pinned && !op.Force {
 			return nil
 		}
+		if err := l.awaitHolders(ctx, n); err != nil {
+			return dfs.Errorf(dfs.KindOf(err), "free", string(p), "workers are still dropping the first %d files: repeat it, or have a job free the tree", count)
+		}
 		count++
 		l.dropCopies(n)
 		return nil

@@ -23,9 +23,14 @@ func (l *leadership) setAttribute(ctx context.Context, r namespace.Request, p df
 	if op.Recursive {
 		below := r
 		below.Sequence, below.Session = 0, 0
-		err := l.walk(ctx, p, func(at dfs.Path, _ walked) error {
+		err := l.walk(ctx, p, func(at dfs.Path, n walked) error {
 			if at == p {
 				return nil
+			}
+			if op.Pinned != nil && !n.IsDir() {
+				if err := l.awaitHolders(ctx, n); err != nil {
+					return dfs.Wrap(err, "wait for workers to pin or unpin", string(at))
+				}
 			}
 			_, err := l.setOne(ctx, below, at, op)
 			if dfs.IsKind(err, dfs.NotFound) {

@@ -1,6 +1,7 @@
 package master
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -54,12 +55,30 @@ func (l *leadership) every(name string, interval time.Duration, f func()) {
 // collectGarbage empties removed directories until none are left, in steps that let mutations in between. An error
 // ends the round: the next one goes on, or the leadership is over.
 func (l *leadership) collectGarbage() {
-	for l.ctx.Err() == nil {
+	for l.await(l.ctx, l.m.workers.AnyBehind) == nil {
 		n, err := l.e.CollectGarbage(l.ctx, pathSmallGarbage.Bound(l.m.h, garbageStep, 1), l.forget)
 		if err != nil || n == 0 {
 			return
 		}
 	}
+}
+
+// behindPause is between two looks at workers that have much to hear.
+const behindPause = 20 * time.Millisecond
+
+// await returns when workers are not behind, or with ctx's error.
+func (l *leadership) await(ctx context.Context, behind func() bool) error {
+	for ctx.Err() == nil && behind() {
+		_ = l.m.h.Sleep(ctx, behindPause) // its error is ctx's
+	}
+	return ctx.Err()
+}
+
+// awaitHolders is await for those who hold a file.
+func (l *leadership) awaitHolders(ctx context.Context, n *inodestore.Inode) error {
+	return l.await(ctx, func() bool {
+		return slices.ContainsFunc(l.m.blocks.Holders(fileOf(n, n.Version), blocksOf(n)), l.m.workers.Behind)
+	})
 }
 
 // forget tells the workers that hold a removed file to drop it.

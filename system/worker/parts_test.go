@@ -386,6 +386,7 @@ func TestUntilNext(t *testing.T) {
 		{pending{patience: time.Hour}, maxPatience},
 		{pending{patience: 3 * time.Second, added: news}, time.Second},
 		{pending{patience: 3 * time.Second, removed: news}, time.Second},
+		{pending{patience: 3 * time.Second, added: news, hurry: true}, 0},
 	} {
 		if got := w.untilNext(&test.unsent); got != test.want {
 			t.Errorf("%+v: %v, want %v", test.unsent, got, test.want)

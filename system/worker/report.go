@@ -25,6 +25,7 @@ const (
 	maxResults       = 1000 // persist results in one heartbeat
 	maxPendingResult = 10_000
 	maxAccessed      = 4096 // files that were read, in one heartbeat
+	manyCommands     = 2000 // in one answer: as many as masters put into one
 )
 
 // Inventory is what a worker tells the masters that it holds. Its Store is one; the methods are told there. Another one may
@@ -45,6 +46,7 @@ type pending struct {
 	heard          uint64        // the last answer in this lease whose commands were taken
 	closed         bool          // no write came in after what was taken
 	more           bool          // there are files left that were read
+	hurry          bool          // the master seems to have more commands
 }
 
 // maxPatience bounds what a master may ask for between two heartbeats.
@@ -78,6 +80,9 @@ func (w *Worker) reportLoop() {
 
 // untilNext is how long the next heartbeat may wait.
 func (w *Worker) untilNext(unsent *pending) time.Duration {
+	if unsent.hurry { // the queue of commands sets the pace
+		return 0
+	}
 	if len(unsent.added) > 0 || len(unsent.removed) > 0 || unsent.more {
 		return w.c.HeartbeatInterval
 	}
@@ -194,6 +199,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 	*unsent = pending{added: restAdded, removed: restRemoved, patience: time.Duration(response.NextNs), heard: response.Answer, closed: unsent.closed}
 	// A leader that took none of them has more than it can do: it need not hear of them sooner.
 	unsent.more = w.data.Accessed().Taken(int(response.AccessesTaken), request.AccessesLost) && response.AccessesTaken > 0
+	unsent.hurry = len(response.Commands) >= manyCommands
 	w.obey(w.ctx, response.Commands)
 	return lease, nil
 }

@@ -70,6 +70,29 @@ func (r *Registry) Tell(id dfs.WorkerID, c *proto.WorkerCommand) {
 	w.commands = append(w.commands, c)
 }
 
+// Behind tells whether a worker has half of maxCommands to hear. Who has commands for the files of a whole tree waits then: a registration
+// makes up for what must not be lost, and not for copies that were to go or to be pinned.
+func (r *Registry) Behind(id dfs.WorkerID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.workers[id].behind()
+}
+
+// AnyBehind is Behind for who does not know yet whom it will tell.
+func (r *Registry) AnyBehind() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.workers {
+		if w.behind() {
+			return true
+		}
+	}
+	return false
+}
+
+// behind is false of nil, and of one that is lost: nobody waits for it.
+func (w *worker) behind() bool { return w != nil && w.live && len(w.commands) >= maxCommands/2 }
+
 // maxAdvice is how many commands may wait for a worker that is still given advice: half of an answer.
 const maxAdvice = commandsPerHeartbeat / 2
 
