@@ -139,7 +139,9 @@ func (s *statuses) unknown(who *rpc.Caller, dir dfs.Path, entries []*pb.FileStat
 func (s *statuses) askTogether(ctx context.Context, c *Client, questions []*asking) (promised bool) {
 	batch := &pb.OperationBatch{Identity: c.reads.Identity, TimeoutNs: int64(s.c.cfg.Timeout)}
 	for _, q := range questions {
-		batch.Operations = append(batch.Operations, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Path: string(q.path), Watch: q.watch, Ahead: true}}})
+		get := q.question()
+		get.Ahead = true
+		batch.Operations = append(batch.Operations, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}})
 	}
 	var answer *pb.ResultBatch
 	m, err := s.c.leader()

@@ -74,6 +74,7 @@ type asking struct {
 	path   dfs.Path
 	watch  uint64
 	asked  time.Time
+	leased bool // then
 	broken bool // the answer may be old when it comes
 	again  bool // the path is kept, but not for use now: most often the lease is missing, which asking ahead would not help
 }
@@ -92,8 +93,7 @@ func (s *statuses) stat(ctx context.Context, c *Client, path dfs.Path) (*dfs.Fil
 		return kept, nil
 	}
 	s.c.stats.statusesAsked.Add(1)
-	get := &pb.GetStatus{Path: string(path), Watch: a.watch}
-	result, err := c.read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}}, shared)
+	result, err := c.read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: a.question()}}, shared)
 	var status *dfs.FileStatus
 	if err == nil {
 		status, err = statusOf(result, "stat", path)
@@ -129,14 +129,24 @@ func (s *statuses) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *askin
 
 // askLocked begins a question; answered must follow.
 func (s *statuses) askLocked(who *rpc.Caller, path dfs.Path, now time.Time) *asking {
-	a := &asking{who: who, path: path, watch: s.id, asked: now, again: s.known[path] != nil}
+	a := &asking{who: who, path: path, watch: s.id, asked: now, leased: s.leasedLocked(now), again: s.known[path] != nil}
 	s.asking = append(s.asking, a)
 	return a
 }
 
+// question is what the leader is sent.
+func (a *asking) question() *pb.GetStatus {
+	return &pb.GetStatus{Path: string(a.path), Watch: a.watch, Leased: a.leased}
+}
+
+// leasedLocked tells whether there is a lease. So long no other leader than the watch's answers anybody.
+func (s *statuses) leasedLocked(now time.Time) bool {
+	return s.round-s.lease.round < roundsInLease && s.lease.holds(now)
+}
+
 // viewLocked is what may be used now (INV-1); nil: nothing.
 func (s *statuses) viewLocked(who *rpc.Caller, path dfs.Path, now time.Time) *view {
-	if k := s.known[path]; k != nil && s.round-s.lease.round < roundsInLease && s.lease.holds(now) {
+	if k := s.known[path]; k != nil && s.leasedLocked(now) {
 		for i := range k.views {
 			if v := &k.views[i]; v.who == who && v.span.holds(now) {
 				return v

@@ -22,6 +22,7 @@ type promiser struct {
 	h        host.Host
 	length   int64
 	asked    int
+	leased   bool // the last question said so
 	promised time.Duration
 	late     host.Event // answers wait for it; nil: they do not
 	silent   bool       // pings are not answered
@@ -37,7 +38,7 @@ type promiser struct {
 
 func (p *promiser) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 	get := b.Operations[0].GetGetStatus()
-	p.asked++
+	p.asked, p.leased = p.asked+1, get.Leased
 	r := &pb.Result{Status: &pb.FileStatus{Id: 7, Path: get.Path, Length: p.length, Completed: true, Xattr: maps.Clone(p.xattr)}}
 	if p.fails != dfs.Unknown {
 		return answer(nil, dfs.Errorf(p.fails, "status", get.Path, "scripted"))
@@ -411,4 +412,27 @@ func TestOnRecall(t *testing.T) {
 			t.Errorf("heard %q", heard)
 		}
 	})
+}
+
+// TestLeaseIsTold: a question spares the leader its proof only while the lease holds, by rounds and by the clock.
+func TestLeaseIsTold(t *testing.T) {
+	var s *stopped
+	for what, c := range map[string]struct {
+		change func(host.Host, *promiser)
+		leased bool
+	}{
+		"it holds": {func(host.Host, *promiser) {}, true},
+		"silent": {func(h host.Host, p *promiser) {
+			p.silent = true
+			_ = h.Sleep(context.Background(), 950*time.Millisecond)
+		}, false},
+		"stopped": {func(host.Host, *promiser) { s.ahead = 900 * time.Millisecond }, false},
+	} {
+		keeping(t, func(h host.Host) host.Host { s = &stopped{Host: h}; return s }, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+			c.change(h, p)
+			if length("/f"); p.leased != c.leased {
+				t.Errorf("%s: the question says %v", what, p.leased)
+			}
+		})
+	}
 }

@@ -223,7 +223,12 @@ func (x *execution) answerReads(ops []*proto.Operation) {
 	if len(x.reads) == 0 {
 		return
 	}
-	if err := x.l.reads.Await(x.ctx, x.consistency); err != nil {
+	proof := x.consistency
+	if x.leased(ops) {
+		stateLeasedRead.Reached(x.l.m.h)
+		proof = proto.Consistency_STALE
+	}
+	if err := x.l.reads.Await(x.ctx, proof); err != nil {
 		for _, i := range x.reads {
 			x.fail(i, err)
 		}
@@ -262,6 +267,23 @@ func (x *execution) answerReads(ops []*proto.Operation) {
 		}
 		x.spawn(i, "metadata-sync", task)
 	}
+}
+
+var stateLeasedRead = host.NewState("a read rests on its client's lease")
+
+// leased tells whether all reads were asked for under a lease that this leadership gave. That is their proof: at that moment no later leader had
+// answered anybody (former), so whatever anybody had seen is in the applied state here. It is the client's clocks that say so, and only they
+// can: here a lease is counted for longer, and not while the process stands still.
+func (x *execution) leased(ops []*proto.Operation) bool {
+	checked := uint64(0)
+	for _, i := range x.reads {
+		get := ops[i].GetGetStatus()
+		if !get.GetLeased() || get.Watch == 0 || get.Watch != checked && !x.l.promises.Leased(get.Watch) {
+			return false
+		}
+		checked = get.Watch
+	}
+	return true
 }
 
 // recalled is a read whose answer has to wait until others do not know better.

@@ -1132,6 +1132,7 @@ type GetStatus struct {
 	Watch         uint64                 `protobuf:"varint,5,opt,name=watch,proto3" json:"watch,omitempty"`   // not 0: promise to tell this watch when the answer changes
 	Access        bool                   `protobuf:"varint,6,opt,name=access,proto3" json:"access,omitempty"` // fill access_time
 	Ahead         bool                   `protobuf:"varint,7,opt,name=ahead,proto3" json:"ahead,omitempty"`   // nobody wants it yet: where the under store would have to be asked, or promises are scarce, the result is empty
+	Leased        bool                   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"` // watch had a lease when the caller asked: its leader need not prove that it leads
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1211,6 +1212,13 @@ func (x *GetStatus) GetAccess() bool {
 func (x *GetStatus) GetAhead() bool {
 	if x != nil {
 		return x.Ahead
+	}
+	return false
+}
+
+func (x *GetStatus) GetLeased() bool {
+	if x != nil {
+		return x.Leased
 	}
 	return false
 }
@@ -3296,7 +3304,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\vpromised_ns\x18\r \x01(\x03R\n" +
 	"promisedNs\x12*\n" +
 	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
-	"\bposition\x18\x0f \x01(\x04R\bposition\"\xcb\x01\n" +
+	"\bposition\x18\x0f \x01(\x04R\bposition\"\xe3\x01\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -3304,7 +3312,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\rsync_override\x18\x04 \x01(\bR\fsyncOverride\x12\x14\n" +
 	"\x05watch\x18\x05 \x01(\x04R\x05watch\x12\x16\n" +
 	"\x06access\x18\x06 \x01(\bR\x06access\x12\x14\n" +
-	"\x05ahead\x18\a \x01(\bR\x05ahead\"\xd7\x01\n" +
+	"\x05ahead\x18\a \x01(\bR\x05ahead\x12\x16\n" +
+	"\x06leased\x18\b \x01(\bR\x06leased\"\xd7\x01\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +

@@ -1306,6 +1306,16 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Leased {
+		i--
+		if m.Leased {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x40
+	}
 	if m.Ahead {
 		i--
 		if m.Ahead {
@@ -3819,6 +3829,9 @@ func (m *GetStatus) SizeVT() (n int) {
 		n += 2
 	}
 	if m.Ahead {
+		n += 2
+	}
+	if m.Leased {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -7267,6 +7280,26 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Ahead = bool(v != 0)
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Leased", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Leased = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -64,6 +64,14 @@ func (t *Table) Watched(session dfs.SessionID) bool {
 	return len(t.sessions[session]) > 0
 }
 
+// Leased tells whether a watch is one of this leadership's, and has a lease.
+func (t *Table) Leased(watch uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	w := t.watches[watch]
+	return w != nil && !w.closed && w.leases > 0
+}
+
 // Next is the next response to send, once there is one. NotLeader: the leadership is over; DeadlineExceeded: the watch is, since the client did not
 // acknowledge in time, or has closed it.
 // Everything that came up since the last response goes into one, so that a slow client has one to read and not thousands.
