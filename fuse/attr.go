@@ -46,7 +46,7 @@ func (f *fileSystem) fill(n *node, s *dfs.FileStatus, out *fuse.Attr) {
 // of the namespace: the way there from the link is right in every mount that has both.
 func linkText(s *dfs.FileStatus) string {
 	target := s.Symlink()
-	if _, ours := s.Xattr[dfs.MovedXattr]; !ours {
+	if !s.Moved() {
 		return unspelled(target)
 	}
 	way, err := filepath.Rel(string(s.Path.Parent()), target)

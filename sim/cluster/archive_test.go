@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -99,6 +100,14 @@ func TestArchiveWhileRead(t *testing.T) {
 			}
 		}
 		return nil
+	})
+	b.step("look for copies that were made twice", func(ctx context.Context) error {
+		return b.k.WalkDir(ctx, "/cold/archive", func(p dfs.Path, _ *dfs.FileStatus, err error) error {
+			if strings.Contains(p.Name(), "~") {
+				t.Errorf("%s was made", p)
+			}
+			return err
+		})
 	})
 	if moved != files || reads < 100 {
 		t.Errorf("%d of %d files have moved at %v, and there were %d reads", moved, files, b.w.Sched.Elapsed(), reads)

@@ -1,14 +1,17 @@
 package cluster
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/sim/store/content"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
@@ -27,7 +30,24 @@ var jobCases = []struct {
 	check  func(ctx context.Context, b *bed, i int, source dfs.Path) error
 }{
 	{spec: &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, Replicas: 2}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
-		return nil // that a second run finds nothing to do shows it
+		return b.twice(ctx, p)
+	}},
+	{name: "repairing check", spec: &proto.JobSpec{Kind: job.Consistency, Paths: []string{"/data"}, Repair: true, Data: true}, before: func(b *bed) {
+		b.ended(b.submitted(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}))
+		for i := checkEvery; i < jobFiles; i += checkEvery {
+			if err := b.c.Store.Put(jobData.Path(i), content.Of("/x", 1), 7); err != nil {
+				b.t.Fatal(err)
+			}
+		}
+	}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
+		s, err := b.k.Stat(ctx, p, client.WithoutSync())
+		if err == nil && (s.Length == 7) != (i > 0 && i%checkEvery == 0) {
+			return fmt.Errorf("%s has %d bytes", p, s.Length)
+		}
+		return err
+	}},
+	{name: "verified copy", spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy", Verify: true}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
+		return b.same(ctx, i, "/cold/copy"+p[len("/data"):])
 	}},
 	{spec: &proto.JobSpec{Kind: job.Consistency, Paths: []string{"/data"}, Data: true}, check: func(context.Context, *bed, int, dfs.Path) error {
 		return nil // it ends well because nothing is wrong
@@ -45,21 +65,7 @@ var jobCases = []struct {
 		return b.same(ctx, i, "/cold/moved"+p[len("/data"):])
 	}},
 	{spec: &proto.JobSpec{Kind: job.Replicate, Paths: []string{"/data"}, Replicas: 2}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
-		blocks, err := b.k.Locate(ctx, p)
-		if err != nil || len(blocks[0].Workers) >= 2 {
-			return err
-		}
-		// Caches are not synced: the worker that died may have lost what it had fetched. No other copy may be missing.
-		s, err := b.k.Stat(ctx, p)
-		if err != nil {
-			return err
-		}
-		died := b.c.Worker(1).Store()
-		had := died.Blocks()
-		if _, err = b.k.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.Blocks()-had != 2 {
-			return fmt.Errorf("%s is only on %v", p, blocks[0].Workers)
-		}
-		return err
+		return b.twice(ctx, p)
 	}},
 	{spec: &proto.JobSpec{Kind: job.Free, Paths: []string{"/data"}}, brief: true, before: func(b *bed) {
 		// Written and not loaded, since only that is sure to outlive a worker's crash.
@@ -98,7 +104,26 @@ var jobCases = []struct {
 	}},
 }
 
-// checkEvery says of how many files one is checked.
+// twice wants a file on two workers.
+func (b *bed) twice(ctx context.Context, p dfs.Path) error {
+	blocks, err := b.k.Locate(ctx, p)
+	if err != nil || len(blocks[0].Workers) >= 2 {
+		return err
+	}
+	// Caches are not synced: the worker that died may have lost what it had fetched. No other copy may be missing.
+	s, err := b.k.Stat(ctx, p)
+	if err != nil {
+		return err
+	}
+	died := b.c.Worker(1).Store()
+	had := died.Blocks()
+	if _, err = b.k.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.Blocks()-had != 2 {
+		return fmt.Errorf("%s is only on %v", p, blocks[0].Workers)
+	}
+	return err
+}
+
+// checkEvery says of how many files one is prepared in some way.
 const checkEvery = 37
 
 // extraneous lies in the target of a sync, in directories that the source has and in others.
@@ -126,7 +151,11 @@ func (b *bed) same(ctx context.Context, i int, p dfs.Path) error {
 	if s.Length != jobData.Size || have.Size != jobData.Size || s.Persist != dfs.Persisted {
 		return fmt.Errorf("%s has %d bytes, %d in the under store, %v", p, s.Length, have.Size, s.Persist)
 	}
-	return nil
+	got, err := b.k.ReadFile(ctx, p, client.WithReadType(dfs.ReadNoCache))
+	if err == nil && !bytes.Equal(got, jobData.Content(i).Make(int(jobData.Size))) {
+		return fmt.Errorf("%s has other bytes than its source", p)
+	}
+	return err
 }
 
 // ended waits for a job's end, over failovers.
@@ -158,7 +187,7 @@ func (b *bed) restart(master int, workers ...int) {
 	}
 }
 
-// TestJobsSurvive: a leader dies, then a worker, while the under store fails one request in five. The job ends right, and the same
+// TestJobsSurvive: a leader dies, then a worker, while the under store fails one request in five. The job ends right for every file, and the same
 // job finds nothing left to do.
 func TestJobsSurvive(t *testing.T) {
 	for _, test := range jobCases {
@@ -211,14 +240,72 @@ func TestJobsSurvive(t *testing.T) {
 			if err := b.c.Store.Set(store.Trouble{}); err != nil {
 				t.Fatal(err)
 			}
-			b.step("check", func(ctx context.Context) error {
-				for i := 0; i < jobFiles; i += checkEvery {
-					if err := test.check(ctx, b, i, dfs.Path("/"+jobData.Path(i))); err != nil {
-						return err
-					}
+			b.step("check", func(ctx context.Context) (err error) {
+				for i := 0; i < jobFiles && err == nil; i++ {
+					err = test.check(ctx, b, i, dfs.Path("/"+jobData.Path(i)))
 				}
-				return nil
+				return err
 			})
+			if test.spec.Kind != job.Move && !test.spec.Verify && !test.spec.Data { // the source is gone, or it is all read again
+				b.nothingLeft(test.spec)
+			}
+		})
+	}
+}
+
+// nothingLeft runs a job again, which must find nothing to move. What is written at its submission is the probe.
+func (b *bed) nothingLeft(spec *proto.JobSpec) {
+	b.t.Helper()
+	id := b.submitted(spec)
+	before := b.c.Store.Counts()
+	j := b.ended(id)
+	if now := b.c.Store.Counts(); j.State != proto.JobState_JOB_DONE || j.Counts.Bytes != 0 || j.Counts.Removed != 0 || now.WrittenBytes != before.WrittenBytes {
+		b.t.Errorf("the same job again ended as %v, and wrote %d bytes", j, now.WrittenBytes-before.WrittenBytes)
+	}
+}
+
+// TestPoliciesSurvive: rounds of policies meet the faults of TestJobsSurvive. In the end each file is what its policy wants, and no other is touched.
+func TestPoliciesSurvive(t *testing.T) {
+	slow := store.Latency{Median: 300 * time.Millisecond, P99: time.Second}
+	b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: store.Latencies{store.List: slow, store.Remove: slow}}})
+	if err := errors.Join(b.c.Store.Declare(jobData), b.c.Store.Set(store.Trouble{Errors: 0.2})); err != nil {
+		t.Fatal(err)
+	}
+	for i, p := range []*proto.Policy{{Expire: new(true)}, {Pin: new(true)}, {Replicas: new(int32(2))}} {
+		p.Name, p.Pattern = fmt.Sprint("p", i), fmt.Sprintf("/data/%04d", i)
+		b.step("add policy", func(ctx context.Context) error { _, err := b.k.PutPolicy(ctx, p, ""); return err })
+	}
+	b.pass(1500 * time.Millisecond)
+	leader := b.c.Leader()
+	b.c.CrashMaster(leader)
+	b.pass(3 * time.Second)
+	for _, w := range b.c.Workers {
+		w.Crash()
+	}
+	if _, err := b.c.Store.Look(jobData.Path(jobData.PerDir - 1)); err != nil {
+		t.Errorf("all had expired before the workers died: %v", err)
+	}
+	b.restart(leader, 0, 1, 2, 3)
+	b.pass(3 * time.Minute)
+	if err := b.c.Store.Set(store.Trouble{}); err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; i < 4*jobData.PerDir && !t.Failed(); i++ {
+		b.step("check", func(ctx context.Context) error {
+			dir, p := i/jobData.PerDir, dfs.Path("/"+jobData.Path(i))
+			if _, err := b.c.Store.Look(jobData.Path(i)); (err != nil) != (dir == 0) {
+				return fmt.Errorf("%s in the under store: %v", p, err)
+			}
+			s, err := b.k.Stat(ctx, p)
+			switch {
+			case dir == 0 && dfs.IsKind(err, dfs.NotFound):
+				return nil
+			case err != nil || dir == 0 || s.Pinned != (dir == 1) || (s.ReplicationMin == 2) != (dir == 2):
+				return fmt.Errorf("%s is %+v, %v", p, s, err)
+			case dir == 2: // by jobs that repair
+				return b.heldBy(ctx, p, 2)
+			}
+			return nil
 		})
 	}
 }
@@ -243,7 +330,7 @@ func (b *bed) copies(files int) int {
 }
 
 // TestCopiesAreRepaired: files get the copies that they are to have at least, and get them back when a worker dies, by jobs that
-// nobody has submitted. With too few workers they get as many as there are.
+// nobody has submitted, while the under store fails one request in five. With too few workers they get as many as there are.
 func TestCopiesAreRepaired(t *testing.T) {
 	const files = 30
 	b := newBed(t, 5, Config{Masters: 3, Workers: 4, Jobs: true})
@@ -255,6 +342,9 @@ func TestCopiesAreRepaired(t *testing.T) {
 		}
 		return nil
 	})
+	if err := b.c.Store.Set(store.Trouble{Errors: 0.2}); err != nil {
+		t.Fatal(err)
+	}
 	converge := func(what string, want int) {
 		t.Helper()
 		for range 30 {

@@ -36,6 +36,9 @@ func (l *Loaded) check() error {
 		blockSize("master.block.size", c.Master.Block.Size, false), blockSize("client.block.size", c.Client.Block.Size, true),
 		atLeast("master.session.timeout", c.Master.Session.Timeout, time.Second),
 		atLeast("master.worker.lost.timeout", c.Master.Worker.Lost.Timeout, time.Second),
+		within("master.jobs.history", c.Master.Jobs.History, 1, 100_000),
+		when("master.jobs.retention", c.Master.Jobs.Retention != 0 && c.Master.Jobs.Retention < time.Minute, "want 0, or a minute or more: who watches a job has to see its end"),
+		within("executor.tasks", c.Executor.Tasks, 0, 256), within("executor.files", c.Executor.Files, 1, 1000),
 		atLeast("worker.heartbeat", c.Worker.Heartbeat, 10*time.Millisecond),
 		atLeast("client.timeout", c.Client.Timeout, time.Millisecond),
 		atLeast("client.keepalive", c.Client.KeepAlive, 100*time.Millisecond),
@@ -45,8 +48,7 @@ func (l *Loaded) check() error {
 			"want a share above 0 and below worker.watermark.high"),
 		oneOf("worker.eviction", c.Worker.Eviction, "s3-fifo", "lru", "sieve", "w-tinylfu", "epoch"), // eviction.Names, which is above
 		tiers(c.Worker.Tiers),
-		when("client.replication.durable", c.Client.Replication.Durable < 1 || c.Client.Replication.Durable > maxDurable,
-			fmt.Sprintf("want 1 to %d", maxDurable)),
+		within("client.replication.durable", c.Client.Replication.Durable, 1, maxDurable),
 		oneOf("client.consistency", c.Client.Consistency, "linearizable", "followers", "lease", "stale"),
 		parsed("client.readtype", second(dfs.ParseReadType(c.Client.ReadType))),
 		parsed("client.writetype", second(dfs.ParseWriteType(c.Client.WriteType))),
@@ -69,6 +71,11 @@ func when(key string, bad bool, why string) problem {
 		return problem{}
 	}
 	return problem{key, why}
+}
+
+// within holds a number to a range, with both ends.
+func within(key string, n, least, most int) problem {
+	return when(key, n < least || n > most, fmt.Sprintf("want %d to %d", least, most))
 }
 
 // oneOf holds a value to a few words, in the case in which they are documented.

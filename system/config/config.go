@@ -46,10 +46,11 @@ import (
 // Config is the whole tree. Every process reads the same one and uses its own sections, so that one file can serve a machine
 // that runs several.
 type Config struct {
-	Log    Log    `yaml:"log"`
-	Master Master `yaml:"master"`
-	Worker Worker `yaml:"worker"`
-	Client Client `yaml:"client"`
+	Log      Log      `yaml:"log"`
+	Master   Master   `yaml:"master"`
+	Worker   Worker   `yaml:"worker"`
+	Executor Executor `yaml:"executor"`
+	Client   Client   `yaml:"client"`
 }
 
 // Log says how processes log, to standard error.
@@ -79,6 +80,19 @@ type Master struct {
 	Block    Block         `yaml:"block"`
 	Session  MasterSession `yaml:"session"`
 	Worker   MasterWorker  `yaml:"worker"`
+	Jobs     MasterJobs    `yaml:"jobs"`
+}
+
+// MasterJobs says what is remembered of jobs that have ended. The leader's values count.
+type MasterJobs struct {
+	History   int           `yaml:"history" doc:"how many jobs are remembered after their end"`
+	Retention time.Duration `yaml:"retention" doc:"for how long; 0: until others need their place"`
+}
+
+// Executor configures what does the tasks of jobs: in each worker, and in each forebay job-worker.
+type Executor struct {
+	Tasks int `yaml:"tasks" doc:"of jobs, at a time; 0: a worker leaves them to others"`
+	Files int `yaml:"files" doc:"of one task at a time; loads of small files take eight times as many"`
 }
 
 // Journal configures the replicated log.
@@ -232,7 +246,9 @@ func Default() *Config {
 			Block:   Block{Size: dfs.DefaultBlockSizeBytes},
 			Session: MasterSession{Timeout: 2 * time.Minute},
 			Worker:  MasterWorker{Lost: Lost{Timeout: 10 * time.Second}},
+			Jobs:    MasterJobs{History: 1000, Retention: 30 * 24 * time.Hour},
 		},
+		Executor: Executor{Tasks: 4, Files: 16},
 		Worker: Worker{
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},

@@ -195,7 +195,7 @@ func (l *loader) environment(environ map[string]string) error {
 
 // inSection tells whether a variable's name begins as those of keys do.
 func inSection(name string) bool {
-	for _, section := range []string{"FOREBAY_LOG_", "FOREBAY_MASTER_", "FOREBAY_WORKER_", "FOREBAY_CLIENT_"} {
+	for _, section := range []string{"FOREBAY_LOG_", "FOREBAY_MASTER_", "FOREBAY_WORKER_", "FOREBAY_EXECUTOR_", "FOREBAY_CLIENT_"} {
 		if strings.HasPrefix(name, section) {
 			return true
 		}

@@ -164,6 +164,26 @@ const SymlinkXattr = "forebay.symlink"
 // of the link, and a mount, which the namespace is only a part of, must tell programs another one.
 const MovedXattr = "forebay.moved"
 
+// Moved tells whether s is such a link.
+func (s *FileStatus) Moved() bool {
+	_, moved := s.Xattr[MovedXattr]
+	return moved && s.Symlink() != ""
+}
+
+// ArchivedXattr marks what such a link leads to, and holds an ArchiveMark.
+const ArchivedXattr = "forebay.archived"
+
+// ArchiveMark names the file whose content was moved, and the link that took its place; 0: there is none yet.
+func ArchiveMark(file, link InodeID) []byte { return fmt.Appendf(nil, "%d %d", file, link) }
+
+// ArchivedFor reads the mark; both are 0 without one.
+func (s *FileStatus) ArchivedFor() (file, link InodeID) {
+	if _, err := fmt.Sscanf(string(s.Xattr[ArchivedXattr]), "%d %d", &file, &link); err != nil {
+		return 0, 0
+	}
+	return file, link
+}
+
 // CopiedXattr is the extended attribute by which a copy job knows what it has copied: of which content, and as which version.
 const CopiedXattr = "forebay.copied"
 

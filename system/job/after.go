@@ -11,7 +11,7 @@ import (
 
 // mayFollow tells whether a new job can wait for another one: one that is under way, or is done. Jobs wait for older ones alone, so that no two
 // wait for each other.
-// NotFound also for one that was done long ago and is forgotten (MaxHistory): nobody can tell any more how it ended.
+// NotFound also for one that was done long ago and is forgotten (History): nobody can tell any more how it ended.
 func (s *Scheduler) mayFollow(id uint64) error {
 	if id == 0 {
 		return nil

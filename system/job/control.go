@@ -74,17 +74,5 @@ func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason st
 	s.heldToPolicies(now, e.job)
 	s.whole()
 	s.ended = append(s.ended, e.job.Id)
-}
-
-// forget removes a job that has ended.
-// Its record is all that is left of it, since end has dropped its tasks. A nonce that comes again after this makes a new
-// job.
-func (s *Scheduler) forget(id uint64) {
-	e, ok := s.jobs.Get(id)
-	if !ok {
-		return
-	}
-	s.jobs.Delete(id)
-	delete(s.nonces, e.job.Nonce)
-	s.changes = append(s.changes, Change{Key: jobKey(id)})
+	s.onEnd(e.job)
 }

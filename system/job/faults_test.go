@@ -136,7 +136,7 @@ func TestRoundsOfPoliciesNeedRules(t *testing.T) {
 // job that waited for one that was cancelled never begins.
 func TestPieces(t *testing.T) {
 	const jobs = 60
-	long := strings.Repeat("x", maxPathBytes/2)
+	long := strings.Repeat("x", MaxPathBytes/2)
 	b := newBed(t)
 	for id := range uint64(jobs) { // each waits for one before it, in chains and side by side
 		if _, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{"/" + long}, After: (id + 1) / 2}, []*proto.JobRoot{{Path: "/"}}, nil, 0); err != nil {

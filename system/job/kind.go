@@ -43,7 +43,7 @@ var Kinds = []Kind{
 	{Name: Persist, Short: "write what only workers have to the under store, and wait until it is there"},
 	{Name: Replicate, Short: "bring files to their least number of cached copies"},
 	{Name: Balance, Short: "move cached copies to the workers that readers ask for them now, and drop the others"},
-	{Name: Copy, Short: "copy a tree, also to another mount; what is there already is left alone", Moves: true, Directories: true},
+	{Name: Copy, Short: "copy a tree, also to another mount; files there that differ are replaced, the others left alone", Moves: true, Directories: true},
 	{Name: Move, Short: "move a tree, also to another mount; each source file goes once its copy is whole", Moves: true, Directories: true, Last: true},
 	{Name: Consistency, Short: "compare the namespace with the under stores, and cached bytes with theirs", Directories: true},
 	{Name: Repair, Short: "bring files that have lost copies back to their least number", Own: true},
@@ -69,8 +69,8 @@ func KindOf(name string) (Kind, error) {
 
 // Bounds of one job.
 const (
-	maxPaths     = 1000
-	maxPathBytes = 256 << 10 // of all paths: they are logged with each step of the job
+	MaxPaths     = 1000
+	MaxPathBytes = 256 << 10 // of all paths: they are logged with each step of the job
 	maxReplicas  = 1000
 )
 
@@ -88,10 +88,10 @@ func Check(spec *proto.JobSpec) error {
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "the cluster does it by itself: set the files' least number of copies, or submit a %s job", Replicate)
 	case len(spec.Paths) == 0:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "it names no path")
-	case len(spec.Paths) > maxPaths:
-		return dfs.Errorf(dfs.InvalidArgument, op, "", "%d paths, the limit is %d: name their directory, or use a pattern", len(spec.Paths), maxPaths)
-	case bytesOf(spec.Paths) > maxPathBytes:
-		return dfs.Errorf(dfs.InvalidArgument, op, "", "its paths have %d bytes, the limit is %d: submit several jobs", bytesOf(spec.Paths), maxPathBytes)
+	case len(spec.Paths) > MaxPaths:
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "%d paths, the limit is %d: name their directory, or use a pattern", len(spec.Paths), MaxPaths)
+	case bytesOf(spec.Paths) > MaxPathBytes:
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "its paths have %d bytes, the limit is %d: submit several jobs", bytesOf(spec.Paths), MaxPathBytes)
 	case spec.Replicas < 0 || spec.Replicas > maxReplicas:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "%d replicas: want 0 to %d", spec.Replicas, maxReplicas)
 	case spec.Priority < -MaxPriority || spec.Priority > MaxPriority:

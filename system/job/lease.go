@@ -264,6 +264,7 @@ func (s *Scheduler) again(now time.Time, t *task, reason string, counts *proto.J
 		return
 	}
 	t.Reason = short(reason)
+	t.of.job.LastRetry = t.Reason
 	t.note(counts)
 	t.of.job.Counts.Bytes += counts.GetBytes()
 	t.of.job.Counts.Mended += counts.GetMended() // the next try does not find it again

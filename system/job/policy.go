@@ -71,6 +71,16 @@ func MovedTo(target string, p dfs.Path) dfs.Path {
 	return dfs.MustPath(target) + p // neither is the root (CheckPolicy)
 }
 
+// Judged is what rules look at of a file: if a policy has moved it (way is client.Archived), its content at the file's own path.
+func Judged(s *dfs.FileStatus, way []*dfs.FileStatus) *dfs.FileStatus {
+	if len(way) == 0 {
+		return s
+	}
+	content := *way[len(way)-1]
+	content.Path = s.Path
+	return &content
+}
+
 // checkCircles refuses rules that would pass files on to each other for ever.
 // A rule's files may be moved on by another one, and so on. From each rule that moves the search goes along those that its files may meet next; a way
 // back to the first is a circle. Patterns that share a root pass for the same, so that a few sets are refused which would do no harm; none is

@@ -33,7 +33,7 @@ const pieceBytes = 256 << 10
 // are to be logged one after the other: mostly one, but a thousand executors may be lost at once, or a job on which thousands wait may fail.
 // Each piece is all or nothing. The oldest jobs that have ended are forgotten here, when they are too many.
 func (s *Scheduler) Changes() (pieces [][]Change) {
-	for len(s.ended) > MaxHistory {
+	for len(s.ended) > s.history.Jobs {
 		s.forget(s.ended[0])
 		s.ended = s.ended[1:]
 	}

@@ -11,8 +11,7 @@ import (
 
 // Bounds and times of the service.
 const (
-	MaxJobs    = 100_000 // that have not ended; more are refused
-	MaxHistory = 1000    // that have ended; the oldest are forgotten
+	MaxJobs = 100_000 // that have not ended; more are refused
 
 	MaxPriority = 1 // and -1 is the least
 
@@ -39,7 +38,7 @@ const (
 
 // Scheduler is the state of the job service. It is for one caller at a time, and waits for nothing. Calls that change a
 // record leave it in Changes.
-// Its memory is bounded by MaxJobs and MaxHistory, and by about allTasks tasks and one listing's for each job.
+// Its memory is bounded by MaxJobs and its History, and by about allTasks tasks and one listing's for each job.
 type Scheduler struct {
 	jobs    btree.Map[uint64, *entry]
 	nonces  map[uint64]uint64         // of jobs that are known, to their ids
@@ -57,6 +56,8 @@ type Scheduler struct {
 	leaving  []*proto.LeavingWorker // replaced as a whole
 	changes  []Change
 	totals   *Totals
+	history  History
+	onEnd    func(*proto.Job)
 }
 
 // entry is one job.
@@ -101,7 +102,8 @@ type task struct {
 
 // New is a service without jobs.
 func New() *Scheduler {
-	return &Scheduler{nonces: map[uint64]uint64{}, behind: map[uint64][]*entry{}, policies: &proto.PolicySet{}, totals: &Totals{}}
+	return &Scheduler{nonces: map[uint64]uint64{}, behind: map[uint64][]*entry{}, policies: &proto.PolicySet{}, totals: &Totals{},
+		history: History{Jobs: DefaultHistory}, onEnd: func(*proto.Job) {}}
 }
 
 // ended tells whether nothing will happen to a job any more.

@@ -250,7 +250,7 @@ func TestHistoryAndRetries(t *testing.T) {
 	if again, err := b.Submit(b.now, spec, nil, nil, 5); err != nil || again.Id != first.Id {
 		t.Errorf("the same submission made %v, %v", again, err)
 	}
-	for range MaxHistory + 10 {
+	for range DefaultHistory + 10 {
 		id := b.submit("u", 0)
 		b.now = b.now.Add(time.Second)
 		if _, err := b.Control(b.now, id, proto.ControlJobRequest_CANCEL); err != nil {
@@ -260,7 +260,7 @@ func TestHistoryAndRetries(t *testing.T) {
 	}
 	b.failover()
 	all := func(*proto.Job) bool { return true }
-	if jobs, more := b.List(true, 0, MaxHistory+1, all); len(jobs) != MaxHistory || more || jobs[0].Id != b.last {
+	if jobs, more := b.List(true, 0, DefaultHistory+1, all); len(jobs) != DefaultHistory || more || jobs[0].Id != b.last {
 		t.Errorf("%d jobs, more %v", len(jobs), more)
 	}
 	jobs, more := b.List(true, 500, 10, all)

@@ -54,6 +54,25 @@ func RootOf(pattern string) (*proto.JobRoot, error) {
 	return &proto.JobRoot{Path: string(from), Pattern: string(clean)}, nil
 }
 
+// Distinct leaves out the roots that a plain one has in it, or that were named before: their files would be counted twice.
+func Distinct(roots []*proto.JobRoot) (out []*proto.JobRoot) {
+	plain, seen := map[dfs.Path]bool{}, map[string]bool{}
+	for _, r := range roots {
+		plain[dfs.Path(r.Path)] = plain[dfs.Path(r.Path)] || r.Pattern == ""
+	}
+	for _, r := range roots {
+		p, text := dfs.Path(r.Path), r.Path+"\x00"+r.Pattern
+		within := seen[text] || r.Pattern != "" && plain[p]
+		for seen[text] = true; !within && !p.IsRoot(); within = plain[p] {
+			p = p.Parent()
+		}
+		if !within {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
 // Takes tells whether a job with this root is about p: the pattern matches p, or a directory that p lies in.
 func Takes(root *proto.JobRoot, p dfs.Path) bool {
 	return root.Pattern == "" || matches(root.Pattern, p, true)

@@ -67,7 +67,7 @@ func TestCheck(t *testing.T) {
 		{"no message", nil, dfs.InvalidArgument},
 		{"no path", &proto.JobSpec{Kind: Load}, dfs.InvalidArgument},
 		{"relative path", &proto.JobSpec{Kind: Load, Paths: []string{"a"}}, dfs.InvalidArgument},
-		{"many paths", &proto.JobSpec{Kind: Load, Paths: make([]string, maxPaths+1)}, dfs.InvalidArgument},
+		{"many paths", &proto.JobSpec{Kind: Load, Paths: make([]string, MaxPaths+1)}, dfs.InvalidArgument},
 		{"negative replicas", &proto.JobSpec{Kind: Load, Paths: []string{"/a"}, Replicas: -1}, dfs.InvalidArgument},
 		{"target of a load", &proto.JobSpec{Kind: Load, Paths: []string{"/a"}, Target: "/b"}, dfs.InvalidArgument},
 		{"no target", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}}, dfs.InvalidArgument},

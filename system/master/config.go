@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/inodestore"
 )
@@ -30,6 +31,7 @@ type Config struct {
 	WorkerLostAfter time.Duration // 0: DefaultWorkerLostAfter
 	SessionTimeout  time.Duration // 0: DefaultSessionTimeout
 	SafeStart       time.Duration // 0: DefaultSafeStart, and WorkerLostAfter before data is called lost
+	JobHistory      job.History
 
 	awaitWorkers time.Duration // see leadership.awaiting
 }

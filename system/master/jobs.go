@@ -1,24 +1,13 @@
 package master
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"iter"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
-	"github.com/forebay/forebay/system/master/metasync"
-	"github.com/forebay/forebay/system/master/mounttable"
-	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/rpc"
-	"github.com/forebay/forebay/system/ufs"
-	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
 // jobs is the leader's half of the job service: package job's scheduler, its records in the journal, and the executors
@@ -36,6 +25,7 @@ type jobs struct {
 	waiting   []host.Event   // one for each executor that waits, the longest first
 	closed    bool
 	logged    func(context.Context) error // waits for the scheduler's last change; nil: there was none
+	ended     []*proto.Job                // in the step under way
 }
 
 // maxLeaseWait bounds how long an executor's question for a task is left open.
@@ -54,7 +44,9 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 	}
 	err := j.load()
 	if err == nil {
-		err = f(j.l.m.h.Now(), j.scheduler)
+		now := j.l.m.h.Now()
+		j.scheduler.Age(now)
+		err = f(now, j.scheduler)
 		for _, changes := range j.scheduler.Changes() {
 			ticket, failed := j.l.e.PutJobs(j.l.ctx, changes) // not ctx: the scheduler has them already
 			if failed != nil {
@@ -64,7 +56,8 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 			j.logged = ticket.Wait
 		}
 	}
-	wake, wait := j.wakeLocked(), j.logged
+	wake, wait, ended := j.wakeLocked(), j.logged, j.ended
+	j.ended = nil
 	j.lock.Unlock()
 	if wake != nil {
 		wake.Set()
@@ -72,7 +65,14 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 	if wait == nil {
 		return err
 	}
-	return cmp.Or(wait(ctx), err)
+	if failed := wait(ctx); failed != nil {
+		return failed
+	}
+	for _, e := range ended {
+		j.l.m.log.Info("a job has ended", "job", e.Id, "kind", e.Spec.GetKind(), "state", e.State.String(), "reason", e.Reason,
+			"done", e.Counts.Done, "failed", e.Counts.Failed, "bytes", e.Counts.Bytes)
+	}
+	return err
 }
 
 // load makes the scheduler from the records, once. The caller holds lock.
@@ -89,6 +89,7 @@ func (j *jobs) load() error {
 	}
 	if j.scheduler, err = job.Restore(j.l.m.h.Now(), records); err == nil {
 		j.scheduler.CountIn(&j.l.m.jobTotals)
+		j.scheduler.Keep(j.l.m.cfg.JobHistory, func(e *proto.Job) { j.ended = append(j.ended, e) })
 	}
 	return err
 }
@@ -196,174 +197,4 @@ func (j *jobs) close() {
 	for _, e := range waiting {
 		e.Set()
 	}
-}
-
-// check looks at a job's paths as its owner sees them, before anything is done, and tells what the walk for it goes over.
-// A path that exists is taken as it is, whatever signs it has; only one that does not is read as a pattern. Paths are compared with their under
-// store, so that a job may name what was put there a moment ago. Nothing is held afterwards: what goes before the walk comes is the job's to meet.
-func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Identity) ([]*proto.JobRoot, error) {
-	if err := job.Check(spec); err != nil {
-		return nil, err
-	}
-	op := "submit " + spec.Kind + " job"
-	interval := time.Duration(0)
-	if spec.Kind == job.Consistency { // a look at the store would mend what is to be found
-		interval = metasync.Never
-	}
-	var roots []*proto.JobRoot
-	for _, text := range spec.Paths {
-		err := j.exists(ctx, text, owner, interval)
-		if dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text) && spec.Target == "" { // no name has these signs by accident
-			root, err := job.RootOf(text)
-			if err == nil {
-				err = j.exists(ctx, root.Path, owner, interval)
-			}
-			if err != nil {
-				return nil, dfs.Wrap(err, op, text)
-			}
-			roots = append(roots, root)
-			continue
-		}
-		if err != nil {
-			return nil, dfs.Wrap(err, op, text)
-		}
-		p, _ := dfs.ParsePath(text) // Check has parsed it
-		roots = append(roots, &proto.JobRoot{Path: string(p)})
-	}
-	if spec.Target == "" {
-		return roots, nil
-	}
-	if err := j.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 { // the job before it may make room
-		return roots, err
-	}
-	if !j.mayWrite(owner, dfs.MustPath(spec.Target)) { // nothing is written for him; his tasks tell which files are refused
-		return roots, nil
-	}
-	if err := j.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.NoSpace) && !spec.Delete { // which may make room
-		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target, "its under store takes no file, so nothing was begun: %s", dfs.DetailOf(err))
-	}
-	return roots, nil // what else failed may pass, and tasks are tried again
-}
-
-// mayWrite tells whether who may write to p, or to the nearest directory above it that is known.
-func (j *jobs) mayWrite(who *proto.Identity, p dfs.Path) bool {
-	n, above, _, err := j.l.m.machine.Peek(p)
-	r := namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: j.l.m.cfg.Superuser}
-	return err == nil && namespace.Demand(&r, cmp.Or(n, above), namespace.RightWrite, "probe", p) == nil
-}
-
-// Bounds of a probe. It is larger than what file systems keep in an inode.
-const (
-	probeBytes   = 64 << 10
-	probeTimeout = 2 * time.Second
-)
-
-// probe writes an object that no listing shows to the store of a path, and removes it: object stores tell that they are full in no other way.
-// That there is room for it does not say that there is for a whole job, whose size nobody knows before its walk.
-func (j *jobs) probe(ctx context.Context, target dfs.Path) error {
-	ctx, cancel := j.l.m.h.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	at, err := j.l.placeOf(ctx, target)
-	if err != nil || at.store == nil {
-		return err
-	}
-	name := ufs.Staged(fmt.Sprintf("probe-%x", j.l.m.h.Rand().Uint64()))
-	w, err := at.store.Create(ctx, name, 0o600)
-	if err != nil {
-		return err
-	}
-	defer w.Abort()
-	if _, err := w.Write(make([]byte, probeBytes)); err != nil {
-		return err
-	}
-	_, err = w.Commit(ctx)
-	tidying, done := j.l.m.h.WithTimeout(j.l.ctx, probeTimeout) // also when the time is up, or the caller gone
-	defer done()
-	return cmp.Or(err, removeLeft(tidying, at.store, name))
-}
-
-// checkTarget refuses a target that could not be written, and a move out of a mount that keeps everything.
-// It also refuses two paths that are the same files by way of two mounts.
-func (j *jobs) checkTarget(ctx context.Context, op string, spec *proto.JobSpec, owner *proto.Identity) error {
-	target, source := dfs.MustPath(spec.Target), dfs.MustPath(spec.Paths[0])
-	mounts := j.l.m.machine.Mounts()
-	m, _ := mounts.Resolve(target)
-	if m == nil {
-		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "it lies in no mount, so nothing would keep the copies: mount an under store first")
-	}
-	if m.ReadOnly && !spec.DryRun {
-		return dfs.Errorf(dfs.ReadOnly, op, spec.Target, "the mount at %s is read-only: choose a target in another one", m.Path)
-	}
-	if spec.Kind != job.Copy && !spec.DryRun {
-		if m, _ := mounts.Resolve(source); m != nil && m.ReadOnly {
-			return dfs.Errorf(dfs.ReadOnly, op, string(source), "the mount at %s is read-only, so nothing can leave it: copy instead", m.Path)
-		}
-		if spec.Kind == job.Move && (mounts.At(source) != nil || len(mounts.Below(source)) > 0) {
-			return dfs.Errorf(dfs.InvalidArgument, op, string(source), "a mount begins at it or below it, and would stay: move what lies in it, or copy")
-		}
-	}
-	if from, to := shared(mounts, source, target, exactly); from != "" {
-		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "%s and %s have the same files, since their mounts share an under store: a copy would replace its own source; choose another target", from, to)
-	}
-	if from, to := shared(mounts, source, target, byName); spec.Kind != job.Copy && from != "" {
-		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "the buckets of %s and %s have one name: were they one bucket, reached by two endpoints, "+
-			"its files would be lost; copy them, look at the copies, and remove the source yourself", from, to)
-	}
-	parent := target.Parent()
-	if err := j.exists(ctx, string(parent), owner, 0); err != nil {
-		return dfs.Wrap(err, op+": find the target's directory", string(parent))
-	}
-	return nil
-}
-
-// checkPolicy refuses a rule that moves files to where nothing keeps them. What it is about need not be there yet.
-func (j *jobs) checkPolicy(ctx context.Context, p *proto.Policy, owner *proto.Identity) error {
-	if err := job.CheckPolicy(p); err != nil || p.MoveTo == "" {
-		return err
-	}
-	root, err := job.RootOf(p.Pattern)
-	if err != nil {
-		return err
-	}
-	return j.checkTarget(ctx, "add policy", &proto.JobSpec{Kind: job.Hold, Paths: []string{root.Path}, Target: p.MoveTo}, owner)
-}
-
-// shared finds a place in the tree at a that a place in the tree at b shares files with, although their paths differ: a store can be mounted
-// more than once, and also a directory of one that is mounted already. "": there is none.
-func shared(mounts *mounttable.Table, a, b dfs.Path, where func(*mounttable.Mount) string) (inA, inB dfs.Path) {
-	for at, from := range places(mounts, a, where) {
-		for other, to := range places(mounts, b, where) {
-			if from == to || strings.HasPrefix(from, to+"/") || strings.HasPrefix(to, from+"/") {
-				return at, other
-			}
-		}
-	}
-	return "", ""
-}
-
-// exactly is where a mount's store lies.
-func exactly(m *mounttable.Mount) string { return drivers.Location(m.URI, m.Options) }
-
-// byName is exactly without the endpoint, of which one server may have several.
-func byName(m *mounttable.Mount) string { return drivers.Location(m.URI, nil) }
-
-// places yields where a tree lies in under stores: its own root, and that of each mount below it.
-func places(mounts *mounttable.Table, p dfs.Path, where func(*mounttable.Mount) string) iter.Seq2[dfs.Path, string] {
-	return func(yield func(dfs.Path, string) bool) {
-		if m, rel := mounts.Resolve(p); m != nil && !yield(p, strings.TrimSuffix(where(m)+"/"+rel, "/")) {
-			return
-		}
-		for _, m := range mounts.Below(p) {
-			if !yield(m.Path, where(m)) {
-				return
-			}
-		}
-	}
-}
-
-// exists asks for a path as any client does, so that its under store is looked at, if that was longer ago than interval, and its owner's rights hold.
-func (j *jobs) exists(ctx context.Context, path string, who *proto.Identity, interval time.Duration) error {
-	return errorOf(j.l.m.execute(ctx, &proto.OperationBatch{Identity: who, Operations: []*proto.Operation{
-		{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path, SyncOverride: true, SyncInterval: int64(interval)}}},
-	}}))
 }

@@ -1,8 +1,10 @@
 package master
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +36,7 @@ func TestSubmitRefuses(t *testing.T) {
 	r.must(opMkdir("/a/dir"))
 	r.must(opMkdir("/a/it[s]"))
 	r.must(opMkdir("/outside"))
+	r.files(nil, "/a/file")
 	for _, test := range []struct {
 		kind, path, target string
 		want               dfs.Kind // Unknown: it is taken
@@ -50,6 +53,9 @@ func TestSubmitRefuses(t *testing.T) {
 		{job.Copy, "/a/dir", "/ro/copy", dfs.ReadOnly, "/ro"},
 		{job.Copy, "/a/dir", "/outside/copy", dfs.InvalidArgument, "no mount"},
 		{job.Copy, "/a/dir", "/a/no/copy", dfs.NotFound, "/a/no"},
+		{job.Copy, "/a/dir", "/a/file/copy", dfs.NotDirectory, "/a/file"},
+		{job.Copy, "/a/dir", "/a/file", dfs.NotDirectory, "where a directory has to be"},
+		{job.Move, "/a/file", "/a/dir", dfs.IsDirectory, "/a/dir/file"},
 		{job.Copy, "/a/*", "/a/copy", dfs.NotFound, "/a/*"},
 		{job.Move, "/a/dir", "/a/dir/in", dfs.InvalidArgument, "lies in the source"},
 		{job.Move, "/ro/x", "/a/x", dfs.NotFound, "/ro/x"},
@@ -282,4 +288,59 @@ func TestNoTasksOfLostJobs(t *testing.T) {
 		}
 		_ = submitted.Wait(ctx)
 	}, stage(j))
+}
+
+// TestBehindAnother: a job may name what the one before it is to make. When that one is cancelled, the log tells of the end of both; and both are forgotten
+// when their retention is over.
+func TestBehindAnother(t *testing.T) {
+	var log bytes.Buffer
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/a", "mem://a", false))
+		first, err := r.submit(&proto.JobSpec{Kind: job.Load, Paths: []string{"/a", "/a", "/a/*"}})
+		if err != nil || len(first.Roots) != 1 {
+			r.t.Fatal(first, err)
+		}
+		for _, spec := range []*proto.JobSpec{{Kind: job.Load, Paths: []string{"/a/new", "/a/soon/*"}}, {Kind: job.Copy, Paths: []string{"/a/new"}, Target: "/a/soon/copy"}} {
+			if _, err := r.submit(spec); !dfs.IsKind(err, dfs.NotFound) {
+				t.Errorf("%v: %v", spec, err)
+			}
+			spec.After = first.Id
+			if j, err := r.submit(spec); err != nil || len(j.Roots) != len(spec.Paths) {
+				t.Errorf("%v: %v, %v", spec, j, err)
+			}
+		}
+		ctx := context.Background()
+		if _, err := r.jobs().Control(ctx, &proto.ControlJobRequest{Identity: r.identity(), Id: first.Id, Action: proto.ControlJobRequest_CANCEL}); err != nil {
+			r.t.Fatal(err)
+		}
+		for _, want := range []int{3, 3, 0} {
+			if all, err := r.jobs().List(ctx, &proto.ListJobsRequest{Identity: r.identity(), History: true}); err != nil || len(all.Jobs) != want {
+				t.Errorf("the history is %v, %v; want %d jobs", all, err, want)
+			}
+			r.sleep(40 * time.Second)
+		}
+		if records, err := r.m.machine.Jobs(); err != nil || len(records) != 1 { // the counter
+			t.Errorf("%d records are left, %v", len(records), err)
+		}
+	}, func(c *Config) { c.Log, c.JobHistory.Retention = slog.New(slog.NewTextHandler(&log, nil)), time.Minute })
+	if text := log.String(); strings.Count(text, "a job has ended") != 3 || strings.Count(text, "JOB_FAILED") != 2 {
+		t.Errorf("the log says:\n%s", text)
+	}
+}
+
+// TestExpireWhereNothingGoes: a read-only mount is no place for such a policy, unless another mount lies in it.
+func TestExpireWhereNothingGoes(t *testing.T) {
+	r := newRig(t)
+	r.must(opMount("/ro", "mem://ro", true))
+	put := func() error {
+		_, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{Identity: r.identity(), Put: &proto.Policy{Name: "p", Pattern: "/ro/*", Expire: new(true)}})
+		return rpc.FromStatus(err)
+	}
+	if err := put(); !dfs.IsKind(err, dfs.ReadOnly) {
+		t.Error(err)
+	}
+	r.must(opMount("/ro/scratch", "mem://rw", false))
+	if err := put(); err != nil {
+		t.Error(err)
+	}
 }

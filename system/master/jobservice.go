@@ -178,19 +178,11 @@ func (s *jobsServer) Report(ctx context.Context, r *proto.ReportTaskRequest) (*p
 		return nil, err
 	}
 	answer := &proto.ReportTaskResponse{}
-	var ended *proto.Job
 	err = j.with(ctx, func(now time.Time, all *job.Scheduler) error {
 		answer.Revoked = all.Report(now, r)
 		answer.Share = all.Share(r.Job, r.Task)
-		if r.Done && !answer.Revoked {
-			ended = all.Get(r.Job)
-		}
 		return nil
 	})
-	if err == nil && ended != nil && ended.Finished != 0 {
-		s.m.log.Info("a job has ended", "job", ended.Id, "kind", ended.Spec.Kind, "state", ended.State.String(), "reason", ended.Reason,
-			"done", ended.Counts.Done, "failed", ended.Counts.Failed, "bytes", ended.Counts.Bytes)
-	}
 	return answer, rpc.ToStatus(err)
 }
 

@@ -23,7 +23,7 @@ func (s *jobsServer) PersistStatus(ctx context.Context, r *proto.PersistStatusRe
 	}
 	below, err := dfs.ParsePath(r.Path)
 	if err == nil { // this proves the leadership, too. Its store may be down: that is when people ask
-		err = j.exists(ctx, r.Path, r.Identity, metasync.Never)
+		_, err = j.status(ctx, r.Path, r.Identity, metasync.Never)
 	}
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, r.Path))

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/master"
@@ -141,7 +142,7 @@ func openMaster(h host.Host, c *config.Master, address string, peers []journal.M
 	m, err := master.New(master.Config{
 		Host: h, ID: c.ID, Address: address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
 		Version: Version, Log: log, WorkerLostAfter: c.Worker.Lost.Timeout, SessionTimeout: c.Session.Timeout,
-		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c),
+		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			return raftjournal.Open(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address, Peers: peers, Logger: log}, sm)
 		},

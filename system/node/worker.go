@@ -71,7 +71,9 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	w.worker.Register(server)
 	server.Serve()
 	w.worker.Start()
-	w.jobs = executor.Start(executor.Config{Host: h, Client: w.client, Name: string(w.worker.ID()), Logger: log})
+	if cfg.Executor.Tasks > 0 {
+		w.jobs = startExecutor(h, cfg.Executor, w.client, string(w.worker.ID()), log)
+	}
 	return w, nil
 }
 
@@ -82,10 +84,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 // the tiers are recovered.
 func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, log *slog.Logger) error {
 	var err error
-	name, group := processUser()
-	w.client, err = client.New(client.Config{Host: w.h, Masters: c.Masters, Name: "worker " + w.server.Addr(),
-		Identity: dfs.Identity{User: name, Groups: []string{group}}, ReadType: dfs.ReadNoCache})
-	if err != nil {
+	if w.client, err = ownClient(w.h, c.Masters, "worker "+w.server.Addr()); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {

@@ -1556,7 +1556,8 @@ type Job struct {
 	Finishing     bool                   `protobuf:"varint,16,opt,name=finishing,proto3" json:"finishing,omitempty"` // its last step is a task, which was made
 	Tasks         int32                  `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`         // open; in answers only, like the next one
 	Running       int32                  `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
-	Planned       []string               `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"` // of a dry run: the first things that would be done
+	Planned       []string               `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // of a dry run: the first things that would be done
+	LastRetry     string                 `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // why a task was tried again last
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1722,6 +1723,13 @@ func (x *Job) GetPlanned() []string {
 		return x.Planned
 	}
 	return nil
+}
+
+func (x *Job) GetLastRetry() string {
+	if x != nil {
+		return x.LastRetry
+	}
+	return ""
 }
 
 // JobTask is a bounded part of a job. Doing one twice does no harm.
@@ -2593,7 +2601,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\bJobRange\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\rR\x04root\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\tR\x04last\"\xd1\x04\n" +
+	"\x04last\x18\x03 \x01(\tR\x04last\"\xf0\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.forebay.v1.JobSpecR\x04spec\x12)\n" +
@@ -2614,7 +2622,9 @@ const file_jobs_proto_rawDesc = "" +
 	"\tfinishing\x18\x10 \x01(\bR\tfinishing\x12\x14\n" +
 	"\x05tasks\x18\x11 \x01(\x05R\x05tasks\x12\x18\n" +
 	"\arunning\x18\x12 \x01(\x05R\arunning\x12\x18\n" +
-	"\aplanned\x18\x13 \x03(\tR\aplanned\"\x96\x02\n" +
+	"\aplanned\x18\x13 \x03(\tR\aplanned\x12\x1d\n" +
+	"\n" +
+	"last_retry\x18\x14 \x01(\tR\tlastRetry\"\x96\x02\n" +
 	"\aJobTask\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12-\n" +

@@ -63,7 +63,7 @@ func (a *app) cpCommand() *cobra.Command {
 	return cmd
 }
 
-// copyTree copies a file, or a directory with everything below it. Links are copied as links.
+// copyTree copies a file, or a directory with everything below it. Links are copied as links, but for those of files that a policy has moved.
 // A directory that the target has already is filled further, and keeps what only it has.
 func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.Option) error {
 	return c.WalkDir(t.ctx, source, func(path dfs.Path, s *dfs.FileStatus, err error) error {
@@ -83,6 +83,10 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 		}
 		t.progress.expect(s.Length)
 		return t.start(func() error {
+			s, err := c.Content(t.ctx, s)
+			if err != nil {
+				return err
+			}
 			if s.Symlink() != "" {
 				return copyLink(t.ctx, c, s.Symlink(), at, force)
 			}

@@ -103,6 +103,10 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if _, err := os.Lstat(target); err == nil && !g.flags.force {
 		return dfs.Errorf(dfs.AlreadyExists, "get", target, "local file: add -f to overwrite it")
 	}
+	s, err := g.c.Content(g.t.ctx, s)
+	if err != nil {
+		return err
+	}
 	if s.Symlink() != "" {
 		return localError("get", target, g.link(s.Symlink(), target))
 	}

@@ -62,6 +62,7 @@ type jobInfo struct {
 	Planned    []string   `json:"planned,omitempty"` // by a dry run: the first things
 	MaxRate    int64      `json:"maxRate,omitempty"` // bytes a second
 	MaxReqs    int32      `json:"maxRequests,omitempty"`
+	LastRetry  string     `json:"lastRetry,omitempty"` // why a task was tried again last
 }
 
 // describeJob is the JSON form of a job. What a master of another version leaves out of one is zero here.
@@ -79,6 +80,7 @@ func describeJob(j *pb.Job) jobInfo {
 		Found: n.GetFound(), FoundBytes: n.GetFoundBytes(), Done: n.GetDone(), Unchanged: n.GetUnchanged(), Failed: n.GetFailed(), Bytes: n.GetBytes(),
 		Retries: n.GetRetries(), Tasks: j.Tasks, Running: j.Running, Problems: j.Problems, Removed: n.GetRemoved(), Mended: n.GetMended(), Planned: j.Planned,
 		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(), MaxReqs: j.GetSpec().GetMaxRequests(),
+		LastRetry: j.LastRetry,
 	}
 }
 
@@ -143,7 +145,7 @@ func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 	f := cmd.Flags()
 	f.BoolVarP(&watch, "watch", "w", false, "wait for its end, as `job watch` does")
 	f.Int32Var(&spec.Priority, "priority", 0, "1: before your other jobs, -1: behind them; other users' turns come all the same")
-	f.Uint64Var(&spec.After, "after", 0, "begin when the job of this `number` is done; if that fails, this one does not begin")
+	f.Uint64Var(&spec.After, "after", 0, "begin when the job of this `number` is done; if that fails, this one does not begin. Paths need not be there before")
 	rate := ""
 	if k.Name != job.Free { // which moves nothing
 		f.StringVar(&rate, "max-rate", "", "move at most so many `bytes` a second, over all workers together, such as 100MiB")

@@ -60,7 +60,7 @@ func TestJobs(t *testing.T) {
 	})
 }
 
-// TestSyncAndLists: sync removes what only the target has, and a load takes its paths from a list that is not too long.
+// TestSyncAndLists: sync removes what only the target has, and a load takes its paths from a list, a thousand to a job.
 func TestSyncAndLists(t *testing.T) {
 	s, dir := shared(t)
 	src := t.TempDir()
@@ -74,8 +74,9 @@ func TestSyncAndLists(t *testing.T) {
 		{line: "job submit load AT/in/c --from-file - -w --json", in: dir + "/out\n", has: `"done": 4`},
 		{line: "job submit load --from-file -", code: exitUsage, errs: "names no path"},
 		{line: "job submit load --from-file -", in: "relative", code: exitUsage, errs: "relative"},
-		{line: "job submit load --from-file -", in: strings.Repeat("/a\n", 1001), code: exitUsage, errs: "the limit is 1000"},
-		{line: "job submit load --from-file -", in: strings.Repeat("/a\n", maxListBytes), code: exitUsage, errs: "split it"},
+		{line: "job submit load --from-file - -w", in: strings.Repeat(dir+"/out/c\n", 1000) + dir + "/out/a b", has: "out/a b\n  done"},
+		{line: "job submit load --from-file - -w", in: strings.Repeat("/none\n", 1000) + dir + "/out/a b", code: exitNotFound, errs: "/none", has: "out/a b\n  done"},
+		{line: "job submit load --from-file -", in: strings.Repeat("/abcdefg\n", maxListBytes/8), code: exitUsage, errs: "split it"},
 		{line: "job submit load --from-file LOCAL/none", code: exitNotFound, errs: "LOCAL/none"},
 		{line: "job submit load", code: exitUsage, errs: "at least 1"},
 	})

@@ -70,6 +70,8 @@ func barText(j *pb.Job) string {
 	text := fmt.Sprintf("%s %s", j.Spec.Kind, bytesText(j.Counts.Bytes, true))
 	if j.State != pb.JobState_JOB_RUNNING {
 		text += " (" + jobState(j) + ")"
+	} else if n := j.Counts.Retries; n > 0 {
+		text += fmt.Sprintf(" (retries: %d, see job stat %d)", n, j.Id)
 	}
 	return text
 }
@@ -118,6 +120,9 @@ func (a *app) printJob(j *pb.Job) error {
 		a.printf("\n  %d of %d files agree, %d paths differ, %d were mended; %s of cached data compared\n", n.Done, n.Found, n.Failed, n.Mended, bytesText(n.Bytes, true))
 	} else {
 		a.printf("\n  %d of %d files %s, %d of them were so before, %d failed; %s %s\n", n.Done, n.Found, done, n.Unchanged, n.Failed, bytesText(n.Bytes, true), moved)
+	}
+	if j.LastRetry != "" {
+		a.printf("  retries of tasks: %d, the last one for: %s\n", n.Retries, escape(j.LastRetry))
 	}
 	if limits := limitsText(j.Spec); limits != "" {
 		a.printf("  at most %s\n", limits)

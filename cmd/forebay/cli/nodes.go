@@ -28,6 +28,9 @@ func (a *app) nodeCommands() []*cobra.Command {
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
 				"  FOREBAY_MASTER_JOURNAL_DIR=/fast/journal forebay master --set master.address=10.0.0.1:19998"),
 		worker,
+		a.roleCommand("job-worker", "Run a process that does the tasks of jobs and holds no data", node.RunJobWorker,
+			"  forebay job-worker --master 10.0.0.1:19998 --set executor.tasks=16\n"+
+				"  forebay worker --set executor.tasks=0   # a worker that leaves jobs to such processes"),
 	}
 }
 

@@ -241,6 +241,11 @@ func (a *app) policyExplainCommand() *cobra.Command {
 			if s.IsDir() {
 				return dfs.Errorf(dfs.IsDirectory, "explain policies of", string(path), "policies are about files: name one of its files")
 			}
+			way, err := c.Archived(ctx, s, client.WithAccess())
+			if err != nil {
+				return err
+			}
+			s = job.Judged(s, way)
 			set, err := c.Policies(ctx)
 			if err != nil {
 				return err

@@ -61,3 +61,25 @@ func TestPolicies(t *testing.T) {
 	}
 	s.waits(" 0 cached", "fs", "du", "/logs/a.log")
 }
+
+// TestMovedFileIsItsContent: who copies or explains a file that a policy has moved means what it holds, and not the link that is left of it.
+func TestMovedFileIsItsContent(t *testing.T) {
+	s, dir := shared(t)
+	here := t.TempDir()
+	s.play(dir, here, []step{
+		{line: "fs mkdir AT/logs AT/cold"},
+		{line: "fs put - AT/logs/a", in: "MONDAY"},
+		{line: "policy add moved AT/logs --larger-than 5 --move-to AT/cold"},
+		{line: "policy run", has: "done"},
+		{line: "policy run", has: "done"}, // the first may have been one that began before
+		{line: "policy explain AT/logs/a", has: "yes  moved"},
+		{line: "policy rm moved"},
+		{line: "fs ls AT/logs", has: "-> "},
+		{line: "fs cp -r AT/logs AT/backup"},
+		{line: "fs get AT/logs/a LOCAL/a"},
+		{line: "fs rm -r AT/cold"},
+		{line: "fs cat AT/backup/a", out: "MONDAY"},
+		{line: "fs put LOCAL/a AT/again"},
+		{line: "fs cat AT/again", out: "MONDAY"},
+	})
+}

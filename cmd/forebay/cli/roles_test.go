@@ -147,7 +147,7 @@ func TestUpStopsAndComesBack(t *testing.T) {
 }
 
 // TestRolesStopAndComeBack: a master and a worker from their own command lines, with --set alone, serve, stop cleanly, and find
-// what they had.
+// what they had. Jobs wait for a job-worker, since the worker does none.
 func TestRolesStopAndComeBack(t *testing.T) {
 	dir, port := t.TempDir(), free(t, 3)
 	at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
@@ -164,7 +164,8 @@ func TestRolesStopAndComeBack(t *testing.T) {
 	}
 	master := set("master", "master.id=m1", "master.address="+at(0), "master.http.address=", "master.journal.address="+at(1),
 		"master.journal.dir="+dir+"/journal", "master.metadata.dir="+dir+"/metadata", "master.peers=m1="+at(1)+"/"+at(0), "master.root.uri="+under)
-	worker := set("worker", "worker.address="+at(2), "worker.http.address=", "worker.masters="+at(0), "worker.dir="+dir+"/worker", "worker.tiers=SSD:"+dir+"/tier:64MiB")
+	worker := set("worker", "worker.address="+at(2), "worker.http.address=", "worker.masters="+at(0), "worker.dir="+dir+"/worker", "worker.tiers=SSD:"+dir+"/tier:64MiB",
+		"executor.tasks=0")
 	s := &shell{t: t, environ: []string{"FOREBAY_MASTERS=" + at(0), "FOREBAY_CLIENT_USER=root", "FOREBAY_CLIENT_TIMEOUT=30s"}}
 	for life := range 2 {
 		m, w := begin(t, master...), begin(t, worker...)
@@ -173,6 +174,13 @@ func TestRolesStopAndComeBack(t *testing.T) {
 			s.play("", "", []step{{line: "fs put -w MUST_CACHE - /kept", in: "by the worker alone"}})
 		}
 		s.play("", "", []step{{line: "fs cat /kept", out: "by the worker alone"}})
+		id := fmt.Sprint(life + 1)
+		s.play("", "", []step{{line: "job submit copy /kept /copy" + id, out: id + "\n"}, {line: "fs cat /kept", has: "alone"}, {line: "job stat " + id, has: "queued"}})
+		j := begin(t, "job-worker", "--master", at(0))
+		s.play("", "", []step{{line: "job watch " + id, has: "1 of 1 files done"}, {line: "fs cat /copy" + id, out: "by the worker alone"}})
+		if code := j.end(); code != exitOK {
+			t.Errorf("life %d: the job-worker ended with %d:\n%s", life, code, j.errs.String())
+		}
 		for name, r := range map[string]*role{"worker": w, "master": m} {
 			if code := r.end(); code != exitOK {
 				t.Errorf("life %d: %s ended with %d:\n%s", life, name, code, r.errs.String())
@@ -186,6 +194,9 @@ func TestRolesStopAndComeBack(t *testing.T) {
 		t.Errorf("a second master on the same ports: code %d, %s", code, errs)
 	}
 	taken.end()
+	if code, _, errs := forebay(t, nil, set("job-worker", "executor.tasks=0")...); code != exitUsage || !strings.Contains(errs, "executor.tasks") {
+		t.Errorf("a job-worker that would do nothing: code %d, %s", code, errs)
+	}
 }
 
 // origins reads config show --origin --json.

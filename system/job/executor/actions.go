@@ -22,8 +22,19 @@ type action func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error
 
 // actions has every kind.
 var actions = map[string]action{
-	job.Load: load, job.Replicate: replicate, job.Free: free, job.Persist: persist, job.Copy: copyOne, job.Move: moveOne,
-	job.Repair: repair, job.Hold: hold, job.Evacuate: evacuate, job.Consistency: check, job.Balance: balance,
+	job.Load: ofContent(load), job.Replicate: ofContent(replicate), job.Free: ofContent(free), job.Balance: ofContent(balance),
+	job.Persist: persist, job.Copy: copyOne, job.Move: moveOne, job.Repair: repair, job.Hold: hold, job.Evacuate: evacuate, job.Consistency: check,
+}
+
+// ofContent has an action done to a file's content, wherever a policy has moved that.
+func ofContent(do action) action {
+	return func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+		s, err := t.c.Content(ctx, s)
+		if err != nil {
+			return outcome{}, err
+		}
+		return do(t, ctx, s)
+	}
 }
 
 // hollow tells whether a file has no content to cache: it is empty, or was never completed.

@@ -3,6 +3,8 @@ package executor
 import (
 	"context"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -19,23 +21,81 @@ func archive(t *try, ctx context.Context, s *dfs.FileStatus, target dfs.Path) (o
 	if err := t.directoriesAlike(ctx, s.Path.Parent(), target.Parent()); err != nil {
 		return outcome{}, err
 	}
-	done := outcome{}
-	have, err := t.c.Stat(ctx, target, fresh)
-	switch {
-	case err != nil && !dfs.IsKind(err, dfs.NotFound):
-		return done, err
-	case err != nil || !have.CopyOf(s):
-		if done, err = t.copyContent(ctx, s, target); err != nil {
-			return done, err
-		}
+	target, done, err := t.copyAside(ctx, s, target)
+	if err == nil {
+		err = t.isOriginal(ctx, s, target)
 	}
-	if err := t.isOriginal(ctx, s, target); err != nil {
+	if err != nil {
 		return done, unlessStale(err)
 	}
 	// The name has the content's version: what is left of a try for an older one is never taken for this one's.
 	link := s.Path.Parent().Join(fmt.Sprintf(".forebay-link-%d-%d", s.ID, s.Version))
+	if err = t.prepareLink(ctx, s, link, target); err == nil {
+		err = t.c.Replace(ctx, link, s.Path, s.File())
+	}
+	if err != nil {
+		_ = t.c.Remove(ctx, link, client.RemoveOptions{FileOnly: true}) // the next round makes it anew
+	}
+	return done, unlessStale(err)
+}
+
+// copyAside has a copy of s at target, or beside it if something else lies there (INV-6): a file that had this path before, whose link has
+// another name by now, as when logs are rotated. The copy says whose it is before it has a byte.
+func (t *try) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (dfs.Path, outcome, error) {
+	have, err := t.c.Stat(ctx, target, fresh)
+	if err == nil {
+		var own bool
+		if own, err = t.begunFor(ctx, s, have); err == nil && !own {
+			target = beside(target, s.ID)
+			have, err = t.c.Stat(ctx, target, fresh)
+		}
+	}
+	var how []client.Option
+	switch {
+	case err == nil && have.CopyOf(s):
+		return target, outcome{}, nil
+	case err == nil:
+		how = append(how, client.WithOverwrite())
+	case !dfs.IsKind(err, dfs.NotFound):
+		return target, outcome{}, err
+	}
+	w, err := t.createCopy(ctx, s, target, how...)
+	if dfs.IsKind(err, dfs.AlreadyExists) {
+		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "somebody has just made %s: another name is chosen", target)
+	}
+	if err != nil {
+		return target, outcome{}, err
+	}
+	if err := t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, 0), client.XattrAny); err != nil {
+		return target, outcome{}, w.CloseWithError(err)
+	}
+	done, err := t.fillCopy(ctx, s, w)
+	return target, done, err
+}
+
+// begunFor tells whether an earlier try for s has made have. When its answer was lost the store has the copy, and the namespace has dropped the marks
+// with the write: then it is known by its bytes, and by its time, which is the file's or, in stores that set their own, of this round.
+func (t *try) begunFor(ctx context.Context, s, have *dfs.FileStatus) (bool, error) {
+	if file, _ := have.ArchivedFor(); file != 0 {
+		return file == s.ID, nil
+	}
+	timely := have.ModTime.Equal(s.ModTime) || have.ModTime.Unix() >= time.Unix(0, t.job.Created).Unix()
+	if len(have.Xattr) > 0 || have.IsDir() || have.Persist != dfs.Persisted || !timely {
+		return false, nil
+	}
+	return t.sameBytes(ctx, s, have.Path)
+}
+
+// beside is a name for one file alone: "app.log.~17~", as cp and mv number their backups.
+func beside(target dfs.Path, id dfs.InodeID) dfs.Path {
+	name, suffix := target.Name(), fmt.Sprintf(".~%d~", id)
+	return target.Parent().Join(strings.ToValidUTF8(name[:min(len(name), dfs.MaxNameBytes-len(suffix))], "") + suffix)
+}
+
+// prepareLink makes the link that is to take a file's place, and has the content name it.
+func (t *try) prepareLink(ctx context.Context, s *dfs.FileStatus, link, target dfs.Path) error {
 	if err := t.c.Symlink(ctx, string(target), link); err != nil && !dfs.IsKind(err, dfs.AlreadyExists) {
-		return done, err
+		return err
 	}
 	made, err := t.c.Stat(ctx, link)
 	if err == nil && made.Symlink() != string(target) { // left by a round before the policy got another target
@@ -47,13 +107,45 @@ func archive(t *try, ctx context.Context, s *dfs.FileStatus, target dfs.Path) (o
 	if err == nil {
 		err = t.c.SetXattr(ctx, link, dfs.MovedXattr, nil, client.XattrAny)
 	}
-	if err == nil {
-		err = t.c.Replace(ctx, link, s.Path, s.File())
+	if mark := s.Xattr[dfs.ArchivedXattr]; mark != nil && err == nil { // it is the content of another link, for which this one stands from now on
+		err = t.c.SetXattr(ctx, link, dfs.ArchivedXattr, mark, client.XattrAny)
 	}
 	if err != nil {
-		_ = t.c.Remove(ctx, link, client.RemoveOptions{FileOnly: true}) // the next round makes it anew
+		return err
 	}
-	return done, unlessStale(err)
+	return t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, made.ID), client.XattrAny)
+}
+
+// dropArchived removes what was kept for a link that is gone (client.Archived), as far as it is still what was seen. The link goes first, since it
+// may be renamed at any moment. So no later try would come here again: what stays is told, and so costs room and nothing else.
+func (t *try) dropArchived(ctx context.Context, link *dfs.FileStatus, way []*dfs.FileStatus) {
+	if link.Links > 1 {
+		return // it has other names
+	}
+	for _, s := range way {
+		err := t.insist(ctx, func() error { return t.c.Remove(ctx, s.Path, client.RemoveOptions{FileOnly: true, Only: s.File()}) })
+		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+			t.warn(fmt.Sprintf("%s is gone, and its moved content %s stays: %v", link.Path, s.Path, err))
+			return
+		}
+	}
+}
+
+// remove removes an entry, and what was kept for it.
+func (t *try) remove(ctx context.Context, s *dfs.FileStatus, way []*dfs.FileStatus, how client.RemoveOptions) error {
+	err := t.c.Remove(ctx, s.Path, how)
+	if err == nil {
+		t.dropArchived(ctx, s, way)
+	}
+	return err
+}
+
+// spare refuses to replace what a policy has moved to where it is (INV-6): a link somewhere leads to it, and it is the only copy.
+func spare(op string, s *dfs.FileStatus) error {
+	if file, _ := s.ArchivedFor(); file == 0 {
+		return nil
+	}
+	return dfs.Errorf(dfs.AlreadyExists, op, string(s.Path), "a policy has moved another file's content here: choose another target, or remove it if nobody needs it")
 }
 
 // unlessStale passes over a file that has changed meanwhile: it is not that old any more, and the next round looks at it anew.

@@ -213,7 +213,7 @@ func TestListings(t *testing.T) {
 	} {
 		var files int64
 		var last []string
-		reports := executor.ListAll(t.Context(), c, &proto.JobSpec{Kind: test.kind}, test.roots)
+		reports := executor.ListAll(t.Context(), c, &proto.JobSpec{Kind: test.kind, Paths: []string{"/a"}, Target: "/copy"}, test.roots)
 		for _, r := range reports {
 			for _, found := range r.Found {
 				files += found.Files

@@ -1,12 +1,13 @@
 // Package executor does the work of jobs. It leases tasks from the leading master, a bounded number at a time, and acts
 // through a client on behalf of each job's owner: it can do what its owner could, and sees what any client sees. Workers have
-// one; the master and package job know what there is to do.
+// one, and so has a job-worker; the master and package job know what there is to do.
 //
 //	INV-1  A task that its master has revoked, or not prolonged for a lease's time, is given up: somebody else may have it.
 //	INV-2  Doing a task again does no harm: what is done already is found to be so and left alone.
 //	INV-3  What failed is reported with the reason, and whether another try can help.
 //	INV-4  A file that moves to another store goes only once its copy is in that store, and if it is still what was copied.
 //	INV-5  Pruning removes only what the source's own store has just said that it does not have.
+//	INV-6  What a policy has moved is replaced by no job, and removed only with the link that it names.
 //
 // # A task's life
 //

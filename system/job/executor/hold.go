@@ -11,11 +11,19 @@ import (
 // hold makes a file what the policies want it to be. What it is already costs nothing. More copies are made by the master's own
 // repair, which goes by the number that is set here.
 // The status is that from before: a file that was only now unpinned, or is only now being persisted, is freed by the
-// next round.
+// next round. A file that was moved is judged by its path and its content, and all but its removal is done to that content.
 func hold(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	want := job.Decide(t.policies, s, t.h.Now())
+	name := s
+	way, err := t.c.Archived(ctx, s, t.look()...)
+	if err != nil {
+		return outcome{}, err
+	}
+	if len(way) > 0 {
+		s = way[len(way)-1]
+	}
+	want := job.Decide(t.policies, job.Judged(name, way), t.h.Now())
 	if want.GetExpire() {
-		err := t.c.Remove(ctx, s.Path, client.RemoveOptions{FileOnly: true, Only: s.File()})
+		err := t.remove(ctx, name, way, client.RemoveOptions{FileOnly: true, Only: name.File()})
 		if dfs.IsKind(err, dfs.Stale) { // it changed: the next round looks at it anew
 			return outcome{unchanged: true}, nil
 		}
@@ -38,8 +46,7 @@ func hold(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if want.GetPersist() && s.Persist == dfs.NotPersisted && s.Completed {
 		return persist(t, ctx, s)
 	}
-	// A file that removes itself some day would leave its link behind.
-	if want.MoveTo != "" && s.Completed && s.Symlink() == "" && s.Special() == "" && (s.TTL == 0 || s.TTLAction == dfs.TTLFree) {
+	if want.MoveTo != "" && movable(name) {
 		return archive(t, ctx, s, job.MovedTo(want.MoveTo, s.Path))
 	}
 	if want.GetFree() && s.Persist == dfs.Persisted && !s.Pinned {
@@ -50,4 +57,9 @@ func hold(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 		return outcome{}, err
 	}
 	return done, nil
+}
+
+// movable leaves out a file that removes itself some day, which would leave its link behind, and one with several names, which its store would keep.
+func movable(s *dfs.FileStatus) bool {
+	return s.Completed && s.Symlink() == "" && s.Special() == "" && s.Links <= 1 && (s.TTL == 0 || s.TTLAction == dfs.TTLFree)
 }

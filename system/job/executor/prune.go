@@ -9,7 +9,6 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/job"
 )
 
 // fresh has the under store itself answer.
@@ -19,10 +18,24 @@ var fresh = client.WithSyncInterval(0)
 // sameBytes reads a file and its copy whole, and compares their checksums.
 // Reading leaves the workers' caches as they are. Lengths are compared first, since they cost nothing.
 // Both sides are charged to the job's budget like any reading. A copy that is gone is an error, NotFound, and not a difference.
-func (t *try) sameBytes(ctx context.Context, s *dfs.FileStatus) (bool, error) {
-	have, err := t.c.Stat(ctx, job.TargetOf(t.job.Spec, s.Path))
+//
+// What workers hold of the copy is read from them, and so is compared with its store first: it is the store's bytes that have to be right.
+func (t *try) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.Path) (bool, error) {
+	have, err := t.c.Stat(ctx, copied)
+	if err == nil {
+		have, err = t.c.Content(ctx, have)
+	}
 	if err != nil || have.Length != s.Length {
 		return false, err
+	}
+	if have.Persist == dfs.Persisted {
+		compared, wrong, err := t.c.CompareCached(ctx, have, false)
+		if err == nil && compared > 0 {
+			err = t.budget.take(ctx, compared, requestsFor(compared))
+		}
+		if err != nil || len(wrong) > 0 {
+			return false, err
+		}
 	}
 	source, err := t.checksum(ctx, s)
 	if err != nil {
@@ -87,10 +100,10 @@ type pruning struct {
 
 // insist tries one step as often as a check does, and for the same reason: the task's next try begins the walk anew, and with a store
 // that fails now and then none would come to its end.
-func (p *pruning) insist(step func() error) error {
+func (t *try) insist(ctx context.Context, step func() error) error {
 	for n := 1; ; n++ {
 		err := step()
-		if err == nil || lasting(err) || dfs.IsKind(err, dfs.Stale) || n == checkTries || p.t.h.Sleep(p.ctx, filePause<<n) != nil {
+		if err == nil || lasting(err) || dfs.IsKind(err, dfs.Stale) || n == checkTries || t.h.Sleep(ctx, filePause<<n) != nil {
 			return err
 		}
 	}
@@ -100,7 +113,7 @@ func (p *pruning) insist(step func() error) error {
 func (p *pruning) list(dir dfs.Path) iter.Seq2[*dfs.FileStatus, error] {
 	return func(yield func(*dfs.FileStatus, error) bool) {
 		last := ""
-		err := p.insist(func() error {
+		err := p.t.insist(p.ctx, func() error {
 			for e, err := range p.t.c.List(p.ctx, dir, fresh, client.WithStartAfter(last)) {
 				if err != nil || !yield(e, nil) {
 					return err
@@ -163,7 +176,7 @@ func (p *pruning) directory(dir dfs.Path) error {
 // isExtra tells whether the source has nothing for a path of the target. What the masters know is asked first, since it mostly has.
 // A source that has a file where the target has a directory (NotDirectory) has nothing below it either.
 func (p *pruning) isExtra(path dfs.Path) (extra bool, err error) {
-	err = p.insist(func() (err error) {
+	err = p.t.insist(p.ctx, func() (err error) {
 		extra, err = p.askSource(path)
 		return err
 	})
@@ -217,6 +230,10 @@ func (p *pruning) tree(dir *dfs.FileStatus) error {
 // does not fail the job.
 func (p *pruning) remove(e *dfs.FileStatus) error {
 	t := p.t
+	if spare("remove", e) != nil {
+		t.warn(string(e.Path) + " is left alone: a policy has moved another file's content there")
+		return nil
+	}
 	if t.job.Spec.DryRun {
 		t.plan("remove", e.Path)
 	} else {
@@ -224,12 +241,18 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 		if e.IsDir() {
 			how = client.RemoveOptions{DirectoryOnly: true}
 		}
-		err := p.insist(func() error { return t.c.Remove(p.ctx, e.Path, how) })
+		err := t.insist(p.ctx, func() error {
+			way, err := t.c.Archived(p.ctx, e)
+			if err != nil {
+				return err
+			}
+			return t.remove(p.ctx, e, way, how)
+		})
 		switch {
 		case dfs.IsKind(err, dfs.NotFound):
 			return nil
 		case dfs.IsKind(err, dfs.Stale), dfs.IsKind(err, dfs.NotEmpty):
-			t.warn(string(e.Path) + " is left alone: somebody has just written to it")
+			t.warn(string(e.Path) + " is left alone: somebody has just written to it, or something in it stays")
 			return nil
 		case err != nil:
 			return err

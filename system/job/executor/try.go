@@ -17,11 +17,9 @@ import (
 
 // Bounds of one try.
 const (
-	fileTries        = 3 // before the task reports a file as failed; the task is tried again later
-	checkTries       = 8 // of a check, of which another try of the task finds nothing done
-	filePause        = 100 * time.Millisecond
-	listingTime      = 2 * time.Second        // after which a listing reports what it has, so that work on it begins
-	firstListingTime = 250 * time.Millisecond // likewise for a job's first one, during which nobody has anything to do
+	fileTries  = 3 // before the task reports a file as failed; the task is tried again later
+	checkTries = 8 // of a check, of which another try of the task finds nothing done
+	filePause  = 100 * time.Millisecond
 	// Each text goes into the job's record if it has room: a task of a thousand files that all fail says so twenty
 	// times.
 	maxTryProblems = 20
@@ -94,54 +92,6 @@ func (t *try) run(ctx context.Context) *proto.ReportTaskRequest {
 	t.counts.Done = max(t.counts.Done-t.wrong, 0)
 	r.Counts, r.Problems, r.Planned, r.Retry = &t.counts, t.problems, t.planned, t.retry
 	return r
-}
-
-// list finds the job's next tasks.
-// It asks the under stores what is new, so that a job finds what the cluster has not seen yet. The tasks that work on
-// the ranges trust the namespace then: it was compared a moment ago.
-//
-// Time is looked at where something is found. So each listing comes at least one entry further, and a job of any size
-// comes to its end.
-func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
-	kind, err := job.KindOf(t.job.Spec.Kind)
-	if err != nil {
-		return err
-	}
-	r.Began = t.task.Range
-	l := job.NewListing(t.task.Range)
-	began, after := t.h.Now(), dfs.Path(t.task.Range.After)
-	patience := listingTime
-	if t.task.Range.Root == 0 && after == "" {
-		patience = firstListingTime
-	}
-	for _, root := range t.job.Roots[t.task.Range.Root:] {
-		w := &walk{ctx: ctx, c: t.c, root: root, opts: []client.Option{fresh}}
-		if kind.Name == job.Consistency {
-			w.opts = asKnown // else there would be nothing left to find
-		}
-		w.asks = func() error { return t.budget.take(ctx, 0, 1) }
-		w.closed = func(dir dfs.Path, err error) { t.note(&dfs.FileStatus{Path: dir}, outcome{}, err) }
-		w.visit = func(s *dfs.FileStatus) error {
-			if s.IsDir() && !kind.Directories {
-				return nil
-			}
-			if l.Add(s) || t.h.Now().Sub(began) > patience {
-				return errEnough
-			}
-			return nil
-		}
-		if err := w.run(after); errors.Is(err, errEnough) {
-			r.Found, r.Next = l.Found()
-			return nil
-		} else if err != nil && !(kind.Own && dfs.IsKind(err, dfs.NotFound)) { // a policy may be about what is not there yet
-			return err
-		}
-		l.NextRoot()
-		after = ""
-	}
-	r.Found, r.Next = l.Found()
-	r.End = true
-	return nil
 }
 
 // work does what the job is for with every file of the task's range.

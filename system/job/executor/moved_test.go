@@ -1,0 +1,255 @@
+package executor_test
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/job/executor"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// stores is a cluster with three local stores, in which /hot/d/log has held MONDAY, and a policy has moved that to /cold/hot/d/log.
+type stores struct {
+	*testing.T
+	c    *client.Client
+	dirs map[string]string
+}
+
+func newStores(t *testing.T) *stores {
+	s := &stores{T: t, c: connect(t), dirs: map[string]string{}}
+	for _, p := range []dfs.Path{"/hot", "/cold", "/other"} {
+		s.dirs[string(p)] = mount(t, s.c, p)
+	}
+	s.put("/hot/d/log", "MONDAY")
+	s.hold(&proto.Policy{MoveTo: "/cold"})
+	return s
+}
+
+func (s *stores) must(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s *stores) put(p dfs.Path, text string) {
+	s.Helper()
+	s.must(s.c.WriteFile(s.Context(), p, []byte(text), client.WithParents()))
+}
+
+// rotate gives Monday's link another name, and its old one to Tuesday's file.
+func (s *stores) rotate() {
+	s.must(s.c.Rename(s.Context(), "/hot/d/log", "/hot/d/log.1"))
+	s.put("/hot/d/log", "TUESDAY")
+}
+
+// hold is one round of a policy, by default about /hot.
+func (s *stores) hold(p *proto.Policy) {
+	s.Helper()
+	if p.Name = "p"; p.Pattern == "" {
+		p.Pattern = "/hot"
+	}
+	j := &proto.Job{Spec: &proto.JobSpec{Kind: job.Hold}, Roots: []*proto.JobRoot{{Path: p.Pattern}}, Owner: &proto.Identity{User: "root"}, Counts: &proto.JobCounts{}}
+	if r := executor.TryTask(s.Context(), s.c, j, &proto.JobTask{Job: 1, Id: 1, Range: &proto.JobRange{}}, p); r.Error != nil || len(r.Problems) > 0 {
+		s.Fatal(r)
+	}
+}
+
+// job lists, works and prunes, and wants so many files to fail.
+func (s *stores) job(kind, from, to string, failed int64, change ...func(*proto.JobSpec)) *proto.ReportTaskRequest {
+	s.Helper()
+	spec := &proto.JobSpec{Kind: kind, Paths: []string{from}, Target: to}
+	for _, f := range change {
+		f(spec)
+	}
+	executor.ListAll(s.Context(), s.c, spec, []*proto.JobRoot{{Path: from}})
+	r := work(s.T, s.c, spec)
+	if r.Error != nil || r.Counts.Failed != failed {
+		s.Fatal(r)
+	}
+	if spec.Delete {
+		if last := executor.Try(s.Context(), s.c, spec, proto.JobAction_JOB_PRUNE); last.Error != nil {
+			s.Fatal(last)
+		}
+	}
+	return r
+}
+
+func deleting(spec *proto.JobSpec)  { spec.Delete = true }
+func verifying(spec *proto.JobSpec) { spec.Verify = true }
+
+// onDisks is what the stores have, with the numbers taken out of names.
+func (s *stores) onDisks() map[string]string {
+	all := map[string]string{}
+	for at, dir := range s.dirs {
+		s.must(filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
+			if err == nil && !d.IsDir() {
+				text, _ := os.ReadFile(p)
+				all[at+regexp.MustCompile(`~\d+~`).ReplaceAllString(p[len(dir):], "~")] = string(text)
+			}
+			return err
+		}))
+	}
+	return all
+}
+
+// rot changes a file's first byte on its disk, and leaves length and time.
+func (s *stores) rot(mount, name string) {
+	p := filepath.Join(s.dirs[mount], name)
+	info, err := os.Stat(p)
+	s.must(err)
+	f, err := os.OpenFile(p, os.O_WRONLY, 0)
+	s.must(err)
+	_, err = f.WriteString("?")
+	s.must(err)
+	s.must(f.Close())
+	s.must(os.Chtimes(p, info.ModTime(), info.ModTime()))
+}
+
+// TestMovedFiles: to jobs and policies a file that was moved is its content. None of them loses that, and what is removed leaves nothing behind.
+func TestMovedFiles(t *testing.T) {
+	type files = map[string]string
+	const log, kept = "/hot/d/log", "/cold/hot/d/log"
+	for name, c := range map[string]struct {
+		do            func(s *stores)
+		reads, stored files // "" is read as not there
+	}{
+		"rotated": {func(s *stores) { s.rotate(); s.hold(&proto.Policy{MoveTo: "/cold"}) },
+			files{log + ".1": "MONDAY", log: "TUESDAY"}, files{kept: "MONDAY", kept + ".~": "TUESDAY"}},
+		"somebody's file in its way": {func(s *stores) {
+			s.put("/hot/d/f", "moved")
+			s.put("/cold/hot/d/f", "own")
+			s.hold(&proto.Policy{MoveTo: "/cold"})
+		}, files{"/hot/d/f": "moved"}, files{kept: "MONDAY", "/cold/hot/d/f": "own", "/cold/hot/d/f.~": "moved"}},
+		"several names": {func(s *stores) {
+			s.put("/hot/d/f", "stays")
+			_, err := s.c.Link(s.Context(), "/hot/d/f", "/hot/d/g")
+			s.must(err)
+			s.hold(&proto.Policy{MoveTo: "/cold"})
+		}, files{"/hot/d/g": "stays"}, files{kept: "MONDAY", "/hot/d/f": "stays"}},
+		"copied": {func(s *stores) { s.job(job.Copy, "/hot/d", "/other/d", 0, verifying) },
+			files{log: "MONDAY"}, files{kept: "MONDAY", "/other/d/log": "MONDAY"}},
+		"moved on": {func(s *stores) { s.job(job.Move, "/hot/d", "/other/d", 0) }, files{log: ""}, files{"/other/d/log": "MONDAY"}},
+		"renamed":  {func(s *stores) { s.job(job.Move, "/hot/d", "/hot/e", 0) }, files{"/hot/e/log": "MONDAY"}, files{kept: "MONDAY"}},
+		"moved onto its content": {func(s *stores) {
+			s.job(job.Move, "/hot/d", "/cold/hot/d", 0, verifying)
+			s.put("/other/log", "NEW") // which is a file like any other now
+			s.job(job.Copy, "/other/log", kept, 0)
+		}, files{log: ""}, files{kept: "NEW", "/other/log": "NEW"}},
+		"synced onto its content": {func(s *stores) { s.job(job.Copy, "/hot/d", "/cold/hot/d", 0, deleting, verifying) }, files{log: "MONDAY"}, files{kept: "MONDAY"}},
+		"another synced onto it": {func(s *stores) { s.rotate(); s.job(job.Copy, "/hot/d", "/cold/hot/d", 1) },
+			files{log + ".1": "MONDAY"}, files{kept: "MONDAY", kept + ".1": "MONDAY", log: "TUESDAY"}},
+		"another renamed onto it": {func(s *stores) { s.put("/cold/e/log", "NEW"); s.job(job.Move, "/cold/e", "/cold/hot/d", 1) },
+			files{log: "MONDAY"}, files{kept: "MONDAY", "/cold/e/log": "NEW"}},
+		"not pruned": {func(s *stores) { s.put("/other/f", "f"); s.job(job.Copy, "/other", "/cold/hot", 0, deleting) },
+			files{log: "MONDAY"}, files{kept: "MONDAY", "/other/f": "f", "/cold/hot/f": "f"}},
+		"pruned with its link": {func(s *stores) { s.put("/other/f", "f"); s.job(job.Copy, "/other", "/hot/d", 0, deleting) },
+			files{log: ""}, files{"/other/f": "f", "/hot/d/f": "f"}},
+		"brought back": {func(s *stores) { s.job(job.Move, "/cold/hot/d", "/hot/d", 0) }, files{log: "MONDAY"}, files{log: "MONDAY"}},
+		"replaced": {func(s *stores) { s.put("/other/log", "NEW"); s.job(job.Copy, "/other", "/hot/d", 0) },
+			files{log: "NEW"}, files{log: "NEW", "/other/log": "NEW"}},
+		"a copy that was moved is one still": {func(s *stores) {
+			s.put("/other/f", "f")
+			s.job(job.Copy, "/other", "/hot/e", 0)
+			s.hold(&proto.Policy{MoveTo: "/cold"})
+			s.job(job.Copy, "/other", "/hot/e", 0, verifying)
+		}, files{"/hot/e/f": "f"}, files{kept: "MONDAY", "/other/f": "f", "/cold/hot/e/f": "f"}},
+		"expired by its length": {func(s *stores) { s.hold(&proto.Policy{Expire: new(true), LargerBytes: 5}) }, files{log: ""}, files{}},
+		"too short to expire":   {func(s *stores) { s.hold(&proto.Policy{Expire: new(true), LargerBytes: 6}) }, files{log: "MONDAY"}, files{kept: "MONDAY"}},
+		"moved twice, and expired": {func(s *stores) {
+			s.hold(&proto.Policy{Pattern: "/cold", MoveTo: "/other"})
+			s.hold(&proto.Policy{Expire: new(true), LargerBytes: 5})
+		}, files{log: "", kept: ""}, files{}},
+		"a forged link expires alone": {func(s *stores) {
+			s.must(s.c.Symlink(s.Context(), kept, "/other/forged"))
+			s.must(s.c.SetXattr(s.Context(), "/other/forged", dfs.MovedXattr, nil, client.XattrAny))
+			s.hold(&proto.Policy{Pattern: "/other", Expire: new(true)})
+		}, files{log: "MONDAY", "/other/forged": ""}, files{kept: "MONDAY"}},
+		"a link of somebody's onto its file": {func(s *stores) {
+			s.put("/other/f", "f")
+			s.must(s.c.Symlink(s.Context(), "../other/f", "/hot/f"))
+			s.job(job.Copy, "/hot/f", "/other/f", 1)
+		}, files{"/hot/f": "f"}, files{kept: "MONDAY", "/other/f": "f"}},
+		"loaded and pinned": {func(s *stores) {
+			s.hold(&proto.Policy{Pin: new(true)})
+			if r := s.job(job.Load, "/hot", "", 0); r.Counts.Bytes != int64(len("MONDAY")) || !stat(s.T, s.c, kept).Pinned {
+				s.Error(r)
+			}
+		}, files{log: "MONDAY"}, files{kept: "MONDAY"}},
+		"its content is gone": {func(s *stores) {
+			s.must(s.c.Remove(s.Context(), kept, client.RemoveOptions{}))
+			s.job(job.Copy, "/hot/d", "/other/d", 1)
+		}, nil, files{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStores(t)
+			c.do(s)
+			for p, want := range c.reads {
+				if got, err := s.c.ReadFile(t.Context(), dfs.Path(p)); string(got) != want || dfs.IsKind(err, dfs.NotFound) != (want == "") {
+					t.Errorf("%s holds %q, %v; want %q", p, got, err, want)
+				}
+			}
+			if got := s.onDisks(); !maps.Equal(got, c.stored) {
+				t.Errorf("the stores have %v, want %v", got, c.stored)
+			}
+		})
+	}
+}
+
+// TestTargetsStoreCounts: a copy is one if the target's store has it. What the cluster remembers of it, or has cached, is not enough.
+func TestTargetsStoreCounts(t *testing.T) {
+	s := newStores(t)
+	s.put("/other/d/f", "right")
+	for _, from := range []string{"/other/d", "/other/d", "/other/d/f"} {
+		_ = os.Remove(filepath.Join(s.dirs["/cold"], "d/f")) // the first time it is not there yet
+		if r := s.job(job.Copy, from, "/cold"+strings.TrimPrefix(from, "/other"), 0); r.Counts.Unchanged != 0 {
+			t.Errorf("%s: %v", from, r)
+		}
+	}
+	s.job(job.Load, "/cold/d", "", 0)
+	for end := time.Now().Add(10 * time.Second); stat(t, s.c, "/cold/d/f", client.WithLocations()).CachedBytes == 0; time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("the worker does not tell that it has the file")
+		}
+	}
+	s.rot("/cold", "d/f")
+	s.job(job.Move, "/other/d", "/cold/d", 0, verifying)
+	if got := s.onDisks(); got["/cold/d/f"] != "right" || got["/other/d/f"] != "" {
+		t.Errorf("the stores have %v", got)
+	}
+}
+
+// TestListingsWarn: what would pass for done and is not what somebody meant is told, once.
+func TestListingsWarn(t *testing.T) {
+	s := newStores(t)
+	s.must(s.c.Symlink(t.Context(), "/hot/d", "/other/link"))
+	large := filepath.Join(s.dirs["/other"], "large")
+	s.must(os.WriteFile(large, nil, 0o644))
+	s.must(os.Truncate(large, 40<<20)) // the worker has 64 MiB
+	for want, c := range map[string]struct {
+		roots    []*proto.JobRoot
+		replicas int32
+	}{
+		"":                         {roots: []*proto.JobRoot{{Path: "/other/large"}, {Path: "/hot/d/log"}, {Path: "/hot", Pattern: "/hot/*"}}},
+		"nothing matches /hot/*.x": {roots: []*proto.JobRoot{{Path: "/hot", Pattern: "/hot/*.x"}, {Path: "/cold"}}},
+		"name /hot/d":              {roots: []*proto.JobRoot{{Path: "/other/link"}}},
+		"more than the 64 MiB":     {roots: []*proto.JobRoot{{Path: "/other"}}, replicas: 2},
+	} {
+		var told []string
+		for _, r := range executor.ListAll(t.Context(), s.c, &proto.JobSpec{Kind: job.Load, Replicas: c.replicas}, c.roots) {
+			told = append(told, r.Problems...)
+		}
+		if len(told) != min(len(want), 1) || !strings.Contains(strings.Join(told, ""), want) {
+			t.Errorf("%v: %q, want %q", c.roots, told, want)
+		}
+	}
+}

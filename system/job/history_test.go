@@ -1,0 +1,94 @@
+package job
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// TestHistoryBounds: jobs are forgotten by their number or their age, whichever comes first, in the order of their ends.
+func TestHistoryBounds(t *testing.T) {
+	for _, c := range []struct {
+		history History
+		left    []uint64
+	}{
+		{History{}, []uint64{4, 3, 2, 1}},
+		{History{Jobs: 3}, []uint64{3, 2, 1}},
+		{History{Retention: 150 * time.Minute}, []uint64{2, 1}},
+		{History{Jobs: 1, Retention: 150 * time.Minute}, []uint64{1}},
+		{History{Retention: time.Hour}, nil},
+	} {
+		s, now := New(), time.Unix(1e9, 0)
+		var heard, left []uint64
+		s.Keep(c.history, func(j *proto.Job) { heard = append(heard, j.Id) })
+		for range 5 { // the last one never ends
+			if _, err := s.Submit(now, &proto.JobSpec{Kind: Load, Paths: []string{"/"}}, nil, nil, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for id := uint64(4); id > 0; id-- { // an hour apart
+			if _, err := s.Control(now, id, proto.ControlJobRequest_CANCEL); err != nil {
+				t.Fatal(err)
+			}
+			now = now.Add(time.Hour)
+		}
+		s.Age(now)
+		s.Changes()
+		jobs, _ := s.List(true, 0, 9, func(*proto.Job) bool { return true })
+		for _, j := range jobs {
+			left = append(left, j.Id)
+		}
+		if !slices.Equal(left, c.left) || !slices.Equal(heard, []uint64{4, 3, 2, 1}) || s.Get(5) == nil {
+			t.Errorf("%+v: %v are left, want %v; heard of %v", c.history, left, c.left, heard)
+		}
+	}
+}
+
+// TestRetryIsTold: while a job waits for its next try, it says why.
+func TestRetryIsTold(t *testing.T) {
+	s, now := New(), time.Unix(1e9, 0)
+	j, err := s.Submit(now, &proto.JobSpec{Kind: Load, Paths: []string{"/"}}, []*proto.JobRoot{{Path: "/"}}, nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	task := s.Lease(now, "x").Task
+	s.Report(now, &proto.ReportTaskRequest{Executor: "x", Job: j.Id, Task: task.Id, Began: task.Range, Done: true, Retry: true,
+		Error: rpc.ErrorToProto(dfs.Errorf(dfs.UnderStore, "list", "/", "slow down"))})
+	if j = s.Get(j.Id); j.Finished != 0 || !strings.Contains(j.LastRetry, "slow down") {
+		t.Error(j)
+	}
+}
+
+// TestDistinct: each file is in one root, as far as that can be told without matching patterns with each other.
+func TestDistinct(t *testing.T) {
+	for given, want := range map[string]string{
+		"/a /b":            "/a /b",
+		"/a /a /b /a":      "/a /b",
+		"/a/b/c /a /a-b":   "/a /a-b",
+		"/a/* /a":          "/a",
+		"/a/* /a/* /a/b":   "/a/* /a/b",
+		"/a/*.x /a/*.y /b": "/a/*.x /a/*.y /b",
+		"/a / /b/*":        "/",
+	} {
+		var roots []*proto.JobRoot
+		for _, text := range strings.Fields(given) {
+			root := &proto.JobRoot{Path: text}
+			if IsPattern(text) {
+				root, _ = RootOf(text)
+			}
+			roots = append(roots, root)
+		}
+		var got []string
+		for _, r := range Distinct(roots) {
+			got = append(got, max(r.Pattern, r.Path))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: %v, want %s", given, got, want)
+		}
+	}
+}
