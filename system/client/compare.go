@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -81,6 +82,16 @@ func (c *Client) look(ctx context.Context, s *dfs.FileStatus, q *pb.LookRequest)
 		}
 	}
 	return nil, dfs.Wrap(err, op, string(s.Path))
+}
+
+// OpenStored is OpenStatus of the under store's own bytes, whatever workers hold: it asks them for a version that no file reaches, and that they do not keep.
+// Reads are Stale when the store has another content than s tells of. What the store does not have yet is read from workers.
+func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...Option) (*File, error) {
+	unheld := *s
+	if s.Persist == dfs.Persisted {
+		unheld.Version = math.MaxUint32
+	}
+	return c.OpenStatus(ctx, &unheld, append(slices.Clip(opts), WithReadType(dfs.ReadNoCache), WithThisVersion())...)
 }
 
 // Holders are the workers that have a part of a file's version cached. It waits while a new leader does not know all of them yet, so that none

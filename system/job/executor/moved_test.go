@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -216,11 +215,6 @@ func TestTargetsStoreCounts(t *testing.T) {
 		}
 	}
 	s.job(job.Load, "/cold/d", "", 0)
-	for end := time.Now().Add(10 * time.Second); stat(t, s.c, "/cold/d/f", client.WithLocations()).CachedBytes == 0; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the worker does not tell that it has the file")
-		}
-	}
 	s.rot("/cold", "d/f")
 	s.job(job.Move, "/other/d", "/cold/d", 0, verifying)
 	if got := s.onDisks(); got["/cold/d/f"] != "right" || got["/other/d/f"] != "" {

@@ -19,39 +19,30 @@ var fresh = client.WithSyncInterval(0)
 // Reading leaves the workers' caches as they are. Lengths are compared first, since they cost nothing.
 // Both sides are charged to the job's budget like any reading. A copy that is gone is an error, NotFound, and not a difference.
 //
-// What workers hold of the copy is read from them, and so is compared with its store first: it is the store's bytes that have to be right.
+// Of the copy it is the store's bytes that have to be right, whatever workers hold of it.
 func (t *try) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.Path) (bool, error) {
-	have, err := t.c.Stat(ctx, copied)
+	have, err := t.c.Stat(ctx, copied, fresh)
 	if err == nil {
-		have, err = t.c.Content(ctx, have)
+		have, err = t.c.Content(ctx, have, fresh)
 	}
 	if err != nil || have.Length != s.Length {
 		return false, err
 	}
-	if have.Persist == dfs.Persisted {
-		compared, wrong, err := t.c.CompareCached(ctx, have, false)
-		if err == nil && compared > 0 {
-			err = t.budget.take(ctx, compared, requestsFor(compared))
-		}
-		if err != nil || len(wrong) > 0 {
-			return false, err
-		}
-	}
-	source, err := t.checksum(ctx, s)
+	source, err := t.checksum(ctx, s, t.c.OpenStatus)
 	if err != nil {
 		return false, err
 	}
-	target, err := t.checksum(ctx, have)
+	target, err := t.checksum(ctx, have, t.c.OpenStored)
 	return bytes.Equal(source, target), err
 }
 
 // checksum reads the version that s tells of. A file that changes meanwhile is an error, and never a mixture.
 // It is computed here and not by the store: fingerprints of two stores cannot be compared, and an S3 store's depends on how a file was uploaded.
-func (t *try) checksum(ctx context.Context, s *dfs.FileStatus) ([]byte, error) {
+func (t *try) checksum(ctx context.Context, s *dfs.FileStatus, open func(context.Context, *dfs.FileStatus, ...client.Option) (*client.File, error)) ([]byte, error) {
 	if err := t.budget.take(ctx, 0, requestsFor(s.Length)); err != nil {
 		return nil, err
 	}
-	f, err := t.c.OpenStatus(ctx, s, client.WithReadType(dfs.ReadNoCache))
+	f, err := open(ctx, s, client.WithReadType(dfs.ReadNoCache))
 	if err != nil {
 		return nil, err
 	}
