@@ -10,16 +10,30 @@ import (
 // judges such a file means its content.
 
 // Content is the status of what has the bytes of s: s itself, unless a policy has moved them. NotFound: they are gone from there.
+// No other link is followed: who owns the content could put one in its place, and have the superuser copy what he may not read.
 func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...Option) (*dfs.FileStatus, error) {
-	if !s.Moved() {
-		return s, nil
+	const op = "find the moved content of"
+	link := s.Path
+	for range maxLinks {
+		if !s.Moved() {
+			return s, nil
+		}
+		to, err := dfs.ParsePath(s.Symlink())
+		if err == nil {
+			s, err = c.Stat(ctx, to, opts...)
+		}
+		if err == nil && s.IsDir() {
+			err = dfs.Errorf(dfs.NotFound, op, string(to), "a directory is in its place")
+		}
+		if err != nil {
+			return nil, dfs.Wrap(err, op, string(link))
+		}
 	}
-	content, err := c.follow(ctx, s.Path, opts...)
-	return content, dfs.Wrap(err, "find the moved content of", string(s.Path))
+	return nil, dfs.Errorf(dfs.InvalidArgument, op, string(link), "%d links lead to each other, or in a circle", maxLinks)
 }
 
 // Archived lists what is kept for a link alone, in the order of the way: links that further policies have left, and last the content. Each of them
-// names the one before it (dfs.ArchivedXattr), which nobody can bring about who may not write to it: so it can be acted on with higher rights than
+// names the one before it (dfs.ArchivedXattr), which only the superuser can bring about: so it can be acted on with higher rights than
 // those of the link's owner. It is empty for every other file, and when the content's mount has been unmounted since.
 func (c *Client) Archived(ctx context.Context, s *dfs.FileStatus, opts ...Option) (way []*dfs.FileStatus, err error) {
 	for s.Moved() && len(way) < maxLinks {

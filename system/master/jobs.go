@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -65,14 +66,11 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 	if wait == nil {
 		return err
 	}
-	if failed := wait(ctx); failed != nil {
-		return failed
-	}
-	for _, e := range ended {
+	for _, e := range ended { // before the wait, which the caller may give up. Should the entry fail, the next leader tells of its own end
 		j.l.m.log.Info("a job has ended", "job", e.Id, "kind", e.Spec.GetKind(), "state", e.State.String(), "reason", e.Reason,
 			"done", e.Counts.Done, "failed", e.Counts.Failed, "bytes", e.Counts.Bytes)
 	}
-	return err
+	return cmp.Or(wait(ctx), err)
 }
 
 // load makes the scheduler from the records, once. The caller holds lock.

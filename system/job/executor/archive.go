@@ -25,39 +25,46 @@ func archive(t *try, ctx context.Context, s *dfs.FileStatus, target dfs.Path) (o
 	if err == nil {
 		err = t.isOriginal(ctx, s, target)
 	}
-	if err != nil {
-		return done, unlessStale(err)
+	if err == nil {
+		err = t.leaveLink(ctx, s, target)
 	}
+	if err == nil {
+		return done, nil
+	}
+	if now, gone := t.c.Stat(ctx, s.Path); gone == nil && now.Moved() && now.Symlink() == string(target) { // another try was faster, and this one has undone its mark
+		return done, t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, now.ID), client.XattrAny)
+	}
+	return done, unlessStale(err)
+}
+
+// leaveLink puts a link to target in the place of s.
+func (t *try) leaveLink(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
 	// The name has the content's version: what is left of a try for an older one is never taken for this one's.
 	link := s.Path.Parent().Join(fmt.Sprintf(".forebay-link-%d-%d", s.ID, s.Version))
-	if err = t.prepareLink(ctx, s, link, target); err == nil {
+	err := t.prepareLink(ctx, s, link, target)
+	if err == nil {
 		err = t.c.Replace(ctx, link, s.Path, s.File())
 	}
 	if err != nil {
 		_ = t.c.Remove(ctx, link, client.RemoveOptions{FileOnly: true}) // the next round makes it anew
 	}
-	return done, unlessStale(err)
+	return err
 }
 
 // copyAside has a copy of s at target, or beside it if something else lies there (INV-6): a file that had this path before, whose link has
 // another name by now, as when logs are rotated. The copy says whose it is before it has a byte.
 func (t *try) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (dfs.Path, outcome, error) {
-	have, err := t.c.Stat(ctx, target, fresh)
-	if err == nil {
-		var own bool
-		if own, err = t.begunFor(ctx, s, have); err == nil && !own {
-			target = beside(target, s.ID)
-			have, err = t.c.Stat(ctx, target, fresh)
-		}
+	have, err := t.begunFor(ctx, s, target)
+	if dfs.IsKind(err, dfs.Conflict) {
+		target = beside(target, s.ID)
+		have, err = t.begunFor(ctx, s, target)
+	}
+	if err != nil || have != nil && have.CopyOf(s) {
+		return target, outcome{}, err
 	}
 	var how []client.Option
-	switch {
-	case err == nil && have.CopyOf(s):
-		return target, outcome{}, nil
-	case err == nil:
+	if have != nil {
 		how = append(how, client.WithOverwrite())
-	case !dfs.IsKind(err, dfs.NotFound):
-		return target, outcome{}, err
 	}
 	w, err := t.createCopy(ctx, s, target, how...)
 	if dfs.IsKind(err, dfs.AlreadyExists) {
@@ -73,17 +80,27 @@ func (t *try) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path)
 	return target, done, err
 }
 
-// begunFor tells whether an earlier try for s has made have. When its answer was lost the store has the copy, and the namespace has dropped the marks
-// with the write: then it is known by its bytes, and by its time, which is the file's or, in stores that set their own, of this round.
-func (t *try) begunFor(ctx context.Context, s, have *dfs.FileStatus) (bool, error) {
-	if file, _ := have.ArchivedFor(); file != 0 {
-		return file == s.ID, nil
+// begunFor is what an earlier try for s has made at p; nil: nothing is there. Conflict: something else is.
+// When a try's answer was lost the store has the copy, and the namespace has dropped the marks with the write: then it is known by its bytes, and by its
+// time, which is the file's or, in stores that set their own, of this round.
+func (t *try) begunFor(ctx context.Context, s *dfs.FileStatus, p dfs.Path) (*dfs.FileStatus, error) {
+	have, err := t.c.Stat(ctx, p, fresh)
+	if dfs.IsKind(err, dfs.NotFound) {
+		return nil, nil
 	}
+	if err != nil {
+		return nil, err
+	}
+	file, _ := have.ArchivedFor()
+	own := file == s.ID
 	timely := have.ModTime.Equal(s.ModTime) || have.ModTime.Unix() >= time.Unix(0, t.job.Created).Unix()
-	if len(have.Xattr) > 0 || have.IsDir() || have.Persist != dfs.Persisted || !timely {
-		return false, nil
+	if len(have.Xattr) == 0 && !have.IsDir() && have.Links <= 1 && have.Persist == dfs.Persisted && timely {
+		own, err = t.sameBytes(ctx, s, p)
 	}
-	return t.sameBytes(ctx, s, have.Path)
+	if err == nil && !own {
+		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "another file is at %s: rename it", p)
+	}
+	return have, err
 }
 
 // beside is a name for one file alone: "app.log.~17~", as cp and mv number their backups.
@@ -119,9 +136,6 @@ func (t *try) prepareLink(ctx context.Context, s *dfs.FileStatus, link, target d
 // dropArchived removes what was kept for a link that is gone (client.Archived), as far as it is still what was seen. The link goes first, since it
 // may be renamed at any moment. So no later try would come here again: what stays is told, and so costs room and nothing else.
 func (t *try) dropArchived(ctx context.Context, link *dfs.FileStatus, way []*dfs.FileStatus) {
-	if link.Links > 1 {
-		return // it has other names
-	}
 	for _, s := range way {
 		err := t.insist(ctx, func() error { return t.c.Remove(ctx, s.Path, client.RemoveOptions{FileOnly: true, Only: s.File()}) })
 		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
@@ -133,19 +147,29 @@ func (t *try) dropArchived(ctx context.Context, link *dfs.FileStatus, way []*dfs
 
 // remove removes an entry, and what was kept for it.
 func (t *try) remove(ctx context.Context, s *dfs.FileStatus, way []*dfs.FileStatus, how client.RemoveOptions) error {
-	err := t.c.Remove(ctx, s.Path, how)
-	if err == nil {
+	left, err := t.c.Unlink(ctx, s.Path, how)
+	if err == nil && left == nil { // else it has other names
 		t.dropArchived(ctx, s, way)
 	}
 	return err
 }
 
-// spare refuses to replace what a policy has moved to where it is (INV-6): a link somewhere leads to it, and it is the only copy.
+// inSource refuses to drop what was kept for a link of a job's target where that is part of the job's source: its turn may be yet to come.
+func (t *try) inSource(link *dfs.FileStatus, way []*dfs.FileStatus) error {
+	for _, kept := range way {
+		if dfs.MustPath(t.job.Spec.Paths[0]).Contains(kept.Path) {
+			return dfs.Errorf(dfs.AlreadyExists, "replace", string(link.Path), "it stands for another file of the source, %s: bring that back by `forebay fs cp`", kept.Path)
+		}
+	}
+	return nil
+}
+
+// spare refuses to replace or take away what a policy has moved to where it is (INV-6): a link somewhere leads to it, and it is the only copy.
 func spare(op string, s *dfs.FileStatus) error {
 	if file, _ := s.ArchivedFor(); file == 0 {
 		return nil
 	}
-	return dfs.Errorf(dfs.AlreadyExists, op, string(s.Path), "a policy has moved another file's content here: choose another target, or remove it if nobody needs it")
+	return dfs.Errorf(dfs.AlreadyExists, op, string(s.Path), "a policy has moved a file's content here, and its link needs it: `forebay fs rm` removes it if nobody does")
 }
 
 // unlessStale passes over a file that has changed meanwhile: it is not that old any more, and the next round looks at it anew.

@@ -2,6 +2,7 @@ package executor
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -82,13 +83,13 @@ func (t *try) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileStatus,
 	case s.Symlink() != "":
 		return outcome{}, t.copyLink(ctx, s, target, there)
 	case there && have.Symlink() != "":
-		return t.copyOverLink(ctx, s, have)
+		return t.copyOverLink(ctx, name, s, have)
 	}
 	return t.copyContent(ctx, s, target)
 }
 
 // isCopy tells whether have will do as the copy of the file at name, whose content is s. A copy that a policy has moved since has lost its mark, and
-// is known by length and time, as rsync knows files. But who copies moved content to its own link wants it back.
+// is known by length and time, as rsync knows files; before a source goes, by its bytes. But who copies moved content to its own link wants it back.
 func (t *try) isCopy(ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.Option) (bool, error) {
 	if !have.Moved() {
 		return have.ID == s.ID && name != s.Path || have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || have.CopyOf(s)), nil
@@ -99,17 +100,26 @@ func (t *try) isCopy(ctx context.Context, name dfs.Path, s, have *dfs.FileStatus
 		return false, nil
 	case err != nil:
 		return false, err
-	case content.ID == s.ID:
-		return name != s.Path, nil
+	case content.ID == s.ID || s.Symlink() != "" || !content.Completed || content.Length != s.Length || !content.ModTime.Equal(s.ModTime):
+		return false, nil
+	case t.job.Spec.Kind == job.Move:
+		return t.sameBytes(ctx, s, have.Path)
 	}
-	return s.Symlink() == "" && content.Completed && content.Length == s.Length && content.ModTime.Equal(s.ModTime), nil
+	return true, nil
 }
 
 // copyOverLink makes the copy beside a link, which cannot be written to, and puts it in its place in one step. What was kept for the link goes with
-// it, unless that is the source.
-func (t *try) copyOverLink(ctx context.Context, s, link *dfs.FileStatus) (outcome, error) {
+// it, up to the source, which is a file like any other from then on.
+func (t *try) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.FileStatus) (outcome, error) {
 	way, err := t.c.Archived(ctx, link)
-	if err != nil {
+	if link.Links > 1 { // its other names need all of it
+		way = nil
+	}
+	source := slices.IndexFunc(way, func(kept *dfs.FileStatus) bool { return kept.Path == name || kept.ID == s.ID })
+	if source >= 0 {
+		way, name = way[:source], way[source].Path
+	}
+	if err = cmp.Or(err, t.inSource(link, way)); err != nil {
 		return outcome{}, err
 	}
 	part := link.Path.Parent().Join(fmt.Sprintf(".forebay-copy-%d", link.ID))
@@ -121,11 +131,15 @@ func (t *try) copyOverLink(ctx context.Context, s, link *dfs.FileStatus) (outcom
 		_ = t.c.Remove(ctx, part, client.RemoveOptions{FileOnly: true}) // the next try writes over what is left
 		return done, err
 	}
-	if i := len(way) - 1; i >= 0 && way[i].ID == s.ID {
-		way, err = way[:i], t.c.RemoveXattr(ctx, s.Path, dfs.ArchivedXattr) // it is a file like any other from now on
+	if t.dropArchived(ctx, link, way); source >= 0 {
+		return done, t.unmark(ctx, name)
 	}
-	t.dropArchived(ctx, link, way)
-	return done, err
+	return done, nil
+}
+
+// unmark says that content is kept for no link any more.
+func (t *try) unmark(ctx context.Context, p dfs.Path) error {
+	return t.insist(ctx, func() error { return t.c.RemoveXattr(ctx, p, dfs.ArchivedXattr) })
 }
 
 // ownerWrites is the mode that lets a directory's owner make entries in it.
@@ -183,7 +197,7 @@ func (t *try) alike(ctx context.Context, s, made *dfs.FileStatus) error {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
-		if name == dfs.CopiedXattr || name == dfs.ArchivedXattr || name == dfs.ACLXattr || name == dfs.DefaultACLXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
+		if name == dfs.CopiedXattr || name == dfs.ArchivedXattr || name == dfs.MovedXattr || name == dfs.ACLXattr || name == dfs.DefaultACLXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
 			continue
 		}
 		if err := t.c.SetXattr(ctx, made.Path, name, s.Xattr[name], client.XattrAny); err != nil {

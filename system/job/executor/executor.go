@@ -7,7 +7,7 @@
 //	INV-3  What failed is reported with the reason, and whether another try can help.
 //	INV-4  A file that moves to another store goes only once its copy is in that store, and if it is still what was copied.
 //	INV-5  Pruning removes only what the source's own store has just said that it does not have.
-//	INV-6  What a policy has moved is replaced by no job, and removed only with the link that it names.
+//	INV-6  What a policy has moved no job replaces or takes away from its link. Only a policy about that place itself lets it expire alone.
 //
 // # A task's life
 //

@@ -2,7 +2,6 @@ package executor
 
 import (
 	"context"
-	"slices"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -19,7 +18,10 @@ func moveOne(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 		return copyOne(t, ctx, s)
 	}
 	target := job.TargetOf(t.job.Spec, s.Path)
-	if err := t.rename(ctx, s.Path, target); !dfs.IsKind(err, dfs.CrossMount) {
+	if err := t.mayLeave(ctx, s, target); err != nil {
+		return outcome{}, err
+	}
+	if err := t.rename(ctx, s, target); !dfs.IsKind(err, dfs.CrossMount) {
 		return outcome{}, err
 	}
 	from, err := t.c.Content(ctx, s)
@@ -44,8 +46,22 @@ func moveOne(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	return done, err
 }
 
+// mayLeave lets what a policy has moved go to one place alone: back to its link (INV-6).
+func (t *try) mayLeave(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
+	kept := spare("move", s)
+	if kept == nil {
+		return nil
+	}
+	link, err := t.c.Stat(ctx, target)
+	if _, own := s.ArchivedFor(); dfs.IsKind(err, dfs.NotFound) || err == nil && (link.ID != own || link.Links > 1) {
+		return kept
+	}
+	return err
+}
+
 // rename moves a file within its mount, over what may be replaced. CrossMount: it has to be copied.
-func (t *try) rename(ctx context.Context, source, target dfs.Path) error {
+func (t *try) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
+	source := s.Path
 	if err := t.budget.take(ctx, 0, 1); err != nil {
 		return err
 	}
@@ -62,8 +78,8 @@ func (t *try) rename(ctx context.Context, source, target dfs.Path) error {
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
-	if err == nil && (have.Moved() || spare("move to", have) != nil) { // copying knows what to do with those
-		return dfs.Errorf(dfs.CrossMount, "move to", string(target), "a policy has moved a file from here, or to here")
+	if err == nil && (s.Symlink() != "" || have.Moved() || spare("move to", have) != nil) { // copying knows what to do with those
+		return dfs.Errorf(dfs.CrossMount, "move to", string(target), "a link or its content is concerned")
 	}
 	return t.c.Rename(ctx, source, target)
 }
@@ -78,29 +94,29 @@ func (t *try) arrived(ctx context.Context, s *dfs.FileStatus, target dfs.Path, f
 	case err != nil || s.Symlink() != "":
 	case have.Persist != dfs.Persisted:
 		err = dfs.Errorf(dfs.Unavailable, "move", string(s.Path), "its copy %s is not in the under store yet", target)
-	case former:
+	case former && have.Path == target: // what a link leads to is not this job's to give away
 		err = t.alike(ctx, s, have)
 	}
 	return have, err
 }
 
-// removeMoved removes a source whose content was copied. Where a policy has moved that, it goes with the link; unless the target is that content, or
-// leads to it.
+// removeMoved removes a source whose content was copied. Where a policy has moved that, it goes with the link; unless the target is that content.
 func (t *try) removeMoved(ctx context.Context, s, content, copied *dfs.FileStatus, target dfs.Path) error {
 	way, err := t.c.Archived(ctx, s)
 	if err != nil {
 		return err
 	}
-	if err := t.c.Remove(ctx, s.Path, client.RemoveOptions{FileOnly: true, Only: s.File()}); err != nil || len(way) == 0 {
+	if n := len(way); n > 0 && !way[n-1].Moved() && way[n-1].File() != content.File() {
+		return dfs.Errorf(dfs.Stale, "move", string(s.Path), "it changed while it was copied")
+	}
+	how := client.RemoveOptions{FileOnly: true, Only: s.File()}
+	if copied.ID != content.ID {
+		return t.remove(ctx, s, way, how)
+	}
+	if left, err := t.c.Unlink(ctx, s.Path, how); err != nil || left != nil || len(way) == 0 {
 		return err
 	}
-	if slices.ContainsFunc(way, func(kept *dfs.FileStatus) bool { return kept.Path == target }) {
-		return t.c.RemoveXattr(ctx, target, dfs.ArchivedXattr) // it is a file like any other from now on
-	}
-	if copied.ID != content.ID && way[len(way)-1].File() == content.File() {
-		t.dropArchived(ctx, s, way)
-	}
-	return nil
+	return t.unmark(ctx, target)
 }
 
 // isOriginal asks the source's store whether a file is still what was copied. Two mounts can lead to one file by ways that nobody knows of,

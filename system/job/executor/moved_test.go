@@ -154,6 +154,45 @@ func TestMovedFiles(t *testing.T) {
 		"pruned with its link": {func(s *stores) { s.put("/other/f", "f"); s.job(job.Copy, "/other", "/hot/d", 0, deleting) },
 			files{log: ""}, files{"/other/f": "f", "/hot/d/f": "f"}},
 		"brought back": {func(s *stores) { s.job(job.Move, "/cold/hot/d", "/hot/d", 0) }, files{log: "MONDAY"}, files{log: "MONDAY"}},
+		"brought back after a rotation": {func(s *stores) {
+			s.rotate()
+			s.hold(&proto.Policy{MoveTo: "/cold"})
+			s.job(job.Move, "/cold/hot/d", "/hot/d", 2)
+			s.job(job.Copy, "/cold/hot/d", "/hot/d", 1, deleting)
+		}, files{log + ".1": "MONDAY", log: "TUESDAY"}, files{kept: "MONDAY", kept + ".~": "TUESDAY", log + ".~": "TUESDAY"}},
+		"brought back from further away": {func(s *stores) {
+			s.hold(&proto.Policy{Pattern: "/cold", MoveTo: "/other"})
+			s.job(job.Move, "/cold/hot/d", "/hot/d", 0)
+		}, files{log: "MONDAY", kept: ""}, files{log: "MONDAY"}},
+		"taken from its link": {func(s *stores) {
+			s.job(job.Move, "/cold/hot", "/other/x", 1)
+			s.job(job.Move, "/cold/hot", "/cold/x", 1)
+		},
+			files{log: "MONDAY"}, files{kept: "MONDAY"}},
+		"a link with two names": {func(s *stores) {
+			_, err := s.c.Link(s.Context(), log, "/hot/second")
+			s.must(err)
+			s.job(job.Move, "/cold/hot/d", "/hot/d", 1)
+			s.hold(&proto.Policy{Pattern: "/hot/d", Expire: new(true)})
+		}, files{log: "", "/hot/second": "MONDAY"}, files{kept: "MONDAY"}},
+		"of its length and time": {func(s *stores) {
+			s.must(s.c.WriteFile(s.Context(), "/other/log", []byte("FRIDAY"), client.WithModTime(stat(s.T, s.c, kept).ModTime)))
+			s.job(job.Move, "/other/log", log, 0)
+		}, files{log: "FRIDAY"}, files{log: "FRIDAY"}},
+		"a link in its content's place": {func(s *stores) {
+			s.put("/hot/secret", "secret")
+			s.must(s.c.Remove(s.Context(), kept, client.RemoveOptions{}))
+			s.must(s.c.Symlink(s.Context(), "/hot/secret", kept))
+			s.job(job.Copy, "/hot/d", "/other/d", 0)
+		}, nil, files{"/hot/secret": "secret"}},
+		"by two executors": {func(s *stores) {
+			s.put("/hot/d/f", "twice")
+			before := stat(s.T, s.c, "/hot/d/f")
+			s.hold(&proto.Policy{MoveTo: "/cold"})
+			s.must(s.c.SetXattr(s.Context(), "/cold/hot/d/f", dfs.ArchivedXattr, dfs.ArchiveMark(before.ID, 0), client.XattrAny))
+			s.must(executor.Archive(s.Context(), s.c, before, "/cold/hot/d/f"))
+			s.hold(&proto.Policy{Expire: new(true)})
+		}, nil, files{}},
 		"replaced": {func(s *stores) { s.put("/other/log", "NEW"); s.job(job.Copy, "/other", "/hot/d", 0) },
 			files{log: "NEW"}, files{log: "NEW", "/other/log": "NEW"}},
 		"a copy that was moved is one still": {func(s *stores) {
@@ -177,6 +216,8 @@ func TestMovedFiles(t *testing.T) {
 			s.put("/other/f", "f")
 			s.must(s.c.Symlink(s.Context(), "../other/f", "/hot/f"))
 			s.job(job.Copy, "/hot/f", "/other/f", 1)
+			s.must(s.c.Symlink(s.Context(), "f", "/other/g"))
+			s.job(job.Move, "/other/g", "/other/f", 1)
 		}, files{"/hot/f": "f"}, files{kept: "MONDAY", "/other/f": "f"}},
 		"loaded and pinned": {func(s *stores) {
 			s.hold(&proto.Policy{Pin: new(true)})
@@ -202,6 +243,24 @@ func TestMovedFiles(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestMarksAreTheSuperusers: everybody may write to a link, and nobody can make one pass for a moved file, or a moved file for a mere link.
+func TestMarksAreTheSuperusers(t *testing.T) {
+	s := newStores(t)
+	const link, content = "/hot/d/log", "/cold/hot/d/log"
+	ctx, owner, other := t.Context(), s.c.As(dfs.Identity{User: "daemon"}), s.c.As(dfs.Identity{User: "nobody"})
+	s.must(s.c.SetAttr(ctx, content, client.Attributes{Owner: new("daemon"), Mode: new(uint32(0o666))}))
+	for i, err := range []error{
+		other.SetXattr(ctx, link, dfs.ArchivedXattr, dfs.ArchiveMark(1, 2), client.XattrAny), other.RemoveXattr(ctx, link, dfs.MovedXattr),
+		other.RemoveXattr(ctx, content, dfs.ArchivedXattr), owner.SetXattr(ctx, content, dfs.ArchivedXattr, nil, client.XattrAny),
+		owner.SetXattr(ctx, content, dfs.MovedXattr, nil, client.XattrAny),
+	} {
+		if !dfs.IsKind(err, dfs.PermissionDenied) {
+			t.Errorf("attempt %d: %v", i, err)
+		}
+	}
+	s.must(owner.RemoveXattr(ctx, content, dfs.ArchivedXattr))
 }
 
 // TestTargetsStoreCounts: a copy is one if the target's store has it. What the cluster remembers of it, or has cached, is not enough.

@@ -234,6 +234,9 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 		}
 		err := t.insist(p.ctx, func() error {
 			way, err := t.c.Archived(p.ctx, e)
+			if err == nil {
+				err = t.inSource(e, way)
+			}
 			if err != nil {
 				return err
 			}
@@ -241,6 +244,9 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 		})
 		switch {
 		case dfs.IsKind(err, dfs.NotFound):
+			return nil
+		case dfs.IsKind(err, dfs.AlreadyExists):
+			t.warn(string(e.Path) + " is left alone: " + dfs.DetailOf(err))
 			return nil
 		case dfs.IsKind(err, dfs.Stale), dfs.IsKind(err, dfs.NotEmpty):
 			t.warn(string(e.Path) + " is left alone: somebody has just written to it, or something in it stays")

@@ -35,6 +35,8 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%q is the master's own", op.Name)
 		case op.Name == dfs.SymlinkXattr || op.Name == dfs.SpecialXattr: // on a file with content it would hide that from all who follow links
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%q is what makes a symbolic link or special file, when it is made", op.Name)
+		case !mayMark(&r, n, op):
+			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "%q is for policies to set: jobs of the superuser go by it", op.Name)
 		case len(op.Value) > maxXattrBytes:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "value of %d bytes, the limit is %d", len(op.Value), maxXattrBytes)
 		case (op.Remove || op.Replace) && !exists:
@@ -44,6 +46,14 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		}
 		return changeXattr(n, op, p)
 	}, nil)
+}
+
+// mayMark keeps the marks of moved files to the superuser: everybody may write to a link. An owner may say that his content is kept for no link any more.
+func mayMark(r *Request, n *inodestore.Inode, op *proto.SetXattr) bool {
+	if op.Name != dfs.MovedXattr && op.Name != dfs.ArchivedXattr || r.super() {
+		return true
+	}
+	return op.Name == dfs.ArchivedXattr && op.Remove && r.Identity.User == n.Owner
 }
 
 // changeXattr makes a new map, since the stored inode shares its own with readers. What is replaced does not count
