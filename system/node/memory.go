@@ -11,7 +11,7 @@ import (
 
 // A master's heap is its cache of inodes, what it knows of its clients, and little else. With Go's default, which collects each time the heap
 // has doubled, a young master spends a tenth of its CPU on collections of a few megabytes. So there may be garbageBytes of garbage, whatever
-// lives, and as much as lives beyond that. Past twice its cache and a fixed rest Go collects as often as it must.
+// lives, and more only when over twice as much lives: then all but garbageBytes of that. Past twice its cache and a fixed rest Go collects as often as it must.
 const (
 	masterGCPercent  = 3000 // of a heap that is smaller still: what is allocated between two collections is found in time
 	garbageBytes     = 128 << 20
@@ -37,7 +37,7 @@ func tuneMemory(c *config.Master) {
 // gcPercent is how much garbage there may be for so much that lives. Go takes it of the stacks, too, which tens of thousands of calls make large.
 func gcPercent(liveBytes, stackBytes uint64) int {
 	scanned := max(liveBytes+stackBytes, 1)
-	return int(min(max((max(garbageBytes, liveBytes)*100+scanned/2)/scanned, leastGCPercent), masterGCPercent))
+	return int(min(max(((max(liveBytes, 2*garbageBytes)-garbageBytes)*100+scanned/2)/scanned, leastGCPercent), masterGCPercent))
 }
 
 // collected is garbage from the moment that it is made, so that each collection finds it, and has its finalizer set the pace of the next.

@@ -11,9 +11,9 @@ import (
 	"github.com/forebay/forebay/system/config"
 )
 
-// TestGCPercent: there may be garbageBytes of garbage, and beyond that as much as lives.
+// TestGCPercent: there may be garbageBytes of garbage, and in a large heap nearly as much as lives.
 func TestGCPercent(t *testing.T) {
-	for live, want := range map[uint64]int{0: 3000, 1 << 20: 3000, 8 << 20: 1600, 32 << 20: 400, 64 << 20: 200, 100 << 20: 128, 128 << 20: 100, 4 << 30: 100} {
+	for live, want := range map[uint64]int{0: 3000, 1 << 20: 3000, 8 << 20: 1600, 32 << 20: 400, 64 << 20: 200, 100 << 20: 128, 128 << 20: 100, 256 << 20: 50, 512 << 20: 75, 4 << 30: 97} {
 		if got := gcPercent(live, 0); got != want {
 			t.Errorf("%d bytes live: %d%%, want %d%%", live, got, want)
 		}
@@ -52,8 +52,8 @@ func TestCollectedAlone(t *testing.T) {
 func TestTuneMemory(t *testing.T) {
 	if role := os.Getenv("FOREBAY_TEST_TUNE"); role != "" {
 		tuneMemory(&config.Default().Master)
-		held := make([]byte, 200<<20)
-		want := defaultGCPercent
+		held := make([]byte, 256<<20) // with the little else that lives it rounds to the same
+		want := 50
 		if role == "set" {
 			want = 70
 		}
