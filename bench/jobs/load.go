@@ -43,6 +43,7 @@ type LoadConfig struct {
 	Runs      int
 	Workers   int
 	Sets      []Set
+	Cold      bool // each run begins with the machine's caches dropped, which takes root
 	Rec       *record.Recorder
 }
 
@@ -188,7 +189,9 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 		return err
 	}
 	for _, s := range b.cfg.Sets {
-		level(server, s)
+		if err := b.level(server, s); err != nil {
+			return err
+		}
 		row := s.row("forebay", run)
 		stored, used, own, began := cluster.ProcessCPU(server.PID), c.CPU(""), cluster.OwnCPU(), time.Now()
 		if err := b.load(ctx, cl, s); err != nil {
@@ -210,14 +213,18 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 
 // level gives each run the same beginning. Nobody pays for writing out what came before. Large files are on the server's disk alone: they do not fit
 // into memory beside their copies, and how much of them is left there would depend on who ran last.
-func level(server *s3server.Server, s Set) {
+func (b *loading) level(server *s3server.Server, s Set) error {
 	syscall.Sync()
+	if b.cfg.Cold {
+		return os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0)
+	}
 	for i := 0; i < s.Files && s.Bytes >= discardedBytes; i++ {
 		if f, err := os.Open(filepath.Join(server.Dir, bucket, s.name(i))); err == nil { // else the run fails, and says why
 			_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 			_ = f.Close()
 		}
 	}
+	return nil
 }
 
 // discard frees the disk of large files. The small ones stay until the end: ext4 passes by inodes that were deleted in the last minutes, so
@@ -276,7 +283,9 @@ func (b *loading) byRclone(ctx context.Context, run int) error {
 	to := filepath.Join(b.dir, fmt.Sprintf("rclone%d", run))
 	defer discard(to)
 	for _, s := range b.cfg.Sets {
-		level(server, s)
+		if err := b.level(server, s); err != nil {
+			return err
+		}
 		row := s.row("rclone", run)
 		cmd := exec.CommandContext(ctx, b.cfg.Rclone, "copy", "--config", "/dev/null", "--transfers", strconv.Itoa(transfers), "--checkers", strconv.Itoa(transfers),
 			"bench:"+bucket+"/"+s.Name, filepath.Join(to, s.Name))

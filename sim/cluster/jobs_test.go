@@ -194,7 +194,7 @@ func TestJobsSurvive(t *testing.T) {
 		t.Run(cmp.Or(test.name, test.spec.Kind), func(t *testing.T) {
 			latency, dying := store.Latencies{store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond}}, []int{1}
 			if test.brief {
-				latency[store.List], dying = store.Latency{Median: 700 * time.Millisecond, P99: time.Second}, []int{0, 1, 2, 3}
+				latency[store.List], dying = store.Latency{Median: 2 * time.Second, P99: 3 * time.Second}, []int{0, 1, 2, 3}
 			}
 			b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: latency}})
 			if err := b.c.Store.Declare(jobData); err != nil {
@@ -557,5 +557,19 @@ func TestBudgetIsTheJobs(t *testing.T) {
 		if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
 			t.Errorf("the job ended as %v", j)
 		}
+	}
+}
+
+// TestListingsGoAhead: directories of a slow store are listed beside each other, and hardly one of them twice.
+func TestListingsGoAhead(t *testing.T) {
+	const dirs, latency = 200, 300 * time.Millisecond
+	b := newBed(t, 3, Config{Workers: 2, Jobs: true, Store: store.Model{Latency: store.Latencies{store.List: {Median: latency, P99: latency}}}})
+	if err := b.c.Store.Declare(store.Dataset{Dir: "data/%04d", File: "f%06d", Files: 3 * dirs, PerDir: 3, Size: 10}); err != nil {
+		t.Fatal(err)
+	}
+	j := b.ended(b.submitted(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MetadataOnly: true}))
+	took, requests := time.Duration(j.Finished-j.Started), b.c.Store.Counts().Requests
+	if j.Counts.Done != 3*dirs || took > dirs*latency/3 || requests > dirs*3/2 {
+		t.Errorf("after %v and %d requests: %v", took, requests, j)
 	}
 }

@@ -77,6 +77,7 @@ alone, and the result says so. The large files are on this machine's disk twice,
 	cmd.Flags().StringVar(&out, "out", "", "folder to write the manifest, raw data and table into (default: print only)")
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "runs of each side")
 	cmd.Flags().IntVar(&cfg.Workers, "workers", 4, "workers of the cluster")
+	cmd.Flags().BoolVar(&cfg.Cold, "cold", false, "drop the machine's caches before each run, so that the server lists and reads from its disk; takes root")
 	cmd.Flags().IntVar(&small.Files, "files", 100_000, "small files")
 	cmd.Flags().Int64Var(&smallKiB, "kib", 10, "size of a small file, in KiB")
 	cmd.Flags().IntVar(&large.Files, "large-files", 16, "large files")

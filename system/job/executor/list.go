@@ -34,8 +34,19 @@ func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	if t.task.Range.Root == 0 && after == "" {
 		until = t.h.Now().Add(firstListingTime)
 	}
+	var next *ahead
+	if kind.Name != job.Consistency && t.budget == nil { // limits are kept by asking for one thing after the other
+		next = newAhead(t.h, until)
+	}
+	defer next.wait()
+	ctx, cancel := t.h.WithCancel(ctx)
+	defer cancel()
+	add := func(s *dfs.FileStatus) bool {
+		late := t.h.Now().Sub(until)
+		return l.Add(s) || late > 0 && !next.busy() || late > 2*listingTime
+	}
 	for _, root := range t.job.Roots[t.task.Range.Root:] {
-		err = t.listRoot(ctx, kind, root, after, func(s *dfs.FileStatus) bool { return l.Add(s) || t.h.Now().After(until) })
+		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, ahead: next}, kind, after, add)
 		if errors.Is(err, errEnough) {
 			break
 		}
@@ -52,10 +63,9 @@ func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 }
 
 // listRoot gives add what comes behind after, until that has enough (errEnough). What would pass for done with nothing done is told.
-func (t *try) listRoot(ctx context.Context, kind job.Kind, root *proto.JobRoot, after dfs.Path, add func(*dfs.FileStatus) (enough bool)) error {
-	met := after != ""
-	w := &walk{ctx: ctx, c: t.c, root: root, opts: []client.Option{fresh}}
-	if kind.Name == job.Consistency {
+func (t *try) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.FileStatus) (enough bool)) error {
+	ctx, root, met := w.ctx, w.root, after != ""
+	if w.opts = []client.Option{fresh}; kind.Name == job.Consistency {
 		w.opts = asKnown // else there would be nothing left to find
 	}
 	w.asks = func() error { return t.budget.take(ctx, 0, 1) }

@@ -28,6 +28,7 @@ type walk struct {
 	// closed is told of directories that the job's owner may not list; the walk goes on behind them. nil: nobody wants to know.
 	closed func(dir dfs.Path, err error)
 	asks   func() error // before each page of entries that an under store is asked for; nil: it is not asked
+	ahead  *ahead
 }
 
 // listPageEntries is how many entries an under store lists in one request.
@@ -80,8 +81,11 @@ func (w *walk) below(dir, after dfs.Path) error {
 	if err := w.asks(); err != nil {
 		return err
 	}
-	met := 0
-	for s, err := range w.c.List(w.ctx, dir, append([]client.Option{client.WithStartAfter(start)}, w.opts...)...) {
+	met, opts := 0, w.opts
+	if w.ahead.take(w.ctx, dir) {
+		opts = asKnown
+	}
+	for s, err := range w.ahead.through(w, w.c.List(w.ctx, dir, append([]client.Option{client.WithStartAfter(start)}, opts...)...)) {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			return nil
 		}
