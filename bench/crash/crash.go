@@ -26,7 +26,6 @@
 package crash
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -40,6 +39,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
@@ -77,7 +78,7 @@ const (
 	readersN    = 2
 	opTimeout   = 20 * time.Second
 	readyWithin = 60 * time.Second
-	maxTracked  = 20_000 // files whose content is remembered and checked
+	maxTracked  = 500_000 // files that are remembered and checked: some hours' worth
 )
 
 // types are the write types of the load; the first path component tells which. The first one has copies on workers only, and would not survive
@@ -108,7 +109,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	defer c.Close()
-	l := &load{cfg: cfg, c: c, under: under, files: map[dfs.Path][]byte{}, report: &Report{}}
+	l := &load{cfg: cfg, c: c, under: under, files: map[dfs.Path]digest{}, report: &Report{}}
 	err = l.run(ctx)
 	if err != nil {
 		return l.report, fmt.Errorf("%w\nseed %d; logs and data are kept in %s", err, cfg.Seed, dir)
@@ -130,7 +131,7 @@ type load struct {
 	report *Report
 
 	mu     sync.Mutex
-	files  map[dfs.Path][]byte // acknowledged content
+	files  map[dfs.Path]digest // of acknowledged content
 	order  []dfs.Path
 	gone   []dfs.Path // names that were acknowledged to be removed or renamed
 	faults []error
@@ -270,7 +271,7 @@ func (l *load) write(ctx context.Context, id int) {
 		}
 		switch rng.IntN(10) {
 		case 0:
-			q := p + "-moved"
+			q := p + moved
 			if err := l.client.Rename(ctx, p, q); err != nil {
 				l.refused.Add(1)
 				continue
@@ -298,13 +299,29 @@ func content(p dfs.Path, size int) []byte {
 	return out
 }
 
+// digest is what is remembered of a content. With the bytes themselves a soak could check its first minutes only.
+type digest struct {
+	length int
+	sum    uint64
+}
+
+func digestOf(data []byte) digest { return digest{len(data), xxhash.Sum64(data)} }
+
+// content is what the load has written at p, or at the name that it had before.
+func (d digest) content(p dfs.Path) []byte {
+	return content(dfs.Path(strings.TrimSuffix(string(p), moved)), d.length)[:d.length]
+}
+
+// moved ends the names of files that were renamed.
+const moved = "-moved"
+
 // remember keeps an acknowledged content for checking. At the bound new files are still written, and not checked: the load
 // must not slow down with its age.
 func (l *load) remember(p dfs.Path, data []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.files) < maxTracked {
-		l.files[p] = data
+		l.files[p] = digestOf(data)
 		l.order = append(l.order, p)
 	}
 }
@@ -326,8 +343,7 @@ func (l *load) forget(p dfs.Path) {
 // The bytes are read from the folder itself, past the cluster: a worker's copy must not stand in for what the under
 // store has not got.
 func (l *load) arrived(ctx context.Context, from int) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
-	defer cancel()
+	late := time.Now().Add(readyWithin) // for a file to arrive; to look at all of them may take longer
 	l.mu.Lock()
 	// What is in order stays as it is, and only its end moves: a part of it may be read without the lock.
 	order := l.order[from:]
@@ -341,16 +357,16 @@ func (l *load) arrived(ctx context.Context, from int) (int, error) {
 			if err == nil && s.Persist == dfs.Persisted {
 				break
 			}
-			if ctx.Err() != nil || dfs.IsKind(err, dfs.NotFound) {
-				return from, fmt.Errorf("%s was acknowledged and is not in the under store: %w; %s", p, cmp.Or(err, ctx.Err()), l.whereabouts(context.WithoutCancel(ctx), p))
+			if ctx.Err() != nil || time.Now().After(late) || dfs.IsKind(err, dfs.NotFound) {
+				return from, fmt.Errorf("%s was acknowledged and is not in the under store: %w; %s", p, cmp.Or(err, ctx.Err(), context.DeadlineExceeded), l.whereabouts(context.WithoutCancel(ctx), p))
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
 		l.mu.Lock()
 		want := l.files[p]
 		l.mu.Unlock()
-		if got, err := os.ReadFile(filepath.Join(l.under, string(p))); err != nil || !bytes.Equal(got, want) {
-			return from, fmt.Errorf("%s in the under store: %s, %w", p, difference(got, want), err)
+		if got, err := os.ReadFile(filepath.Join(l.under, string(p))); err != nil || digestOf(got) != want {
+			return from, fmt.Errorf("%s in the under store: %s, %w", p, difference(got, want.content(p)), err)
 		}
 	}
 	return from + len(order), nil
@@ -375,8 +391,8 @@ func (l *load) readBack(ctx context.Context, id int) {
 			l.wrong("%s was acknowledged and is gone: %w", p, err)
 		case err != nil:
 			l.refused.Add(1)
-		case !bytes.Equal(got, want):
-			l.wrong("%s: wrong bytes: %s", p, difference(got, want))
+		case digestOf(got) != want:
+			l.wrong("%s: wrong bytes: %s", p, difference(got, want.content(p)))
 		default:
 			l.reads.Add(1)
 		}
@@ -444,8 +460,8 @@ func (l *load) compare(ctx context.Context) error {
 		got, err := l.client.ReadFile(ctx, p)
 		if err != nil {
 			l.wrong("%s was acknowledged and cannot be read: %w; %s", p, err, l.whereabouts(ctx, p))
-		} else if !bytes.Equal(got, l.files[p]) {
-			l.wrong("%s: wrong bytes: %s", p, difference(got, l.files[p]))
+		} else if digestOf(got) != l.files[p] {
+			l.wrong("%s: wrong bytes: %s", p, difference(got, l.files[p].content(p)))
 		}
 		if len(l.faults) >= 10 {
 			break

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -53,7 +54,7 @@ func TestJudgeNotices(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	l := &load{c: c, under: under, files: map[dfs.Path][]byte{}, report: &Report{}}
+	l := &load{c: c, under: under, files: map[dfs.Path]digest{}, report: &Report{}}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := l.ready(ctx); err != nil {
@@ -106,9 +107,9 @@ func TestContentIsItsOwn(t *testing.T) {
 }
 
 func TestRememberedFilesAreBounded(t *testing.T) {
-	l := &load{files: map[dfs.Path][]byte{}}
+	l := &load{files: map[dfs.Path]digest{}}
 	for i := range maxTracked + 10 {
-		l.remember(dfs.Path("/"+string(rune('a'+i%26))+strings.Repeat("x", i%200)+string(rune(i))), nil)
+		l.remember(dfs.Path("/"+strconv.Itoa(i)), nil)
 	}
 	if len(l.files) > maxTracked {
 		t.Errorf("%d files are remembered, the bound is %d", len(l.files), maxTracked)

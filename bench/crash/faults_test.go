@@ -20,7 +20,7 @@ import (
 func loaded(t *testing.T) (l *load, under string) {
 	t.Helper()
 	c, under := benchtest.Embedded(t)
-	l = &load{cfg: Config{Seed: 1, Out: io.Discard}, client: c, files: map[dfs.Path][]byte{}, report: &Report{}}
+	l = &load{cfg: Config{Seed: 1, Out: io.Discard}, client: c, files: map[dfs.Path]digest{}, report: &Report{}}
 	for _, wt := range types {
 		if err := c.Mkdir(t.Context(), dfs.Path("/"+wt.String())); err != nil {
 			t.Fatal(err)
@@ -96,18 +96,18 @@ func TestReadersNotice(t *testing.T) {
 	}{
 		"gone": {func(p dfs.Path) error { return l.client.Remove(t.Context(), p, client.RemoveOptions{}) }, "acknowledged and is gone"},
 		"changed": {func(p dfs.Path) error {
-			return l.client.WriteFile(t.Context(), p, []byte("acknowledgeD"), client.WithOverwrite())
+			return l.client.WriteFile(t.Context(), p, append(content(p, 12)[:11], '?'), client.WithOverwrite())
 		}, "wrong bytes: first at 11 of 12"},
 		"short": {func(p dfs.Path) error {
-			return l.client.WriteFile(t.Context(), p, []byte("ack"), client.WithOverwrite())
+			return l.client.WriteFile(t.Context(), p, content(p, 12)[:3], client.WithOverwrite())
 		}, "3 bytes, want 12"},
 	} {
-		l := &load{cfg: l.cfg, client: l.client, files: map[dfs.Path][]byte{}, report: &Report{}}
+		l := &load{cfg: l.cfg, client: l.client, files: map[dfs.Path]digest{}, report: &Report{}}
 		p := dfs.Path("/" + strings.ReplaceAll(name, " ", "-"))
-		if err := l.client.WriteFile(t.Context(), p, []byte("acknowledged")); err != nil {
+		if err := l.client.WriteFile(t.Context(), p, content(p, 12)[:12]); err != nil {
 			t.Fatal(err)
 		}
-		l.remember(p, []byte("acknowledged"))
+		l.remember(p, content(p, 12)[:12])
 		var wg sync.WaitGroup
 		wg.Go(func() { l.readBack(t.Context(), 0) })
 		until(t, "a read", func() bool { return l.reads.Load() > 0 })
@@ -146,7 +146,7 @@ func TestCompareNotices(t *testing.T) {
 	if n := len(l.faults); err == nil || n != 10 || l.report.Acknowledged != 30 {
 		t.Errorf("%d faults, report %+v: %v", n, l.report, err)
 	}
-	l = &load{client: l.client, files: map[dfs.Path][]byte{}, report: &Report{}}
+	l = &load{client: l.client, files: map[dfs.Path]digest{}, report: &Report{}}
 	if err := l.client.Mkdir(t.Context(), "/directory"); err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestCompareNotices(t *testing.T) {
 
 // TestNothingAcknowledged: a loop in which every operation was refused has not shown that nothing is lost.
 func TestNothingAcknowledged(t *testing.T) {
-	l := &load{files: map[dfs.Path][]byte{}, report: &Report{}}
+	l := &load{files: map[dfs.Path]digest{}, report: &Report{}}
 	l.refused.Store(17)
 	if err := l.compare(t.Context()); err == nil || !strings.Contains(err.Error(), "nothing was acknowledged: 17") {
 		t.Errorf("%v", err)
