@@ -20,7 +20,7 @@
 //   - system/master and system/worker are the services; each has sub-packages of one idea: the namespace (a logged state
 //     machine), the inode store, the mount table, the block map, the worker registry, metadata sync; the block store,
 //     tiers, eviction, the data service.
-//   - system/job decides what comes next of work on whole trees; its executors, in the workers, do it as clients.
+//   - system/job decides what comes next of work on whole trees; its executors, in workers or job-workers, do it as clients.
 //   - system/client is the public Go API: what applications use, and everything else that reads and writes files.
 //   - system/journal orders the master's changes; system/ufs reaches under stores.
 //   - system/rpc and system/proto are the wire.
