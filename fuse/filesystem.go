@@ -32,10 +32,11 @@ type fileSystem struct {
 	handles handles
 	loans   loans
 	trust   trust
-	server  *fuse.Server // from Init on, before the first request
-	lonely  sync.Once    // locks that reach no other mount were told of
-	lost    atomic.Int64 // the times of lost locks that were told of
-	pusher  *pusher      // nil: nothing is pushed
+	server  *fuse.Server  // from Init on, before the first request
+	lonely  sync.Once     // locks that reach no other mount were told of
+	lost    atomic.Int64  // the times of lost locks that were told of
+	pusher  *pusher       // nil: nothing is pushed
+	gone    chan struct{} // closed when the kernel has ended the connection
 
 	ledger    *ledger             // nil: nobody will go on after this process
 	inherited map[uint64][]uint64 // handles of the processes before, by the requests that opened them; it never changes
@@ -45,11 +46,7 @@ type fileSystem struct {
 }
 
 // Init implements fuse.RawFileSystem.
-func (f *fileSystem) Init(s *fuse.Server) {
-	if f.server = s; f.o.Kept != nil {
-		touchBuffers(s)
-	}
-}
+func (f *fileSystem) Init(s *fuse.Server) { f.server = s }
 
 // OnUnmount implements fuse.RawFileSystem.
 func (f *fileSystem) OnUnmount() {

@@ -55,6 +55,8 @@ func (f *fileSystem) SetLkw(cancel <-chan struct{}, input *fuse.LkIn) fuse.Statu
 	defer stop()
 	go func() { // it ends with the request
 		select {
+		case <-f.gone:
+			stop()
 		case <-cancel:
 			stop()
 		case <-ctx.Done():

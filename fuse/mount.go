@@ -66,7 +66,6 @@ type Mounted struct {
 	server *fuse.Server
 	c      *client.Client
 	point  string
-	moved  bool // it was made elsewhere or by another process, and server does not know where it is; see succeed
 	f      *fileSystem
 	ended  chan struct{}
 	asks   error // why the kernel reads no file by itself
@@ -140,7 +139,7 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 
 func newFileSystem(c *client.Client, o Options) *fileSystem {
 	f := &fileSystem{
-		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: c, o: o, tree: newTree(o.Root), ids: newIDs(),
+		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: c, o: o, tree: newTree(o.Root), ids: newIDs(), gone: make(chan struct{}),
 		staging: staging{dir: o.StagingDir, limit: o.StagingBytes},
 		loans:   loans{checks: make(map[dfs.FileVersion]*client.Checks), refused: make(map[dfs.FileVersion]time.Time), lent: make(map[*node]bool)},
 	}
@@ -159,21 +158,23 @@ func newFileSystem(c *client.Client, o Options) *fileSystem {
 // mount makes a new mount, in the place of a dead one if there is one.
 func (m *Mounted) mount() (err error) {
 	f, o, point := m.f, m.f.o, m.point
-	dead := Dead(point)
+	dead, moved := Dead(point), false
 	if s, err := os.Stat(point); !dead && (err != nil || !s.IsDir()) {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
 	}
 	if dead {
-		m.server, m.moved, err = o.succeed(f, point)
+		m.server, moved, err = o.succeed(f, point)
 	} else {
 		m.server, err = fuse.NewServer(f, point, o.kernel())
 	}
 	if err != nil {
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: it takes /dev/fuse, and root or fusermount3", err)
 	}
-	m.serve()
-	if err := m.server.WaitMount(); err != nil && !m.moved {
-		_ = m.server.Unmount()
+	if err = m.serve(); err == nil && !moved { // else the server does not know where it is
+		err = m.server.WaitMount()
+	}
+	if err != nil {
+		_ = unmountAt(point)
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v", err)
 	}
 	m.readAhead()
@@ -195,21 +196,34 @@ func (m *Mounted) resume() error {
 		m.f.o.Kept.drop(deviceKey) // the next process would do no better
 		return dfs.Errorf(dfs.Unavailable, "resume the mount", m.point, "%v: it has to be mounted anew", err)
 	}
-	m.server, m.moved = m.f.server, true
+	m.server = m.f.server
 	m.f.startTrust(m.ended)
-	m.serve()
+	if err := m.serve(); err != nil {
+		return dfs.Errorf(dfs.Unavailable, "resume the mount", m.point, "%v", err)
+	}
 	go finish()
 	return nil
 }
 
 // serve starts what runs until the mount ends.
-func (m *Mounted) serve() {
+func (m *Mounted) serve() error {
+	f, device := m.f, deviceOf(m.server)
+	raw, err := device.SyscallConn()
+	if err != nil {
+		return fmt.Errorf("find the descriptor that go-fuse has opened: %w", err)
+	}
+	// The server has answered the kernel's greeting, and is left what the kernel is told unasked. Its part that knows the requests has to hear the greeting too.
+	protocol := fuse.NewProtocolServer(f, f.o.kernel())
+	protocol.HandleRequest([][]byte{greeting(*m.server.KernelSettings()).message()}, [][]byte{make([]byte, shortBytes)})
 	go func() {
 		defer close(m.ended)
-		m.server.Serve()
+		newRequests(raw, protocol.HandleRequest, f.o.Log, func() { close(f.gone) }).serve()
+		_ = device.Close()
+		f.OnUnmount()
 	}()
-	go m.f.noteOpen(m.ended)
-	m.f.pusher.start(m.ended)
+	go f.noteOpen(m.ended)
+	f.pusher.start(m.ended)
+	return nil
 }
 
 // Passthrough tells whether the kernel reads large files by itself: nil, or why not.
@@ -282,8 +296,7 @@ func (m *Mounted) readAhead() {
 
 // Wait returns when the mount has ended, by Unmount or from outside.
 func (m *Mounted) Wait() {
-	m.server.Wait()
-	m.f.endLoans()
+	<-m.ended
 	ctx, cancel := context.WithTimeout(context.Background(), farewell)
 	defer cancel()
 	m.c.GiveBackLocks(ctx)
@@ -296,12 +309,15 @@ const farewell = 5 * time.Second
 //
 // Files that are open keep it from ending, so that nothing which was written can be left behind by it.
 func (m *Mounted) Unmount() error {
-	unmount := m.server.Unmount
-	if m.moved {
-		unmount = func() error { return unmountAt(m.point) }
+	err := unmountAt(m.point)
+	// The kernel lets go of a file a moment after its program has ended.
+	for pause := 5 * time.Millisecond; err != nil && pause < 100*time.Millisecond; pause *= 2 {
+		time.Sleep(pause)
+		err = unmountAt(m.point)
 	}
-	if err := unmount(); err != nil {
+	if err != nil {
 		return dfs.Errorf(dfs.Conflict, "unmount", m.point, "%v: end the programs that use it (`fuser -vm %s` lists them)", err, m.point)
 	}
+	<-m.ended
 	return nil
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"os"
 	"reflect"
-	"runtime"
-	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -24,6 +22,13 @@ func (g *greeting) layout(f *fields) {
 	}
 }
 
+// message is g as the kernel sends it.
+func (g greeting) message() []byte {
+	g.Length = uint32(binary.Size(g))
+	message, _ := binary.Append(nil, binary.NativeEndian, g) // it has numbers alone
+	return message
+}
+
 // entrust gives the keeper the connection, so that it outlives this process; or tells why not.
 //
 // It comes after all that this process asks of its own mount: a thread that waits for such an answer cannot even be killed while the connection lasts.
@@ -31,15 +36,11 @@ func (f *fileSystem) entrust() error {
 	if f.server.KernelSettings().Flags64()&fuse.CAP_HAS_RESEND == 0 {
 		return errors.New("it takes Linux 6.9") // requests under way would wait for ever
 	}
-	device := deviceOf(f.server)
-	if device == nil {
-		return errors.New("this release of go-fuse keeps its descriptor elsewhere")
-	}
 	f.ledger.begin()
 	(*greeting)(f.server.KernelSettings()).layout(f.ledger.blank())
 	f.ledger.put(new(cell), ofKernel)
 	f.ledger.commit()
-	return f.o.Kept.hold(deviceKey, device)
+	return f.o.Kept.hold(deviceKey, deviceOf(f.server))
 }
 
 // deviceOf is the server's /dev/fuse; nil: it was not found. go-fuse gives it to nobody, and to open it here would mean to mount here, with
@@ -58,28 +59,6 @@ func deviceOf(s *fuse.Server) *os.File {
 		return nil
 	}
 	return (*os.File)(v.UnsafePointer())
-}
-
-// touchBuffers has the memory be there into which a server, that does not serve yet, reads requests. The kernel gives no new page to a process that was
-// killed: a write that it was copying into one would fail with EIO, in place of being sent again.
-func touchBuffers(s *fuse.Server) {
-	field := reflect.ValueOf(s).Elem().FieldByName("readPool")
-	if !field.IsValid() || field.Type() != reflect.TypeFor[sync.Pool]() {
-		return
-	}
-	pool := (*sync.Pool)(field.Addr().UnsafePointer())
-	fresh := pool.New
-	pool.New = func() any {
-		made := fresh()
-		buffer, _ := made.([]byte)
-		for i := 0; i < len(buffer); i += os.Getpagesize() {
-			buffer[i], buffer[len(buffer)-1-i] = 0, 0 // from both ends, since it does not begin with a page
-		}
-		return made
-	}
-	// The buffer of INIT is in the pool, untouched, and maybe with another processor, where Get does not look. Two collections empty a pool.
-	runtime.GC()
-	runtime.GC()
 }
 
 // resume makes f what its predecessor was, with a server that is yet to serve. finish is to be called beside that.
@@ -109,17 +88,12 @@ func (f *fileSystem) resume() (finish func(), err error) {
 
 // greet makes f's server. go-fuse begins by waiting for INIT: it gets that from a socket, whose number is then made the device's.
 func (f *fileSystem) greet(g greeting, device *os.File) error {
-	g.Length = uint32(binary.Size(g))
-	message, err := binary.Append(nil, binary.NativeEndian, g)
-	if err != nil {
-		return err
-	}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(pair[0])
-	if _, err := unix.Write(pair[0], message); err != nil {
+	if _, err := unix.Write(pair[0], g.message()); err != nil {
 		return errors.Join(err, unix.Close(pair[1]))
 	}
 	o := f.o.kernel()
@@ -130,17 +104,13 @@ func (f *fileSystem) greet(g greeting, device *os.File) error {
 	return unix.Dup3(int(device.Fd()), pair[1], unix.O_CLOEXEC)
 }
 
-// notify tells the kernel what go-fuse has no call for. It may wait there: so it uses writev(2), as the keeper expects (stuck), and not the file's own
-// Write, which takes one writer at a time.
+// notify tells the kernel what go-fuse has no call for.
 func notify(device *os.File, code int32, body []byte) error {
-	const headBytes = 16 // length, code, and no request's number
-	head := make([]byte, headBytes)
-	binary.NativeEndian.PutUint32(head, uint32(headBytes+len(body)))
-	binary.NativeEndian.PutUint32(head[4:], uint32(-code))
+	message := append(make([]byte, headBytes, headBytes+len(body)), body...)
+	putHead(message, len(message), -code)
 	raw, err := device.SyscallConn()
 	if err != nil {
 		return err
 	}
-	closed := raw.Control(func(fd uintptr) { _, err = unix.Writev(int(fd), [][]byte{head, body}) })
-	return errors.Join(closed, err)
+	return send(raw, message)
 }

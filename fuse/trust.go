@@ -47,7 +47,7 @@ const (
 // startTrust works until the mount has ended.
 func (f *fileSystem) startTrust(ended <-chan struct{}) {
 	t, device := &f.trust, deviceOf(f.server)
-	if f.o.Profile != General || device == nil || f.server.KernelSettings().Flags64()&fuse.CAP_HAS_EXPIRE_ONLY == 0 {
+	if f.o.Profile != General || f.server.KernelSettings().Flags64()&fuse.CAP_HAS_EXPIRE_ONLY == 0 {
 		return
 	}
 	t.given = make(map[dfs.Path]belief)
