@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -36,13 +37,15 @@ type core struct {
 	near     *neighbours
 	keeps    *keeps
 	statuses *statuses // kept with Config.KeepStatuses alone; locks go by the same watch
-	locks    *locks
-	own      *rpc.Caller // for questions on behalf of no view
-	budget   *retryBudget
-	replay   *host.Semaphore // bytes kept by writers, to be sent again should a worker die
-	ahead    allowance
-	stats    counters
-	accessed accessed
+
+	slowRename atomic.Int64 // when one was too slow for a batch, in nanoseconds of the date
+	locks      *locks
+	own        *rpc.Caller // for questions on behalf of no view
+	budget     *retryBudget
+	replay     *host.Semaphore // bytes kept by writers, to be sent again should a worker die
+	ahead      allowance
+	stats      counters
+	accessed   accessed
 
 	farewells *host.Semaphore // that are being repeated
 

@@ -144,7 +144,11 @@ func (c *core) execute(ctx context.Context, caller *rpc.Caller, operation *pb.Op
 	retry := c.newRetrier(ctx)
 	var before error // why the attempt before this one failed
 	for ; ; before = err {
-		result, err = c.attempt(ctx, caller, operation, way)
+		if before == nil && way == alone && c.mayShare(operation) {
+			result, err = c.attemptShared(ctx, caller, operation)
+		} else {
+			result, err = c.attempt(ctx, caller, operation, way)
+		}
 		if err == nil || !worthRetry(err) {
 			return result, doubt, err
 		}
@@ -196,6 +200,32 @@ func (c *core) attempt(ctx context.Context, caller *rpc.Caller, operation *pb.Op
 	case dfs.IsKind(err, dfs.NotLeader), dfs.IsKind(err, dfs.Unavailable):
 		c.masters.failed(m.address, leaderHint(err))
 		err = atAddress(err, m.address)
+	}
+	return result, err
+}
+
+// A rename goes alone since an object store may copy for it. Most take no longer than a create, and where mutations linger for each other they are tried together first.
+const (
+	sharedPatience = 50 * time.Millisecond // for which one may hold up the others of its batch. Then it goes on at the leader, and its retry finds it there
+	sharedPause    = 10 * time.Second      // for which all go alone after that
+)
+
+// mayShare tells whether an operation that would go alone is tried in a batch first.
+func (c *core) mayShare(operation *pb.Operation) bool {
+	if c.cfg.Coalescer.Linger <= 0 || operation.GetRename() == nil {
+		return false
+	}
+	since := time.Duration(c.h.Now().UnixNano() - c.slowRename.Load())
+	return since < 0 || since > sharedPause
+}
+
+// attemptShared is that try. The batch has only such operations, since their session is not that of the others.
+func (c *core) attemptShared(ctx context.Context, caller *rpc.Caller, operation *pb.Operation) (*pb.Result, error) {
+	brief, cancel := c.h.WithTimeout(ctx, sharedPatience)
+	defer cancel()
+	result, err := c.attempt(brief, caller, operation, shared)
+	if dfs.IsKind(err, dfs.DeadlineExceeded) {
+		c.slowRename.Store(c.h.Now().UnixNano())
 	}
 	return result, err
 }

@@ -198,7 +198,7 @@ func (c *Client) mutate(ctx context.Context, op, path string, mutation *pb.Opera
 			return nil, dfs.Wrap(err, op, path)
 		}
 		sequence := current.begin()
-		numbered := &pb.Operation{Sequence: sequence, Kind: mutation.Kind}
+		numbered := &pb.Operation{Sequence: sequence, Kind: mutation.Kind, Foretold: c.core.statuses.foretell(c.reads, mutation)}
 		result, doubt, err := c.core.execute(ctx, c.caller(current, way), numbered, way)
 		current.end(sequence)
 		if dfs.IsKind(err, dfs.SessionExpired) {

@@ -43,6 +43,7 @@ type statuses struct {
 	drawn    []*known // the same, to draw lots from
 	asking   []*asking
 	aheads   []*statahead
+	absences []*absence              // the one that was wanted last at the end
 	hearers  []*func(dfs.Path, bool) // see OnRecall
 
 	// Small files were read so often since counted; the manyReads before took less than a second (nearby.go).
@@ -77,6 +78,9 @@ type asking struct {
 	leased bool // then
 	broken bool // the answer may be old when it comes
 	again  bool // the path is kept, but not for use now: most often the lease is missing, which asking ahead would not help
+
+	absence *absence // of its directory, if it asks for filter
+	filter  *filter
 }
 
 func newStatuses(c *core) *statuses {
@@ -84,12 +88,13 @@ func newStatuses(c *core) *statuses {
 }
 
 // stat is Client.Stat by way of what is kept.
-// Errors are not kept, NotFound among them: the leader promises what is there. Several callers that ask for one path at once each have a question of
-// their own, which travel together.
+// Of errors NotFound alone can be kept (absent.go). Several callers that ask for one path at once each have a question of their own, which travel together.
 func (s *statuses) stat(ctx context.Context, c *Client, path dfs.Path) (*dfs.FileStatus, error) {
 	kept, a := s.find(c.reads, path)
-	if kept != nil {
-		s.c.stats.statusesKept.Add(1)
+	if a == nil {
+		if s.c.stats.statusesKept.Add(1); kept == nil {
+			return nil, dfs.Errorf(dfs.NotFound, "stat", string(path), "no such file or directory")
+		}
 		return kept, nil
 	}
 	s.c.stats.statusesAsked.Add(1)
@@ -99,13 +104,14 @@ func (s *statuses) stat(ctx context.Context, c *Client, path dfs.Path) (*dfs.Fil
 		status, err = statusOf(result, "stat", path)
 	}
 	s.answered(a, status, time.Duration(result.GetPromisedNs()))
-	if result.GetPromisedNs() > 0 && !a.again {
+	s.notFound(a, !dfs.IsKind(err, dfs.NotFound), result)
+	if status != nil && result.PromisedNs > 0 && !a.again {
 		s.missed(c, path, a.asked)
 	}
 	return status, dfs.Wrap(err, "stat", string(path))
 }
 
-// find is the status that is kept, or the question that has to be asked; answered must follow. Callers may change what they get.
+// find is the status that is kept, or the question that has to be asked; answered must follow. Both are nil where nothing is. Callers may change what they get.
 // The time is taken before the lock: a lease that ends while this waits for it has not ended when the caller asked, and that is the moment which
 // the answer is for.
 func (s *statuses) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *asking) {
@@ -124,7 +130,12 @@ func (s *statuses) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *askin
 	if v := s.viewLocked(who, path, now); v != nil {
 		return ownCopy(v.status), nil
 	}
-	return nil, s.askLocked(who, path, now)
+	if s.absentLocked(who, path, now) {
+		return nil, nil
+	}
+	a := s.askLocked(who, path, now)
+	s.wantFilterLocked(a)
+	return nil, a
 }
 
 // askLocked begins a question; answered must follow.
@@ -136,7 +147,11 @@ func (s *statuses) askLocked(who *rpc.Caller, path dfs.Path, now time.Time) *ask
 
 // question is what the leader is sent.
 func (a *asking) question() *pb.GetStatus {
-	return &pb.GetStatus{Path: string(a.path), Watch: a.watch, Leased: a.leased}
+	get := &pb.GetStatus{Path: string(a.path), Watch: a.watch, Leased: a.leased}
+	if a.filter != nil {
+		get.Filter = a.filter.id
+	}
+	return get
 }
 
 // leasedLocked tells whether there is a lease. So long no other leader than the watch's answers anybody.
@@ -283,6 +298,9 @@ func (s *statuses) take(w *watching, r *pb.WatchResponse) {
 	for _, tree := range r.Trees {
 		s.forgetLocked(dfs.Path(tree))
 	}
+	if len(r.Filters) > 0 {
+		s.dropFiltersLocked(func(a *absence) bool { return slices.Contains(r.Filters, a.filter.id) })
+	}
 	if r.Pong != 0 && r.Pong == w.ping {
 		w.answered, s.silences = true, 0
 		s.lease = lease{span{w.sent, s.every * roundsInLease}, w.inRound}
@@ -293,6 +311,7 @@ func (s *statuses) take(w *watching, r *pb.WatchResponse) {
 // It goes through all that is kept, maxKnown paths at most: directories are renamed seldom, and an index by tree would cost each question.
 func (s *statuses) forgetLocked(tree dfs.Path) {
 	s.recallLocked(tree, true)
+	s.dropFiltersLocked(func(a *absence) bool { return tree.Contains(a.dir) })
 	for i := len(s.drawn) - 1; i >= 0; i-- { // the last one, which was looked at, takes the place of one that goes
 		if k := s.drawn[i]; tree.Contains(k.path) {
 			s.dropLocked(k)

@@ -78,6 +78,9 @@ func (x *execution) start(i int, op *proto.Operation, alone bool) {
 		x.reads = append(x.reads, i)
 		return
 	}
+	if f := op.Foretold; f != nil {
+		x.l.promises.Foretell(f.Filter, dfs.NameHash(f.Name))
+	}
 	itself, file := x.l.itself(&x.req, op)
 	if f := x.l.fast(itself); f != nil {
 		req := x.req

@@ -148,6 +148,35 @@ func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Pat
 	return rest
 }
 
+// maxFiltered is how many names a directory may have whose filter is given: they are read while nothing can be applied, in about a millisecond.
+const maxFiltered = 4096
+
+// promiseNames adds the filter of the directory in which p is not to an answer, if the watch can be promised that. It is called as promise is. Only who may list
+// a directory gets it, and only where no under store is asked for names that are not known.
+func (l *leadership) promiseNames(r inodestore.Reader, req *namespace.Request, op *proto.GetStatus, p dfs.Path, res *proto.Result) {
+	parent := p.Parent()
+	dir, _, err := l.m.machine.Status(r, req, parent)
+	if err != nil || !dir.IsDir() || !namespace.MayRead(req, dir) || op.SyncOverride || op.Path != string(p) {
+		return
+	}
+	if mount, _ := l.m.machine.Mounts().Resolve(p); mount != nil && (mount.SyncInterval >= 0 || !dir.Loaded) {
+		return
+	}
+	names, count := new(dfs.NameFilter), 0
+	err = r.List(dir.ID, "", func(n *inodestore.Inode) bool {
+		names.Add(dfs.HashName(n.Name))
+		count++
+		return count <= maxFiltered
+	})
+	if err != nil || count > maxFiltered {
+		return
+	}
+	way, err := namespace.Way(r, parent)
+	if err == nil && l.promises.Promise(op.Watch, parent, way, true) && l.promises.PromiseNames(op.Watch, op.Filter, dir.ID, names) {
+		res.Names, res.PromisedNs = names[:], int64(maxPromised)
+	}
+}
+
 // recalls are those that a read's answer has to wait for: what it shows must not be news to who was promised something else. It is called inside
 // the View that the answer is made in.
 // Only linearizable reads ask. When the way to the path cannot be read the answer waits for all recalls: that takes longer and is never wrong.

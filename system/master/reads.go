@@ -56,6 +56,11 @@ func (rd *reader) status(r inodestore.Reader, req *namespace.Request, op *proto.
 	if op.Ahead && (sync || rd.leading == nil || rd.leading.promises.Crowded()) {
 		return &proto.Result{}, false, nil
 	}
+	if op.Filter != 0 && op.Watch != 0 && !sync && dfs.IsKind(err, dfs.NotFound) {
+		res := errorResult(err)
+		rd.leading.promiseNames(r, req, op, p, res)
+		return res, false, nil
+	}
 	if err != nil {
 		return nil, sync, err
 	}

@@ -236,9 +236,10 @@ type WatchResponse struct {
 	Paths         []string               `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"`                     // whose status is not promised any more
 	Trees         []string               `protobuf:"bytes,5,rep,name=trees,proto3" json:"trees,omitempty"`                     // the same, with everything below
 	Pong          uint64                 `protobuf:"varint,6,opt,name=pong,proto3" json:"pong,omitempty"`
-	Locks         []uint64               `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"` // inodes: give back what is not needed of their locks, or ask again for one that was refused
-	Channel       uint64                 `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"`    // of WatchMany
-	End           *Error                 `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`             // why this is the channel's last response
+	Locks         []uint64               `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"`       // inodes: give back what is not needed of their locks, or ask again for one that was refused
+	Channel       uint64                 `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"`          // of WatchMany
+	End           *Error                 `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`                   // why this is the channel's last response
+	Filters       []uint64               `protobuf:"fixed64,10,rep,packed,name=filters,proto3" json:"filters,omitempty"` // of directories' names, that are not promised any more
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -332,6 +333,13 @@ func (x *WatchResponse) GetChannel() uint64 {
 func (x *WatchResponse) GetEnd() *Error {
 	if x != nil {
 		return x.End
+	}
+	return nil
+}
+
+func (x *WatchResponse) GetFilters() []uint64 {
+	if x != nil {
+		return x.Filters
 	}
 	return nil
 }
@@ -509,6 +517,7 @@ func (x *ResultBatch) GetWorkersVersion() uint64 {
 type Operation struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"` // of a mutation in its session, from 1; 0 for reads
+	Foretold *Foretold              `protobuf:"bytes,2,opt,name=foretold,proto3" json:"foretold,omitempty"`
 	// Types that are valid to be assigned to Kind:
 	//
 	//	*Operation_GetStatus
@@ -576,6 +585,13 @@ func (x *Operation) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
+}
+
+func (x *Operation) GetForetold() *Foretold {
+	if x != nil {
+		return x.Foretold
+	}
+	return nil
 }
 
 func (x *Operation) GetKind() isOperation_Kind {
@@ -984,6 +1000,7 @@ type Result struct {
 	PromisedNs     int64       `protobuf:"varint,13,opt,name=promised_ns,json=promisedNs,proto3" json:"promised_ns,omitempty"` // the status is promised for so long, from the question on; 0: it is not. Locks end after so long without a word
 	Locks          []*HeldLock `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
 	Position       uint64      `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"` // of a mutation in the journal: its entry's index << 16, plus its place in the entry; 0: not told
+	Names          []byte      `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`        // with NotFound: a dfs.NameFilter of the directory, promised for promised_ns
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1123,16 +1140,24 @@ func (x *Result) GetPosition() uint64 {
 	return 0
 }
 
+func (x *Result) GetNames() []byte {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 type GetStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Locations     bool                   `protobuf:"varint,2,opt,name=locations,proto3" json:"locations,omitempty"`                           // fill cached_bytes
 	SyncInterval  int64                  `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"` // nanoseconds; overrides the mount's when sync_override
 	SyncOverride  bool                   `protobuf:"varint,4,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
-	Watch         uint64                 `protobuf:"varint,5,opt,name=watch,proto3" json:"watch,omitempty"`   // not 0: promise to tell this watch when the answer changes
-	Access        bool                   `protobuf:"varint,6,opt,name=access,proto3" json:"access,omitempty"` // fill access_time
-	Ahead         bool                   `protobuf:"varint,7,opt,name=ahead,proto3" json:"ahead,omitempty"`   // nobody wants it yet: where the under store would have to be asked, or promises are scarce, the result is empty
-	Leased        bool                   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"` // watch had a lease when the caller asked: its leader need not prove that it leads
+	Watch         uint64                 `protobuf:"varint,5,opt,name=watch,proto3" json:"watch,omitempty"`    // not 0: promise to tell this watch when the answer changes
+	Access        bool                   `protobuf:"varint,6,opt,name=access,proto3" json:"access,omitempty"`  // fill access_time
+	Ahead         bool                   `protobuf:"varint,7,opt,name=ahead,proto3" json:"ahead,omitempty"`    // nobody wants it yet: where the under store would have to be asked, or promises are scarce, the result is empty
+	Leased        bool                   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`  // watch had a lease when the caller asked: its leader need not prove that it leads
+	Filter        uint64                 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"` // not 0: if nothing is there, promise watch the names of the directory, under this number
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1223,6 +1248,66 @@ func (x *GetStatus) GetLeased() bool {
 	return false
 }
 
+func (x *GetStatus) GetFilter() uint64 {
+	if x != nil {
+		return x.Filter
+	}
+	return 0
+}
+
+// Foretold says that a client has added a name which it is about to make to a filter that it was promised.
+type Foretold struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Filter        uint64                 `protobuf:"fixed64,1,opt,name=filter,proto3" json:"filter,omitempty"`
+	Name          uint64                 `protobuf:"fixed64,2,opt,name=name,proto3" json:"name,omitempty"` // a dfs.NameHash
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Foretold) Reset() {
+	*x = Foretold{}
+	mi := &file_metadata_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Foretold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Foretold) ProtoMessage() {}
+
+func (x *Foretold) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Foretold.ProtoReflect.Descriptor instead.
+func (*Foretold) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Foretold) GetFilter() uint64 {
+	if x != nil {
+		return x.Filter
+	}
+	return 0
+}
+
+func (x *Foretold) GetName() uint64 {
+	if x != nil {
+		return x.Name
+	}
+	return 0
+}
+
 type ListStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -1238,7 +1323,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1335,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1348,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -1327,7 +1412,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1424,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1437,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -1383,7 +1468,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1480,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1493,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -1456,7 +1541,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1468,7 +1553,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1481,7 +1566,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -1506,7 +1591,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1603,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1616,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 type ListWorkers struct {
@@ -1544,7 +1629,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1641,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1654,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListWorkers) GetKnown() uint64 {
@@ -1596,7 +1681,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1608,7 +1693,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1621,7 +1706,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -1643,7 +1728,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1655,7 +1740,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1668,7 +1753,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -1709,7 +1794,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1721,7 +1806,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1734,7 +1819,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -1759,7 +1844,7 @@ type KeepSession struct {
 
 func (x *KeepSession) Reset() {
 	*x = KeepSession{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1771,7 +1856,7 @@ func (x *KeepSession) String() string {
 func (*KeepSession) ProtoMessage() {}
 
 func (x *KeepSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1784,7 +1869,7 @@ func (x *KeepSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepSession.ProtoReflect.Descriptor instead.
 func (*KeepSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 type CreateFile struct {
@@ -1809,7 +1894,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1821,7 +1906,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1834,7 +1919,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -1952,7 +2037,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1964,7 +2049,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1977,7 +2062,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -2046,7 +2131,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2058,7 +2143,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2071,7 +2156,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -2100,7 +2185,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2112,7 +2197,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2125,7 +2210,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -2169,7 +2254,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2266,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2279,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Rename) GetSource() string {
@@ -2243,7 +2328,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2340,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2353,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -2300,7 +2385,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2312,7 +2397,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2325,7 +2410,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Remove) GetPath() string {
@@ -2397,7 +2482,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2494,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2507,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -2516,7 +2601,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2528,7 +2613,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2541,7 +2626,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -2600,7 +2685,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2612,7 +2697,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2625,7 +2710,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -2679,7 +2764,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2776,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2789,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -2727,7 +2812,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2824,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2837,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -2787,7 +2872,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2884,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2897,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Free) GetPath() string {
@@ -2846,7 +2931,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2858,7 +2943,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2871,7 +2956,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Persist) GetPath() string {
@@ -2899,7 +2984,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2911,7 +2996,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2924,7 +3009,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Load) GetPath() string {
@@ -2956,7 +3041,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2968,7 +3053,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2981,7 +3066,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LockFile) GetPath() string {
@@ -3033,7 +3118,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3045,7 +3130,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3058,7 +3143,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -3112,7 +3197,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3124,7 +3209,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3137,7 +3222,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -3158,7 +3243,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3255,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3268,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -3221,7 +3306,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04ping\x18\x02 \x01(\x04R\x04ping\x12\"\n" +
 	"\facknowledged\x18\x03 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\achannel\x18\x04 \x01(\x04R\achannel\x12\x14\n" +
-	"\x05leave\x18\x05 \x01(\bR\x05leave\"\xed\x01\n" +
+	"\x05leave\x18\x05 \x01(\bR\x05leave\"\x87\x02\n" +
 	"\rWatchResponse\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12\x19\n" +
 	"\blease_ns\x18\x02 \x01(\x03R\aleaseNs\x12\x16\n" +
@@ -3231,7 +3316,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04pong\x18\x06 \x01(\x04R\x04pong\x12\x14\n" +
 	"\x05locks\x18\a \x03(\x04R\x05locks\x12\x18\n" +
 	"\achannel\x18\b \x01(\x04R\achannel\x12#\n" +
-	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\"\xc8\x02\n" +
+	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\x12\x18\n" +
+	"\afilters\x18\n" +
+	" \x03(\x06R\afilters\"\xc8\x02\n" +
 	"\x0eOperationBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1f\n" +
@@ -3250,9 +3337,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
-	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\"\xa6\v\n" +
+	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\"\xd8\v\n" +
 	"\tOperation\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x126\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
+	"\bforetold\x18\x02 \x01(\v2\x14.forebay.v1.ForetoldR\bforetold\x126\n" +
 	"\n" +
 	"get_status\x18\n" +
 	" \x01(\v2\x15.forebay.v1.GetStatusH\x00R\tgetStatus\x129\n" +
@@ -3285,7 +3373,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\fchange_mount\x18+ \x01(\v2\x17.forebay.v1.ChangeMountH\x00R\vchangeMount\x123\n" +
 	"\tlock_file\x18, \x01(\v2\x14.forebay.v1.LockFileH\x00R\blockFile\x123\n" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFileB\x06\n" +
-	"\x04kind\"\xcc\x04\n" +
+	"\x04kind\"\xe2\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -3304,7 +3392,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\vpromised_ns\x18\r \x01(\x03R\n" +
 	"promisedNs\x12*\n" +
 	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
-	"\bposition\x18\x0f \x01(\x04R\bposition\"\xe3\x01\n" +
+	"\bposition\x18\x0f \x01(\x04R\bposition\x12\x14\n" +
+	"\x05names\x18\x10 \x01(\fR\x05names\"\xfb\x01\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -3313,7 +3402,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05watch\x18\x05 \x01(\x04R\x05watch\x12\x16\n" +
 	"\x06access\x18\x06 \x01(\bR\x06access\x12\x14\n" +
 	"\x05ahead\x18\a \x01(\bR\x05ahead\x12\x16\n" +
-	"\x06leased\x18\b \x01(\bR\x06leased\"\xd7\x01\n" +
+	"\x06leased\x18\b \x01(\bR\x06leased\x12\x16\n" +
+	"\x06filter\x18\t \x01(\x06R\x06filter\"6\n" +
+	"\bForetold\x12\x16\n" +
+	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd7\x01\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -3513,7 +3606,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(*ReadIndexRequest)(nil),  // 1: forebay.v1.ReadIndexRequest
@@ -3525,103 +3618,105 @@ var file_metadata_proto_goTypes = []any{
 	(*Operation)(nil),         // 7: forebay.v1.Operation
 	(*Result)(nil),            // 8: forebay.v1.Result
 	(*GetStatus)(nil),         // 9: forebay.v1.GetStatus
-	(*ListStatus)(nil),        // 10: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 11: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 12: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 13: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 14: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 15: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 16: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 17: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 18: forebay.v1.OpenSession
-	(*KeepSession)(nil),       // 19: forebay.v1.KeepSession
-	(*CreateFile)(nil),        // 20: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 21: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 22: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 23: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 24: forebay.v1.Rename
-	(*LinkFile)(nil),          // 25: forebay.v1.LinkFile
-	(*Remove)(nil),            // 26: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 27: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 28: forebay.v1.SetXattr
-	(*MountUfs)(nil),          // 29: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 30: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 31: forebay.v1.ChangeMount
-	(*Free)(nil),              // 32: forebay.v1.Free
-	(*Persist)(nil),           // 33: forebay.v1.Persist
-	(*Load)(nil),              // 34: forebay.v1.Load
-	(*LockFile)(nil),          // 35: forebay.v1.LockFile
-	(*FileLock)(nil),          // 36: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 37: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 38: forebay.v1.HeldLock
-	nil,                       // 39: forebay.v1.MountUfs.OptionsEntry
-	(*Error)(nil),             // 40: forebay.v1.Error
-	(*Identity)(nil),          // 41: forebay.v1.Identity
-	(*FileStatus)(nil),        // 42: forebay.v1.FileStatus
-	(*Mount)(nil),             // 43: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 44: forebay.v1.WorkerInfo
-	(*FileAccess)(nil),        // 45: forebay.v1.FileAccess
+	(*Foretold)(nil),          // 10: forebay.v1.Foretold
+	(*ListStatus)(nil),        // 11: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 12: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 13: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 14: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 15: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 16: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 17: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 18: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 19: forebay.v1.OpenSession
+	(*KeepSession)(nil),       // 20: forebay.v1.KeepSession
+	(*CreateFile)(nil),        // 21: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 22: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 23: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 24: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 25: forebay.v1.Rename
+	(*LinkFile)(nil),          // 26: forebay.v1.LinkFile
+	(*Remove)(nil),            // 27: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 28: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 29: forebay.v1.SetXattr
+	(*MountUfs)(nil),          // 30: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 31: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 32: forebay.v1.ChangeMount
+	(*Free)(nil),              // 33: forebay.v1.Free
+	(*Persist)(nil),           // 34: forebay.v1.Persist
+	(*Load)(nil),              // 35: forebay.v1.Load
+	(*LockFile)(nil),          // 36: forebay.v1.LockFile
+	(*FileLock)(nil),          // 37: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 38: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 39: forebay.v1.HeldLock
+	nil,                       // 40: forebay.v1.MountUfs.OptionsEntry
+	(*Error)(nil),             // 41: forebay.v1.Error
+	(*Identity)(nil),          // 42: forebay.v1.Identity
+	(*FileStatus)(nil),        // 43: forebay.v1.FileStatus
+	(*Mount)(nil),             // 44: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 45: forebay.v1.WorkerInfo
+	(*FileAccess)(nil),        // 46: forebay.v1.FileAccess
 }
 var file_metadata_proto_depIdxs = []int32{
-	40, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
-	41, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	41, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
+	42, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	7,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
 	8,  // 4: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	40, // 5: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	9,  // 6: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	10, // 7: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	12, // 8: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	14, // 9: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	15, // 10: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	37, // 11: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	11, // 12: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	18, // 13: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	19, // 14: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
-	20, // 15: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	21, // 16: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	23, // 17: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	24, // 18: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	26, // 19: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	27, // 20: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	28, // 21: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	29, // 22: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	30, // 23: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	32, // 24: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	33, // 25: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	34, // 26: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	22, // 27: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	31, // 28: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	35, // 29: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	25, // 30: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	40, // 31: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	42, // 32: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	42, // 33: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	13, // 34: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	43, // 35: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	44, // 36: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	38, // 37: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	45, // 38: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	17, // 39: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	13, // 40: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	39, // 41: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	36, // 42: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	36, // 43: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	5,  // 44: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	5,  // 45: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 46: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,  // 47: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
-	3,  // 48: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
-	6,  // 49: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	6,  // 50: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 51: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,  // 52: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
-	4,  // 53: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
-	49, // [49:54] is the sub-list for method output_type
-	44, // [44:49] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	41, // 5: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	10, // 6: forebay.v1.Operation.foretold:type_name -> forebay.v1.Foretold
+	9,  // 7: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	11, // 8: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	13, // 9: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	15, // 10: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	16, // 11: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	38, // 12: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	12, // 13: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	19, // 14: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	20, // 15: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
+	21, // 16: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	22, // 17: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	24, // 18: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	25, // 19: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	27, // 20: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	28, // 21: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	29, // 22: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	30, // 23: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	31, // 24: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	33, // 25: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	34, // 26: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	35, // 27: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	23, // 28: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	32, // 29: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	36, // 30: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	26, // 31: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	41, // 32: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	43, // 33: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	43, // 34: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	14, // 35: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	44, // 36: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	45, // 37: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	39, // 38: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	46, // 39: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	18, // 40: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	14, // 41: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	40, // 42: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	37, // 43: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	37, // 44: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	5,  // 45: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	5,  // 46: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	1,  // 47: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,  // 48: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
+	3,  // 49: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
+	6,  // 50: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	6,  // 51: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	2,  // 52: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,  // 53: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
+	4,  // 54: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
+	50, // [50:55] is the sub-list for method output_type
+	45, // [45:50] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -3657,14 +3752,14 @@ func file_metadata_proto_init() {
 		(*Operation_LockFile)(nil),
 		(*Operation_LinkFile)(nil),
 	}
-	file_metadata_proto_msgTypes[26].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -34,6 +34,9 @@ type CoalescerConfig struct {
 	// Replaced, if set, is asked while the server owes answers and gives none, several times in the first ProbeInterval: true when
 	// another server has taken its place. What is in flight then fails at once.
 	Replaced func(context.Context) bool
+	// Linger, if set, is for how long at most mutations wait for those of other callers, who have just had their answers (gather.go). It is for
+	// clients whose callers are programs' threads.
+	Linger time.Duration
 	// Observe, if set, sees every answer before its callers do, from any task. It must not wait, nor change the answer.
 	Observe func(answer *pb.ResultBatch)
 }
@@ -119,6 +122,7 @@ type Coalescer struct {
 	patience  float64    // 1 to maxPatience: what silences are multiplied with; see lost
 	begun     host.Event // set when a batch is sent; nil while no watch waits for one
 	closed    bool
+	gathering gathering
 
 	idleSince time.Time          // when the last lone call ended, or the stream's last use; zero: it was never idle (lone.go)
 	endLone   context.CancelFunc // of the lone call that is under way; nil: there is none
@@ -135,6 +139,8 @@ type callBatch struct {
 	deadline   time.Time // the latest of the callers'; zero: none has one
 	unbounded  bool      // a caller has no deadline
 	callers    int       // those that wait for the answer; of a finished batch, those that have not run since
+	held       bool      // it is not queued yet (gather.go)
+	left       time.Time // when it was sent, if it may have been held
 	finished   bool
 	done       host.Event
 
@@ -205,9 +211,12 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 	}
 	b := c.forming[caller]
 	if b == nil {
-		b = &callBatch{caller: caller, done: c.h.NewEvent()}
-		c.forming[caller] = b
-		c.queue = append(c.queue, b)
+		b = &callBatch{caller: caller, held: c.gathers(caller), done: c.h.NewEvent()}
+		if c.forming[caller] = b; b.held {
+			c.gathering.held = append(c.gathering.held, b)
+		} else {
+			c.queue = append(c.queue, b)
+		}
 	}
 	b.callers++
 	position := len(b.operations)
@@ -220,6 +229,9 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 	} else if deadline.After(b.deadline) {
 		b.deadline = deadline
 	}
+	if c.gathers(caller) {
+		c.cameLocked(b)
+	}
 	c.startSenderLocked()
 	return b, position, nil
 }
@@ -228,7 +240,9 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 func (c *Coalescer) leave(b *callBatch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b.callers--
+	if b.callers--; c.gathers(b.caller) {
+		c.gathering.present--
+	}
 	if b.finished {
 		c.returning--
 		c.startSenderLocked()
@@ -292,6 +306,9 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 	c.queue = c.queue[1:]
 	if c.forming[b.caller] == b {
 		delete(c.forming, b.caller)
+	}
+	if c.gathers(b.caller) {
+		b.left = c.h.Now()
 	}
 	c.lastID++
 	c.inFlight[c.lastID] = b

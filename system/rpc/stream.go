@@ -299,6 +299,7 @@ func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, patience
 // failQueue ends the sender's turn and fails what it could not send.
 func (c *Coalescer) failQueue(err error) {
 	c.mu.Lock()
+	c.releaseLocked()
 	failed := c.queue
 	c.queue = nil
 	clear(c.forming)
@@ -314,7 +315,9 @@ func (c *Coalescer) failQueue(err error) {
 func (c *Coalescer) finish(b *callBatch, results []*pb.Result, err error) {
 	b.results, b.err = results, err
 	c.mu.Lock()
-	b.finished = true
+	if b.finished = true; c.gathers(b.caller) {
+		c.answeredLocked(b)
+	}
 	c.returning += b.callers
 	c.startSenderLocked()
 	c.mu.Unlock()

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // Version is the release, which the linker sets in package node.
@@ -177,15 +178,15 @@ func (a *app) connect() (*client.Client, error) {
 		return nil, err
 	}
 	hostname, _ := os.Hostname() // for people who look at sessions and locks; it may be missing
-	what := "cli"
+	what, linger := "cli", time.Duration(0)
 	if a.mounts {
-		what = "mount"
+		what, linger = "mount", rpc.DefaultLinger
 	}
 	a.client, err = client.New(client.Config{
 		Host: a.h, Masters: c.Masters, Identity: identity(c), Name: "forebay " + what + " on " + hostname,
 		Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType, WriteType: writeType,
 		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable), ReadaheadBytes: int64(c.ReadAhead), NotLocal: !c.Local,
-		KeepStatuses: a.mounts, ReadBufferBytes: int64(c.ReadBuffers),
+		KeepStatuses: a.mounts, Coalescer: rpc.CoalescerConfig{Linger: linger}, ReadBufferBytes: int64(c.ReadBuffers),
 	})
 	if other, set := consistencies[c.Consistency]; set && err == nil && !a.mounts { // POSIX rests on the leader's promises
 		a.client = a.client.Reading(other)

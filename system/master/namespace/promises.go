@@ -33,7 +33,7 @@ func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChange
 			changes = append(changes, promise.Change{Place: e.place()})
 		case effectPutRecord:
 			if at, ok := m.placeOf(e); ok {
-				changes = append(changes, promise.Change{Place: at})
+				changes = append(changes, promise.Change{Place: at, Count: true})
 			}
 		}
 		// One operation may change several places, as a rename does. A client has to hear of all of them together, or it could see half of it.

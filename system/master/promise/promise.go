@@ -43,6 +43,8 @@ type Place struct {
 type Change struct {
 	Place
 	End bool
+	// Count: it is a directory of which nothing has changed but the number of those in it. What lies below is as it was.
+	Count bool
 }
 
 // Table is what one leadership has promised. Its lock is taken under that of the applied state, and nothing waits under it.
@@ -60,8 +62,10 @@ type Table struct {
 	sessions map[dfs.SessionID][]*Watch // the last one is the session's; those before it go when their leases end
 	held     map[Place]*promise         // the first of those who were promised this place
 	promises int
-	recalls  []*recall           // under way, the oldest first
-	recalled map[Place][]*recall // the same, by what has changed
+	filters  map[uint64]*filter
+	filtered map[dfs.InodeID][]*filter // the same, by their directories
+	recalls  []*recall                 // under way, the oldest first
+	recalled map[Place][]*recall       // the same, by what has changed
 }
 
 // Counts outlive a leadership: promises that were broken, replies that waited for clients to acknowledge that, and watches that did not
@@ -74,6 +78,7 @@ type promise struct {
 	place      Place
 	path       string // by which the client knows it; that of its last question
 	tree       bool   // it is a directory: all that is known of what lies below goes with it
+	shown      bool   // its own status was promised, and not only the way through it
 	next, prev *promise
 }
 
@@ -90,7 +95,7 @@ type recall struct {
 func New(h host.Host, lease time.Duration, count *Counts) *Table {
 	return &Table{
 		h: h, lease: lease, count: count, watches: map[uint64]*Watch{}, sessions: map[dfs.SessionID][]*Watch{},
-		held: map[Place]*promise{}, recalled: map[Place][]*recall{},
+		held: map[Place]*promise{}, recalled: map[Place][]*recall{}, filters: map[uint64]*filter{}, filtered: map[dfs.InodeID][]*filter{},
 	}
 }
 
@@ -143,6 +148,7 @@ func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 			t.addLocked(known)
 		}
 		known.path, known.tree = string(p[:end]), dir || i < len(way)-1
+		known.shown = known.shown || i == len(way)-1
 	}
 	return true
 }
@@ -193,23 +199,37 @@ func (t *Table) Changed(changes []Change) {
 // changedLocked is Changed of one operation. Who sees any of its places sees all of it, so that each of them stands for every recall: also
 // for those of an earlier change that this one carries elsewhere, as when a file is renamed that somebody has just written.
 func (t *Table) changedLocked(changes []Change) {
-	for i := range changes {
-		for p := t.held[changes[i].Place]; p != nil; {
+	for _, c := range changes {
+		for p := t.held[c.Place]; p != nil; {
 			next := p.next
-			t.dropLocked(p)
-			t.count.Broken.Add(1)
-			if r := p.watch.tellLocked(p.path, p.tree); r != nil {
+			if r := t.breakPlaceLocked(p, c.Count); r != nil {
 				t.standLocked(r, changes)
 			}
 			p = next
 		}
+		t.namedLocked(c.Place)
 		if len(t.recalls) == 0 {
 			continue
 		}
-		for _, r := range t.recalled[changes[i].Place] {
-			t.standLocked(r, changes)
+		for _, at := range [...]Place{c.Place, below(c.Parent)} {
+			for _, r := range t.recalled[at] {
+				t.standLocked(r, changes)
+			}
 		}
 	}
+}
+
+// breakPlaceLocked breaks a promise, or with count what it says of the directory itself. It returns the recall to wait for, if there is one.
+func (t *Table) breakPlaceLocked(p *promise, count bool) *recall {
+	switch {
+	case !count:
+		t.dropLocked(p)
+	case !p.shown:
+		return nil
+	}
+	p.shown = false
+	t.count.Broken.Add(1)
+	return p.watch.tellLocked(p.path, p.tree && !count)
 }
 
 // standLocked has each of the places wait for r.

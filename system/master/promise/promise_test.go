@@ -35,7 +35,7 @@ func (t *Table) ask(w *Watch, name string) bool {
 func (t *Table) change(names ...string) {
 	var changes []Change
 	for i, name := range names {
-		changes = append(changes, Change{at(name), i == len(names)-1})
+		changes = append(changes, Change{Place: at(name), End: i == len(names)-1})
 	}
 	t.Changed(changes)
 }

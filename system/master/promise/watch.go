@@ -23,6 +23,7 @@ type Watch struct {
 	gone    host.Event
 
 	held    map[Place]*promise
+	filters []*filter // the oldest first
 	leases  int
 	owed    uint64 // the ping that is to be answered once nothing is recalled; 0: none
 	closed  bool   // it gets no promise and no lease any more
@@ -134,20 +135,29 @@ func (t *Table) Tell(session dfs.SessionID, locks dfs.InodeID) {
 }
 
 // tellLocked has the client forget a path. It returns the recall to wait for; nil: the client has no lease.
-// The path is the one that the client has asked with. Beyond maxBacklog it is told to forget everything, which takes less room than a list and is as
-// right.
+// The path is the one that the client has asked with.
 func (w *Watch) tellLocked(path string, tree bool) *recall {
-	if w.numberLocked(); len(w.out.Paths)+len(w.out.Trees) >= maxBacklog {
-		w.flushLocked()
-	} else if tree {
+	switch {
+	case !w.hasRoomLocked():
+	case tree:
 		w.out.Trees = append(w.out.Trees, path)
-	} else {
+	default:
 		w.out.Paths = append(w.out.Paths, path)
 	}
 	if w.leases == 0 {
 		return nil
 	}
 	return w.recallLocked()
+}
+
+// hasRoomLocked tells whether the response that is being made can break one more thing. Beyond maxBacklog it has the client forget everything, which takes less
+// room than a list and is as right.
+func (w *Watch) hasRoomLocked() bool {
+	if w.numberLocked(); len(w.out.Paths)+len(w.out.Trees)+len(w.out.Filters) < maxBacklog {
+		return true
+	}
+	w.flushLocked()
+	return false
 }
 
 // numberLocked has the response that is being made break something.
@@ -162,7 +172,7 @@ func (w *Watch) numberLocked() {
 // flushLocked has the client forget everything. Its promises hold until it has: a change that comes before is recalled like any other.
 func (w *Watch) flushLocked() {
 	w.numberLocked()
-	w.out.Paths, w.out.Trees = nil, []string{string(dfs.Root)}
+	w.out.Paths, w.out.Filters, w.out.Trees = nil, nil, []string{string(dfs.Root)}
 	w.flush, w.refused = w.out.Number, 0
 }
 
@@ -277,5 +287,8 @@ func (w *Watch) removeLocked() {
 func (w *Watch) dropAllLocked() {
 	for _, p := range w.held {
 		w.t.dropLocked(p)
+	}
+	for len(w.filters) > 0 {
+		w.t.dropFilterLocked(w.filters[0])
 	}
 }
