@@ -40,7 +40,7 @@ func ClearDead(point string) error {
 	if !Dead(point) || syscall.Unmount(point, syscall.MNT_DETACH) == nil {
 		return nil
 	}
-	if out, err := exec.Command("fusermount3", "-uz", point).CombinedOutput(); err != nil {
+	if out, err := exec.Command(fusermount(), "-uz", point).CombinedOutput(); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "unmount", point, "a dead mount lies there, and cannot be taken away: %v: %s", err, bytes.TrimSpace(out))
 	}
 	return nil
@@ -51,10 +51,20 @@ func unmountAt(point string) error {
 	if err := syscall.Unmount(point, 0); !errors.Is(err, syscall.EPERM) {
 		return err
 	}
-	if out, err := exec.Command("fusermount3", "-u", point).CombinedOutput(); err != nil {
+	if out, err := exec.Command(fusermount(), "-u", point).CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(out))
 	}
 	return nil
+}
+
+// fusermount is the program that mounts for others than root, wherever go-fuse finds it.
+func fusermount() string {
+	for _, name := range []string{"fusermount3", "/bin/fusermount3", "fusermount", "/bin/fusermount"} {
+		if path, err := exec.LookPath(name); err == nil {
+			return path
+		}
+	}
+	return "fusermount3"
 }
 
 // moveBeneath is MOVE_MOUNT_BENEATH, of Linux 6.5: what is moved comes to lie under what is mounted already.

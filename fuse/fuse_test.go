@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	processes "github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // portsOfCluster is more than an embedded cluster of one master and one worker takes from its first port on.
@@ -55,6 +56,7 @@ func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addres
 	for range clients {
 		cl, err := client.New(client.Config{
 			Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, Timeout: 20 * time.Second, KeepStatuses: true,
+			Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -119,6 +119,9 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	if o.StagingDir, err = StagingFolder(o.StagingDir); err != nil {
 		return nil, err
 	}
+	if point, err = filepath.Abs(point); err != nil {
+		return nil, dfs.Errorf(dfs.NotFound, "mount", "", "find the mount point: %v", err)
+	}
 	m := &Mounted{point: point, c: c, f: newFileSystem(c, o), ended: make(chan struct{})}
 	begin := m.mount
 	if o.Kept.Resumes() {
@@ -309,6 +312,11 @@ const farewell = 5 * time.Second
 //
 // Files that are open keep it from ending, so that nothing which was written can be left behind by it.
 func (m *Mounted) Unmount() error {
+	select {
+	case <-m.ended: // whatever is mounted there now is somebody else's
+		return nil
+	default:
+	}
 	err := unmountAt(m.point)
 	// The kernel lets go of a file a moment after its program has ended.
 	for pause := 5 * time.Millisecond; err != nil && pause < 100*time.Millisecond; pause *= 2 {

@@ -148,7 +148,7 @@ func (r *reader) read() bool {
 func (r *reader) take() (request, long []byte, err error) {
 	buffer, n := r.buffer(), 0
 	closed := r.device.Control(func(fd uintptr) {
-		for err = syscall.EINTR; err == syscall.EINTR || err == syscall.ENOENT; { // ENOENT: its program has given up
+		for err = syscall.EINTR; err == syscall.EINTR || err == syscall.ENOENT || err == syscall.ENOMEM; { // these are of one request; all others, of the connection
 			n, err = syscall.Read(int(fd), buffer)
 		}
 	})

@@ -17,7 +17,7 @@
 //
 // Masters and the worker use some CPU time while idle, for heartbeats and the scrub. It is in all rows of our mounts, and weighs most
 // in those that wait: "until persisted" of a few names is mostly the pause for which the master leaves a new file alone.
-// Renames and removals are of files that the under store has by then, which is the dear case.
+// Renames and removals are of files that the under store has by then, which is the dear case; but for the rows "without a pause".
 // Work that the kernel does in threads of its own, such as writing back, is in no row of any target.
 package fuse
 
@@ -31,6 +31,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -102,6 +103,8 @@ var largeBytes = 1 << 30
 // Run measures all targets beside each other. It needs a machine that lets it mount, and room for three times the files. An error ends it;
 // the rows recorded by then are not to be used.
 func Run(ctx context.Context, cfg Config) error {
+	// Go lets no more threads make calls than there are cores, until it notices that they wait: there would be two and not eight.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + threads))
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
 		return err
@@ -320,7 +323,10 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 	if err := b.names(ctx, t, run, 1, ""); err != nil {
 		return err
 	}
-	return b.names(ctx, t, run, threads, apart)
+	if err := b.names(ctx, t, run, threads, apart); err != nil {
+		return err
+	}
+	return b.names(ctx, t, run, threads, atOnce)
 }
 
 // work is one run of a measurement.

@@ -2,13 +2,14 @@ package fuse
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -16,6 +17,7 @@ import (
 // Endings of the storms' rows.
 const (
 	apart   = " in a directory per thread" // the kernel locks a directory for each change, so that in one the threads take turns
+	atOnce  = apart + ", without a pause"  // each storm follows the one before: the under store has none of the files yet
 	drained = " until persisted"           // the storm, and what it has left for the cluster to do
 )
 
@@ -28,25 +30,37 @@ var storms = []struct {
 	one  func(path string) error
 }{
 	{"create", func(path string) error {
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+		fd, err := call(unix.SYS_OPENAT, path, "", unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_CLOEXEC, 0o644)
 		if err != nil {
 			return err
 		}
-		return f.Close()
+		if _, _, no := unix.RawSyscall(unix.SYS_CLOSE, fd, 0, 0); no != 0 {
+			return fmt.Errorf("close %s: %w", path, no)
+		}
+		return nil
 	}},
-	{"rename", func(path string) error { return call(path, func() error { return syscall.Rename(path, path+".new") }) }},
-	{"remove", func(path string) error { return call(path, func() error { return syscall.Unlink(path + ".new") }) }},
+	{"rename", func(path string) error { _, err := call(unix.SYS_RENAMEAT2, path, path+".new", here, 0); return err }},
+	{"remove", func(path string) error { _, err := call(unix.SYS_UNLINKAT, path+".new", "", 0, 0); return err }},
 }
 
-// call repeats a system call that a signal of Go's scheduler has interrupted, as package os does.
-func call(path string, do func() error) error {
-	for {
-		if err := do(); err == nil {
-			return nil
-		} else if !errors.Is(err, syscall.EINTR) {
-			return fmt.Errorf("%s: %w", path, err)
+// here is AT_FDCWD as a system call takes it.
+const here = ^uintptr(-unix.AT_FDCWD - 1)
+
+// call makes a system call about a path, as a C program would: Go's runtime looks after threads that it knows to wait, every 20 µs, which would be a tenth of
+// the figure. A second path takes the place of b. What a signal of Go's scheduler has interrupted is repeated, as package os does.
+func call(number uintptr, path, second string, a, b uintptr) (result uintptr, err error) {
+	first, other, no := []byte(path+"\x00"), []byte(second+"\x00"), unix.EINTR
+	for no == unix.EINTR {
+		if second == "" {
+			result, _, no = unix.RawSyscall6(number, here, uintptr(unsafe.Pointer(&first[0])), a, b, 0, 0)
+		} else {
+			result, _, no = unix.RawSyscall6(number, here, uintptr(unsafe.Pointer(&first[0])), a, uintptr(unsafe.Pointer(&other[0])), 0, 0)
 		}
 	}
+	if no != 0 {
+		return 0, fmt.Errorf("%s: %w", path, no)
+	}
+	return result, nil
 }
 
 // names runs the storms in so many directories. Targets share the folder below them, so each has a tree of its own.
@@ -65,7 +79,7 @@ func (b *bench) names(ctx context.Context, t Target, run, dirs int, layout strin
 		n = min(n, threads)
 	}
 	for _, s := range storms {
-		err := b.storm(ctx, t, s.name+layout, run, func() (int64, int64, error) {
+		err := b.storm(ctx, t, s.name+layout, run, layout != atOnce, func() (int64, int64, error) {
 			return int64(n), 0, shared(n, threads, func(i int) error { return s.one(filepath.Join(top, strconv.Itoa(i%dirs), name(i))) })
 		})
 		if err != nil {
@@ -75,9 +89,9 @@ func (b *bench) names(ctx context.Context, t Target, run, dirs int, layout strin
 	return os.RemoveAll(top)
 }
 
-// storm has two rows for our mounts: what programs wait for, and all that it costs. Without the wait the next storm would pay for this one.
-func (b *bench) storm(ctx context.Context, t Target, name string, run int, do work) error {
-	if !t.ours {
+// storm has two rows for our mounts, if it waits: what programs wait for, and all that it costs. Without the wait the next storm would pay for this one.
+func (b *bench) storm(ctx context.Context, t Target, name string, run int, waits bool, do work) error {
+	if !t.ours || !waits {
 		return b.measure(t, name, run, do)
 	}
 	return b.measure(t, name+drained, run, func() (int64, int64, error) {

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 func checkFurtherRows(t *testing.T, rec *record.Recorder, files int64) {
 	t.Helper()
 	for _, target := range []string{"general", "loopback"} {
-		for name, ops := range map[string]int64{uncachedStat: files, coldSmall: files, coldLarge: 1, hugeListing: 300, "rename" + apart: files} {
+		for name, ops := range map[string]int64{uncachedStat: files, coldSmall: files, coldLarge: 1, hugeListing: 300, "rename" + apart: files, "rename" + atOnce: files} {
 			if row, _ := rec.Median(name + ", " + target); row.Ops != ops || row.ServerCPU <= 0 {
 				t.Errorf("%s, %s: %+v", name, target, row)
 			}

@@ -11,7 +11,7 @@ import (
 // A ratio is the median of those of the runs: each run had its own moment of the machine.
 func Note(rec *record.Recorder) {
 	bare := rec.Runs(bareStream)
-	for _, name := range []string{bareStream, workerStream, wholeFile, localFile, localTogether} {
+	for _, name := range []string{bareStream, summedStream, workerStream, wholeFile, localFile, localTogether} {
 		var ratios, server, client []float64
 		for i, row := range rec.Runs(name) {
 			gigabytes := float64(row.Bytes) / 1e9

@@ -1,7 +1,7 @@
 // Package remote measures how fast a client reads from a worker on another machine, as far as one machine can: the worker is another
 // process, reached by TCP on loopback, and the client does not know that it shares its disk. Beside it, in the same run, a bare gRPC stream
 // of chunks of the same size, by the same codec, from memory: what is between the two is what Forebay adds (reading, checksums on both
-// sides, and finding the worker).
+// sides, and finding the worker). The same server also does the least that contract C5 leaves a worker to do: it reads a file, and both ends sum each byte.
 //
 // The same file is also read by a client that does know, from the worker's files (local.go).
 //
@@ -51,6 +51,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // The names of the measurements.
 const (
 	bareStream    = "bare gRPC stream"
+	summedStream  = "bare stream from a file, checksums on both ends"
 	workerStream  = "worker's stream, checksums compared"
 	wholeFile     = "Go client, whole file"
 	localFile     = "Go client on the worker's machine"
@@ -65,7 +66,12 @@ func Serve(ctx context.Context, out io.Writer) error {
 	}
 	server := grpc.NewServer(grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(2*windowBytes), grpc.ReadBufferSize(socketBytes),
 		grpc.WriteBufferSize(socketBytes))
-	proto.RegisterDataServer(server, newBare())
+	b, err := newBare()
+	if err != nil {
+		return errors.Join(err, listener.Close())
+	}
+	defer b.file.Close()
+	proto.RegisterDataServer(server, b)
 	fmt.Fprintln(out, listener.Addr())
 	context.AfterFunc(ctx, server.Stop)
 	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) { // ctx may end before it has begun
@@ -92,25 +98,44 @@ func dialBare(address string) (*grpc.ClientConn, error) {
 type bare struct {
 	proto.UnimplementedDataServer
 	memory []byte
+	file   *os.File // with the same bytes, and without a name
 }
 
 const bareBytes = 256 << 20 // more than processors cache
 
-func newBare() bare {
+func newBare() (bare, error) {
 	memory := make([]byte, bareBytes)
 	for i := range memory {
 		memory[i] = byte(i >> 12) // or the kernel would give one page of zeros for all
 	}
-	return bare{memory: memory}
+	file, err := os.CreateTemp("", "forebay-bench-")
+	if err != nil {
+		return bare{}, err
+	}
+	_, err = file.Write(memory)
+	if err = errors.Join(err, os.Remove(file.Name()), file.Sync()); err != nil {
+		return bare{}, errors.Join(err, file.Close())
+	}
+	return bare{memory: memory, file: file}, nil
 }
 
 // Read sends as many pages as were asked for, from memory, in messages of the worker's own kind: what is left to compare is what the worker does beside sending.
+// Who asks for what is cached gets them from the file, with their sums.
 func (b bare) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[proto.ReadResponse]) error {
 	page := rpc.NewReadPage()
 	for at := q.Offset; at < q.Offset+q.Length; at += dfs.PageSizeBytes {
 		from := at % bareBytes
 		page.Offset, page.Data = at, b.memory[from:from+dfs.PageSizeBytes]
-		if err := stream.SendMsg(page); err != nil {
+		if q.CachedOnly {
+			page.Buffer = rpc.NewPageBuffer(dfs.PageSizeBytes)
+			page.Data = page.Buffer.Bytes()
+			if _, err := b.file.ReadAt(page.Data, from); err != nil {
+				return err
+			}
+			page.Crc32C = crc32.Checksum(page.Data, castagnoli)
+		}
+		err := stream.SendMsg(page)
+		if page.Free(); err != nil {
 			return err
 		}
 	}
@@ -240,6 +265,7 @@ func (b *bench) run() error {
 			read   func() (int64, error)
 		}{
 			{bareStream, func() time.Duration { return cluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, false) }},
+			{summedStream, func() time.Duration { return cluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, true) }},
 			{workerStream, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.stream(b.c.Nodes("worker")[0].Address, true) }},
 			{wholeFile, func() time.Duration { return b.c.CPU("worker") }, b.whole},
 			{localFile, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.local(1) }},
@@ -277,7 +303,7 @@ func (b *bench) stream(address string, sums bool) (n int64, err error) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
 	s := b.status
-	stream, err := proto.NewDataClient(b.conns[address]).Read(ctx, &proto.ReadRequest{Length: s.Length, File: &proto.FileRef{Inode: uint64(s.ID), Version: s.Version,
+	stream, err := proto.NewDataClient(b.conns[address]).Read(ctx, &proto.ReadRequest{Length: s.Length, CachedOnly: sums, File: &proto.FileRef{Inode: uint64(s.ID), Version: s.Version,
 		Length: s.Length, BlockSize: s.BlockSize, UfsPath: s.UfsPath, MountId: uint64(s.MountID)}}, rpc.PageCodec())
 	if err != nil {
 		return 0, err

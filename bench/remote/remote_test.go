@@ -39,7 +39,7 @@ func TestRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	Note(rec)
-	for _, name := range []string{bareStream, workerStream, wholeFile, localFile, localTogether} {
+	for _, name := range []string{bareStream, summedStream, workerStream, wholeFile, localFile, localTogether} {
 		runs := rec.Runs(name)
 		if len(runs) != 2 || runs[0].Bytes != 8*dfs.PageSizeBytes || runs[0].ServerCPU <= 0 {
 			t.Errorf("%s: %+v", name, runs)

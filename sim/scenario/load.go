@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // operations are what a mix may name. Each works on a part of the namespace that its oracle knows: the shared files, which
@@ -140,7 +141,11 @@ func (u *user) work() {
 // have. Of those that keep statuses every third goes by way of a carrier.
 func (u *user) connect() bool {
 	var err error
-	u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses = u.r.s.KeepStatuses })
+	u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) {
+		if cfg.KeepStatuses = u.r.s.KeepStatuses; cfg.KeepStatuses { // as mounts are
+			cfg.Coalescer.Linger = rpc.DefaultLinger
+		}
+	})
 	if err == nil && u.r.s.KeepStatuses && u.id%3 == 2 {
 		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses, cfg.Carrier = true, u.c })
 	}

@@ -180,6 +180,9 @@ func (c *Client) caller(s *session, way route) *rpc.Caller {
 		return known
 	}
 	made := &rpc.Caller{Identity: c.reads.Identity, Session: s.id, AckedBelow: s.ackedBelow}
+	if way == alone {
+		made.Patience = sharedPatience // of those that are tried in a batch first
+	}
 	c.mutations[way] = made
 	return made
 }

@@ -220,10 +220,9 @@ func (c *core) mayShare(operation *pb.Operation) bool {
 }
 
 // attemptShared is that try. The batch has only such operations, since their session is not that of the others.
+// It is the leader that ends it: a try that was merely given up could still arrive behind the next one, and succeed where that was refused.
 func (c *core) attemptShared(ctx context.Context, caller *rpc.Caller, operation *pb.Operation) (*pb.Result, error) {
-	brief, cancel := c.h.WithTimeout(ctx, sharedPatience)
-	defer cancel()
-	result, err := c.attempt(brief, caller, operation, shared)
+	result, err := c.attempt(ctx, caller, operation, shared)
 	if dfs.IsKind(err, dfs.DeadlineExceeded) {
 		c.slowRename.Store(c.h.Now().UnixNano())
 	}

@@ -185,10 +185,10 @@ func (l *leadership) recalls(r inodestore.Reader, op *proto.Operation) promise.R
 		return promise.Recalls{}
 	}
 	var text string
-	list := false
+	list, filter := false, false
 	switch k := op.Kind.(type) {
 	case *proto.Operation_GetStatus:
-		text = k.GetStatus.Path
+		text, filter = k.GetStatus.Path, k.GetStatus.Filter != 0
 	case *proto.Operation_ListStatus:
 		text, list = k.ListStatus.Path, true
 	default:
@@ -198,13 +198,16 @@ func (l *leadership) recalls(r inodestore.Reader, op *proto.Operation) promise.R
 		return l.promises.All()
 	}
 	way, err := namespace.Way(r, dfs.Path(cleaned(text)))
+	below := dfs.InodeID(0)
+	if err == nil && filter { // it shows which names have gone, as a listing does
+		below = way[len(way)-1].Parent
+	}
 	if err == nil && l.m.machine.Linked() {
 		way, err = l.m.machine.WayToFile(r, way)
 	}
 	if err != nil {
 		return l.promises.All()
 	}
-	below := dfs.InodeID(0)
 	if list {
 		last := way[len(way)-1]
 		if n, err := r.Child(last.Parent, last.Name); err == nil && n != nil {
@@ -217,7 +220,7 @@ func (l *leadership) recalls(r inodestore.Reader, op *proto.Operation) promise.R
 // hotter breaks the promises of a file whose status tells of another number of workers now.
 // The number is no part of the inode, and no change in the journal breaks a promise of it.
 func (l *leadership) hotter(n *inodestore.Inode) {
-	l.promises.Changed([]promise.Change{{Place: promise.Place{Parent: n.Parent, Name: n.Name}, End: true}})
+	l.promises.Changed([]promise.Change{{Place: promise.Place{Parent: n.Parent, Name: n.Name}}})
 }
 
 // former are the sessions that may still go by what an earlier leader promised them. Until all have come back, which they do without

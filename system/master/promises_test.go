@@ -103,6 +103,11 @@ func (w *watcher) promised(p string) time.Duration {
 	return time.Duration(w.r.must(op).PromisedNs)
 }
 
+// opFilter asks for a name that is not there, and for its directory's filter.
+func (w *watcher) opFilter(p string, id uint64) *proto.Operation {
+	return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, Watch: w.id, Filter: id}}}
+}
+
 // start runs an operation beside the test, as another client.
 func (r *rig) start(op *proto.Operation) (answered host.Event) {
 	answered = r.h.NewEvent()
@@ -180,6 +185,40 @@ func TestPromiseKept(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestNobodyOvertakesARecall: a filter shows no removal that another watch does not know of yet, and nothing is made below a directory that has taken the place of one
+// which a watch still goes by.
+func TestNobodyOvertakesARecall(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files([]string{"/d", "/e", "/e/below", "/other"}, "/d/f")
+		slow, quick := r.watch(0), r.watch(0)
+		slow.lease(1)
+		slow.ask("/d/f")
+		r.start(opRemove("/d/f", false))
+		filtered := r.h.NewEvent()
+		r.h.Go("filter", func() {
+			if res, _ := r.do(quick.opFilter("/d/none", 5)); len(res.GetNames()) != dfs.NameFilterBytes {
+				t.Errorf("no filter is given: %v", res)
+			}
+			filtered.Set()
+		})
+		if r.sleep(time.Millisecond); filtered.IsSet() {
+			t.Error("the filter is given at once")
+		}
+		slow.say(&proto.WatchRequest{Acknowledged: slow.hear().Number})
+		_ = filtered.Wait(context.Background())
+
+		r.start(opRename("/e", "/d"))
+		made := r.start(opMkdir("/d/below/new"))
+		if made.IsSet() || !r.start(opMkdir("/other/new")).IsSet() {
+			t.Error("what is made below the new directory does not wait, or what is made elsewhere does")
+		}
+		slow.say(&proto.WatchRequest{Acknowledged: slow.hear().Number})
+		_ = made.Wait(context.Background())
+		slow.cancel()
+		quick.cancel()
+	})
 }
 
 // TestPromisesOfNames: a status that was promised of a file with several names is broken by whatever changes the file, by any of its names, and by what changes how many it

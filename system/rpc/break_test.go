@@ -115,6 +115,9 @@ func virtually(t *testing.T, m *brittle, cfg CoalescerConfig, body func(h host.H
 			if held := c.room.Held(); held != 0 || len(c.inFlight) != 0 || len(c.queue) != 0 || len(c.forming) != 0 || c.sending {
 				t.Errorf("in the end: %d places, %d in flight, %d queued, %d forming, sending %v", held, len(c.inFlight), len(c.queue), len(c.forming), c.sending)
 			}
+			if g := c.gathering; g.present != 0 || g.waiting != 0 || len(g.held) != 0 || g.end != nil {
+				t.Errorf("in the end some linger: %+v", g)
+			}
 		}()
 		body(v, c)
 	})

@@ -71,6 +71,8 @@ type Caller struct {
 	Session  uint64
 	// AckedBelow, if set, is asked when a batch leaves; see OperationBatch.acked_below. It must not wait.
 	AckedBelow func() uint64
+	// Patience, if set, is all the time that the server is given for a batch. Callers wait for its word that this has run out.
+	Patience time.Duration
 	// Consistency is what this caller's reads rest on.
 	Consistency pb.Consistency
 	// AnyMaster lets a follower answer those of them that are ForAnyMaster.
@@ -328,6 +330,9 @@ func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 	}
 	if !b.unbounded {
 		m.TimeoutNs = max(int64(b.deadline.Sub(c.h.Now())), 1) // 1: too late, but the form must be right
+	}
+	if b.caller.Patience > 0 {
+		m.TimeoutNs = min(m.TimeoutNs, int64(b.caller.Patience))
 	}
 	if b.caller.AckedBelow != nil {
 		m.AckedBelow = b.caller.AckedBelow()

@@ -64,15 +64,15 @@ func (c *Coalescer) cameLocked(b *callBatch) {
 	}
 }
 
-// restLocked is for how long those that are held still wait, if nothing happens. While others are under way they wait for them. A clock that was set ends it.
+// restLocked is for how long those that are held wait at least. While others are under way they wait for them. A clock that was set ends it.
 func (c *Coalescer) restLocked(now time.Time) time.Duration {
 	g := &c.gathering
-	if now.Before(g.last) {
+	if now.Before(g.last) || now.Before(g.began) {
 		return 0
 	}
 	rest := c.cfg.Linger - now.Sub(g.began)
 	if g.present > g.waiting {
-		return rest
+		return min(rest, max(g.trip, c.cfg.Linger/8)) // then it is looked again
 	}
 	return min(rest, g.trip-now.Sub(g.last))
 }

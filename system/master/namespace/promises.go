@@ -37,14 +37,30 @@ func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChange
 			}
 		}
 		// One operation may change several places, as a rename does. A client has to hear of all of them together, or it could see half of it.
-		if e.last && len(changes) > 0 {
-			changes[len(changes)-1].End = true
+		if e.last || i == len(effects)-1 {
+			if t.RecallingTrees() {
+				changes = m.appendAbove(changes)
+			}
+			t.Changed(changes)
+			clear(changes) // they are kept for the next entry, and must not keep the names of this one alive
+			changes = changes[:0]
 		}
 	}
-	t.Changed(changes)
-	// The slice is kept for the next entry, and must not keep the names of this one alive.
-	clear(changes)
 	m.changes = changes
+}
+
+// appendAbove adds the directories on the way to what an operation has changed, as they lie now.
+func (m *Machine) appendAbove(changes []promise.Change) []promise.Change {
+	seen := map[dfs.InodeID]bool{0: true}
+	for i := 0; i < len(changes); i++ {
+		if dir := changes[i].Parent; !seen[dir] {
+			seen[dir] = true
+			if at, ok := m.placeOfDir(idKey(uint64(dir))); ok {
+				changes = append(changes, promise.Change{Place: at, Above: true})
+			}
+		}
+	}
+	return changes
 }
 
 // told returns when nobody is left who may still go by what the mutation has changed. What it changed is unknown of a mutation that came again,

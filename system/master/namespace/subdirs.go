@@ -65,9 +65,14 @@ func (m *Machine) placeOf(e *effect) (at promise.Place, ok bool) {
 	if e.kind != effectPutRecord || e.table != inodestore.TableDirs {
 		return at, false
 	}
-	value, err := m.store.Record(inodestore.TableLocation, e.key)
+	return m.placeOfDir(e.key)
+}
+
+// placeOfDir is where the directory with that key lies; false when it is gone.
+func (m *Machine) placeOfDir(key []byte) (at promise.Place, ok bool) {
+	value, err := m.store.Record(inodestore.TableLocation, key)
 	if err != nil || value == nil {
-		return at, dfs.InodeID(keyID(e.key)) == dfs.RootID // whose place is the zero one
+		return at, dfs.InodeID(keyID(key)) == dfs.RootID // whose place is the zero one
 	}
 	l, err := decodeLocation(value)
 	return promise.Place{Parent: l.parent, Name: l.name}, err == nil

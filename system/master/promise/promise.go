@@ -39,12 +39,13 @@ type Place struct {
 	Name   string
 }
 
-// Change is one place that an operation has changed. All places of an operation change in one step; End marks the last of them.
+// Change is one place that an operation has changed.
 type Change struct {
 	Place
-	End bool
 	// Count: it is a directory of which nothing has changed but the number of those in it. What lies below is as it was.
 	Count bool
+	// Above: it has not changed, and lies on the way to one that has. Such places are told while RecallingTrees.
+	Above bool
 }
 
 // Table is what one leadership has promised. Its lock is taken under that of the applied state, and nothing waits under it.
@@ -53,6 +54,7 @@ type Table struct {
 	lease time.Duration
 	busy  atomic.Int64 // promises that are held: without any, changes are nobody's concern
 	waits atomic.Int64 // recalls under way: without any, no reply has to wait
+	trees atomic.Int64 // that they are of
 	count *Counts
 
 	mu       sync.Mutex
@@ -86,7 +88,8 @@ type promise struct {
 type recall struct {
 	number  uint64
 	places  []Place
-	all     bool // whatever is looked at may have changed
+	trees   []Place // those of them below which the client is to forget everything
+	all     bool    // whatever is looked at may have changed
 	settled host.Event
 	lost    bool // the leadership ended first; set before settled
 }
@@ -104,6 +107,9 @@ func (t *Table) Busy() bool { return t.busy.Load() != 0 || t.waits.Load() != 0 }
 
 // Recalling tells whether replies may have to wait. It is asked for each.
 func (t *Table) Recalling() bool { return t.waits.Load() != 0 }
+
+// RecallingTrees tells whether Changed has to hear of the directories above what changes.
+func (t *Table) RecallingTrees() bool { return t.trees.Load() != 0 }
 
 // Crowded tells whether the room that is left is for statuses that somebody wants.
 func (t *Table) Crowded() bool { return t.busy.Load() > maxInAll/2 }
@@ -182,24 +188,27 @@ func (t *Table) dropLocked(p *promise) {
 	t.busy.Add(-1)
 }
 
-// Changed breaks the promises of what has changed, and has the recalls begin. It is called as the changes are applied, before anybody can read them.
+// Changed breaks the promises of what one operation has changed, and has the recalls begin. It is called as the changes are applied, before anybody can read them.
+// Who sees any of its places sees all of it, so that each of them stands for every recall: also for those of an earlier change that this one carries
+// elsewhere, as when a file is renamed that somebody has just written.
 func (t *Table) Changed(changes []Change) {
+	if len(changes) == 0 {
+		return
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for len(changes) > 0 && !t.ended {
-		n := slices.IndexFunc(changes, func(c Change) bool { return c.End }) + 1
-		if n == 0 {
-			n = len(changes)
-		}
-		t.changedLocked(changes[:n])
-		changes = changes[n:]
+	if t.ended {
+		return
 	}
-}
-
-// changedLocked is Changed of one operation. Who sees any of its places sees all of it, so that each of them stands for every recall: also
-// for those of an earlier change that this one carries elsewhere, as when a file is renamed that somebody has just written.
-func (t *Table) changedLocked(changes []Change) {
 	for _, c := range changes {
+		if c.Above { // who still goes by a directory that was there before must not be overtaken below it
+			for _, r := range t.recalled[c.Place] {
+				if slices.Contains(r.trees, c.Place) {
+					t.standLocked(r, changes)
+				}
+			}
+			continue
+		}
 		for p := t.held[c.Place]; p != nil; {
 			next := p.next
 			if r := t.breakPlaceLocked(p, c.Count); r != nil {
@@ -229,13 +238,18 @@ func (t *Table) breakPlaceLocked(p *promise, count bool) *recall {
 	}
 	p.shown = false
 	t.count.Broken.Add(1)
-	return p.watch.tellLocked(p.path, p.tree && !count)
+	r := p.watch.tellLocked(p.path, p.tree && !count)
+	if r != nil && p.tree && !count {
+		r.trees = append(r.trees, p.place)
+		t.trees.Add(1)
+	}
+	return r
 }
 
 // standLocked has each of the places wait for r.
 func (t *Table) standLocked(r *recall, changes []Change) {
 	for i := range changes {
-		if at := changes[i].Place; !t.standsLocked(r, at) {
+		if at := changes[i].Place; !changes[i].Above && !t.standsLocked(r, at) {
 			t.recalled[at] = append(t.recalled[at], r)
 			r.places = append(r.places, at)
 		}
@@ -286,6 +300,7 @@ func (t *Table) settleLocked(r *recall) {
 	}
 	t.recalls = slices.DeleteFunc(t.recalls, func(o *recall) bool { return o == r })
 	t.waits.Add(-1)
+	t.trees.Add(-int64(len(r.trees)))
 	r.settled.Set()
 }
 

@@ -34,8 +34,8 @@ func (t *Table) ask(w *Watch, name string) bool {
 
 func (t *Table) change(names ...string) {
 	var changes []Change
-	for i, name := range names {
-		changes = append(changes, Change{Place: at(name), End: i == len(names)-1})
+	for _, name := range names {
+		changes = append(changes, Change{Place: at(name)})
 	}
 	t.Changed(changes)
 }
