@@ -1,7 +1,7 @@
 // Package fuse is the POSIX door: it mounts the namespace as a file system of the operating system.
 //
 // It is a client like every other one: all it knows of the cluster comes from system/client. The kernel's requests arrive through
-// go-fuse's RawFileSystem, one goroutine each.
+// go-fuse's RawFileSystem. None waits for the answer to another; requests.go says who takes them.
 //
 // # Names and nodes
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -113,12 +114,17 @@ func TestShared(t *testing.T) {
 	}
 }
 
-// TestCall: an interrupted call is repeated, and one that fails names its file.
-func TestCall(t *testing.T) {
-	answers := []error{syscall.EINTR, syscall.ENOENT}
-	err := call("/f", func() (err error) { err, answers = answers[0], answers[1:]; return err })
-	if !errors.Is(err, syscall.ENOENT) || !strings.Contains(err.Error(), "/f") {
-		t.Error(err)
+// TestCalls: each does what it is called, and one that fails names its file.
+func TestCalls(t *testing.T) {
+	dir := t.TempDir()
+	for i, want := range []string{"f", "f.new", ""} {
+		err := storms[i].one(filepath.Join(dir, "f"))
+		if names, _ := fs.Glob(os.DirFS(dir), "*"); err != nil || strings.Join(names, " ") != want {
+			t.Errorf("after %s there is %v: %v", storms[i].name, names, err)
+		}
+		if err := storms[i].one("/no/such"); !errors.Is(err, syscall.ENOENT) || !strings.Contains(err.Error(), "/no/such") {
+			t.Error(err)
+		}
 	}
 }
 

@@ -27,7 +27,7 @@
 //
 // A client made with KeepStatuses remembers statuses that the leader has promised to tell changes of (statuses.go, watch.go).
 // They are as good as asked for at that moment: a change is answered, and seen by others, when this client has forgotten what
-// was there before.
+// was there before. The same goes for names that a directory does not have (absent.go).
 //
 // # Reading
 //

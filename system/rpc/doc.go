@@ -28,6 +28,8 @@
 // batches; when the stream ends, it finishes all that are left as failed. A batch that is finished gives its places back
 // and wakes its callers, those that have given up meanwhile included.
 //
+// A mount's mutations are held for a moment before they are queued, so that its threads share commits (gather.go).
+//
 // Three things can end a stream: the server or the connection, which the receiver sees; a failure to send, for which the
 // sender cancels the stream, so that the receiver sees that too; and silence, which the watch turns into a cancel. So there
 // is one place where a stream ends (Coalescer.broke), and what is in flight is failed once.
