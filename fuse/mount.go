@@ -313,7 +313,8 @@ const farewell = 5 * time.Second
 // Files that are open keep it from ending, so that nothing which was written can be left behind by it.
 func (m *Mounted) Unmount() error {
 	select {
-	case <-m.ended: // whatever is mounted there now is somebody else's
+	case <-m.f.gone: // whatever is mounted there now is somebody else's
+		<-m.ended
 		return nil
 	default:
 	}

@@ -86,7 +86,10 @@ func (b *bench) names(ctx context.Context, t Target, run, dirs int, layout strin
 			return err
 		}
 	}
-	return os.RemoveAll(top)
+	if err := os.RemoveAll(top); err != nil || !t.ours {
+		return err
+	}
+	return b.drain(ctx)
 }
 
 // storm has two rows for our mounts, if it waits: what programs wait for, and all that it costs. Without the wait the next storm would pay for this one.

@@ -79,9 +79,13 @@ func TestAbsentNames(t *testing.T) {
 			if _, err := cl.Stat(c.ctx, dir+"/new"); err != nil {
 				t.Errorf("%s, own %t: %v", name, own, err)
 			}
-			before := cl.Stats().StatusesAsked
-			_, _ = cl.Stat(c.ctx, dir+"/other")
-			if kept := cl.Stats().StatusesAsked == before; kept != (own && tt.foretold) {
+			free := func(p dfs.Path) bool {
+				before := cl.Stats().StatusesAsked
+				_, _ = cl.Stat(c.ctx, p)
+				return cl.Stats().StatusesAsked == before
+			}
+			// A machine that stands still loses the lease, and with it what is known to be there.
+			if kept := free(dir + "/other"); kept != (own && tt.foretold) && (kept || free(dir+"/new")) {
 				t.Errorf("%s, own %t: the filter is kept: %t", name, own, kept)
 			}
 		}

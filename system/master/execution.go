@@ -90,7 +90,7 @@ func (x *execution) start(i int, op *proto.Operation, alone bool) {
 			x.tickets = append(slices.Grow(x.tickets, 1+req.More), waiting{index: i, ticket: ticket, answer: answer})
 			return
 		}
-		if !errors.Is(err, namespace.ErrNeedsStore) && !errors.Is(err, namespace.ErrElsewhere) && !errors.Is(err, namespace.ErrFirstName) {
+		if !errors.Is(err, namespace.ErrNeedsStore) && !errors.Is(err, namespace.ErrElsewhere) && !errors.Is(err, namespace.ErrFirstName) && !x.l.runs(req) {
 			x.fail(i, err)
 			x.verdict = append(x.verdict, i)
 			return

@@ -187,8 +187,8 @@ func TestPromiseKept(t *testing.T) {
 	}
 }
 
-// TestNobodyOvertakesARecall: a filter shows no removal that another watch does not know of yet, and nothing is made below a directory that has taken the place of one
-// which a watch still goes by.
+// TestNobodyOvertakesARecall: a filter shows no removal that another watch does not know of yet, and nothing is made below a directory that a watch
+// does not know of yet.
 func TestNobodyOvertakesARecall(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.files([]string{"/d", "/e", "/e/below", "/other"}, "/d/f")
@@ -213,6 +213,14 @@ func TestNobodyOvertakesARecall(t *testing.T) {
 		made := r.start(opMkdir("/d/below/new"))
 		if made.IsSet() || !r.start(opMkdir("/other/new")).IsSet() {
 			t.Error("what is made below the new directory does not wait, or what is made elsewhere does")
+		}
+		slow.say(&proto.WatchRequest{Acknowledged: slow.hear().Number})
+		_ = made.Wait(context.Background())
+
+		_, _ = r.do(slow.opFilter("/other/none", 7))
+		r.start(opMkdir("/other/unknown"))
+		if made = r.start(opMkdir("/other/unknown/new")); made.IsSet() {
+			t.Error("what is made below a directory that a filter does not have does not wait")
 		}
 		slow.say(&proto.WatchRequest{Acknowledged: slow.hear().Number})
 		_ = made.Wait(context.Background())

@@ -66,6 +66,13 @@ func gaveUp(res *proto.Result) bool {
 	return k == dfs.Canceled || k == dfs.DeadlineExceeded
 }
 
+// runs tells whether an earlier try of a mutation is under way. Then a later one must not be refused by itself: that one may still succeed.
+func (l *leadership) runs(r namespace.Request) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.running[runKey{r.Session, r.Sequence}] != nil
+}
+
 // enter finds the run of this mutation, or registers a new one. Requests without a sequence are never retried.
 func (l *leadership) enter(r namespace.Request) (run *slowRun, mine bool) {
 	run = &slowRun{done: l.m.h.NewEvent()}

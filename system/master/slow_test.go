@@ -128,6 +128,24 @@ func TestRetryJoinsTheFirstTry(t *testing.T) {
 	}
 }
 
+// TestRetryIsNotRefusedBesideTheFirstTry: that may be waiting for a store, and find the source there when it goes on.
+func TestRetryIsNotRefusedBesideTheFirstTry(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.session = r.must(opSession(3)).Session
+		l, first := r.m.leader.Load(), namespace.Request{Session: dfs.SessionID(r.session), Sequence: 50}
+		run, _ := l.enter(first)
+		r.h.Go("first try", func() {
+			r.sleep(time.Second)
+			l.leave(first, run, &proto.Result{})
+		})
+		again := opRename("/none", "/g")
+		again.Sequence = first.Sequence
+		if err := r.send(context.Background(), again); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // TestNothingComesBack: what an earlier version left in the under store goes with its file.
 func TestNothingComesBack(t *testing.T) {
 	for name, take := range map[string]*proto.Operation{"remove": opRemove("/m/f", false), "rename": opRename("/m/f", "/m/g")} {

@@ -30,7 +30,7 @@ func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChange
 		e := &effects[i]
 		switch e.kind {
 		case effectPutInode, effectDeleteInode:
-			changes = append(changes, promise.Change{Place: e.place()})
+			changes = append(changes, promise.Change{Place: e.place(), Dir: e.kind == effectPutInode && (e.inode == nil || e.inode.IsDir())})
 		case effectPutRecord:
 			if at, ok := m.placeOf(e); ok {
 				changes = append(changes, promise.Change{Place: at, Count: true})

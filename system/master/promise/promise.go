@@ -44,6 +44,8 @@ type Change struct {
 	Place
 	// Count: it is a directory of which nothing has changed but the number of those in it. What lies below is as it was.
 	Count bool
+	// Dir: a directory lies there now. Whoever waits for the place waits for all below it.
+	Dir bool
 	// Above: it has not changed, and lies on the way to one that has. Such places are told while RecallingTrees.
 	Above bool
 }
@@ -54,7 +56,7 @@ type Table struct {
 	lease time.Duration
 	busy  atomic.Int64 // promises that are held: without any, changes are nobody's concern
 	waits atomic.Int64 // recalls under way: without any, no reply has to wait
-	trees atomic.Int64 // that they are of
+	trees atomic.Int64 // of all those recalls
 	count *Counts
 
 	mu       sync.Mutex
@@ -88,8 +90,8 @@ type promise struct {
 type recall struct {
 	number  uint64
 	places  []Place
-	trees   []Place // those of them below which the client is to forget everything
-	all     bool    // whatever is looked at may have changed
+	trees   map[Place]bool // those of them at which directories lie
+	all     bool           // whatever is looked at may have changed
 	settled host.Event
 	lost    bool // the leadership ended first; set before settled
 }
@@ -201,9 +203,9 @@ func (t *Table) Changed(changes []Change) {
 		return
 	}
 	for _, c := range changes {
-		if c.Above { // who still goes by a directory that was there before must not be overtaken below it
+		if c.Above { // who does not know of a directory yet must not be overtaken below it
 			for _, r := range t.recalled[c.Place] {
-				if slices.Contains(r.trees, c.Place) {
+				if r.trees[c.Place] {
 					t.standLocked(r, changes)
 				}
 			}
@@ -238,20 +240,22 @@ func (t *Table) breakPlaceLocked(p *promise, count bool) *recall {
 	}
 	p.shown = false
 	t.count.Broken.Add(1)
-	r := p.watch.tellLocked(p.path, p.tree && !count)
-	if r != nil && p.tree && !count {
-		r.trees = append(r.trees, p.place)
-		t.trees.Add(1)
-	}
-	return r
+	return p.watch.tellLocked(p.path, p.tree && !count)
 }
 
 // standLocked has each of the places wait for r.
 func (t *Table) standLocked(r *recall, changes []Change) {
-	for i := range changes {
-		if at := changes[i].Place; !changes[i].Above && !t.standsLocked(r, at) {
-			t.recalled[at] = append(t.recalled[at], r)
-			r.places = append(r.places, at)
+	for _, c := range changes {
+		if !c.Above && !t.standsLocked(r, c.Place) {
+			t.recalled[c.Place] = append(t.recalled[c.Place], r)
+			r.places = append(r.places, c.Place)
+		}
+		if c.Dir && !r.trees[c.Place] {
+			if r.trees == nil {
+				r.trees = map[Place]bool{}
+			}
+			r.trees[c.Place] = true
+			t.trees.Add(1)
 		}
 	}
 }
