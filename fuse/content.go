@@ -42,6 +42,7 @@ type content struct {
 	losses              int           // how often this mount had lost its locks when the copy was made dirty
 	copies              atomic.Uint64 // that were sent or set aside
 	loan                *loan         // what the kernel reads by itself; nil: it asks
+	compared            atomic.Pointer[compared]
 
 	pages pages // of a data set's file
 
@@ -185,7 +186,7 @@ func (c *content) read(ctx context.Context, f *fileSystem, node *node, p []byte,
 // readVersion is read of what is readable now, and tells which version that was.
 func (c *content) readVersion(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, dfs.FileVersion, error) {
 	c.mu.RLock()
-	if c.local == nil && c.remote == nil && c.handles > 0 && c.status.Length < f.o.minLent && offset == 0 && f.c.ReadNearby(ctx, c.status, p) {
+	if c.local == nil && c.remote == nil && c.handles > 0 && c.status.Length < f.o.minLent && offset == 0 && f.c.ReadNearby(ctx, c.status, p, c.checks(f)) {
 		defer c.mu.RUnlock()
 		c.given.Store(true)
 		return int(c.status.Length), c.status.File(), nil
@@ -262,8 +263,16 @@ func (c *content) openRemote(ctx context.Context, f *fileSystem) error {
 		return dfs.Errorf(dfs.Stale, "read", "", "the file is not open")
 	}
 	var err error
-	c.remote, err = f.c.OpenStatus(context.WithoutCancel(ctx), c.status, client.WithThisVersion(), client.WithChecks(f.checksOf(c.status)))
+	c.remote, err = f.c.OpenStatus(context.WithoutCancel(ctx), c.status, client.WithThisVersion(), client.WithChecks(c.checks(f)))
 	return err
+}
+
+// checks notes what of the readable version is compared; nil: it is not to be lent. mu is held, for reading at least.
+func (c *content) checks(f *fileSystem) *client.Checks {
+	if known := f.comparedOf(c, c.status); known != nil {
+		return &known.checks
+	}
+	return f.checksOf(c.status)
 }
 
 // stage makes the local copy, of the first keep bytes, if there is none. mu is held.
@@ -546,6 +555,13 @@ func (c *content) releaseWriter(ctx context.Context, f *fileSystem, n *node) {
 // Nobody can be told of an error here, as close(2) has returned; the log has it.
 func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 	c.mu.Lock()
+	if c.bare() { // there is nothing to send, and nothing new to write down
+		if c.handles--; c.handles == 0 {
+			c.loan.rest()
+		}
+		c.mu.RWMutex.Unlock()
+		return
+	}
 	defer c.mu.Unlock()
 	if c.writers == 0 {
 		if err := c.sendLocked(ctx, f, n); err != nil {
@@ -577,6 +593,11 @@ func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 	f.staging.discard(c.local)
 	_ = f.staging.resize(c.status.Length, 0)
 	c.local = nil
+}
+
+// bare tells whether the file is lent as a small one, and nothing else is going on. mu is held.
+func (c *content) bare() bool {
+	return c.loan != nil && c.loan.bare && c.local == nil && c.remote == nil
 }
 
 // preserve makes a file that is open independent of the cluster, which is about to forget it.

@@ -174,7 +174,7 @@ func (f *fileSystem) Open(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.OpenO
 	}
 	defer f.releaseUntold(&input.InHeader)
 	status := f.open(&input.InHeader, n, nil, input.Flags, out)
-	if status == fuse.OK && out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
+	if status == fuse.OK && out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 && !n.content.unchanged() {
 		f.forgetAttributes(input.NodeId)
 	}
 	if input.Flags&(syscall.O_ACCMODE|syscall.O_TRUNC) == syscall.O_RDONLY && n.lockedAs() == nil {
@@ -211,6 +211,12 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 	}
 	if !s.Completed && s.Version == 0 {
 		return fuse.EBUSY // another client is writing its first version
+	}
+	if !writing(flags) && n.content.openBare(s, out) {
+		f.c.NoteAccess(s)
+		f.remind(&n.content, s)
+		out.Fh = f.handles.add(&handle{opening: openingOf(header, n), node: n})
+		return fuse.OK
 	}
 	n.content.mu.Lock()
 	lent, err := f.openLent(n, s, flags, out)
@@ -283,6 +289,9 @@ func (f *fileSystem) Read(_ <-chan struct{}, input *fuse.ReadIn, buf []byte) (fu
 	n, err := h.use().read(context.Background(), f, h.node, buf, int64(input.Offset))
 	if err != nil {
 		return nil, f.statusOf(err)
+	}
+	if input.Offset == 0 && input.Flags&syscall.O_DIRECT == 0 {
+		f.paged(&h.node.content, h.opened == dfs.FileVersion{})
 	}
 	return fuse.ReadResultData(buf[:n]), fuse.OK
 }

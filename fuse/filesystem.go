@@ -140,6 +140,8 @@ func (f *fileSystem) Forget(id, lookups uint64) {
 			// What was written through maps is sent first, which may take long, and go-fuse starts nobody else to answer the kernel while it
 			// handles this. The end of the mount waits for the loan (endLoans).
 			go f.endLoan(n)
+		} else {
+			f.endLoan(n) // if it has a bare one, of which there may be very many
 		}
 	}
 }

@@ -87,9 +87,13 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if o.Log == nil {
 		o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
-	if os.Getenv("FOREBAY_TEST_PASSTHROUGH") == "all" && o.prepare == nil { // `make test-posix` runs the tables in both ways
+	switch way := os.Getenv("FOREBAY_TEST_PASSTHROUGH"); { // `make test-posix` runs the tables in all ways
+	case o.prepare != nil:
+	case way == "all":
 		o.PassWrites = true
 		o = lendAll(o)
+	case way == "small":
+		o = lendSmall(o)
 	}
 	made := o.made
 	o.made = func(f *fileSystem) { // so that every test is one of what is written down

@@ -29,6 +29,7 @@ type keptPlan struct {
 	Root           dfs.Path
 	Profile        Profile
 	Lends          bool
+	Small          bool // what it lends is bare
 	PassWrites     bool
 	Brief          bool // the kernel believes nothing without a promise
 	Timeout        time.Duration
@@ -82,14 +83,16 @@ func (p keptPlan) serve(kept *Kept) error {
 	if p.Brief {
 		o.valid = time.Nanosecond
 	}
-	if p.Lends {
+	if p.Small {
+		o = lendSmall(o)
+	} else if p.Lends {
 		o = lendAll(o)
 	}
 	m, err := Mount(c, p.Point, o)
 	if err != nil {
 		return err
 	}
-	if m.server.KernelSettings().Flags64()&fuse.CAP_HAS_RESEND == 0 || p.Lends && m.asks != nil {
+	if m.server.KernelSettings().Flags64()&fuse.CAP_HAS_RESEND == 0 || p.Lends && m.asks != nil || p.Small && findable(p.Staging) != nil {
 		fmt.Println(0)
 	} else {
 		fmt.Println(os.Getpid())
@@ -106,10 +109,13 @@ func (p keptPlan) serve(kept *Kept) error {
 func obey(f *fileSystem, order string) int {
 	switch order {
 	case "loans":
+		if bare := f.loans.removals.nodes(); len(bare) > 0 {
+			return len(bare)
+		}
 		f.loans.mu.Lock()
 		defer f.loans.mu.Unlock()
 		clear(f.loans.refused)
-		return len(f.loans.lent)
+		return len(f.loans.lent) + len(f.loans.ending)
 	case "statuses":
 		return int(f.c.Stats().StatusesAsked + f.c.Stats().StatusesKept)
 	case "void":

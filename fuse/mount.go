@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -21,7 +23,7 @@ type Profile string
 // The profiles.
 const (
 	General Profile = "general" // reading and writing, as on a local disk
-	Dataset Profile = "dataset" // reading files that do not change: the kernel believes for a minute what it was told
+	Dataset Profile = "dataset" // reading files that do not change: the kernel believes what it was told for Options.MetadataTTL
 )
 
 // Options say how to mount. Their zero values are the defaults.
@@ -37,25 +39,32 @@ type Options struct {
 	StagingBytes int64    // that such files may take together; 0: DefaultStagingBytes
 	Log          *slog.Logger
 
-	// NoPassthrough has all reads come to this process. Without it the kernel reads large files of workers on this machine by itself, where it can and
-	// lets this process say so.
+	// NoPassthrough has all reads come to this process. Without it the kernel reads files of workers on this machine by itself, where it can and
+	// lets this process say so: large ones, and small ones whose pages it has dropped.
 	NoPassthrough bool
 	// PassWrites has the kernel write new files by itself, too. StagingBytes cannot refuse those writes: only the folder's disk does.
 	PassWrites bool
 
+	// MetadataTTL is for how long the kernel of a Dataset mount believes names and attributes; 0: a minute. After it each file costs a question to a master.
+	MetadataTTL time.Duration
+
 	// Kept has the mount outlive this process, or go on after one that had the same options; see Keeper.
 	Kept *Kept
 
-	minLent int64                                                 // bytes of the shortest file that the kernel reads by itself
-	prepare func(*client.Client, *dfs.FileStatus, *client.Checks) // of tests, before it is decided whether a file is lent
-	made    func(*fileSystem)
-	valid   time.Duration
-	told    uint64 // entries of a listing that come with attributes
-	views   *views
+	minLent  int64                                     // bytes of the shortest file that the kernel reads by itself when it has read it once
+	minSmall int64                                     // and when it has dropped its pages
+	prepare  func(*fileSystem, *node, *dfs.FileStatus) // of tests, before it is decided whether a file is lent
+	made     func(*fileSystem)
+	valid    time.Duration
+	told     uint64 // entries of a listing that come with attributes
+	views    *views
 }
 
 // DefaultStagingBytes bounds what files that are being written take of the staging folder.
 const DefaultStagingBytes = 64 << 30
+
+// maxMetadataTTL is so that policies hear of files in use: it is by the kernel's questions that a Dataset mount knows of them.
+const maxMetadataTTL = access.Interval
 
 // maxTransfer is the largest read or write that the kernel may ask for, and what it reads ahead.
 // It is also the size up to which a data set's file is read in one request (readFixed).
@@ -79,6 +88,9 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Profile != General && o.Profile != Dataset {
 		return o, dfs.Errorf(dfs.InvalidArgument, "mount", string(o.Profile), "want a profile of %s or %s", General, Dataset)
 	}
+	if o.MetadataTTL != 0 && (o.Profile != Dataset || o.MetadataTTL < time.Second || o.MetadataTTL > maxMetadataTTL) {
+		return o, dfs.Errorf(dfs.InvalidArgument, "mount", "", "a metadata TTL of %v: want a second to %v, and the profile %s", o.MetadataTTL, maxMetadataTTL, Dataset)
+	}
 	if o.Root == "" {
 		o.Root = dfs.Root
 	}
@@ -93,8 +105,11 @@ func (o Options) withDefaults() (Options, error) {
 	if o.minLent == 0 {
 		o.minLent = minLentBytes
 	}
+	if o.minSmall == 0 {
+		o.minSmall = minSmallBytes
+	}
 	if o.valid == 0 { // tests set it
-		o.valid = validFor(o.Profile)
+		o.valid = cmp.Or(o.MetadataTTL, validFor(o.Profile))
 	}
 	if o.told == 0 {
 		o.told = toldOf(o.Profile)
@@ -135,6 +150,11 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 		return m, nil
 	}
 	o.Log.Debug("the kernel reads large files by itself that a worker on this machine holds")
+	if err := m.f.loans.removals.open(o.Log); err != nil {
+		o.Log.Warn("small files are read by way of this process, and not by the kernel itself: raise fs.inotify.max_user_instances", "error", err)
+	} else {
+		go m.f.recallSmallLoans(m.ended)
+	}
 	m.f.loans.on.Store(true)
 	go m.f.recallLoans(m.ended)
 	return m, nil
@@ -144,7 +164,9 @@ func newFileSystem(c *client.Client, o Options) *fileSystem {
 	f := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: c, o: o, tree: newTree(o.Root), ids: newIDs(), gone: make(chan struct{}),
 		staging: staging{dir: o.StagingDir, limit: o.StagingBytes},
-		loans:   loans{checks: make(map[dfs.FileVersion]*client.Checks), refused: make(map[dfs.FileVersion]time.Time), lent: make(map[*node]bool)},
+		loans: loans{
+			checks: make(map[dfs.FileVersion]*client.Checks), refused: make(map[dfs.FileVersion]time.Time), lent: make(map[*node]bool), ending: make(map[*node]bool),
+		},
 	}
 	if o.made != nil {
 		o.made(f)

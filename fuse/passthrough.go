@@ -3,6 +3,7 @@ package fuse
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -30,24 +31,27 @@ import (
 // INV-6: a loan lasts until nobody has the worker's file open or mapped, or the kernel has forgotten the node, which it does not while there are maps. Every
 // opening until then is of the loan.
 //
-// Who opens a file to write has it taken over (takeover.go).
+// Who opens a file to write has it taken over (takeover.go). Small files are lent by other rules (small.go).
 //
 // # Other mounts
 //
 // A version that another mount has written is another node, which the kernel finds when it looks the name up again, with the same inode number. Who has the
 // old one open keeps it. Only where programs write or lock the file is the new version written over the old one, for all to see (replace).
 type loans struct {
-	on atomic.Bool
+	on       atomic.Bool
+	drops    atomic.Uint64 // small files whose pages the kernel has asked for twice in an era
+	removals removals      // has the bare loans
 
 	mu      sync.Mutex
 	checks  map[dfs.FileVersion]*client.Checks
 	refused map[dfs.FileVersion]time.Time // until when not to ask again
-	lent    map[*node]bool
+	lent    map[*node]bool                // with a descriptor
+	ending  map[*node]bool                // bare ones that are to end, and are looked at with those
 }
 
 // Bounds of what is lent.
 const (
-	minLentBytes = 4 << 20 // smaller files are read in a few requests, which cost less than the lending
+	minLentBytes = 4 << 20 // smaller files are read in a few requests, which cost less than to ask the worker
 	maxLentBytes = 1 << 40 // what was compared takes a bit for each 64 KiB
 	maxLoans     = 512     // each has a descriptor
 	maxChecks    = 1 << 16 // files of which is known what was compared; beyond it all is forgotten
@@ -65,6 +69,9 @@ type loan struct {
 	file     *os.File // locked: for as long as this or the kernel has it open
 	id       int32    // the kernel's name for it
 	checks   *client.Checks
+	origin   *origin   // of a small file; else nil
+	bare     bool      // neither this process nor the keeper has the file open (small.go)
+	apart    bool      // the kernel has another descriptor than file, and that has the lock
 	taken    bool      // it is the content's copy, and the worker's no more
 	direct   bool      // the kernel writes it, too (direct.go)
 	losses   int       // of this mount's locks, when such writes were looked for last
@@ -134,37 +141,36 @@ func (f *fileSystem) checksOf(s *dfs.FileStatus) *client.Checks {
 
 // lend lends the kernel what the content's version is, if all of it lies in one file here and was compared; else nil. The content's mu is held.
 func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
+	if f.o.prepare != nil {
+		f.o.prepare(f, n, s)
+	}
 	checks := f.checksOf(s)
 	if checks == nil {
-		return nil
-	}
-	if f.o.prepare != nil {
-		f.o.prepare(f.c, s, checks)
+		return f.lendSmall(n, s)
 	}
 	path, stamp, whole := checks.Whole()
 	if !whole || !f.loans.add(n, s.File()) {
 		return nil
 	}
 	l := &loan{checks: checks}
-	var err error
-	if l.file, err = os.OpenFile(path, os.O_RDWR, 0); err == nil {
-		if l.locked(stamp, s.Length) && f.c.Lend(context.Background(), s, checks) && f.register(l) {
-			return l
-		}
-		_ = l.file.Close()
+	if l.open(path, stamp, s.Length) && l.learnFileSystem() == nil && f.c.Lend(context.Background(), s, checks) && f.register(l) {
+		return l
 	}
+	_ = l.file.Close()
 	f.loans.refuse(n, s.File())
 	return nil
 }
 
-// register gives the kernel and the keeper a loan's file.
+// register gives the kernel a loan's file, and the keeper unless the loan is bare.
 func (f *fileSystem) register(l *loan) bool {
 	var no syscall.Errno
 	if l.id, no = f.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(l.file.Fd())}); no != 0 {
 		f.o.Log.Debug("the kernel does not take a file for passthrough", "file", l.file.Name(), "error", no)
 		return false
 	}
-	_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
+	if !l.bare {
+		_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
+	}
 	return true
 }
 
@@ -191,17 +197,18 @@ func (f *fileSystem) beginLoan(n *node, s *dfs.FileStatus, flags uint32) {
 	}
 }
 
-// locked takes the file's lock, and tells whether the file is what it was when its bytes were compared.
-func (l *loan) locked(stamp host.FileStamp, length int64) bool {
-	if unix.Flock(int(l.file.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil || l.learnFileSystem() != nil {
+// open opens the worker's file and takes its lock, and tells whether it is what it was when its bytes were compared. The caller closes it, whatever the answer.
+func (l *loan) open(path string, stamp host.FileStamp, length int64) bool {
+	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0) // os.OpenFile would try to have it polled
+	if err != nil {
 		return false
 	}
-	info, err := l.file.Stat()
-	if err != nil || info.Size() != length {
+	l.file = os.NewFile(uintptr(fd), path)
+	if unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) != nil {
 		return false
 	}
-	now, ok := host.StampOf(info)
-	return ok && now == stamp
+	now, size, ok := host.StampAt(fd)
+	return ok && now == stamp && size == length
 }
 
 // add notes a loan, if there may be one more, and it was not refused a moment ago.
@@ -216,6 +223,18 @@ func (l *loans) add(n *node, version dfs.FileVersion) bool {
 	return true
 }
 
+// watch has a loan that was bare, or is to end, looked at from now on. The content's mu is held.
+func (l *loans) watch(n *node) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if n.content.loan.bare {
+		l.ending[n] = true
+		return
+	}
+	delete(l.ending, n)
+	l.lent[n] = true
+}
+
 // refuse ends what add has begun, for a while: another mount may have the file, or the worker has lent enough.
 func (l *loans) refuse(n *node, version dfs.FileVersion) {
 	l.mu.Lock()
@@ -224,7 +243,7 @@ func (l *loans) refuse(n *node, version dfs.FileVersion) {
 	l.refused[version] = time.Now().Add(idleLoan)
 }
 
-// has tells whether the kernel has a node lent.
+// has tells whether a node has a loan that is not bare.
 func (l *loans) has(n *node) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -235,16 +254,14 @@ func (l *loans) remove(n *node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.lent, n)
+	delete(l.ending, n)
 }
 
-// nodes are those with a loan. It is a copy, since each is looked at under its content's lock, which comes before this one.
-func (l *loans) nodes() (all []*node) {
+// nodes are those with a loan, but for bare ones that go on. It is a copy, since each is looked at under its content's lock, which comes before this one.
+func (l *loans) nodes() []*node {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for n := range l.lent {
-		all = append(all, n)
-	}
-	return all
+	return slices.AppendSeq(slices.Collect(maps.Keys(l.lent)), maps.Keys(l.ending))
 }
 
 // openLent opens a file that the kernel reads by itself, or can from now on. It is false for all others. The content's mu is held.
@@ -265,6 +282,11 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 	c.given.Store(true) // nobody hears of it
 	if c.loan.spoiled {
 		return false, dfs.Errorf(dfs.Stale, "open", n.name, "what was written to it could not be sent")
+	}
+	if writes {
+		if err := f.clothe(n); err != nil {
+			return false, err
+		}
 	}
 	if _, err := c.catchUp(f, s); err != nil {
 		return false, err
@@ -330,14 +352,32 @@ func (f *fileSystem) lookAgain(caller fuse.Caller, n *node) error {
 //
 // The kernel grants a lease for writing only to who is alone with a file. The worker may be the other one, and is asked to close it.
 func (c *content) unmapped(f *fileSystem) bool {
-	if !c.loan.taken && !c.loan.direct {
-		f.c.CloseHere(context.Background(), c.status, c.loan.checks)
+	l := c.loan
+	if l.bare {
+		var err error
+		if l.file, err = l.origin.open(unix.O_RDWR); err != nil {
+			return true // there is no telling, and nothing could be written to it
+		}
+		defer func() { _, l.file = l.file.Close(), nil }()
 	}
-	fd := c.loan.file.Fd()
-	if _, err := unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+	if l.apart && !f.join(c) {
 		return false
 	}
-	_, err := unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_UNLCK)
+	if l.unshared() {
+		return true
+	}
+	if l.taken || l.direct {
+		return false
+	}
+	f.c.CloseHere(context.Background(), c.status, l.checks)
+	return l.unshared()
+}
+
+func (l *loan) unshared() bool {
+	if _, err := unix.FcntlInt(l.file.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+		return false
+	}
+	_, err := unix.FcntlInt(l.file.Fd(), unix.F_SETLEASE, unix.F_UNLCK)
 	return err == nil
 }
 
@@ -379,10 +419,17 @@ func (f *fileSystem) giveBack(n *node) {
 		_ = f.staging.resize(c.status.Length, 0)
 		c.local = nil
 	}
-	f.o.Kept.drop(c.loan.id) // first: a successor that has the file counts on its name
-	f.server.UnregisterBackingFd(c.loan.id)
-	_ = c.loan.file.Close()
-	c.loan = nil
+	l := c.loan
+	if c.loan = nil; l.bare { // first: a successor that has the record, or the file, counts on the kernel's name for it
+		c.mu.note()
+	} else {
+		f.o.Kept.drop(l.id)
+	}
+	f.server.UnregisterBackingFd(l.id)
+	_ = l.file.Close()
+	if l.origin != nil {
+		f.loans.removals.remove(l.origin.path, n)
+	}
 	c.mu.direct.Store(nil)
 	f.loans.remove(n)
 }

@@ -23,19 +23,34 @@ import (
 // lendAll has the kernel read every file by itself that may be: it is compared when it is opened, in place of when it was read.
 func lendAll(o Options) Options {
 	o.minLent = 1
-	o.prepare = func(c *client.Client, s *dfs.FileStatus, checks *client.Checks) {
-		for range 10 {
-			if _, _, whole := checks.Whole(); whole {
-				return
-			}
-			if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(), client.WithChecks(checks)); err == nil {
-				_, _ = io.Copy(io.Discard, file)
-				_ = file.Close()
-			}
-			time.Sleep(5 * time.Millisecond) // files that were changed a moment ago do not count
+	o.prepare = func(f *fileSystem, _ *node, s *dfs.FileStatus) { compare(f.c, s, f.checksOf(s)) }
+	return o
+}
+
+// lendSmall is lendAll for bare loans, as if the kernel had dropped each file's pages.
+func lendSmall(o Options) Options {
+	o.minSmall, o.minLent = 1, 64<<20
+	o.prepare = func(f *fileSystem, n *node, s *dfs.FileStatus) {
+		if known := f.comparedOf(&n.content, s); known != nil {
+			compare(f.c, s, &known.checks)
+			known.era.Store(0)
 		}
 	}
 	return o
+}
+
+// compare reads a file until all of it was compared, if it can be.
+func compare(c *client.Client, s *dfs.FileStatus, checks *client.Checks) {
+	for i := 0; i < 10 && checks != nil; i++ {
+		if _, _, whole := checks.Whole(); whole {
+			return
+		}
+		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(), client.WithChecks(checks)); err == nil {
+			_, _ = io.Copy(io.Discard, file)
+			_ = file.Close()
+		}
+		time.Sleep(5 * time.Millisecond) // files that were changed a moment ago do not count
+	}
 }
 
 // mountLending is mount for tests of what the kernel reads by itself.
@@ -46,6 +61,9 @@ func mountLending(t testing.TB, c *client.Client, o Options) (string, *fileSyste
 	point := mount(t, c, o)
 	if !made.loans.on.Load() {
 		t.Skip("the kernel reads no file by itself here")
+	}
+	if err := findable(t.TempDir()); err != nil && o.minSmall > 0 {
+		t.Skipf("files cannot be opened by their handles here: %v", err)
 	}
 	return point, made
 }
@@ -129,8 +147,8 @@ func (l *lending) until(what string, is func() bool) {
 	}
 }
 
-// recalled looks whether the loan of a file can end, when the kernel has told that nobody has it open.
-func (l *lending) recalled(name string) {
+// closed waits until the kernel has told that nobody has a file open.
+func (l *lending) closed(name string) {
 	l.Helper()
 	c := &l.node(name).content
 	l.until(name+" is closed", func() bool {
@@ -138,6 +156,12 @@ func (l *lending) recalled(name string) {
 		defer c.mu.Unlock()
 		return c.handles == 0
 	})
+}
+
+// recalled looks whether the loan of a file that is closed can end.
+func (l *lending) recalled(name string) {
+	l.Helper()
+	l.closed(name)
 	l.f.recallLoan(l.node(name), time.Now().Add(time.Hour))
 }
 
@@ -152,9 +176,14 @@ func (l *lending) given(name string) {
 
 // TestLent: whatever happens to a file that the kernel reads by itself, programs read what they would on a local disk.
 func TestLent(t *testing.T) {
+	t.Run("large", func(t *testing.T) { testLent(t, lendAll(Options{})) })
+	t.Run("small", func(t *testing.T) { testLent(t, lendSmall(Options{})) })
+}
+
+func testLent(t *testing.T, o Options) {
 	c, _ := clusterOf(t, 1, 2)
-	here, f := mountLending(t, c[0], lendAll(Options{}))
-	there, _ := mountLending(t, c[1], lendAll(Options{}))
+	here, f := mountLending(t, c[0], o)
+	there, _ := mountLending(t, c[1], o)
 	for name, test := range map[string]func(l *lending){
 		"appended to":        appendedTo,
 		"cut":                cutUnder,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -179,7 +180,18 @@ func (r *contentRecord) layout(f *fields) {
 		integer(f, &l.id)
 		integer(f, &l.sent.at)
 		integer(f, &l.sent.sum)
-		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.timeless, &l.torn, &l.direct)
+		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.timeless, &l.torn, &l.direct, &l.bare, &l.apart)
+		holder := l.checks.Holder()
+		if f.text(&holder); f.reads {
+			l.checks = client.HeldBy(holder)
+		}
+		if present(f, &l.origin) {
+			f.text(&l.origin.path)
+			f.text(&l.origin.handle)
+			integer(f, &l.origin.kind)
+			integer(f, &l.origin.device)
+			integer(f, &l.origin.inode)
+		}
 	}
 }
 

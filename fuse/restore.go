@@ -156,13 +156,13 @@ func (r *restoring) loan(n *node) {
 	if l == nil {
 		return
 	}
-	if l.file = r.lent[l.id]; l.file == nil { // it was being given back
+	if l.file = r.lent[l.id]; l.file == nil && !l.bare { // it was being given back
 		r.lent[l.id], n.content.loan = nil, nil
 		return
 	}
 	delete(r.lent, l.id)
-	l.checks = &client.Checks{}
-	r.f.loans.lent[n] = true
+	l.bare = l.file == nil // such a one ends once nobody has it open: what the worker has removed meanwhile is not known
+	r.f.loans.watch(n)
 	if l.taken {
 		n.content.local = l.file
 	}
@@ -255,8 +255,6 @@ func (r *restoring) mend() {
 		switch {
 		case c.loan != nil && c.loan.torn:
 			r.replaceAgain(n)
-		case c.loan != nil && !c.loan.taken && !c.loan.direct:
-			r.findLender(ctx, c)
 		case c.mode != nil && !c.dirty:
 			r.setMode(ctx, n)
 		}
@@ -276,14 +274,6 @@ func (r *restoring) replaceAgain(n *node) {
 		_ = r.f.staging.resize(c.status.Length, 0)
 	}
 	c.local, c.loan.taken, c.loan.spoiled, c.loan.torn = nil, false, true, false
-}
-
-// findLender reads a byte, by which the loan learns whose file it is. A worker that is not found finds out by its sums (client.TakeOver).
-func (r *restoring) findLender(ctx context.Context, c *content) {
-	if file, err := r.f.c.OpenStatus(ctx, c.status, client.WithThisVersion(), client.WithChecks(c.loan.checks)); err == nil {
-		_, _ = file.ReadRange(ctx, make([]byte, 1), 0)
-		_ = file.Close()
-	}
 }
 
 // setMode is the end of a send whose bytes have arrived.

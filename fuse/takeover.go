@@ -19,6 +19,9 @@ import (
 
 // takeOver makes what is lent the content's copy, of its first keep bytes. mu is held.
 func (c *content) takeOver(ctx context.Context, f *fileSystem, keep int64) error {
+	if err := f.clothe(c.mu.node); err != nil {
+		return err
+	}
 	if err := f.staging.resize(0, keep); err != nil {
 		return err
 	}

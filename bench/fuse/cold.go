@@ -76,7 +76,7 @@ func (b *bench) cold(ctx context.Context, s server, run int) error {
 	if err := b.free(ctx); err != nil {
 		return err
 	}
-	if err := b.evict(filepath.Join(b.under, "small"), filepath.Join(b.under, "large")); err != nil {
+	if err := b.evict(b.native()); err != nil {
 		return err
 	}
 	return b.anew(ctx, s, func(t Target) error {
@@ -90,17 +90,24 @@ func (b *bench) cold(ctx context.Context, s server, run int) error {
 // load fills the worker before any mount asks it. A mount that has found nothing there reads by streams for its next thousand requests, and
 // lends the kernel only what it has read from the worker's files: the first counted run would be one without passthrough.
 func (b *bench) load(ctx context.Context) error {
-	return shared(b.cfg.Files+1, threads, func(i int) error {
-		path := dfs.Path("/large")
-		if i > 0 {
-			path = dfs.Path("/small/" + name(i-1))
+	const callers = 64 // whose requests travel together
+	var files []*dfs.FileStatus
+	for s, err := range b.client.List(ctx, "/small") {
+		if err != nil {
+			return err
 		}
-		s, err := b.client.Stat(ctx, path)
-		if err == nil {
-			_, err = b.client.Cache(ctx, s, 1)
-		}
+		files = append(files, s)
+	}
+	large, err := b.client.Stat(ctx, "/large")
+	if err != nil {
+		return err
+	}
+	files = append(files, large)
+	err = shared(len(files), callers, func(i int) error {
+		_, err := b.client.Cache(ctx, files[i], 1)
 		return err
 	})
+	return errors.Join(err, syncAll(b.under))
 }
 
 // free empties the worker. Its folder is looked at, since what the master knows is a heartbeat old; for the same reason Free is repeated.
@@ -150,7 +157,7 @@ func (b *bench) listings(ctx context.Context, servers []server) error {
 		return err
 	}
 	b.cfg.Rec.Note("the huge listing has one run")
-	for _, s := range append(slices.Clone(servers), dataset) {
+	for _, s := range b.cfg.wanted(append(slices.Clone(servers), dataset)) {
 		if err := b.anew(ctx, s, b.listHuge); err != nil {
 			return err
 		}

@@ -10,8 +10,10 @@
 //   - warm: the kernel, if the daemon lets it keep pages from one open to the next.
 //   - evicted: the kernel has dropped the mount's pages. Those of the files behind it stay, the worker's or the served folder's, so
 //     that the local disk alone really goes to the disk. With passthrough a mount has no pages of its own to drop.
-//   - first epoch: the worker; the mount is new.
+//   - first epoch: the worker; the mount is new. For the local disk, the disk.
 //   - cold: the under store's disk, and nobody else.
+//
+// Some machines take pages back that were not used for a minute, however much memory is free. A note tells of the runs that met this.
 //
 // # What the figures include
 //
@@ -27,6 +29,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -38,9 +41,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // Config says how much to measure, and where.
@@ -50,6 +56,7 @@ type Config struct {
 	Files    int      // small ones
 	KiB      int      // of each; 0: 100
 	Only     []Part   // that are measured; empty: all
+	Without  []string // of Daemons, those that are left out
 	Masters  int      // 3 for a replicated journal
 	Names    int      // files of each storm
 	Entries  int      // of the huge directory; 0: none
@@ -87,8 +94,9 @@ type Target struct {
 	// Daemons are the processes whose CPU time counts for it.
 	Daemons []int
 
-	ours bool // a mount of the cluster
-	once bool // measured in run 1 alone: it would take longer than all others together
+	behind string // the folder that its daemon reads from; "": none, or not known
+	ours   bool   // a mount of the cluster
+	once   bool   // measured in run 1 alone: it would take longer than all others together
 }
 
 const (
@@ -111,7 +119,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer os.RemoveAll(dir)
 	b := &bench{cfg: cfg, under: filepath.Join(dir, "under")}
-	if err := b.originals(b.under); err != nil {
+	if err := cfg.Rec.Uncounted("write the data set", func() error { return b.originals(b.under) }); err != nil {
 		return err
 	}
 	b.c, err = cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 1, Capacity: fmt.Sprint(cfg.capacityBytes()), RootURI: b.under})
@@ -129,11 +137,12 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer b.client.Close()
 	cfg.Rec.Note("%d masters, %d small files, %d names in a storm, %d threads", cfg.Masters, cfg.Files, cfg.Names, threads)
-	if err := b.load(ctx); err != nil {
+	cfg.Rec.Note("dataset: mounted with %s", strings.Join(dataset.flags, " "))
+	if err := cfg.Rec.Uncounted("load the worker", func() error { return b.load(ctx) }); err != nil {
 		return err
 	}
 	others := cfg.others()
-	if err := b.rounds(ctx, slices.Concat(ours, others)); err != nil {
+	if err := b.rounds(ctx, cfg.wanted(slices.Concat(ours, others))); err != nil {
 		return err
 	}
 	return b.onNewMounts(ctx, others)
@@ -151,7 +160,7 @@ func (b *bench) native() Target { return Target{Name: "native", Dir: b.under} }
 
 // rounds has the targets take turns, so that a change of the machine's speed meets all of them.
 func (b *bench) rounds(ctx context.Context, servers []server) error {
-	targets := []Target{b.native()}
+	standing := []Target{b.native()}
 	for _, peer := range b.cfg.Peers {
 		if err := b.originals(peer.Dir); err != nil {
 			return fmt.Errorf("peer %s: %w", peer.Name, err)
@@ -159,8 +168,14 @@ func (b *bench) rounds(ctx context.Context, servers []server) error {
 		if len(peer.Daemons) == 0 {
 			b.cfg.Rec.Note("%s: the CPU time of its daemons is missing: name them with --peer-pid", peer.Name)
 		}
-		targets = append(targets, peer)
+		standing = append(standing, peer)
 	}
+	if b.cfg.has(Small) {
+		if err := b.smallRuns(ctx, standing, servers); err != nil {
+			return err
+		}
+	}
+	targets := standing
 	for _, s := range servers {
 		t, end, err := b.mount(ctx, s)
 		if err != nil {
@@ -178,19 +193,13 @@ func (b *bench) rounds(ctx context.Context, servers []server) error {
 				return fmt.Errorf("%s: %w", t.Name, err)
 			}
 		}
-		if !b.cfg.has(Small) {
-			continue
-		}
-		if err := b.firstEpochs(ctx, run); err != nil {
-			return err
-		}
 	}
 	return nil
 }
 
 // onNewMounts comes last, since it empties the worker. There is nothing to warm up for it.
 func (b *bench) onNewMounts(ctx context.Context, others []server) error {
-	servers := append([]server{general}, others...)
+	servers := b.cfg.wanted(append([]server{general}, others...))
 	for _, p := range []struct {
 		part Part
 		do   func(context.Context, []server) error
@@ -203,35 +212,6 @@ func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 		}
 	}
 	return nil
-}
-
-// firstEpochs lists the small files and reads them in an order drawn by lot, as a training job does on a machine where the mount is new and the worker holds
-// the files. The local disk does it after the kernel has forgotten the files' pages.
-func (b *bench) firstEpochs(ctx context.Context, run int) error {
-	local := filepath.Join(b.under, "small")
-	if _, _, err := b.each(local, forget); err != nil {
-		return err
-	}
-	if err := b.measure(b.native(), firstEpoch, run, func() (int64, int64, error) { return b.epoch(local, run) }); err != nil {
-		return err
-	}
-	return b.anew(ctx, dataset, func(t Target) error {
-		return b.measure(t, firstEpoch, run, func() (int64, int64, error) { return b.epoch(filepath.Join(t.Dir, "small"), run) })
-	})
-}
-
-const firstEpoch = "list and read 100 KiB files, first epoch"
-
-// epoch reads all that a listing names. Each run has another order, and all targets the same.
-func (b *bench) epoch(dir string, run int) (ops, size int64, err error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil || len(entries) != b.cfg.Files {
-		return 0, 0, fmt.Errorf("%s has %d files, want %d: %w", dir, len(entries), b.cfg.Files, err)
-	}
-	order := rand.New(rand.NewPCG(7, uint64(run))).Perm(len(entries))
-	var next atomic.Int64
-	ops, _, err = b.each(dir, func(string) error { return same(filepath.Join(dir, entries[order[next.Add(1)-1]].Name()), b.small) })
-	return ops, ops * b.cfg.fileBytes(), err
 }
 
 // bench is the cluster and the bytes that every target holds.
@@ -267,35 +247,26 @@ func (b *bench) originals(dir string) error {
 			return err
 		}
 	}
-	return nil
+	return syncAll(dir)
 }
 
 func name(i int) string { return fmt.Sprintf("%06d.jpg", i) }
 
-// later is what programs do that come back to the same files, as from epoch to epoch: the kernel has the pages, and asks the mount whether
-// they are right.
-const later = "read 100 KiB files, warm, after a second"
-
-// round does everything once to one target. What is evicted was read before, so that the worker holds it and the kernel does not.
+// round does all but the reads of small files once to one target. What is evicted was read before, so that the worker holds it and the kernel does not.
 func (b *bench) round(ctx context.Context, t Target, run int) error {
 	small, large := filepath.Join(t.Dir, "small"), filepath.Join(t.Dir, "large")
-	// known is for how long the kernel believes what a mount has told it of a file.
-	const known = 1100 * time.Millisecond
 	steps := []struct {
 		part Part
 		name string
 		work work
 	}{
-		{Small, "read 100 KiB files, evicted", func() (int64, int64, error) { return b.readSmall(small) }},
-		{Small, "read 100 KiB files, warm", func() (int64, int64, error) { return b.readSmall(small) }},
-		{Small, later, func() (int64, int64, error) { return b.readSmall(small) }},
 		{Large, "read 1 GiB, evicted", func() (int64, int64, error) { return b.readLarge(large) }},
 		{Large, "read 1 GiB, warm", func() (int64, int64, error) { return b.readLarge(large) }},
 		{Large, "read 4 KiB at random, warm", func() (int64, int64, error) { return b.readRandom(large) }},
 		{Statuses, "stat", func() (int64, int64, error) { return b.stat(small) }},
 		{Statuses, "list with attributes", func() (int64, int64, error) { return b.list(small) }},
 	}
-	if err := b.evict(small, large); err != nil {
+	if err := forget(large); err != nil {
 		return err
 	}
 	for _, s := range steps {
@@ -305,15 +276,12 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 		if !b.cfg.has(s.part) {
 			continue
 		}
-		if s.name == later {
-			time.Sleep(known)
-		}
 		if err := b.measure(t, s.name, run, s.work); err != nil {
 			return err
 		}
 	}
 	if t.Dir != b.under { // or the kernel would hold the data set once for each target
-		if err := b.evict(small, large); err != nil {
+		if err := forget(large); err != nil {
 			return err
 		}
 	}
@@ -335,18 +303,22 @@ type work func() (ops, size int64, err error)
 // measure records one run, unless it is the warm-up (run 0).
 // Calls may nest: the outer row then includes the inner one.
 func (b *bench) measure(t Target, name string, run int, do work) error {
+	name = strings.Replace(name, "100 KiB", fmt.Sprintf("%d KiB", b.cfg.fileBytes()>>10), 1) + ", " + t.Name
+	if run == 0 {
+		return b.cfg.Rec.Uncounted(name, func() error { _, _, err := do(); return dfs.Wrap(err, "warm up", name) })
+	}
 	before, err := t.cpu()
 	if err != nil {
 		return err
 	}
-	name = strings.Replace(name, "100 KiB", fmt.Sprintf("%d KiB", b.cfg.fileBytes()>>10), 1)
-	row, own, begin := record.Row{Name: name + ", " + t.Name, Run: run}, cluster.OwnCPU(), time.Now()
+	defer b.noteReclaim(name, run, reclaimed())
+	row, own, begin := record.Row{Name: name, Run: run}, cluster.OwnCPU(), time.Now()
 	if row.Ops, row.Bytes, err = do(); err != nil {
 		return fmt.Errorf("%s: %w", row.Name, err)
 	}
 	row.Wall, row.ClientCPU = time.Since(begin), cluster.OwnCPU()-own
 	after, err := t.cpu()
-	if row.ServerCPU = after - before; err == nil && run > 0 {
+	if row.ServerCPU = after - before; err == nil {
 		b.cfg.Rec.Add(row)
 	}
 	return err
@@ -376,18 +348,18 @@ func (b *bench) each(dir string, one func(path string) error) (ops, size int64, 
 // rooms are buffers that reads go into: to make one for each file would cost more than some of the reads.
 var rooms = sync.Pool{New: func() any { room := make([]byte, 1<<20); return &room }}
 
-// same reads all of a file, in pieces of a megabyte, and compares it.
+// same reads all of a file, in pieces of a megabyte, and compares it. It makes the calls that a C program would: os.Open has a mount's files polled, and not the disk's.
 func same(path string, want []byte) error {
-	f, err := os.Open(path)
+	fd, err := call(unix.SYS_OPENAT, path, "", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
+	defer unix.RawSyscall(unix.SYS_CLOSE, fd, 0, 0)
 	room := rooms.Get().(*[]byte)
 	defer rooms.Put(room)
 	for at := 0; ; {
-		n, err := f.Read(*room)
-		if n == 0 && at == len(want) {
+		n, err := read(fd, *room)
+		if errors.Is(err, io.EOF) && at == len(want) {
 			return nil
 		}
 		if err != nil {
@@ -398,11 +370,6 @@ func same(path string, want []byte) error {
 		}
 		at += n
 	}
-}
-
-func (b *bench) readSmall(dir string) (ops, size int64, err error) {
-	ops, _, err = b.each(dir, func(path string) error { return same(path, b.small) })
-	return ops, ops * b.cfg.fileBytes(), err
 }
 
 func (b *bench) readLarge(path string) (ops, size int64, err error) {

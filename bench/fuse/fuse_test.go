@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -36,7 +37,7 @@ func TestRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, target := range []string{"native", "general", "dataset", "loopback", "peer"} {
-		for _, name := range []string{"read 100 KiB files, evicted", "read 100 KiB files, warm", later, "stat", "list with attributes", "create", "rename", "remove"} {
+		for _, name := range []string{firstEpoch, warm, later, evicted, afterwards, "stat", "list with attributes", "create", "rename", "remove"} {
 			row, ok := rec.Median(name + ", " + target)
 			if changes := name == "create" || name == "rename" || name == "remove"; changes && target == "dataset" {
 				if ok {
@@ -50,11 +51,6 @@ func TestRun(t *testing.T) {
 		}
 		if row, ok := rec.Median("read 1 GiB, warm, " + target); !ok || row.Bytes != int64(largeBytes) {
 			t.Errorf("the large file, %s: %+v", target, row)
-		}
-	}
-	for _, target := range []string{"native", "dataset"} {
-		if row, ok := rec.Median(firstEpoch + ", " + target); !ok || row.Ops != files || row.Bytes != files*smallBytes {
-			t.Errorf("the first epoch, %s: %+v", target, row)
 		}
 	}
 	checkFurtherRows(t, rec, files)
@@ -84,7 +80,7 @@ func TestSame(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := same(filepath.Join(t.TempDir(), "none"), want); !os.IsNotExist(err) {
+	if err := same(filepath.Join(t.TempDir(), "none"), want); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a file that is not there: %v", err)
 	}
 }
@@ -92,12 +88,12 @@ func TestSame(t *testing.T) {
 // TestWrongAnswers: a target that does not hold the data set fails the measurement.
 func TestWrongAnswers(t *testing.T) {
 	small(t)
-	b := &bench{cfg: Config{Files: 3}}
+	b := &bench{cfg: Config{Files: 3, Rec: record.New("fuse", io.Discard)}}
 	dir := t.TempDir()
 	if err := b.originals(dir); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.evict(filepath.Join(dir, "small"), filepath.Join(dir, "large")); err != nil {
+	if err := b.evict(Target{Dir: dir}); err != nil {
 		t.Fatal(err)
 	}
 	if ops, size, err := b.readSmall(filepath.Join(dir, "small")); err != nil || ops != 3 || size != 3*smallBytes {

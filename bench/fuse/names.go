@@ -3,6 +3,7 @@ package fuse
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -61,6 +62,22 @@ func call(number uintptr, path, second string, a, b uintptr) (result uintptr, er
 		return 0, fmt.Errorf("%s: %w", path, no)
 	}
 	return result, nil
+}
+
+// read is a call of the same kind. At the end of the file its error is io.EOF.
+func read(fd uintptr, p []byte) (int, error) {
+	for {
+		n, _, no := unix.RawSyscall(unix.SYS_READ, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)))
+		switch {
+		case no == unix.EINTR:
+		case no != 0:
+			return 0, no
+		case n == 0:
+			return 0, io.EOF
+		default:
+			return int(n), nil
+		}
+	}
 }
 
 // names runs the storms in so many directories. Targets share the folder below them, so each has a tree of its own.

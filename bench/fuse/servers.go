@@ -30,13 +30,21 @@ type server struct {
 // ours are the mounts of the cluster. Passthrough changes reads alone, so names are not measured twice.
 var (
 	general = server{name: "general", flags: []string{"--profile", "general"}}
-	dataset = server{name: "dataset", flags: []string{"--profile", "dataset"}, readOnly: true}
+	dataset = server{name: "dataset", flags: []string{"--profile", "dataset", "--metadata-ttl", "1h"}, readOnly: true}
 	ours    = []server{general, {name: "general without passthrough", flags: []string{"--passthrough", "off"}, readOnly: true}, dataset}
 )
 
+// Daemons are the names of what can be left out. Each takes minutes of a round of very many files.
+var Daemons = []string{general.name, ours[1].name, dataset.name, "loopback"}
+
+// wanted are those of some servers that are not left out.
+func (cfg Config) wanted(servers []server) []server {
+	return slices.DeleteFunc(servers, func(s server) bool { return slices.Contains(cfg.Without, s.name) })
+}
+
 // others are the daemons to compare with. One that cannot run here is named in the table, so that nobody takes it for complete.
 func (cfg Config) others() (all []server) {
-	if cfg.Loopback != nil {
+	if cfg.Loopback != nil && !slices.Contains(cfg.Without, "loopback") {
 		all = append(all, server{name: "loopback", command: cfg.Loopback})
 		cfg.Rec.Note("loopback: go-fuse's, without passthrough; it has the kernel drop a file's pages at each open")
 	}
@@ -70,7 +78,7 @@ func (b *bench) mount(ctx context.Context, s server) (t Target, end func(), err 
 		m.Unmount()
 		return t, nil, err
 	}
-	t = Target{Name: s.name, Dir: m.Point(), ReadOnly: s.readOnly, Daemons: []int{serving, m.PID()}, ours: true}
+	t = Target{Name: s.name, Dir: m.Point(), ReadOnly: s.readOnly, Daemons: []int{serving, m.PID()}, ours: true, behind: b.c.Nodes("worker")[0].Dir()}
 	for _, n := range slices.Concat(b.c.Nodes("master"), b.c.Nodes("worker")) {
 		t.Daemons = append(t.Daemons, n.PID())
 	}
@@ -112,7 +120,7 @@ func (s server) start(ctx context.Context, source, point string) (Target, func()
 		said, _ := os.ReadFile(log.Name())
 		return Target{}, nil, fmt.Errorf("%s did not mount %s; it said: %s", s.name, point, bytes.TrimSpace(said))
 	}
-	return Target{Name: s.name, Dir: point, Daemons: []int{cmd.Process.Pid}, once: s.once}, end, nil
+	return Target{Name: s.name, Dir: point, Daemons: []int{cmd.Process.Pid}, once: s.once, behind: source}, end, nil
 }
 
 // mounted asks the daemon, so that it is true only once that answers.

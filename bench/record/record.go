@@ -81,6 +81,16 @@ func (r *Recorder) Add(row Row) {
 	fmt.Fprintf(r.out, "  %-34s run %d: %s\n", row.Name, row.Run, row.figures())
 }
 
+// Uncounted does what is no measurement, such as a warm-up, and tells of it if it takes a second or more.
+func (r *Recorder) Uncounted(name string, do func() error) error {
+	begin := time.Now()
+	err := do()
+	if took := time.Since(begin); took >= time.Second {
+		fmt.Fprintf(r.out, "  %-34s not counted: %.0f s\n", name, took.Seconds())
+	}
+	return err
+}
+
 // figures is a run's progress line.
 func (row Row) figures() string {
 	s := fmt.Sprintf("%.0f ops/s", row.Rate())

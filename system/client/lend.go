@@ -49,11 +49,16 @@ func (c *Checks) placeOf(h host.Host, address, path string, file vfs.File) place
 	if err != nil {
 		return place{}
 	}
-	stamp, ok := host.StampOf(info)
-	if !ok || h.Now().UnixNano()-stamp.Changed < int64(settled) {
+	stamp, _ := host.StampOf(info)
+	return settledPlace(h.Now(), place{address, path, stamp, info.Size()})
+}
+
+// settledPlace is p, or none if a change after a time might leave its stamp as it is.
+func settledPlace(at time.Time, p place) place {
+	if p.stamp == (host.FileStamp{}) || at.UnixNano()-p.stamp.Changed < int64(settled) {
 		return place{}
 	}
-	return place{address, path, stamp, info.Size()}
+	return p
 }
 
 // note notes that n bytes at offset were compared, and with them all of the chunks that they lie in.
@@ -85,6 +90,19 @@ func (c *Checks) Whole() (path string, stamp host.FileStamp, ok bool) {
 	return c.place.path, c.place.stamp, c.place.path != "" && c.left == 0
 }
 
+// Holder is the address of the worker whose file was compared; "" of nil.
+func (c *Checks) Holder() string {
+	if c == nil {
+		return ""
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.place.address
+}
+
+// HeldBy is for who goes on with a loan of another process's: nothing is compared, and TakeOver and CloseHere find that Holder.
+func HeldBy(address string) *Checks { return &Checks{place: place{address: address}} }
+
 // Lend asks the worker that holds what was compared whether the kernel may read it from now on. The caller has the file open, with an exclusive
 // flock that lasts for as long as the kernel reads: the worker neither changes nor evicts it meanwhile.
 func (c *Client) Lend(ctx context.Context, status *dfs.FileStatus, checks *Checks) bool {
@@ -106,10 +124,7 @@ func (c *Client) CloseHere(ctx context.Context, status *dfs.FileStatus, checks *
 
 // askHolder is nil when there is no answer.
 func (c *Client) askHolder(ctx context.Context, checks *Checks, request *pb.LocalRequest) *pb.LocalResponse {
-	checks.mu.Lock()
-	address := checks.place.address
-	checks.mu.Unlock()
-	stub, err := c.core.data(address)
+	stub, err := c.core.data(checks.Holder())
 	if err != nil {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -135,15 +136,26 @@ func (l *LocalFile) Path() string { return l.path }
 
 // ReadAt reads as io.ReaderAt does, but for the end, which is no error. An error means that the file is not what it was when the worker was asked:
 // read it by Open.
-func (l *LocalFile) ReadAt(p []byte, offset int64) (n int, err error) {
+func (l *LocalFile) ReadAt(p []byte, offset int64) (int, error) { return l.read(p, offset, nil) }
+
+// read is ReadAt, which notes in checks what it compares.
+func (l *LocalFile) read(p []byte, offset int64, checks *Checks) (n int, err error) {
 	if offset >= l.length || len(p) == 0 {
 		return 0, nil
 	}
-	part := localPart{file: unopened{l}, to: l.length, chunkBytes: l.chunk, sums: l.sums}
+	file, began := unopened{LocalFile: l}, time.Time{}
+	if checks != nil {
+		file.stamp, began = new(host.FileStamp), l.c.h.Now()
+	}
+	part := localPart{file: file, to: l.length, chunkBytes: l.chunk, sums: l.sums}
 	for n < len(p) && offset+int64(n) < l.length {
 		got, err := part.read(p[n:], offset+int64(n))
 		if err != nil {
 			return n, err
+		}
+		if checks != nil {
+			part.place = settledPlace(began, place{l.address, l.path, *file.stamp, l.length})
+			checks.note(&part, offset+int64(n), int64(got))
 		}
 		n += got
 	}
@@ -154,12 +166,18 @@ func (l *LocalFile) ReadAt(p []byte, offset int64) (n int, err error) {
 }
 
 // unopened is a file that is opened for each read.
-type unopened struct{ *LocalFile }
+type unopened struct {
+	*LocalFile
+	stamp *host.FileStamp // gets the file's at each read, or zero; nil: nobody wants it
+}
 
 func (u unopened) ReadAt(p []byte, offset int64) (int, error) {
-	n, err := u.c.near.disk.ReadFileAt(u.path, p, offset)
+	n, err := u.c.near.disk.ReadFileAt(u.path, p, offset, u.stamp)
 	if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
 		return n, err
+	}
+	if u.stamp != nil {
+		*u.stamp = host.FileStamp{}
 	}
 	file, err := u.c.redeem(u.path, u.ticket)
 	if err != nil {

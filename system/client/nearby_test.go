@@ -60,7 +60,7 @@ func (s *shelf) place(inode uint64) *pb.LocalResponse {
 
 func (s *shelf) read(file *dfs.FileStatus, room int) bool {
 	p := make([]byte, room)
-	ok := s.reader.ReadNearby(s.ctx, file, p)
+	ok := s.reader.ReadNearby(s.ctx, file, p, nil)
 	if ok && !bytes.HasPrefix(p, content(uint64(file.ID), shelfBytes)) {
 		s.t.Errorf("%s: wrong bytes", file.Path)
 	}

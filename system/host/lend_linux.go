@@ -21,5 +21,18 @@ func StampOf(info fs.FileInfo) (FileStamp, bool) {
 	if !ok {
 		return FileStamp{}, false
 	}
-	return FileStamp{Device: s.Dev, Inode: s.Ino, Changed: s.Ctim.Nano()}, true
+	return stampOf(s), true
+}
+
+// StampAt is the stamp and the length of what a descriptor has open.
+func StampAt(fd int) (stamp FileStamp, length int64, ok bool) {
+	var s syscall.Stat_t
+	if syscall.Fstat(fd, &s) != nil {
+		return FileStamp{}, 0, false
+	}
+	return stampOf(&s), s.Size, true
+}
+
+func stampOf(s *syscall.Stat_t) FileStamp {
+	return FileStamp{Device: s.Dev, Inode: s.Ino, Changed: s.Ctim.Nano()}
 }

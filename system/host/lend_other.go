@@ -11,3 +11,6 @@ func unlock(uintptr) {}
 
 // StampOf is for those.
 func StampOf(fs.FileInfo) (FileStamp, bool) { return FileStamp{}, false }
+
+// StampAt is for those, too.
+func StampAt(int) (FileStamp, int64, bool) { return FileStamp{}, 0, false }

@@ -17,7 +17,9 @@ type contained struct{ *host.Real }
 
 func (contained) FS() vfs.FS { return vfs.NewMem() }
 
-func (contained) ReadFileAt(string, []byte, int64) (int, error) { return 0, fs.ErrPermission }
+func (contained) ReadFileAt(string, []byte, int64, *host.FileStamp) (int, error) {
+	return 0, fs.ErrPermission
+}
 
 // TestPassedDescriptors: such a client reads past the worker all the same, large files and small ones, and compares what it reads.
 func TestPassedDescriptors(t *testing.T) {

@@ -29,7 +29,7 @@ the local disk, go-fuse's loopback, rclone, and in any other mounted folder. Com
 and the daemons of what is measured. The machine must let this process mount.`,
 		Example: `  forebay-lab fuse --rclone .bin/rclone --out results
   forebay-lab fuse --files 20000 --entries 1000000 --peer other=/mnt/other --peer-pid other=4711
-  forebay-lab fuse --files 200000 --kib 16 --only small,statuses`,
+  forebay-lab fuse --files 200000 --kib 32 --only small --without loopback`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Runs < 1 || cfg.Files < 1 {
@@ -44,6 +44,11 @@ and the daemons of what is measured. The machine must let this process mount.`,
 			for _, part := range only {
 				if cfg.Only = append(cfg.Only, fuse.Part(part)); !slices.Contains(fuse.Parts, fuse.Part(part)) {
 					return fmt.Errorf("fuse: --only %q: want some of %v", part, fuse.Parts)
+				}
+			}
+			for _, name := range cfg.Without {
+				if !slices.Contains(fuse.Daemons, name) {
+					return fmt.Errorf("fuse: --without %q: want some of %q", name, fuse.Daemons)
 				}
 			}
 			self, err := os.Executable()
@@ -73,6 +78,7 @@ and the daemons of what is measured. The machine must let this process mount.`,
 	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "small files in the data set")
 	cmd.Flags().IntVar(&cfg.KiB, "kib", 100, "size of each: a warm data set is in the machine's memory up to three times")
 	cmd.Flags().StringSliceVar(&only, "only", nil, fmt.Sprintf("measure these `parts` alone, of %v", fuse.Parts))
+	cmd.Flags().StringSliceVar(&cfg.Without, "without", nil, fmt.Sprintf("leave out these `targets`, of %q", fuse.Daemons))
 	cmd.Flags().StringArrayVar(&peers, "peer", nil, "measure `NAME=PATH` as well: a mounted folder, which gets a copy of the data set")
 	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil, "count the CPU time of a process for a peer: `NAME=PID`, once for each of its daemons")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "of the cluster")

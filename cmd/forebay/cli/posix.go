@@ -33,9 +33,10 @@ func (a *app) posixCommand() *cobra.Command {
 			"Profiles:\n" +
 			"  general   reading and writing, as on a local disk\n" +
 			"  dataset   reading files that do not change, as training does: files are opened and read again without asking the cluster. What others\n" +
-			"            write is seen within a minute, by who opens the file then; files that are still being written for the first time are not shown",
+			"            write is seen within --metadata-ttl, by who opens the file then; files that are still being written for the first time are not shown.\n" +
+			"            Epochs that take longer than that ask a master for each file: where nothing changes, make it hours",
 		Example: "  forebay mount /mnt/forebay\n" +
-			"  forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset\n" +
+			"  forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset --metadata-ttl 6h\n" +
 			"  forebay mount /mnt/forebay --allow-other --staging-dir /ssd/staging --staging-size 200GiB\n" +
 			"  ln -s $(command -v forebay) /sbin/mount.fuse.forebay   # for mount(8), and lines of /etc/fstab such as\n" +
 			"  m1:19998,m2:19998/datasets  /mnt/data  fuse.forebay  _netdev,allow_other,profile=dataset  0 0",
@@ -70,6 +71,7 @@ func (a *app) posixCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
 	f.StringVar(&profile, "profile", profile, "what the mount is for: general or dataset")
+	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0, "with the profile dataset: `time` for which names and attributes are believed, 1s to 6h (default 1m)")
 	f.BoolVar(&o.ReadOnly, "read-only", false, "refuse changes")
 	f.BoolVar(&o.ACL, "acl", false, "let programs read and set access control lists (getfacl, setfacl), and have the kernel go by them")
 	f.BoolVar(&o.NoExec, "noexec", false, "let no program be started from the mount")
@@ -77,7 +79,7 @@ func (a *app) posixCommand() *cobra.Command {
 	f.BoolVar(&o.LocalLocks, "local-locks", false, "have locks exclude programs of this mount alone, which is faster")
 	f.StringVar(&o.StagingDir, "staging-dir", "", "`folder` for files that are being written (default one among the temporary files)")
 	f.StringVar(&size, "staging-size", "", "`bytes` that such files may take together (default 64GiB)")
-	f.StringVar(&passthrough, "passthrough", passthrough, "auto: the kernel reads large files by itself that a worker on this machine holds, where it can and may; all: it writes new files by itself too, beyond --staging-size; off: neither")
+	f.StringVar(&passthrough, "passthrough", passthrough, "auto: the kernel reads files by itself that a worker on this machine holds, large ones and those whose pages it has dropped, where it can and may; all: it writes new files by itself too, beyond --staging-size; off: neither")
 	f.BoolVar(&background, "background", false, "return once it is mounted; `mount.log` in the staging folder has what it says")
 	f.BoolVar(&restart, "restart", restart, "start the mount again when its process dies")
 	_ = cmd.RegisterFlagCompletionFunc("passthrough", cobra.FixedCompletions([]string{"auto", "all", "off"}, cobra.ShellCompDirectiveNoFileComp))
@@ -90,7 +92,7 @@ func (a *app) posixCommand() *cobra.Command {
 // The line that says that it is mounted comes when programs can use it, and not before: scripts wait for it. The client
 // is closed by Main, behind the end of the mount, which sends by it what programs write.
 func (a *app) mount(ctx context.Context, point string, o fuse.Options) error {
-	a.mounts = o.Profile != fuse.Dataset // whose kernel asks once a minute
+	a.mounts = o.Profile != fuse.Dataset // whose kernel asks seldom
 	c, err := a.connect()
 	if err != nil {
 		return err

@@ -105,6 +105,8 @@ func TestMountRefuses(t *testing.T) {
 		{line: "mount LOCAL --restart=false --root AT/none", code: exitNotFound, errs: "none"},
 		{line: "mount LOCAL --root relative/path", code: exitUsage, errs: "relative"},
 		{line: "mount LOCAL --restart=false --profile fast", code: exitUsage, errs: "general or dataset"},
+		{line: "mount LOCAL --restart=false --metadata-ttl 1h", code: exitUsage, errs: "the profile dataset"},
+		{line: "mount LOCAL --restart=false --profile dataset --metadata-ttl 7h", code: exitUsage, errs: "a second to 6h"},
 		{line: "mount LOCAL --staging-size lots", code: exitUsage, errs: "--staging-size"},
 		{line: "mount LOCAL/none --restart=false", code: exitNotFound, errs: "must be a directory"},
 	})

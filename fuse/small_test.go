@@ -1,0 +1,239 @@
+package fuse
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// shelf is small files on a mount that lends them by its own rules.
+type shelf struct {
+	*lending
+	names []string
+}
+
+const shelfBytes = minSmallBytes + 1000
+
+func newShelf(t *testing.T) *shelf {
+	c, _ := clusterOf(t, 1, 2)
+	here, f := mountLending(t, c[0], Options{minSmall: minSmallBytes, prepare: func(*fileSystem, *node, *dfs.FileStatus) {}})
+	s := &shelf{lending: &lending{T: t, f: f, c: c[1], here: here}}
+	for i := range 2 * dropsInEra {
+		s.names = append(s.names, fmt.Sprint(i))
+		ok(t, s.c.WriteFile(t.Context(), dfs.Root.Join(s.names[i]), s.content(s.names[i]), client.WithWriteType(dfs.WriteCacheThrough)))
+	}
+	return s
+}
+
+func (s *shelf) content(name string) []byte {
+	return bytes.Repeat([]byte(name+" "), shelfBytes)[:shelfBytes]
+}
+
+// epoch reads all files, and tells how many of them are lent.
+func (s *shelf) epoch() (lent int) {
+	s.Helper()
+	for _, name := range s.names {
+		s.has(filepath.Join(s.here, name), s.content(name))
+		if s.closed(name); s.lent(name) {
+			lent++
+		}
+	}
+	return lent
+}
+
+// drop has the kernel drop some files' pages.
+func (s *shelf) drop(names []string) {
+	for _, name := range names {
+		f := s.open(name, os.O_RDONLY)
+		ok(s.T, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+		s.closed(name)
+	}
+}
+
+// lend drops pages until a file is lent, and tells where the worker has it.
+func (s *shelf) lend(name string) string {
+	s.Helper()
+	s.until(name+" is lent", func() bool { // what the worker has written a moment ago does not count as compared
+		s.drop(s.names)
+		s.epoch()
+		s.f.loans.drops.Add(dropsInEra) // files that are lent already tell of no drops
+		s.has(filepath.Join(s.here, name), s.content(name))
+		s.closed(name)
+		return s.lent(name)
+	})
+	path, _, _ := s.node(name).content.compared.Load().checks.Whole()
+	return path
+}
+
+// locked tells whether a loan has the lock of a worker's file.
+func (s *shelf) locked(f *os.File) bool {
+	defer unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil
+}
+
+// TestSmallLentWhenDropped: files stay with the kernel's pages until it has dropped those of many. Then they are lent, without a descriptor, and read past the mount.
+func TestSmallLentWhenDropped(t *testing.T) {
+	s := newShelf(t)
+	s.until("all was compared", func() bool {
+		s.f.loans.drops.Store(0)
+		for _, name := range s.names {
+			s.drop([]string{name})
+			s.has(filepath.Join(s.here, name), s.content(name))
+			s.f.loans.drops.Store(0)
+			if _, _, whole := s.node(name).content.compared.Load().checks.Whole(); !whole {
+				return false
+			}
+		}
+		return true
+	})
+	s.drop(s.names[:dropsInEra/2])
+	if lent := s.epoch() + s.epoch(); lent > 0 {
+		t.Fatalf("%d files are lent while the kernel keeps the pages of most", lent)
+	}
+	s.drop(s.names)
+	if lent := s.epoch(); lent < len(s.names)-dropsInEra {
+		t.Fatalf("%d files of %d are lent after their pages were dropped", lent, len(s.names))
+	}
+	last := s.names[len(s.names)-1]
+	before := s.f.c.Stats().BytesRead
+	s.drop([]string{last})
+	s.has(filepath.Join(s.here, last), s.content(last))
+	if read := s.f.c.Stats().BytesRead - before; read > 0 || s.node(last).content.loan.file != nil {
+		t.Errorf("%d bytes of a lent file were read by the mount, or it has a descriptor", read)
+	}
+	s.closed(last)
+	s.f.recallSmall(s.node(last), time.Now().Add(-time.Minute))
+	if !s.lent(last) {
+		t.Error("a loan has ended that was in use a moment ago")
+	}
+	s.f.recallSmall(s.node(last), time.Now().Add(time.Minute))
+	if s.lent(last) {
+		t.Error("an idle loan goes on")
+	}
+}
+
+// TestSmallLoans tries to make bare loans lie, or keep a worker's room.
+func TestSmallLoans(t *testing.T) {
+	s := newShelf(t)
+	for i, test := range []func(*shelf, string){evictedWhenIdle, evictedWhenOpen, changedBehind, forgottenByKernel, chmodElsewhere} {
+		s.names = []string{fmt.Sprint(i)}
+		test(s, s.names[0])
+	}
+}
+
+func (s *shelf) free(name, path string) {
+	s.Helper()
+	s.until("the worker removes "+name, func() bool {
+		_, err := s.c.Free(s.Context(), dfs.Root.Join(name), false, false)
+		ok(s.T, err)
+		_, err = os.Stat(path)
+		return err != nil
+	})
+}
+
+// evictedWhenIdle: the worker has its room back without anybody's asking.
+func evictedWhenIdle(s *shelf, name string) {
+	path := s.lend(name)
+	s.free(name, path)
+	s.until("the loan ends", func() bool { return !s.lent(name) })
+	s.has(filepath.Join(s.here, name), s.content(name))
+}
+
+// evictedWhenOpen: the file has no name at the worker any more when somebody writes to it, and its reader sees that all the same.
+func evictedWhenOpen(s *shelf, name string) {
+	path := s.lend(name)
+	reader, want := s.open(name, os.O_RDONLY), s.content(name)
+	s.free(name, path)
+	s.reads("the reader", reader, want)
+	w := s.open(name, os.O_WRONLY|os.O_APPEND)
+	say(s.T, w, "more")
+	s.reads("the reader", reader, append(want, "more"...))
+	ok(s.T, w.Close(), reader.Close())
+	s.f.sent(s.T, name, string(want)+"more")
+	s.given(name)
+}
+
+// changedBehind: what was damaged after it was compared is not lent.
+func changedBehind(s *shelf, name string) {
+	path := s.lend(name)
+	s.given(name)
+	damage(s.T, path)
+	s.has(filepath.Join(s.here, name), s.content(name))
+	if s.lent(name) {
+		s.Error("a file is lent that was changed since it was compared")
+	}
+}
+
+// forgottenByKernel: the worker's file is free again when the kernel has forgotten the node.
+func forgottenByKernel(s *shelf, name string) {
+	file, err := os.Open(s.lend(name))
+	ok(s.T, err)
+	defer file.Close()
+	if !s.locked(file) {
+		s.Error("a file that is lent is not locked")
+	}
+	s.f.server.EntryNotify(rootNode, name)
+	s.until("the lock is gone", func() bool { return !s.locked(file) })
+}
+
+// chmodElsewhere: a loan outlasts attributes, and a version does not.
+func chmodElsewhere(s *shelf, name string) {
+	s.lend(name)
+	ok(s.T, s.c.SetAttr(s.Context(), dfs.Root.Join(name), client.Attributes{Mode: new(uint32(0o600))}))
+	s.has(filepath.Join(s.here, name), s.content(name))
+	if mode := s.node(name).content.last().Mode; mode != 0o600 || !s.lent(name) {
+		s.Errorf("its mode is %o, or its loan has ended", mode)
+	}
+	longer := append(s.content(name), "more"...)
+	ok(s.T, s.c.WriteFile(s.Context(), dfs.Root.Join(name), longer, client.WithOverwrite()))
+	s.has(filepath.Join(s.here, name), longer)
+}
+
+// TestRemovals: each removal is told once, and all are when the kernel has lost some. A directory that is made anew is followed anew.
+func TestRemovals(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "tier")
+	ok(t, os.Mkdir(dir, 0o755))
+	if err := findable(dir); err != nil {
+		t.Skipf("files cannot be opened by their handles here: %v", err)
+	}
+	var r removals
+	a, b, path := &node{}, &node{}, filepath.Join(dir, "a")
+	if r.add(path, a) {
+		t.Error("a file is followed without events")
+	}
+	ok(t, r.open(slog.Default()))
+	defer r.close()
+	gone := make(chan *node, 1)
+	go r.hear(func(n *node) { gone <- n })
+	for range 2 {
+		ok(t, os.MkdirAll(dir, 0o755), os.WriteFile(path, nil, 0o644))
+		if !r.add(path, a) || r.add(path, b) {
+			t.Fatal("want a file followed for one node")
+		}
+		r.remove(path, b)
+		if ok(t, os.RemoveAll(dir)); <-gone != a {
+			t.Error("another node is told of")
+		}
+		(&lending{T: t}).until("the directory is forgotten", func() bool {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return len(r.watched) == 0
+		})
+	}
+	ok(t, os.Mkdir(dir, 0o755))
+	r.add(path, b)
+	overflow, _ := binary.Append(nil, binary.NativeEndian, unix.InotifyEvent{Wd: -1, Mask: unix.IN_Q_OVERFLOW})
+	if all := r.take(overflow); len(all) != 1 || len(r.nodes()) != 0 {
+		t.Errorf("after an overflow %d nodes are told of", len(all))
+	}
+}
