@@ -32,7 +32,7 @@ func (f *fileSystem) lendCopy(n *node, s *dfs.FileStatus) {
 		f.loans.remove(n)
 		return
 	}
-	if l.learnFileSystem() != nil || undate(l.file) != nil || !f.register(l) {
+	if l.learnFileSystem(); undate(l.file) != nil || !f.register(l, int(l.file.Fd())) {
 		_ = l.file.Close()
 		f.loans.remove(n)
 		return

@@ -31,14 +31,15 @@
 // Each close of a program that could write, and fsync. The kernel tells of the end of a handle much later than close(2) returns, and others may have opened the file by then and
 // cut it. So the end of a handle sends nothing while somebody else may write: an empty file that nobody has closed would be seen elsewhere.
 //
-// # Large files
+// # Files that the kernel reads by itself
 //
-// The kernel reads large files of workers on this machine by itself. passthrough.go has the rules, and takeover.go what happens when somebody writes to one.
+// It does so with large files of workers on this machine, and with small ones once it is short of memory (small.go). passthrough.go has the rules, and takeover.go
+// what happens when somebody writes to one.
 //
 // # Data sets
 //
-// With the profile Dataset the kernel opens files without asking, and this package hears of reads alone (dataset.go). Close-to-open holds within a
-// minute there: a name leads to the version that it led to when the kernel last asked. Small files are read ahead of programs (push.go).
+// With the profile Dataset the kernel opens files without asking, and this package hears of reads alone (dataset.go). Close-to-open holds within
+// Options.MetadataTTL there: a name leads to the version that it led to when the kernel last asked. Small files are read ahead of programs (push.go).
 //
 // # What the mount adds
 //
@@ -70,7 +71,7 @@
 //
 // # Names that others change
 //
-// The kernel remembers names and attributes for a second (for a minute with the profile dataset), or until a moment after
+// The kernel remembers names and attributes for a second (for MetadataTTL with the profile dataset), or until a moment after
 // the leader has told of a change (trust.go). What this package promises all the same is close-to-open: who opens a path gets the file that
 // is there now, whole. It takes three things.
 //

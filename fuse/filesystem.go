@@ -141,7 +141,7 @@ func (f *fileSystem) Forget(id, lookups uint64) {
 			// handles this. The end of the mount waits for the loan (endLoans).
 			go f.endLoan(n)
 		} else {
-			f.endLoan(n) // if it has a bare one, of which there may be very many
+			f.forgotten(n)
 		}
 	}
 }

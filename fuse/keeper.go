@@ -17,7 +17,7 @@ import (
 )
 
 // Keeper holds what a mount needs to outlive the process that serves it: the kernel's connection, the ledger, and the files that are lent to the
-// kernel (at most maxLoans). It looks into none of them, and no request passes through it. Its zero value holds nothing; it is for one goroutine.
+// kernel (maxLoans, and small ones that programs have open to write). It looks into none of them, and no request passes through it. Its zero value holds nothing; it is for one goroutine.
 //
 // While it holds a mount that nobody serves, whoever touches that waits. So would its own process.
 type Keeper struct {

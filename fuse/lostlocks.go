@@ -126,7 +126,6 @@ func (c *content) setAside(f *fileSystem) {
 	}
 	c.leave(f, c.status.Name)
 	c.copies.Add(1)
-	c.cached = dfs.FileVersion{} // the kernel's pages are the copy's
 	c.given.Store(false)
 }
 
@@ -144,6 +143,7 @@ func (c *content) leave(f *fileSystem, name string) {
 	}
 	_ = f.staging.resize(c.status.Length, 0)
 	c.local, c.dirty, c.distrusted, c.doubted = nil, false, false, false
+	c.cached = dfs.FileVersion{} // the kernel's pages are the copy's, and so is the length that it knows
 }
 
 // noteWrite notes who has written to the copy that is not sent yet.

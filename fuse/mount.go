@@ -150,11 +150,7 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 		return m, nil
 	}
 	o.Log.Debug("the kernel reads large files by itself that a worker on this machine holds")
-	if err := m.f.loans.removals.open(o.Log); err != nil {
-		o.Log.Warn("small files are read by way of this process, and not by the kernel itself: raise fs.inotify.max_user_instances", "error", err)
-	} else {
-		go m.f.recallSmallLoans(m.ended)
-	}
+	go m.f.tendSmall(m.ended)
 	m.f.loans.on.Store(true)
 	go m.f.recallLoans(m.ended)
 	return m, nil
@@ -166,6 +162,7 @@ func newFileSystem(c *client.Client, o Options) *fileSystem {
 		staging: staging{dir: o.StagingDir, limit: o.StagingBytes},
 		loans: loans{
 			checks: make(map[dfs.FileVersion]*client.Checks), refused: make(map[dfs.FileVersion]time.Time), lent: make(map[*node]bool), ending: make(map[*node]bool),
+			ends: make(chan struct{}, 1), reminders: make(chan *dfs.FileStatus, maxReminders),
 		},
 	}
 	if o.made != nil {

@@ -38,15 +38,19 @@ import (
 // A version that another mount has written is another node, which the kernel finds when it looks the name up again, with the same inode number. Who has the
 // old one open keeps it. Only where programs write or lock the file is the new version written over the old one, for all to see (replace).
 type loans struct {
-	on       atomic.Bool
-	drops    atomic.Uint64 // small files whose pages the kernel has asked for twice in an era
-	removals removals      // has the bare loans
+	on        atomic.Bool
+	drops     atomic.Uint64 // small files whose pages the kernel has dropped in the era in which it got them
+	scarce    atomic.Int64  // until when memory counts as that, in nanoseconds since 1970
+	failed    atomic.Int64  // until when no file is compared to be lent: the last one could not be
+	removals  removals      // has the bare loans
+	reminders chan *dfs.FileStatus
+	ends      chan struct{} // tells that ending has more
 
 	mu      sync.Mutex
 	checks  map[dfs.FileVersion]*client.Checks
 	refused map[dfs.FileVersion]time.Time // until when not to ask again
 	lent    map[*node]bool                // with a descriptor
-	ending  map[*node]bool                // bare ones that are to end, and are looked at with those
+	ending  map[*node]bool                // bare ones that are to end
 }
 
 // Bounds of what is lent.
@@ -71,6 +75,7 @@ type loan struct {
 	checks   *client.Checks
 	origin   *origin   // of a small file; else nil
 	bare     bool      // neither this process nor the keeper has the file open (small.go)
+	ending   bool      // a bare one that is to end, however often it is opened
 	apart    bool      // the kernel has another descriptor than file, and that has the lock
 	taken    bool      // it is the content's copy, and the worker's no more
 	direct   bool      // the kernel writes it, too (direct.go)
@@ -86,6 +91,9 @@ type loan struct {
 
 // rest notes that nobody has the file open any more. Somebody may have it mapped.
 func (l *loan) rest() {
+	if l.ending && l.bare {
+		return
+	}
 	l.pause, l.recall = 0, time.Now().Add(idleLoan)
 	if l.mapped || l.direct {
 		l.recall = time.Now().Add(idleMapped)
@@ -152,33 +160,35 @@ func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 	if !whole || !f.loans.add(n, s.File()) {
 		return nil
 	}
-	l := &loan{checks: checks}
-	if l.open(path, stamp, s.Length) && l.learnFileSystem() == nil && f.c.Lend(context.Background(), s, checks) && f.register(l) {
-		return l
+	if fd, ok := openCompared(path, stamp, s.Length); ok {
+		l := &loan{checks: checks, file: os.NewFile(uintptr(fd), path)}
+		if l.learnFileSystem(); f.c.Lend(context.Background(), s, checks) && f.register(l, fd) {
+			return l
+		}
+		_ = l.file.Close()
 	}
-	_ = l.file.Close()
 	f.loans.refuse(n, s.File())
 	return nil
 }
 
-// register gives the kernel a loan's file, and the keeper unless the loan is bare.
-func (f *fileSystem) register(l *loan) bool {
-	var no syscall.Errno
-	if l.id, no = f.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(l.file.Fd())}); no != 0 {
-		f.o.Log.Debug("the kernel does not take a file for passthrough", "file", l.file.Name(), "error", no)
+// register gives the kernel a loan's file by its descriptor, and the keeper unless the loan is bare.
+func (f *fileSystem) register(l *loan, fd int) bool {
+	id, no := f.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(fd)})
+	if no != 0 {
+		f.o.Log.Debug("the kernel does not take a file for passthrough", "error", no)
 		return false
 	}
-	if !l.bare {
+	if l.id = id; !l.bare {
 		_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
 	}
 	return true
 }
 
-func (l *loan) learnFileSystem() error {
+// learnFileSystem takes one that does not tell for timeless, which costs time and misses nothing.
+func (l *loan) learnFileSystem() {
 	var fs unix.Statfs_t
 	err := unix.Fstatfs(int(l.file.Fd()), &fs)
-	l.timeless = fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC
-	return err
+	l.timeless = err != nil || fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC
 }
 
 // beginLoan makes the loan of a file that nobody has open, if its first opening can have one. The content's mu is held.
@@ -197,18 +207,19 @@ func (f *fileSystem) beginLoan(n *node, s *dfs.FileStatus, flags uint32) {
 	}
 }
 
-// open opens the worker's file and takes its lock, and tells whether it is what it was when its bytes were compared. The caller closes it, whatever the answer.
-func (l *loan) open(path string, stamp host.FileStamp, length int64) bool {
-	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0) // os.OpenFile would try to have it polled
+// openCompared opens a worker's file and takes its lock, if it is what it was when its bytes were compared.
+func openCompared(path string, stamp host.FileStamp, length int64) (fd int, ok bool) {
+	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return false
+		return 0, false
 	}
-	l.file = os.NewFile(uintptr(fd), path)
-	if unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) != nil {
-		return false
+	if unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) == nil {
+		if now, size, ok := host.StampAt(fd); ok && now == stamp && size == length {
+			return fd, true
+		}
 	}
-	now, size, ok := host.StampAt(fd)
-	return ok && now == stamp && size == length
+	_ = unix.Close(fd)
+	return 0, false
 }
 
 // add notes a loan, if there may be one more, and it was not refused a moment ago.
@@ -223,15 +234,10 @@ func (l *loans) add(n *node, version dfs.FileVersion) bool {
 	return true
 }
 
-// watch has a loan that was bare, or is to end, looked at from now on. The content's mu is held.
-func (l *loans) watch(n *node) {
+// keep notes a loan that is there already, however many there are: one of the process before, or a bare one that a writer needs a descriptor of.
+func (l *loans) keep(n *node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if n.content.loan.bare {
-		l.ending[n] = true
-		return
-	}
-	delete(l.ending, n)
 	l.lent[n] = true
 }
 
@@ -257,11 +263,11 @@ func (l *loans) remove(n *node) {
 	delete(l.ending, n)
 }
 
-// nodes are those with a loan, but for bare ones that go on. It is a copy, since each is looked at under its content's lock, which comes before this one.
+// nodes are those with a loan that is not bare. It is a copy, since each is looked at under its content's lock, which comes before this one.
 func (l *loans) nodes() []*node {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.AppendSeq(slices.Collect(maps.Keys(l.lent)), maps.Keys(l.ending))
+	return slices.Collect(maps.Keys(l.lent))
 }
 
 // openLent opens a file that the kernel reads by itself, or can from now on. It is false for all others. The content's mu is held.
@@ -356,7 +362,7 @@ func (c *content) unmapped(f *fileSystem) bool {
 	if l.bare {
 		var err error
 		if l.file, err = l.origin.open(unix.O_RDWR); err != nil {
-			return true // there is no telling, and nothing could be written to it
+			return false
 		}
 		defer func() { _, l.file = l.file.Close(), nil }()
 	}

@@ -180,7 +180,7 @@ func (r *contentRecord) layout(f *fields) {
 		integer(f, &l.id)
 		integer(f, &l.sent.at)
 		integer(f, &l.sent.sum)
-		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.timeless, &l.torn, &l.direct, &l.bare, &l.apart)
+		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.torn, &l.direct, &l.bare, &l.apart)
 		holder := l.checks.Holder()
 		if f.text(&holder); f.reads {
 			l.checks = client.HeldBy(holder)

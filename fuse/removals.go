@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"maps"
 	"os"
@@ -65,18 +66,19 @@ func (r *removals) watchLocked(dir string) bool {
 	if err == nil {
 		watch, err = unix.InotifyAddWatch(r.fd, dir, unix.IN_DELETE|unix.IN_MOVED_FROM|unix.IN_MOVED_TO)
 	}
-	switch {
-	case err == nil:
-		r.dirs[int32(watch)] = dir
-	case os.IsNotExist(err): // the worker may make it again
-		return false
-	case !r.warned:
+	if err == nil {
+		r.dirs[int32(watch)], r.watched[dir] = dir, true
+		return true
+	}
+	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EOPNOTSUPP) { // all else may pass
+		r.watched[dir] = false
+	}
+	if !r.warned && !errors.Is(err, unix.ENOENT) {
 		r.warned = true
 		r.log.Warn("small files whose pages the kernel drops are read by way of this process, and not by the kernel itself: that takes CAP_DAC_READ_SEARCH, "+
 			"a tier on a file system with file handles, and inotify watches", "folder", dir, "error", err)
 	}
-	r.watched[dir] = err == nil
-	return err == nil
+	return false
 }
 
 func (r *removals) remove(path string, n *node) {
@@ -94,7 +96,7 @@ func (r *removals) nodes() []*node {
 	return slices.Collect(maps.Values(r.files))
 }
 
-// hear calls gone, without a lock, for each node whose file may have lost its name. That file is followed no more.
+// hear calls gone, without a lock, for each node whose file may have lost its name. That file is followed no more. gone must not wait: the kernel keeps few events.
 func (r *removals) hear(gone func(*node)) {
 	r.mu.Lock()
 	events := r.events

@@ -161,8 +161,12 @@ func (r *restoring) loan(n *node) {
 		return
 	}
 	delete(r.lent, l.id)
-	l.bare = l.file == nil // such a one ends once nobody has it open: what the worker has removed meanwhile is not known
-	r.f.loans.watch(n)
+	if l.bare = l.file == nil; l.bare {
+		r.f.loans.end(n) // what the worker has removed meanwhile is not known
+		return
+	}
+	l.learnFileSystem()
+	r.f.loans.keep(n)
 	if l.taken {
 		n.content.local = l.file
 	}

@@ -3,8 +3,10 @@ package fuse
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,10 +19,13 @@ import (
 )
 
 // This file lends small files to the kernel (passthrough.go) once it has begun to drop their pages. While it keeps them nothing is cheaper. When they have to
-// come back, each is copied twice and summed, and takes the machine's memory a second time.
+// come back, each is copied twice and summed, and takes the machine's memory a second time. Those that were compared with their sums as programs read them
+// are lent when they are opened next. Others are compared then, since a kernel that is short of memory forgets nodes too, and all that is known with them.
 //
 // They are many, and to lend one costs as much as to read it. So these loans last from epoch to epoch, and are bare: the kernel alone has the worker's file
 // open, and with it its lock. This process opens it again when it has to, by its handle, which works whatever has become of its name.
+//
+// The lock is taken exclusively, as by everybody, and then held shared: so this process can have it by a second descriptor before the first one ends (join).
 //
 // The worker is not asked, and evicts such a file like any other. Its room is free when the loan ends, which it does as soon as the name is gone (removals.go).
 
@@ -28,7 +33,10 @@ const (
 	minSmallBytes = 32 << 10         // less is copied about as fast as a lent file is opened
 	maxSmallLoans = 1 << 18          // each takes about 2 KB of the kernel's memory
 	dropsInEra    = 16               // files whose pages have to come back, after which those of all others are taken to be gone too
+	maxEnding     = 512              // loans that are to end and cannot, since programs have the files open or mapped. Beyond it none begins: each may keep room that a worker counts as free
+	maxReminders  = 1 << 12          // that wait to be told
 	idleSmall     = 15 * time.Minute // after which a loan ends: the worker's disk cannot be unmounted before
+	scarce        = time.Hour        // for so long after an era has begun, files are lent that the kernel has no pages of yet
 	reminder      = time.Minute      // after which the worker hears again that a file is in use, and keeps it longer
 )
 
@@ -67,26 +75,77 @@ func (f *fileSystem) paged(c *content, kept bool) {
 		return
 	}
 	if known.era.Swap(era) == era && kept {
-		f.loans.drops.Add(1)
+		f.loans.noteDrop()
 	}
 	known.heard.Store(time.Now().UnixNano())
 }
 
-// lendSmall lends a file whose pages are of an era before this one; else it is nil. The content's mu is held.
+// noteDrop is for a file of which the kernel has dropped the pages that it got in this era, or the loan.
+func (l *loans) noteDrop() {
+	if l.drops.Add(1)%dropsInEra == 0 {
+		l.scarce.Store(time.Now().Add(scarce).UnixNano())
+	}
+}
+
+// forgotten is for a node that the kernel has forgotten. If it still has its name, that was for the memory.
+func (f *fileSystem) forgotten(n *node) {
+	if known := n.content.compared.Load(); known != nil && f.tree.hangs(n) && (known.era.Load() == f.loans.era() || n.content.unchanged()) {
+		f.loans.noteDrop()
+	}
+	f.endLoan(n) // if it has a bare one, of which there may be very many
+}
+
+// compare reads a file for its sums alone, while memory is scarce. That is for programs that read many (client.ReadNearby). The content's mu is held.
+func (f *fileSystem) compare(c *content, s *dfs.FileStatus) *compared {
+	now := time.Now().UnixNano()
+	if now > f.loans.scarce.Load() || now < f.loans.failed.Load() || s.Length > maxTransfer {
+		return nil
+	}
+	known := &compared{version: s.File()}
+	buffer, pool := payloadBuffer(int(s.Length))
+	defer pool.Put(buffer)
+	if !f.c.ReadNearby(context.Background(), s, *buffer, &known.checks) {
+		return nil
+	}
+	known.heard.Store(now)
+	c.compared.Store(known)
+	return known
+}
+
+// lendSmall lends a file, unless the kernel has got its pages in this era; else it is nil. The content's mu is held.
 func (f *fileSystem) lendSmall(n *node, s *dfs.FileStatus) *loan {
-	known := n.content.compared.Load()
-	if known == nil || known.version != s.File() || known.era.Load() == f.loans.era() || !f.lendsSmall(s) {
+	c := &n.content
+	if !f.lendsSmall(s) {
 		return nil
 	}
-	path, stamp, whole := known.checks.Whole()
-	if !whole || !f.loans.removals.add(path, n) { // before it is opened, so that no removal is missed
+	known := c.compared.Load()
+	if known == nil || known.version != s.File() {
+		known = f.compare(c, s)
+	}
+	if known == nil || known.era.Load() == f.loans.era() {
 		return nil
 	}
-	l := &loan{checks: &known.checks, bare: true, apart: true, origin: &origin{path: path, device: stamp.Device, inode: stamp.Inode}}
-	lent := l.open(path, stamp, s.Length) && l.origin.learn(l.file) == nil && f.register(l)
-	_ = l.file.Close()
-	if l.file = nil; lent {
-		return l
+	l := f.lendBare(n, &known.checks, s.Length)
+	if l == nil {
+		f.loans.failed.Store(time.Now().Add(time.Second).UnixNano())
+	} else if c.cached != s.File() { // else the kernel knows its length
+		f.forgetAttributes(n.id)
+	}
+	return l
+}
+
+// lendBare lends what was compared, if it is still there and nobody else has it.
+func (f *fileSystem) lendBare(n *node, checks *client.Checks, length int64) *loan {
+	path, stamp, whole := checks.Whole()
+	if !whole || f.loans.behind() || !f.loans.removals.add(path, n) { // before it is opened, so that no removal is missed
+		return nil
+	}
+	l := &loan{checks: checks, bare: true, apart: true, origin: &origin{path: path, device: stamp.Device, inode: stamp.Inode}}
+	if fd, ok := openCompared(path, stamp, length); ok {
+		defer unix.Close(fd)
+		if unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) == nil && l.origin.learn(fd) == nil && f.register(l, fd) {
+			return l
+		}
 	}
 	f.loans.removals.remove(path, n)
 	return nil
@@ -96,7 +155,7 @@ func (f *fileSystem) lendSmall(n *node, s *dfs.FileStatus) *loan {
 func (c *content) openBare(s *dfs.FileStatus, out *fuse.OpenOut) bool {
 	c.mu.Lock()
 	defer c.mu.RWMutex.Unlock()
-	if !c.bare() || c.loan.spoiled || c.status.File() != s.File() {
+	if !c.bare() || c.status.File() != s.File() {
 		return false
 	}
 	if c.handles++; c.handles == 1 {
@@ -106,7 +165,7 @@ func (c *content) openBare(s *dfs.FileStatus, out *fuse.OpenOut) bool {
 	return true
 }
 
-// unchanged tells whether the file has a bare loan. The kernel knows its length then: it had that version open before, to get its pages.
+// unchanged tells whether the file has a bare loan. The kernel has been asking for that version's length since it began.
 func (c *content) unchanged() bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -116,9 +175,33 @@ func (c *content) unchanged() bool {
 // remind has the worker hear now and then that a small file is in use. It sees no read of it.
 func (f *fileSystem) remind(c *content, s *dfs.FileStatus) {
 	known, now := c.compared.Load(), time.Now().UnixNano()
-	if known != nil && now-known.heard.Load() > int64(reminder) {
+	if known == nil || now-known.heard.Load() < int64(reminder) {
+		return
+	}
+	select {
+	case f.loans.reminders <- s:
 		known.heard.Store(now)
-		f.c.NoteNearby(context.Background(), s)
+	default: // with its next opening
+	}
+}
+
+// remindWorkers works until ctx ends.
+func (f *fileSystem) remindWorkers(ctx context.Context) {
+	for waiting := f.loans.reminders; ; {
+		var files []*dfs.FileStatus
+		select {
+		case <-ctx.Done():
+			return
+		case s := <-waiting:
+			files = append(files, s)
+		}
+		if len(waiting) < client.MaxLocalFiles {
+			time.Sleep(50 * time.Millisecond) // who opens one file opens others
+		}
+		for len(waiting) > 0 && len(files) < client.MaxLocalFiles {
+			files = append(files, <-waiting)
+		}
+		f.c.NoteLocalUse(ctx, files)
 	}
 }
 
@@ -130,8 +213,8 @@ type origin struct {
 	device, inode uint64
 }
 
-func (o *origin) learn(file *os.File) error {
-	handle, _, err := unix.NameToHandleAt(int(file.Fd()), "", unix.AT_EMPTY_PATH)
+func (o *origin) learn(fd int) error {
+	handle, _, err := unix.NameToHandleAt(fd, "", unix.AT_EMPTY_PATH)
 	if err == nil {
 		o.kind, o.handle = handle.Type(), string(handle.Bytes())
 	}
@@ -169,7 +252,7 @@ func findable(path string) error {
 	defer file.Close()
 	stamp, _, _ := host.StampAt(int(file.Fd()))
 	o := origin{path: filepath.Join(path, "any"), device: stamp.Device, inode: stamp.Inode}
-	if err := o.learn(file); err != nil {
+	if err := o.learn(int(file.Fd())); err != nil {
 		return err
 	}
 	again, err := o.open(unix.O_RDONLY)
@@ -187,70 +270,105 @@ func (f *fileSystem) clothe(n *node) (err error) {
 		f.o.Log.Error("a file that the kernel reads by itself cannot be written until nobody has it open", "file", n.name, "error", err)
 		return unix.EIO
 	}
-	if l.learnFileSystem() != nil {
-		l.timeless = true // which costs time, and misses nothing
-	}
+	l.learnFileSystem()
 	_ = f.o.Kept.hold(l.id, l.file)
 	l.bare = false
-	f.loans.watch(n)
+	f.loans.keep(n)
 	return nil
 }
 
 // join has the kernel use the loan's own descriptor in place of the one that it has, which no lease would be granted beside. Nobody has the file open, and
-// the content's mu is held.
-//
-// The file is without its lock for a moment. The worker changes no file of one block in place; another mount might begin a loan, and then this one is spoiled.
+// the content's mu is held. The file is locked throughout: somebody may have it mapped, and the worker punches out what it evicts.
 func (f *fileSystem) join(c *content) bool {
-	l, before := c.loan, c.loan.id
-	if !f.register(l) {
-		l.id = before
+	l, before, fd := c.loan, c.loan.id, int(c.loan.file.Fd())
+	if unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) != nil || !f.register(l, fd) {
 		return false
 	}
+	l.apart = l.bare // such a one is closed again
 	c.mu.note()
 	if !l.bare {
 		f.o.Kept.drop(before)
 	}
 	f.server.UnregisterBackingFd(before)
-	l.apart = l.bare // it is closed again
-	if unix.Flock(int(l.file.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil && !l.taken {
-		l.spoiled = true
-	}
 	return true
 }
 
-// recallSmall ends a bare loan, now or once nobody has the file open or mapped. With idle only if nobody has had it open since then.
-func (f *fileSystem) recallSmall(n *node, idle time.Time) {
-	c := &n.content
-	due := func() bool {
-		return c.loan != nil && c.loan.bare && (idle.IsZero() || c.handles == 0 && c.loan.recall.Before(idle))
-	}
-	c.mu.RLock()
-	may := due()
-	c.mu.RUnlock()
-	if !may {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if due() && (c.handles > 0 || !f.recall(n)) {
-		f.loans.watch(n)
+// end has a node's bare loan end as soon as it can. It waits for nobody.
+func (l *loans) end(n *node) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ending[n] = true
+	select {
+	case l.ends <- struct{}{}:
+	default:
 	}
 }
 
-// recallSmallLoans works until the mount has ended.
-func (f *fileSystem) recallSmallLoans(ended <-chan struct{}) {
-	go f.loans.removals.hear(func(n *node) { f.recallSmall(n, time.Time{}) })
-	defer f.loans.removals.close()
-	ticker := time.NewTicker(time.Minute)
-	defer ticker.Stop()
+// behind tells whether too many loans are waiting to end.
+func (l *loans) behind() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.ending) >= maxEnding
+}
+
+// recallEnding ends the bare loans that are to, as far as they can. It is apart from recallLoans, for which writers through maps wait: these can be very many.
+func (f *fileSystem) recallEnding(now time.Time) {
+	f.loans.mu.Lock()
+	nodes := slices.Collect(maps.Keys(f.loans.ending))
+	f.loans.mu.Unlock()
+	for _, n := range nodes {
+		c := &n.content
+		c.mu.Lock()
+		bare := c.loan != nil && c.loan.bare
+		if !bare {
+			f.loans.mu.Lock()
+			delete(f.loans.ending, n)
+			f.loans.mu.Unlock()
+		} else if !c.loan.ending {
+			c.loan.ending, c.loan.recall = true, time.Time{}
+		}
+		c.mu.RWMutex.Unlock() // none of it is written down
+		if bare {
+			f.recallLoan(n, now)
+		}
+	}
+}
+
+// endIdle is for the bare loans of files that nobody has had open since a time.
+func (f *fileSystem) endIdle(since time.Time) {
+	for _, n := range f.loans.removals.nodes() {
+		c := &n.content
+		c.mu.RLock()
+		if c.bare() && c.handles == 0 && c.loan.recall.Add(-idleLoan).Before(since) {
+			f.loans.end(n)
+		}
+		c.mu.RUnlock()
+	}
+}
+
+// tendSmall works until the mount has ended.
+func (f *fileSystem) tendSmall(ended <-chan struct{}) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go f.remindWorkers(ctx)
+	if err := f.loans.removals.open(f.o.Log); err != nil {
+		f.o.Log.Warn("small files are read by way of this process, and not by the kernel itself: raise fs.inotify.max_user_instances", "error", err)
+	} else {
+		go f.loans.removals.hear(f.loans.end)
+		defer f.loans.removals.close()
+	}
+	seconds, minutes := time.NewTicker(time.Second), time.NewTicker(time.Minute)
+	defer seconds.Stop()
+	defer minutes.Stop()
 	for {
 		select {
 		case <-ended:
 			return
-		case now := <-ticker.C:
-			for _, n := range f.loans.removals.nodes() {
-				f.recallSmall(n, now.Add(-idleSmall))
-			}
+		case <-f.loans.ends:
+		case <-seconds.C:
+		case now := <-minutes.C:
+			f.endIdle(now.Add(-idleSmall))
 		}
+		f.recallEnding(time.Now())
 	}
 }

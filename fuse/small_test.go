@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -112,20 +114,41 @@ func TestSmallLentWhenDropped(t *testing.T) {
 		t.Errorf("%d bytes of a lent file were read by the mount, or it has a descriptor", read)
 	}
 	s.closed(last)
-	s.f.recallSmall(s.node(last), time.Now().Add(-time.Minute))
-	if !s.lent(last) {
+	s.f.endIdle(time.Now().Add(-time.Minute))
+	if s.f.recallEnding(time.Now()); !s.lent(last) {
 		t.Error("a loan has ended that was in use a moment ago")
 	}
-	s.f.recallSmall(s.node(last), time.Now().Add(time.Minute))
-	if s.lent(last) {
-		t.Error("an idle loan goes on")
+	s.f.endIdle(time.Now())
+	s.until("an idle loan ends", func() bool { return !s.lent(last) })
+}
+
+// TestSmallLentWhenForgotten: a kernel that is short of memory forgets nodes with their pages. Then files are lent at their first opening. Not so for removals.
+func TestSmallLentWhenForgotten(t *testing.T) {
+	s := newShelf(t)
+	for i := range 2 * dropsInEra {
+		path := filepath.Join(s.here, fmt.Sprint("removed", i))
+		ok(t, s.c.WriteFile(t.Context(), dfs.Root.Join(filepath.Base(path)), s.content("x"), client.WithWriteType(dfs.WriteCacheThrough)))
+		s.has(path, s.content("x"))
+		ok(t, os.Remove(path))
 	}
+	if s.epoch(); s.f.loans.drops.Load() >= dropsInEra {
+		t.Error("files that were removed count as dropped")
+	}
+	s.until("files are lent at their first opening", func() bool {
+		for _, name := range s.names {
+			s.f.server.EntryNotify(rootNode, name)
+		}
+		for _, name := range s.names {
+			s.until(name+" is forgotten", func() bool { return s.node(name) == nil })
+		}
+		return s.epoch() > len(s.names)/2
+	})
 }
 
 // TestSmallLoans tries to make bare loans lie, or keep a worker's room.
 func TestSmallLoans(t *testing.T) {
 	s := newShelf(t)
-	for i, test := range []func(*shelf, string){evictedWhenIdle, evictedWhenOpen, changedBehind, forgottenByKernel, chmodElsewhere} {
+	for i, test := range []func(*shelf, string){evictedWhenIdle, evictedWhenOpen, changedBehind, forgottenByKernel, chmodElsewhere, evictedWhenMapped, evictedWhenHot, remindsWorker} {
 		s.names = []string{fmt.Sprint(i)}
 		test(s, s.names[0])
 	}
@@ -161,6 +184,66 @@ func evictedWhenOpen(s *shelf, name string) {
 	ok(s.T, w.Close(), reader.Close())
 	s.f.sent(s.T, name, string(want)+"more")
 	s.given(name)
+}
+
+// evictedWhenMapped: the file is locked all the time, however often its loan is looked at. The worker would punch its bytes out.
+func evictedWhenMapped(s *shelf, name string) {
+	path := s.lend(name)
+	reader := s.open(name, os.O_RDONLY)
+	mapped, err := unix.Mmap(int(reader.Fd()), 0, shelfBytes, unix.PROT_READ, unix.MAP_SHARED)
+	ok(s.T, err, reader.Close())
+	file, err := os.Open(path)
+	ok(s.T, err)
+	var looks sync.WaitGroup
+	var over atomic.Bool
+	s.closed(name)
+	looks.Go(func() {
+		defer over.Store(true)
+		for range 200 {
+			s.f.recallLoan(s.node(name), time.Now().Add(time.Hour))
+		}
+	})
+	free := false
+	for !over.Load() {
+		free = free || !s.locked(file)
+	}
+	looks.Wait()
+	s.free(name, path)
+	if free || !bytes.Equal(mapped, s.content(name)) {
+		s.Error("the file was without its lock, or the map has changed")
+	}
+	ok(s.T, unix.Munmap(mapped), file.Close())
+	s.given(name)
+}
+
+// evictedWhenHot: programs that open a file again and again do not keep the worker's room.
+func evictedWhenHot(s *shelf, name string) {
+	path := s.lend(name)
+	reader, first := s.open(name, os.O_RDONLY), s.node(name).content.loan
+	s.free(name, path)
+	ok(s.T, reader.Close())
+	for end, c := time.Now().Add(idleLoan), &s.node(name).content; ; time.Sleep(10 * time.Millisecond) {
+		s.has(filepath.Join(s.here, name), s.content(name))
+		c.mu.RLock()
+		ended := c.loan != first
+		if c.mu.RUnlock(); ended {
+			return
+		} else if time.Now().After(end) {
+			s.Fatal("the loan goes on")
+		}
+	}
+}
+
+// remindsWorker: it sees no read of a lent file, and would evict that first.
+func remindsWorker(s *shelf, name string) {
+	s.lend(name)
+	known := s.node(name).content.compared.Load()
+	known.heard.Store(0)
+	s.has(filepath.Join(s.here, name), s.content(name))
+	if known.heard.Load() == 0 {
+		s.Error("the worker is not told")
+	}
+	s.until("the reminder is taken", func() bool { return len(s.f.loans.reminders) == 0 })
 }
 
 // changedBehind: what was damaged after it was compared is not lent.

@@ -39,11 +39,17 @@ type LocalFile struct {
 //
 // Failures are those of reading to find and to tell.
 func (c *Client) LocalFiles(ctx context.Context, files []*dfs.FileStatus) []*LocalFile {
-	return c.localFiles(ctx, files, false)
+	return c.localFiles(ctx, files, false, mayLieHere)
 }
 
-// localFiles is LocalFiles. A guess leaves times of access alone, and goes only to workers whose files were read here before: nobody waits for others.
-func (c *Client) localFiles(ctx context.Context, files []*dfs.FileStatus, guess bool) []*LocalFile {
+// NoteLocalUse is for who has a kernel read files past the workers on this machine: those hear of a use of each, and so keep it longer. There can be
+// MaxLocalFiles at most. What cannot be told is lost.
+func (c *Client) NoteLocalUse(ctx context.Context, files []*dfs.FileStatus) {
+	c.localFiles(ctx, files, true, func(*dfs.FileStatus) bool { return true })
+}
+
+// localFiles is LocalFiles, of those that fit. A guess leaves times of access alone, and goes only to workers whose files were read here before: nobody waits for others.
+func (c *Client) localFiles(ctx context.Context, files []*dfs.FileStatus, guess bool, fits func(*dfs.FileStatus) bool) []*LocalFile {
 	found := make([]*LocalFile, len(files))
 	if c.core.near.disk == nil || len(files) > MaxLocalFiles {
 		return found
@@ -52,7 +58,7 @@ func (c *Client) localFiles(ctx context.Context, files []*dfs.FileStatus, guess 
 	asked := make(map[string][]int) // by address
 	var order []string
 	for i, s := range files {
-		if !mayLieHere(s) {
+		if !fits(s) {
 			continue
 		}
 		workers, err := newContent(c, s).candidates(ctx, 0)

@@ -25,11 +25,23 @@ type lot struct {
 // to come by Open: always so for who reads few files, or keeps no statuses. There are no parts, since nothing would keep the version for the next one.
 // checks is as of WithChecks, or nil.
 func (c *Client) ReadNearby(ctx context.Context, file *dfs.FileStatus, p []byte, checks *Checks) bool {
-	if int64(len(p)) < file.Length {
+	s := c.core.statuses
+	if !mayLieHere(file) || int64(len(p)) < file.Length || c.core.stats.bytesLocal.Load() == 0 {
 		return false
 	}
-	here := c.nearby(ctx, file)
-	if here == nil {
+	k, l, places, files := s.lotOf(file)
+	if l == nil {
+		return false
+	}
+	if files != nil {
+		s.place(places, c.localFiles(ctx, files, true, mayLieHere))
+		l.told.Set()
+	}
+	if l.told.Wait(ctx) != nil {
+		return false
+	}
+	here := s.takePlace(k)
+	if here == nil || here.version != file.File() {
 		return false
 	}
 	if _, err := here.read(p, 0, checks); err != nil {
@@ -37,32 +49,6 @@ func (c *Client) ReadNearby(ctx context.Context, file *dfs.FileStatus, p []byte,
 	}
 	c.NoteAccess(file)
 	return true
-}
-
-// NoteNearby is for who has a kernel read a small file past the worker on this machine: that hears of a use as it would by ReadNearby, and so keeps the file longer.
-func (c *Client) NoteNearby(ctx context.Context, file *dfs.FileStatus) { c.nearby(ctx, file) }
-
-// nearby is where a small file lies on this machine; nil: not known.
-func (c *Client) nearby(ctx context.Context, file *dfs.FileStatus) *LocalFile {
-	s := c.core.statuses
-	if !mayLieHere(file) || c.core.stats.bytesLocal.Load() == 0 {
-		return nil
-	}
-	k, l, places, files := s.lotOf(file)
-	if l == nil {
-		return nil
-	}
-	if files != nil {
-		s.place(places, c.localFiles(ctx, files, true))
-		l.told.Set()
-	}
-	if l.told.Wait(ctx) != nil {
-		return nil
-	}
-	if here := s.takePlace(k); here != nil && here.version == file.File() {
-		return here
-	}
-	return nil
 }
 
 // takePlace tells where a file lies, once: by the next question the worker hears that it is still worth its room.

@@ -104,3 +104,14 @@ func TestReadNearby(t *testing.T) {
 		t.Errorf("%d questions, and %d files count as read; want 1 and 3", asked, noted)
 	}
 }
+
+// TestNoteLocalUse: a worker whose files were read here hears of others in one question, of whatever length.
+func TestNoteLocalUse(t *testing.T) {
+	s := newShelf(t)
+	_, err := s.reader.ReadFile(s.ctx, s.files[0].Path)
+	s.ok(err)
+	s.files[1].Length = 2 * client.MaxLocalBytes
+	if s.reader.NoteLocalUse(s.ctx, s.files[1:2]); s.guesses.Load() != 1 {
+		t.Errorf("%d questions, want 1", s.guesses.Load())
+	}
+}
