@@ -91,6 +91,7 @@ func (c *content) hold(f *fileSystem, status *dfs.FileStatus) {
 func (c *content) holdLocked(f *fileSystem, status *dfs.FileStatus) {
 	c.handles++
 	if c.loan != nil {
+		c.takeAttributes(status)
 		return // it stays with its version (passthrough.go)
 	}
 	if c.status != nil && status.Version < c.status.Version { // INV-4: asked for before this mount sent the version that it has

@@ -404,6 +404,11 @@ func testUnsent(t *testing.T, f *fileSystem) {
 			}
 			f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 		}, f)
+		out, status := f.openNode(file.NodeId)
+		if status != fuse.OK || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
+			t.Errorf("the kernel may keep the bytes that were not sent: %v", status)
+		}
+		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 	}
 	kept, _ := filepath.Glob(filepath.Join(f.staging.dir, "unsent-*-unsent.*"))
 	if len(kept) != times {

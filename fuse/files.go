@@ -290,7 +290,7 @@ func (f *fileSystem) Read(_ <-chan struct{}, input *fuse.ReadIn, buf []byte) (fu
 	if err != nil {
 		return nil, f.statusOf(err)
 	}
-	if input.Offset == 0 && input.Flags&syscall.O_DIRECT == 0 {
+	if input.Offset == 0 && !h.writes && input.Flags&syscall.O_DIRECT == 0 {
 		f.paged(&h.node.content, h.opened == dfs.FileVersion{})
 	}
 	return fuse.ReadResultData(buf[:n]), fuse.OK

@@ -289,7 +289,7 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 	if c.loan.spoiled {
 		return false, dfs.Errorf(dfs.Stale, "open", n.name, "what was written to it could not be sent")
 	}
-	if writes {
+	if c.takeAttributes(s); writes {
 		if err := f.clothe(n); err != nil {
 			return false, err
 		}
@@ -320,6 +320,13 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 // writing tells whether a file is opened to change it.
 func writing(flags uint32) bool {
 	return flags&(syscall.O_ACCMODE|syscall.O_TRUNC) != syscall.O_RDONLY
+}
+
+// takeAttributes is for a loan, which outlasts modes and owners. mu is held.
+func (c *content) takeAttributes(s *dfs.FileStatus) {
+	if c.local == nil && c.status.File() == s.File() {
+		c.status = s
+	}
 }
 
 // newer tells whether s is of a version that others have put in the place of the content's. mu is held.

@@ -89,6 +89,13 @@ func (r *removals) remove(path string, n *node) {
 	}
 }
 
+// follows tells whether a file is followed for a node: it still has its name.
+func (r *removals) follows(path string, n *node) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.files[path] == n
+}
+
 // nodes are those whose files are followed.
 func (r *removals) nodes() []*node {
 	r.mu.Lock()

@@ -89,7 +89,7 @@ func (l *loans) noteDrop() {
 
 // forgotten is for a node that the kernel has forgotten. If it still has its name, that was for the memory.
 func (f *fileSystem) forgotten(n *node) {
-	if known := n.content.compared.Load(); known != nil && f.tree.hangs(n) && (known.era.Load() == f.loans.era() || n.content.unchanged()) {
+	if known := n.content.compared.Load(); known != nil && !n.old.Load() && f.tree.hangs(n) && (known.era.Load() == f.loans.era() || n.content.unchanged()) {
 		f.loans.noteDrop()
 	}
 	f.endLoan(n) // if it has a bare one, of which there may be very many
@@ -118,17 +118,18 @@ func (f *fileSystem) lendSmall(n *node, s *dfs.FileStatus) *loan {
 	if !f.lendsSmall(s) {
 		return nil
 	}
-	known := c.compared.Load()
-	if known == nil || known.version != s.File() {
-		known = f.compare(c, s)
+	var l *loan
+	if known := c.compared.Load(); known != nil && known.version == s.File() {
+		if known.era.Load() == f.loans.era() {
+			return nil
+		}
+		l = f.lendBare(n, &known.checks, s.Length)
+	} else if known = f.compare(c, s); known != nil {
+		if l = f.lendBare(n, &known.checks, s.Length); l == nil {
+			f.loans.failed.Store(time.Now().Add(time.Second).UnixNano())
+		}
 	}
-	if known == nil || known.era.Load() == f.loans.era() {
-		return nil
-	}
-	l := f.lendBare(n, &known.checks, s.Length)
-	if l == nil {
-		f.loans.failed.Store(time.Now().Add(time.Second).UnixNano())
-	} else if c.cached != s.File() { // else the kernel knows its length
+	if l != nil && c.cached != s.File() { // else the kernel knows its length
 		f.forgetAttributes(n.id)
 	}
 	return l
@@ -155,12 +156,11 @@ func (f *fileSystem) lendBare(n *node, checks *client.Checks, length int64) *loa
 func (c *content) openBare(s *dfs.FileStatus, out *fuse.OpenOut) bool {
 	c.mu.Lock()
 	defer c.mu.RWMutex.Unlock()
-	if !c.bare() || c.status.File() != s.File() {
+	if !c.bare() || c.loan.spoiled || c.status.File() != s.File() {
 		return false
 	}
-	if c.handles++; c.handles == 1 {
-		c.status = s // its mode or owner may be others by now
-	}
+	c.handles++
+	c.takeAttributes(s)
 	out.OpenFlags, out.BackingID = out.OpenFlags|fuse.FOPEN_PASSTHROUGH, c.loan.id
 	return true
 }
@@ -267,8 +267,9 @@ func (f *fileSystem) clothe(n *node) (err error) {
 		return nil
 	}
 	if l.file, err = l.origin.open(unix.O_RDWR); err != nil {
-		f.o.Log.Error("a file that the kernel reads by itself cannot be written until nobody has it open", "file", n.name, "error", err)
-		return unix.EIO
+		f.o.Log.Warn("a worker's file cannot be written to: who has it open or mapped through this mount does not see what is written now", "file", n.name, "error", err)
+		l.spoiled = true
+		return dfs.Errorf(dfs.Stale, "write", n.name, "the worker's copy cannot be opened") // the kernel looks the name up again, and gets another node
 	}
 	l.learnFileSystem()
 	_ = f.o.Kept.hold(l.id, l.file)
@@ -317,21 +318,32 @@ func (f *fileSystem) recallEnding(now time.Time) {
 	nodes := slices.Collect(maps.Keys(f.loans.ending))
 	f.loans.mu.Unlock()
 	for _, n := range nodes {
-		c := &n.content
-		c.mu.Lock()
-		bare := c.loan != nil && c.loan.bare
-		if !bare {
-			f.loans.mu.Lock()
-			delete(f.loans.ending, n)
-			f.loans.mu.Unlock()
-		} else if !c.loan.ending {
-			c.loan.ending, c.loan.recall = true, time.Time{}
-		}
-		c.mu.RWMutex.Unlock() // none of it is written down
-		if bare {
+		if f.isEnding(n) {
 			f.recallLoan(n, now)
 		}
 	}
+}
+
+// isEnding tells whether a node's loan is still to end, and takes it off the list if not. One that was idle and could not end is in use after all.
+func (f *fileSystem) isEnding(n *node) bool {
+	c := &n.content
+	c.mu.Lock()
+	defer c.mu.RWMutex.Unlock() // none of this is written down
+	f.loans.mu.Lock()
+	defer f.loans.mu.Unlock()
+	switch l := c.loan; {
+	case l == nil || !l.bare:
+	case !l.ending:
+		l.ending, l.recall = true, time.Time{}
+		return true
+	case !f.loans.removals.follows(l.origin.path, n):
+		return true
+	default:
+		l.ending = false
+		l.rest()
+	}
+	delete(f.loans.ending, n)
+	return false
 }
 
 // endIdle is for the bare loans of files that nobody has had open since a time.

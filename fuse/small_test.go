@@ -28,7 +28,7 @@ const shelfBytes = minSmallBytes + 1000
 
 func newShelf(t *testing.T) *shelf {
 	c, _ := clusterOf(t, 1, 2)
-	here, f := mountLending(t, c[0], Options{minSmall: minSmallBytes, prepare: func(*fileSystem, *node, *dfs.FileStatus) {}})
+	here, f := mountLending(t, c[0], Options{minSmall: minSmallBytes, prepare: func(*fileSystem, *node, *dfs.FileStatus) {}}) // whatever the environment says
 	s := &shelf{lending: &lending{T: t, f: f, c: c[1], here: here}}
 	for i := range 2 * dropsInEra {
 		s.names = append(s.names, fmt.Sprint(i))
@@ -46,11 +46,20 @@ func (s *shelf) epoch() (lent int) {
 	s.Helper()
 	for _, name := range s.names {
 		s.has(filepath.Join(s.here, name), s.content(name))
+	}
+	for _, name := range s.names {
 		if s.closed(name); s.lent(name) {
 			lent++
 		}
 	}
 	return lent
+}
+
+// hurry has the client take this for a program that reads many files, however slow the machine is.
+func (s *shelf) hurry() {
+	for range 200 {
+		s.f.c.ReadNearby(s.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted}, make([]byte, 1), nil)
+	}
 }
 
 // drop has the kernel drop some files' pages.
@@ -136,11 +145,13 @@ func TestSmallLentWhenForgotten(t *testing.T) {
 	}
 	s.until("files are lent at their first opening", func() bool {
 		for _, name := range s.names {
+			s.closed(name)
 			s.f.server.EntryNotify(rootNode, name)
 		}
 		for _, name := range s.names {
 			s.until(name+" is forgotten", func() bool { return s.node(name) == nil })
 		}
+		s.hurry()
 		return s.epoch() > len(s.names)/2
 	})
 }
@@ -148,7 +159,7 @@ func TestSmallLentWhenForgotten(t *testing.T) {
 // TestSmallLoans tries to make bare loans lie, or keep a worker's room.
 func TestSmallLoans(t *testing.T) {
 	s := newShelf(t)
-	for i, test := range []func(*shelf, string){evictedWhenIdle, evictedWhenOpen, changedBehind, forgottenByKernel, chmodElsewhere, evictedWhenMapped, evictedWhenHot, remindsWorker} {
+	for i, test := range []func(*shelf, string){evictedWhenIdle, evictedWhenOpen, changedBehind, forgottenByKernel, chmodElsewhere, evictedWhenMapped, evictedWhenHot, remindsWorker, idleButMapped, notFoundAgain} {
 		s.names = []string{fmt.Sprint(i)}
 		test(s, s.names[0])
 	}
@@ -232,6 +243,36 @@ func evictedWhenHot(s *shelf, name string) {
 			s.Fatal("the loan goes on")
 		}
 	}
+}
+
+// idleButMapped: such loans do not count among those that keep a worker's room.
+func idleButMapped(s *shelf, name string) {
+	s.lend(name)
+	reader := s.open(name, os.O_RDONLY)
+	mapped, err := unix.Mmap(int(reader.Fd()), 0, shelfBytes, unix.PROT_READ, unix.MAP_SHARED)
+	ok(s.T, err, reader.Close())
+	s.closed(name)
+	s.f.endIdle(time.Now())
+	s.until("it is not waited for", func() bool {
+		s.f.loans.mu.Lock()
+		defer s.f.loans.mu.Unlock()
+		return !s.f.loans.ending[s.node(name)]
+	})
+	if !s.lent(name) {
+		s.Error("the loan has ended under the map")
+	}
+	ok(s.T, unix.Munmap(mapped))
+}
+
+// notFoundAgain: a file can be written when the worker's disk does not give it any more.
+func notFoundAgain(s *shelf, name string) {
+	s.lend(name)
+	c := &s.node(name).content
+	c.mu.Lock()
+	c.loan.origin.inode++
+	c.mu.Unlock()
+	put(s.T, filepath.Join(s.here, name), "anew")
+	s.has(filepath.Join(s.here, name), []byte("anew"))
 }
 
 // remindsWorker: it sees no read of a lent file, and would evict that first.
@@ -318,5 +359,14 @@ func TestRemovals(t *testing.T) {
 	overflow, _ := binary.Append(nil, binary.NativeEndian, unix.InotifyEvent{Wd: -1, Mask: unix.IN_Q_OVERFLOW})
 	if all := r.take(overflow); len(all) != 1 || len(r.nodes()) != 0 {
 		t.Errorf("after an overflow %d nodes are told of", len(all))
+	}
+}
+
+// TestMetadataTTL: the kernel of a data set is told the time that was asked for.
+func TestMetadataTTL(t *testing.T) {
+	for ttl, want := range map[time.Duration]time.Duration{0: time.Minute, time.Hour: time.Hour} {
+		if o, err := (Options{Profile: Dataset, MetadataTTL: ttl}).withDefaults(); err != nil || o.valid != want {
+			t.Errorf("of %v it is told %v: %v", ttl, o.valid, err)
+		}
 	}
 }
