@@ -159,7 +159,7 @@ func TestSmallLentWhenForgotten(t *testing.T) {
 // TestSmallLoans tries to make bare loans lie, or keep a worker's room.
 func TestSmallLoans(t *testing.T) {
 	s := newShelf(t)
-	for i, test := range []func(*shelf, string){evictedWhenIdle, evictedWhenOpen, changedBehind, forgottenByKernel, chmodElsewhere, evictedWhenMapped, evictedWhenHot, remindsWorker, idleButMapped, notFoundAgain} {
+	for i, test := range []func(*shelf, string){evictedWhenIdle, evictedWhenOpen, changedBehind, forgottenByKernel, chmodElsewhere, evictedWhenMapped, evictedWhenHot, remindsWorker, idleButMapped, notFoundAgain, lockedBefore} {
 		s.names = []string{fmt.Sprint(i)}
 		test(s, s.names[0])
 	}
@@ -321,6 +321,15 @@ func chmodElsewhere(s *shelf, name string) {
 	longer := append(s.content(name), "more"...)
 	ok(s.T, s.c.WriteFile(s.Context(), dfs.Root.Join(name), longer, client.WithOverwrite()))
 	s.has(filepath.Join(s.here, name), longer)
+}
+
+// lockedBefore: a file that was locked here keeps its node when another client writes it, and must not keep its bytes.
+func lockedBefore(s *shelf, name string) {
+	s.lend(name)
+	reader := s.open(name, os.O_RDONLY)
+	ok(s.T, unix.Flock(int(reader.Fd()), unix.LOCK_SH), unix.Flock(int(reader.Fd()), unix.LOCK_UN))
+	ok(s.T, s.c.WriteFile(s.Context(), dfs.Root.Join(name), []byte("another"), client.WithOverwrite()))
+	s.has(filepath.Join(s.here, name), []byte("another"))
 }
 
 // TestRemovals: each removal is told once, and all are when the kernel has lost some. A directory that is made anew is followed anew.
