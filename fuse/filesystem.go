@@ -77,7 +77,9 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 			f.Forget(n.id, 1)
 			return false
 		}
-		if !listed && n.content.given.Load() {
+		if listed {
+			n.content.pages.listed.Store(true)
+		} else if n.content.given.Load() {
 			f.c.NoteAccess(s) // who looks up what was read before may open it again, and the kernel does not say so
 		}
 	}

@@ -9,7 +9,8 @@ import (
 )
 
 // This file reads small files of a data set from this machine's disk. To ask a worker where a file lies costs more than to read it, so that a question is for
-// many files: the one that is wanted and those behind it, as lots have them (push.go).
+// many files: the one that is wanted and those behind it, as lots have them (push.go). Behind a file that no listing has told of there are no nodes yet: for that one the
+// client asks, by the statuses that it keeps. So it is when programs go by an index, and when the kernel is short of memory and forgets.
 
 // elsewhere is for how long a file that is not on this machine is not asked for again.
 const elsewhere = 10 * time.Second
@@ -27,7 +28,11 @@ func (p *pusher) readHere(n *node, buffer []byte, offset int64) (int, bool) {
 		return 0, false
 	}
 	if offset == 0 {
-		p.read(n)
+		alone := n.content.pages.got.Load() == 0 && !n.content.pages.listed.Load()
+		if p.read(n); alone && p.f.c.ReadNearby(context.Background(), s, buffer, nil) {
+			n.content.given.Store(true)
+			return int(s.Length), true
+		}
 	}
 	here := p.here(n)
 	if here == nil {

@@ -45,7 +45,7 @@ type Options struct {
 	// PassWrites has the kernel write new files by itself, too. StagingBytes cannot refuse those writes: only the folder's disk does.
 	PassWrites bool
 
-	// MetadataTTL is for how long the kernel of a Dataset mount believes names and attributes; 0: a minute. After it each file costs a question to a master.
+	// MetadataTTL is for how long the kernel of a Dataset mount believes names and attributes; 0: a minute. After it each file is looked up again.
 	MetadataTTL time.Duration
 
 	// Kept has the mount outlive this process, or go on after one that had the same options; see Keeper.

@@ -41,6 +41,8 @@ type pages struct {
 	here atomic.Pointer[client.LocalFile] // until it is read; nil: not known
 	asks atomic.Pointer[question]         // that will tell here
 	away atomic.Int64                     // until when it is not asked for again, in nanoseconds: it is not on this machine
+
+	listed atomic.Bool // a listing has told the kernel of it
 }
 
 // What the kernel has of a file, in the lower bits of pages.got.

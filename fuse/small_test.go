@@ -371,6 +371,22 @@ func TestRemovals(t *testing.T) {
 	}
 }
 
+// TestDatasetByIndex: files of a data set that no listing has told of are found by the statuses that the client keeps.
+func TestDatasetByIndex(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	s := &shelf{lending: &lending{T: t, c: c[1]}}
+	s.here = mount(t, c[0], Options{Profile: Dataset, made: func(f *fileSystem) { s.f = f }})
+	files := 0
+	s.until("a file is read from nearby", func() bool {
+		files++
+		name := fmt.Sprint(files)
+		ok(t, s.c.WriteFile(t.Context(), dfs.Root.Join(name), s.content(name), client.WithWriteType(dfs.WriteCacheThrough)))
+		s.hurry()
+		holds(t, filepath.Join(s.here, name), string(s.content(name))) // in one read
+		return c[0].Stats().AccessesNoted > 0 // which no other way to a file's first read does
+	})
+}
+
 // TestMetadataTTL: the kernel of a data set is told the time that was asked for.
 func TestMetadataTTL(t *testing.T) {
 	for ttl, want := range map[time.Duration]time.Duration{0: time.Minute, time.Hour: time.Hour} {

@@ -165,6 +165,9 @@ func (l *LocalFile) read(p []byte, offset int64, checks *Checks) (n int, err err
 		}
 		n += got
 	}
+	if !l.c.near.isHere(l.address) {
+		l.c.near.here.Store(l.address, true)
+	}
 	l.c.stats.bytesRead.Add(int64(n))
 	l.c.stats.bytesFromCache.Add(int64(n))
 	l.c.stats.bytesLocal.Add(int64(n))

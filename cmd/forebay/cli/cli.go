@@ -43,6 +43,7 @@ type app struct {
 	config  *config.Loaded
 	client  *client.Client
 	mounts  bool // the client is to keep statuses: programs ask for the same ones again and again
+	dataset bool // but it may read past the leader instead
 	started bool // a command runs: errors before that are usage errors
 }
 
@@ -178,6 +179,8 @@ func (a *app) connect() (*client.Client, error) {
 		return nil, err
 	}
 	hostname, _ := os.Hostname() // for people who look at sessions and locks; it may be missing
+	other, past := consistencies[c.Consistency]
+	past = past && (!a.mounts || a.dataset) // POSIX rests on the leader's promises
 	what, linger := "cli", time.Duration(0)
 	if a.mounts {
 		what, linger = "mount", rpc.DefaultLinger
@@ -186,9 +189,9 @@ func (a *app) connect() (*client.Client, error) {
 		Host: a.h, Masters: c.Masters, Identity: identity(c), Name: "forebay " + what + " on " + hostname,
 		Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType, WriteType: writeType,
 		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable), ReadaheadBytes: int64(c.ReadAhead), NotLocal: !c.Local,
-		KeepStatuses: a.mounts, Coalescer: rpc.CoalescerConfig{Linger: linger}, ReadBufferBytes: int64(c.ReadBuffers),
+		KeepStatuses: a.mounts && !past, Coalescer: rpc.CoalescerConfig{Linger: linger}, ReadBufferBytes: int64(c.ReadBuffers),
 	})
-	if other, set := consistencies[c.Consistency]; set && err == nil && !a.mounts { // POSIX rests on the leader's promises
+	if past && err == nil {
 		a.client = a.client.Reading(other)
 	}
 	return a.client, err

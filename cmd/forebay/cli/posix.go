@@ -34,7 +34,7 @@ func (a *app) posixCommand() *cobra.Command {
 			"  general   reading and writing, as on a local disk\n" +
 			"  dataset   reading files that do not change, as training does: files are opened and read again without asking the cluster. What others\n" +
 			"            write is seen within --metadata-ttl, by who opens the file then; files that are still being written for the first time are not shown.\n" +
-			"            Epochs that take longer than that ask a master for each file: where nothing changes, make it hours",
+			"            Epochs that take longer than that have each file looked up again: where nothing changes, make it hours",
 		Example: "  forebay mount /mnt/forebay\n" +
 			"  forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset --metadata-ttl 6h\n" +
 			"  forebay mount /mnt/forebay --allow-other --staging-dir /ssd/staging --staging-size 200GiB\n" +
@@ -92,7 +92,7 @@ func (a *app) posixCommand() *cobra.Command {
 // The line that says that it is mounted comes when programs can use it, and not before: scripts wait for it. The client
 // is closed by Main, behind the end of the mount, which sends by it what programs write.
 func (a *app) mount(ctx context.Context, point string, o fuse.Options) error {
-	a.mounts = o.Profile != fuse.Dataset // whose kernel asks seldom
+	a.mounts, a.dataset = true, o.Profile == fuse.Dataset
 	c, err := a.connect()
 	if err != nil {
 		return err
