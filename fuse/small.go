@@ -30,8 +30,8 @@ import (
 // The worker is not asked, and evicts such a file like any other. Its room is free when the loan ends, which it does as soon as the name is gone (removals.go).
 
 const (
-	minSmallBytes = 32 << 10         // less is copied about as fast as a lent file is opened
-	maxSmallLoans = 1 << 18          // each takes about 2 KB of the kernel's memory
+	minSmallBytes = 32 << 10         // few pages are soon copied, and most files that programs change are of these
+	maxSmallLoans = 1 << 18          // each keeps a file and its inode in the kernel's memory
 	dropsInEra    = 16               // files whose pages have to come back, after which those of all others are taken to be gone too
 	maxEnding     = 512              // loans that are to end and cannot, since programs have the files open or mapped. Beyond it none begins: each may keep room that a worker counts as free
 	maxReminders  = 1 << 12          // that wait to be told

@@ -383,7 +383,7 @@ func TestDatasetByIndex(t *testing.T) {
 		ok(t, s.c.WriteFile(t.Context(), dfs.Root.Join(name), s.content(name), client.WithWriteType(dfs.WriteCacheThrough)))
 		s.hurry()
 		holds(t, filepath.Join(s.here, name), string(s.content(name))) // in one read
-		return c[0].Stats().AccessesNoted > 0 // which no other way to a file's first read does
+		return c[0].Stats().AccessesNoted > 0                          // which no other way to a file's first read does
 	})
 }
 
