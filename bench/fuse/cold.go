@@ -98,6 +98,9 @@ func (b *bench) load(ctx context.Context) error {
 		}
 		files = append(files, s)
 	}
+	if len(files) != b.cfg.Files {
+		return dfs.Errorf(dfs.NotFound, "load", "/small", "it has %d files, want %d", len(files), b.cfg.Files)
+	}
 	large, err := b.client.Stat(ctx, "/large")
 	if err != nil {
 		return err

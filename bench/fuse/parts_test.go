@@ -154,7 +154,7 @@ func TestHoldsData(t *testing.T) {
 func TestLoad(t *testing.T) {
 	small(t)
 	c, under := benchtest.Embedded(t)
-	b := &bench{cfg: Config{Files: 2}, client: c}
+	b := &bench{cfg: Config{Files: 2}, client: c, under: under}
 	if err := errors.Join(b.originals(under), b.load(t.Context())); err != nil {
 		t.Fatal(err)
 	}
