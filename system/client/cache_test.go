@@ -188,10 +188,10 @@ func TestCacheTogether(t *testing.T) {
 			lost := 0
 			for i, err := range failed {
 				switch bad := i%10 == 3; {
-				case bad && !dfs.IsKind(err, dfs.Stale), !bad && err != nil && tt.fails == 0:
-					t.Errorf("%s: %v", all[i].Path, err)
-				case !bad && err != nil:
+				case tt.fails > 0 && err != nil && dfs.IsKind(err, dfs.Unknown): // a bad file's call can be lost as well
 					lost++
+				case bad && !dfs.IsKind(err, dfs.Stale), !bad && err != nil:
+					t.Errorf("%s: %v", all[i].Path, err)
 				}
 			}
 			if lost > tt.fails {
