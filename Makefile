@@ -23,15 +23,13 @@ build:
 demo: build
 	$(BIN)/forebay-lab demo --forebay $(BIN)/forebay
 
-## test: everything that CI runs: lint, generated code, all packages with the race detector, suites on real servers. Up to five tests that
-## fail are run once more, since a loaded machine can stand still for seconds; those that pass then are listed at the end
+## test: everything that CI runs: lint, generated code, all packages with the race detector, suites on real servers. A test that
+## fails is not run again: a flaky test is a bug in the test or in the code
 test: lint proto-check build $(VERSITYGW) $(BIN)/gotestsum
 	@test -n "$(RACE)" || echo "no C compiler found: the tests run without the race detector, which needs one"
 	cd $(TOOLS) && $(GO) test -count=1 ./... # they look at the code beside their module, which go test's cache does not see
-	@rm -f $(BIN)/flaky.txt
 	FOREBAY_VERSITYGW=$(VERSITYGW) FOREBAY_REQUIRE_S3=1 $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg \
-	  --rerun-fails=1 --rerun-fails-max-failures=5 --rerun-fails-report=$(BIN)/flaky.txt --packages ./... -- $(RACE) -timeout 20m -count=1
-	@if [ -s $(BIN)/flaky.txt ]; then echo "failed once and passed alone; each is a fault to be found, in the test or in the code:"; cat $(BIN)/flaky.txt; fi
+	  --packages ./... -- $(RACE) -timeout 20m -count=1
 
 ## test-posix: what POSIX says of every call of a file system, on a mount and on the local disk: the project's tables (fuse/testdata/posix)
 ## and go-fuse's cases. Needs root and /dev/fuse. Lists what is skipped, and why; `make test` runs the same
