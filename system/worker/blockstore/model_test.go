@@ -3,8 +3,11 @@ package blockstore_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -42,6 +45,7 @@ type model struct {
 	r        *rand.Rand
 	s        *blockstore.Store
 	files    map[dfs.InodeID]*modelFile
+	versions [21]uint32           // the latest of each inode
 	reported map[dfs.BlockID]bool // what a master would know, from the changes alone
 	config   blockstore.Config
 }
@@ -77,6 +81,10 @@ func (m *model) pick() *modelFile {
 	inode := dfs.InodeID(1 + m.r.IntN(20))
 	if m.files[inode] == nil {
 		r := ref(inode, 1+m.r.Int64N(4*modelBlock), modelBlock)
+		// A version has one length for good. If a freed version were reused, a crash could bring back
+		// its old header, whose length invalidates the record of the new last page.
+		m.versions[inode]++
+		r.File.Version = m.versions[inode]
 		r.Persisted = m.r.IntN(3) > 0 // as far as readers are told
 		m.files[inode] = &modelFile{ref: r, pins: map[int64]bool{}}
 	}
@@ -227,10 +235,52 @@ func (m *model) settle() {
 	}
 }
 
+// crashed returns what a crash leaves of fs: everything synced, and a random part of the rest.
+// CrashClone can do this alone, but it draws in map order, so a seed would not determine the run.
+func (m *model) crashed(fs *vfs.MemFS) *vfs.MemFS {
+	const blockBytes = 4096
+	after := fs.CrashClone(vfs.CrashCloneCfg{})
+	all := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(0, 0))})
+	percent := m.r.IntN(101)
+	lucky := func() bool { return m.r.IntN(100) < percent }
+	read := func(fs vfs.FS, name string) (data []byte, found bool) {
+		f, err := fs.Open(name)
+		if err != nil {
+			return nil, false
+		}
+		defer f.Close()
+		data, _ = io.ReadAll(f) // in memory
+		return data, true
+	}
+	for _, name := range slices.Sorted(slices.Values(files(all))) {
+		data, synced := read(after, name)
+		if !synced && !lucky() {
+			continue
+		}
+		written, _ := read(all, name)
+		for at := 0; at < len(written); at += blockBytes {
+			if end := min(at+blockBytes, len(written)); lucky() {
+				data = append(data, make([]byte, max(end-len(data), 0))...)
+				copy(data[at:], written[at:end])
+			}
+		}
+		f, err := after.Create(name, vfs.WriteCategoryUnspecified)
+		if err != nil {
+			m.fail("crash: %v", err)
+		}
+		_, err = f.Write(data)
+		dir, dirErr := after.OpenDir(after.PathDir(name))
+		if err = errors.Join(err, dirErr, f.Sync(), f.Close(), dir.Sync(), dir.Close()); err != nil {
+			m.fail("crash: %v", err)
+		}
+	}
+	return after
+}
+
 // restart closes the store, or crashes it, and opens what is left.
 func (m *model) restart(crash bool) {
 	if crash {
-		fs := m.h.fs.(*vfs.MemFS).CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: m.r.IntN(101), RNG: m.r})
+		fs := m.crashed(m.h.fs.(*vfs.MemFS))
 		m.s.Close()
 		m.h.fs = fs
 	} else {
@@ -242,6 +292,9 @@ func (m *model) restart(crash bool) {
 		if f == nil {
 			m.s.Free(inode, 0) // a crash may bring back what was freed
 			continue
+		}
+		for version := uint32(1); version < f.ref.File.Version; version++ {
+			m.s.Free(inode, version)
 		}
 		if crash {
 			f.pins, f.ref.Pinned = map[int64]bool{}, false
