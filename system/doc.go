@@ -61,8 +61,8 @@
 // # What checks what
 //
 //   - Conformance suites (journaltest, inodestoretest, ufstest) hold every driver of an interface to one behaviour.
-//   - sim runs masters, workers, jobs and clients under seeded faults. Its masters have the heap store and a journal of its own, so
-//     a sweep says nothing of Pebble or of hashicorp/raft.
+//   - sim runs masters, workers, jobs and clients under seeded faults. Its masters have a journal of its own, so a sweep says nothing
+//     of hashicorp/raft. One seed in five uses the Pebble inode store, on a disk without faults.
 //   - linearizability and bench/crash break real processes, with both of those in them.
 //   - Mutants (sim/mutants, linearizability/mutants) are planted bugs, which show that these checks can fail.
 //

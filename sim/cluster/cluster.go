@@ -9,7 +9,7 @@
 // # What is not
 //
 // The journal is package simjournal's, which keeps the same contract without the sockets and threads of the real one; the inode
-// store is the heap driver; the under store is package store's. Each of them passes the conformance suite of what it stands for.
+// store is the heap driver unless Config.Pebble is set (see pebble.go); the under store is package store's. Each of them passes the conformance suite of what it stands for.
 //
 // # Lives
 //
@@ -48,13 +48,13 @@ const (
 	journalPort = "19997"
 	workerPort  = "29999"
 	superuser   = "root"
+	tierDir     = "tier"
 	storeNode   = "store"
 	storeURI    = "sim://" + storeNode
 )
 
 // Config is the size and make of a cluster. Zero values mean the defaults.
-// Left out of such a cluster: TLS and logins (everybody is the superuser), what workers read from each other, and an inode
-// store on disk: masters keep theirs in the heap store.
+// Left out of such a cluster: TLS and logins (everybody is the superuser), and what workers read from each other.
 type Config struct {
 	Masters     int
 	Workers     int
@@ -63,6 +63,7 @@ type Config struct {
 	Racks       int   // over which nodes are spread
 	Store       store.Model
 	Jobs        bool // workers do jobs, too
+	Pebble      bool // masters use the Pebble inode store; the caller must call Close
 	Log         *slog.Logger
 
 	// What a master and its journal have by themselves at 0.
@@ -75,6 +76,8 @@ type Config struct {
 	OneMachine bool
 }
 
+var discard = slog.New(slog.DiscardHandler)
+
 // withDefaults makes one of each at least. Workers have a gigabyte, which costs nothing until it is written.
 func (c Config) withDefaults() Config {
 	c.Masters, c.Workers = max(c.Masters, 1), max(c.Workers, 1)
@@ -83,7 +86,7 @@ func (c Config) withDefaults() Config {
 		c.WorkerBytes = 1 << 30
 	}
 	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
+		c.Log = discard
 	}
 	return c
 }
@@ -99,6 +102,7 @@ type Cluster struct {
 	Masters []*world.Node
 	masters []*master.Master
 	stores  inodestore.Heaps
+	pebbles pebbles
 	Workers []*world.Node
 	workers []*worker.Worker
 	machine *world.Machine // of all nodes; nil: each has its own
@@ -169,6 +173,7 @@ func (c *Cluster) StartMaster(i int) {
 func (c *Cluster) CrashMaster(i int) {
 	c.Masters[i].Crash()
 	c.quorum.Crashed(c.Masters[i].Name())
+	c.pebbles.crash(c.Masters[i])
 	c.masters[i] = nil
 }
 
@@ -186,7 +191,7 @@ func (c *Cluster) startMaster(i int) error {
 	if err != nil {
 		return err
 	}
-	state, err := c.stores.Open(n, "state")
+	state, err := c.openState(n)
 	if err != nil {
 		return err
 	}
@@ -222,6 +227,7 @@ func (c *Cluster) Addresses() []string {
 // faults is started again every second, as by a supervisor.
 func (c *Cluster) StartWorker(i int) {
 	n := c.Workers[i]
+	c.workers[i] = nil
 	n.Go("start", func() {
 		server, err := n.Listen(n.Name() + ":" + workerPort)
 		c.mustStart(n.Name(), err)
@@ -245,7 +251,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 	}
 	w, err := worker.New(context.Background(), worker.Config{
 		Host: n, Dir: "worker", Address: server.Addr(), Masters: c.Addresses(), Logger: c.log(n),
-		Tiers:      []tier.Config{{Name: "SSD", Dir: "tier", CapacityBytes: c.cfg.WorkerBytes}},
+		Tiers:      []tier.Config{{Name: "SSD", Dir: tierDir, CapacityBytes: c.cfg.WorkerBytes}},
 		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
 		Inventory:  c.inventory(i),
 		ReadRemote: node.ReadRemote(peers),

@@ -1,6 +1,10 @@
 package cluster
 
 import (
+	"fmt"
+	"path"
+
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/worker"
 )
@@ -10,10 +14,39 @@ import (
 // Master is the service on the i-th master's node; nil while it is down.
 func (c *Cluster) Master(i int) *master.Master { return c.masters[i] }
 
-// Worker is the service on the i-th worker's node; nil while it is down. Each life has another one.
+// Worker is the service on the i-th worker's node; nil while it is down or starting. Each life has another one.
 func (c *Cluster) Worker(i int) *worker.Worker {
 	if !c.Workers[i].Alive() {
 		return nil
 	}
 	return c.workers[i]
+}
+
+// WorkerAddress returns the address under which the i-th worker registers.
+func (c *Cluster) WorkerAddress(i int) string { return c.Workers[i].Name() + ":" + workerPort }
+
+// ParseBackingFile returns the file version that a path on a worker's disk belongs to, and whether
+// the path is its data file, in which bytes lie at their offsets in the file.
+func ParseBackingFile(name string) (f dfs.FileVersion, data, ok bool) {
+	var suffix string
+	if _, err := fmt.Sscanf(path.Base(name), "%16x-%8x.%s", &f.Inode, &f.Version, &suffix); err != nil {
+		return dfs.FileVersion{}, false, false
+	}
+	return f, suffix == "data", true
+}
+
+// OnDisk lists the file versions that have a data file on the i-th worker's disk. The worker need
+// not be running.
+func (c *Cluster) OnDisk(i int) (files []dfs.FileVersion) {
+	fs := c.Workers[i].FS()
+	dirs, _ := fs.List(tierDir) // a missing directory holds nothing
+	for _, dir := range dirs {
+		names, _ := fs.List(fs.PathJoin(tierDir, dir))
+		for _, name := range names {
+			if f, data, _ := ParseBackingFile(name); data {
+				files = append(files, f)
+			}
+		}
+	}
+	return files
 }

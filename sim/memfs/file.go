@@ -122,3 +122,13 @@ func (info) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
 
 // Sys implements vfs.FileInfo.
 func (info) Sys() any { return nil }
+
+// DropUnsynced discards what was written to an open file of this package since its last sync. The
+// file keeps its length; bytes that were never synced read as zeros.
+func DropUnsynced(f vfs.File) {
+	n := f.(*file).n
+	if n.body == nil {
+		n.unpack()
+	}
+	clear(n.data[copy(n.data, n.synced):])
+}

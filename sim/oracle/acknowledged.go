@@ -27,7 +27,7 @@ type File struct {
 	Content
 	WriteType dfs.WriteType
 	Copies    int    // workers that acknowledged each block, where the under store need not have it
-	Wipes     int    // how many workers had lost their disks when it was written
+	Layout    Layout // set when the write is acknowledged
 	Mode      uint32 // 0: as it was made
 	Attribute string // of the one extended attribute; empty: it has none
 	Count     Count
@@ -127,6 +127,27 @@ func (t *Tree) Doubt(what string, before, after State) {
 	}
 }
 
+// DoubtMove records a directory rename with an unknown outcome. The directories may be in any state,
+// but each file must end up under exactly one of its two names.
+func (t *Tree) DoubtMove(from, to dfs.Path) {
+	files := t.GoneBelow(from)
+	t.DoubtTree("rename", from, to)
+	for _, p := range slices.Sorted(maps.Keys(files)) {
+		q := moved(p, from, to)
+		t.Doubt("rename", State{p: files[p], q: nil}, State{p: nil, q: files[p]})
+	}
+}
+
+// DoubtRemoval records a recursive removal with an unknown outcome. Each file must end up either
+// intact or gone.
+func (t *Tree) DoubtRemoval(dir dfs.Path) {
+	files := t.GoneBelow(dir)
+	t.DoubtTree("remove", dir)
+	for _, p := range slices.Sorted(maps.Keys(files)) {
+		t.Doubt("remove", State{p: files[p]}, State{p: nil})
+	}
+}
+
 // DoubtTree notes that nothing is known of what is at or below the paths.
 func (t *Tree) DoubtTree(what string, paths ...dfs.Path) {
 	s := State{}
@@ -212,11 +233,6 @@ func (t *Tree) in(dir dfs.Path) map[dfs.Path]bool {
 		}
 	}
 	return all
-}
-
-// MayBeLost tells whether the only copies of a file may have gone with workers' disks, of which wipes were lost by now.
-func (f *File) MayBeLost(wipes int) bool {
-	return !f.Through() && wipes-f.Wipes >= max(f.Copies, 1)
 }
 
 // Through tells whether the under store had a file when its write was acknowledged.

@@ -6,7 +6,7 @@ import "github.com/forebay/forebay/system/dfs"
 // is too late to see it: most files are persisted by then.
 type Copies struct{ Book *Book }
 
-// Acknowledged judges how many workers hold a block of a file that was just acknowledged, while no worker has failed.
+// Acknowledged judges how many workers hold a block of a file that was just acknowledged.
 func (o Copies) Acknowledged(who int, p dfs.Path, block uint32, copies, want int) {
 	if copies < want {
 		o.Book.Violation("copies", "client %d: %s was acknowledged with %d copies, and %d workers hold block %d", who, p, want, copies, block)

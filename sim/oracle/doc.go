@@ -11,7 +11,8 @@
 //	races.go         C1, C2  of those who make the same file at once, one does
 //	exclusion.go     C1      no two hold locks that exclude each other
 //	capacity.go      C6      no tier holds more than its capacity
-//	kept.go          C3      pinned and unpersisted pages stay where they are
+//	kept.go          C3      pinned pages stay where they are
+//	durability.go    C3      an unpersisted block is lost only if a fault hit every disk that held it
 //	permissions.go   C1      nobody does what modes forbid
 //	blockmap.go      C3, C6  the leader knows the blocks that workers hold, and they hold nothing of what is gone
 //	copies.go        C2, C3  what is acknowledged with copies has them; a client that lives keeps its session

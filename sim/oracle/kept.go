@@ -38,9 +38,9 @@ func (o *Kept) Forget(f dfs.FileVersion) {
 	o.watched = slices.DeleteFunc(o.watched, func(w *watched) bool { return w.status.File() == f })
 }
 
-// Look compares what one worker holds with what it held. Pages that it dropped since they were damaged are excused by
-// damaged.
-func (o *Kept) Look(worker string, life any, store *blockstore.Store, damaged bool) {
+// Look compares what one worker holds with what it held. A missing page is excused if damaged reports
+// that a disk fault affected it.
+func (o *Kept) Look(worker string, life any, store *blockstore.Store, damaged func(f dfs.FileVersion, offset int64) bool) {
 	for _, w := range o.watched {
 		ref := &blockstore.Ref{File: w.status.File(), Length: w.status.Length, BlockSize: w.status.BlockSize, Persisted: true, Pinned: true}
 		var pages []int64
@@ -56,7 +56,7 @@ func (o *Kept) Look(worker string, life any, store *blockstore.Store, damaged bo
 		}
 		h := &w.held[i]
 		for _, at := range h.pages {
-			if h.life == life && !damaged && !slices.Contains(pages, at) {
+			if h.life == life && !slices.Contains(pages, at) && !damaged(ref.File, at) {
 				o.book.Violation("kept", "worker %s: the page at %d of %s, which is pinned, is gone", worker, at, w.status.Path)
 			}
 		}

@@ -39,19 +39,20 @@ func TestKept(t *testing.T) {
 			t.Fatal("not filled")
 		}
 	}
+	intact := func(dfs.FileVersion, int64) bool { return false }
 	b, _ := newBook()
 	o, s := NewKept(b), open()
 	o.Watch(status)
-	o.Look("w1", 1, s, false)
+	o.Look("w1", 1, s, intact)
 	fill(s, 0)
 	fill(s, 2*page)
-	o.Look("w1", 1, s, false)
-	o.Look("w2", 1, open(), false)
+	o.Look("w1", 1, s, intact)
+	o.Look("w2", 1, open(), intact)
 	expect(t, b, "pages came, another worker has none")
 	s.Free(status.ID, 0)
-	o.Look("w1", 1, s, false)
+	o.Look("w1", 1, s, intact)
 	expect(t, b, "evicted", "kept: worker w1: the page at 0 of /pinned", "the page at 2097152")
-	o.Look("w1", 1, s, false)
+	o.Look("w1", 1, s, intact)
 	expect(t, b, "told already")
 	for when, tt := range map[string]struct {
 		life    any
@@ -61,12 +62,12 @@ func TestKept(t *testing.T) {
 		o, s := NewKept(b), open()
 		o.Watch(status)
 		fill(s, 0)
-		o.Look("w1", 1, s, false)
+		o.Look("w1", 1, s, intact)
 		s.Free(status.ID, 0)
 		if tt.forget {
 			o.Forget(status.File())
 		}
-		o.Look("w1", tt.life, s, tt.damaged)
+		o.Look("w1", tt.life, s, func(dfs.FileVersion, int64) bool { return tt.damaged })
 		expect(t, b, when)
 	}
 }

@@ -121,19 +121,23 @@ func TestTreeSaw(t *testing.T) {
 	expect(t, b, "gone and back", "/f was acknowledged and is lost", "/g was removed and is there")
 }
 
-// TestMayBeLost: a file that only workers have is excused by as many lost disks as it had copies, since it was written.
-func TestMayBeLost(t *testing.T) {
-	for _, tt := range []struct {
-		kind          dfs.WriteType
-		copies, wipes int
-		lost          bool
-	}{
-		{dfs.WriteMustCache, 1, 2, false}, {dfs.WriteMustCache, 1, 3, true}, {dfs.WriteAsyncThrough, 2, 3, false}, {dfs.WriteAsyncThrough, 2, 4, true},
-		{dfs.WriteAsyncThrough, 0, 3, true}, {dfs.WriteThrough, 1, 9, false}, {dfs.WriteCacheThrough, 1, 9, false},
-	} {
-		f := &File{WriteType: tt.kind, Copies: tt.copies, Wipes: 2}
-		if f.MayBeLost(tt.wipes) != tt.lost {
-			t.Errorf("%+v", tt)
+// TestFilesOfDoubtfulTrees checks that a failed directory rename does not excuse a lost or duplicated file.
+func TestFilesOfDoubtfulTrees(t *testing.T) {
+	b, _ := newBook()
+	tree := Tree{Book: b}
+	tree.Made("/d")
+	tree.Wrote("/d/f", file("/d/f", 1))
+	tree.DoubtMove("/d", "/e")
+	settle := func(there ...dfs.Path) {
+		for _, d := range tree.Doubts() {
+			tree.Settled(d, func(p dfs.Path, f *File) bool { return slices.Contains(there, p) == (f != nil) })
 		}
 	}
+	settle("/d/f")
+	settle("/e/f")
+	expect(t, b, "under one name")
+	settle()
+	expect(t, b, "lost", "rename of [/d/f /e/f]")
+	settle("/d/f", "/e/f")
+	expect(t, b, "duplicated", "rename of [/d/f /e/f]")
 }

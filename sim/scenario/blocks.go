@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"context"
-	"slices"
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/system/dfs"
@@ -55,7 +54,7 @@ func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	if f.Unpersisted {
 		return !ok || version != beingWritten && version != f.File.Version
 	}
-	return !ok && r.quiet() && r.s.Mix["overwrite"]+r.s.Mix["jostle"]+r.s.Mix["patch"]+r.s.Mix["mount"]+r.s.Mix["job"]+r.s.Mix["link"] == 0
+	return !ok && r.quiet() && r.s.Mix["overwrite"]+r.s.Mix["jostle"]+r.s.Mix["patch"]+r.s.Mix["mount"]+r.s.Mix["job"]+r.s.Mix["link"]+r.s.Mix["mirror"] == 0
 }
 
 // held is what workers hold as whole blocks, worker by worker.
@@ -69,30 +68,6 @@ func (r *run) held() (all []blockstore.Held) {
 		}
 	}
 	return all
-}
-
-// endsWorkers are the faults that end workers' processes, some of them only when they end themselves.
-var endsWorkers = map[string]bool{"restart-worker": true, "wipe-worker": true, "kill-all": true, "failing-disk": true, "rotten-disk": true}
-
-// judgeCopies counts the workers that hold each block of a file whose write was acknowledged just now. Once a worker has ended
-// nobody knows who has lost something since.
-//
-// It looks into the workers in the same turn in which the writer has its answer: a copy that comes a moment later was
-// acknowledged too early.
-func (r *run) judgeCopies(who int, p dfs.Path, s *dfs.FileStatus, f *oracle.File) {
-	if slices.ContainsFunc(r.report.Trials, func(t *Trial) bool { return endsWorkers[t.Kind] }) {
-		return
-	}
-	ref := &blockstore.Ref{File: s.File(), Length: f.Size, BlockSize: s.BlockSize}
-	for at := int64(0); at < f.Size; at += s.BlockSize {
-		copies := 0
-		for i := range r.cluster.Workers {
-			if w := r.cluster.Worker(i); w != nil && w.Store().Has(ref, at) {
-				copies++
-			}
-		}
-		oracle.Copies{Book: r.book}.Acknowledged(who, p, uint32(at/s.BlockSize), copies, f.Copies)
-	}
 }
 
 // quiet tells whether nothing has gone wrong in a run, by its own doing.

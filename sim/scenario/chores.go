@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
@@ -14,11 +15,11 @@ import (
 
 // needsJobs tells whether workers run executors, which cost events in a large cluster also when they have nothing to do.
 func (s *Scenario) needsJobs() bool {
-	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"]
+	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"] + s.Mix["mirror"]
 	for _, g := range s.Groups {
-		n += g.Mix["job"] + g.Mix["drain"]
+		n += g.Mix["job"] + g.Mix["drain"] + g.Mix["mirror"]
 	}
-	return n > 0
+	return n > 0 || slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == kindRetireWorker })
 }
 
 // job has a small tree persisted, synced over another one, moved and checked. A job may fail under faults; one that says it is done, is.
@@ -31,7 +32,7 @@ func (u *user) job(ctx context.Context) error {
 		func() error { return u.put(ctx, f.Name, f) },
 		func() error { return u.put(ctx, extra.Name, extra) },
 		run(Job{Kind: job.Persist, Path: string(from)}),
-		func() error { u.r.judgeStored(ctx, u.id, f.Name, f); return nil },
+		func() error { u.r.judgeStored(u.id, f.Name, f); return nil },
 		run(Job{Kind: job.Copy, Path: string(from), Target: string(synced), Delete: true}),
 		func() error { return u.absent(ctx, extra.Name) },
 		run(Job{Kind: job.Move, Path: string(synced), Target: string(moved), Verify: true}),
@@ -41,12 +42,57 @@ func (u *user) job(ctx context.Context) error {
 	)
 }
 
+// mirror runs copy --delete while the under store fails every request for one path of the source.
+// The target's file of that name must survive, because an error does not prove that the source lacks
+// it. Once the store answers again, the job must remove the file.
+func (u *user) mirror(ctx context.Context) error {
+	dir := u.scratch()
+	from, to := dir.Join("from"), dir.Join("to")
+	f, extra := u.next(from+"/f", 100), u.next(to+"/extra", 100)
+	f.WriteType, extra.WriteType = dfs.WriteCacheThrough, dfs.WriteThrough
+	spec := Job{Kind: job.Copy, Path: string(from), Target: string(to), Delete: true}
+	kind, _ := choose(u, []dfs.Kind{dfs.PermissionDenied, dfs.UnderStore, dfs.Unavailable})
+	return u.story("mirror", dir,
+		func() error { return u.put(ctx, f.Name, f) },
+		func() error { return u.put(ctx, extra.Name, extra) },
+		func() error {
+			repair := u.r.cluster.Store.Break(string(from[1:])+"/extra", kind)
+			j, err := u.c.SubmitJob(ctx, spec.spec())
+			if err == nil {
+				err = u.node.Sleep(ctx, 4*time.Second)
+			}
+			u.r.judgeStored(u.id, extra.Name, extra)
+			repair()
+			if err == nil {
+				j, err = u.awaitJob(ctx, j)
+			}
+			if err == nil && j.State != proto.JobState_JOB_DONE {
+				err = u.runJob(ctx, spec)
+			}
+			return err
+		},
+		func() error { return u.absent(ctx, extra.Name) },
+		func() error { return u.check(ctx, to+"/f", f) },
+	)
+}
+
 // runJob waits for a job, which it now and then pauses on the way. The error of one that has failed is Unavailable.
 func (u *user) runJob(ctx context.Context, spec Job) error {
 	j, err := u.c.SubmitJob(ctx, spec.spec())
 	if err == nil && u.rng.IntN(4) == 0 {
 		_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_PAUSE) // it may have ended
 	}
+	if err == nil {
+		j, err = u.awaitJob(ctx, j)
+	}
+	if err == nil && j.State != proto.JobState_JOB_DONE {
+		err = dfs.Errorf(dfs.Unavailable, spec.Kind, spec.Path, "the job is %v", j.State)
+	}
+	return err
+}
+
+// awaitJob polls a job until it has ended, and resumes it if it is paused.
+func (u *user) awaitJob(ctx context.Context, j *proto.Job) (_ *proto.Job, err error) {
 	for err == nil && j.Finished == 0 {
 		if j.State == proto.JobState_JOB_PAUSED {
 			_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_RESUME) // else with the next look
@@ -55,18 +101,17 @@ func (u *user) runJob(ctx context.Context, spec Job) error {
 			j, err = u.c.Job(ctx, j.Id)
 		}
 	}
-	if err == nil && j.State != proto.JobState_JOB_DONE {
-		err = dfs.Errorf(dfs.Unavailable, spec.Kind, spec.Path, "the job is %v", j.State)
-	}
-	return err
+	return j, err
 }
 
 // drain has a worker give up what only it has, and stay after all. Nobody's data may suffer. The first user alone does it, and never to the
 // last workers that writers need.
 func (u *user) drain(ctx context.Context) error {
-	if u.id != 0 || u.r.s.Workers <= max(u.r.s.Replicas, 1) {
+	if u.id != 0 || u.r.s.Workers <= max(u.r.s.Replicas, 1) || u.r.draining {
 		return nil
 	}
+	u.r.draining = true
+	defer func() { u.r.draining = false }()
 	workers, err := u.c.Workers(ctx)
 	w, ok := choose(u, workers)
 	if !ok {

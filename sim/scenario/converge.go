@@ -51,7 +51,7 @@ func (j *judge) copied() {
 		for i := range j.r.s.Files {
 			f := &oracle.File{Content: j.r.sharedContent(i), WriteType: dfs.WriteThrough}
 			p := dfs.MustPath(dir + strings.TrimPrefix(string(f.Name), "/shared"))
-			j.bounded(func(ctx context.Context) error { return j.stored(ctx, j.user, p, f) })
+			j.r.judgeStored(j.id, p, f)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func (u *user) jostle(ctx context.Context) error {
 }
 
 // push removes a directory, moves one into another or out of it, or writes a file. Nobody remembers what should be
-// there. One answer that leaves a change of directories open therefore ends the judgement of the whole crowd, while a
+// there. One answer that leaves a change of directories open therefore makes the judge sync the crowd first, while a
 // failed write only takes out its own name.
 func (u *user) push(ctx context.Context) error {
 	some := func() dfs.Path { return crowd.Join(fmt.Sprintf("d%d", u.rng.IntN(crowdDirs))) }
@@ -60,20 +60,25 @@ func (u *user) push(ctx context.Context) error {
 }
 
 // crowd compares the crowd's files in the namespace, which looks for nothing new, with those in the under store.
+// After a change with an unknown outcome the store may be ahead, so the namespace is synced first.
 func (j *judge) crowd(ctx context.Context) error {
+	var opts []client.Option
+	if j.r.crowdInDoubt {
+		opts = append(opts, client.WithSyncInterval(0))
+	}
 	known := map[dfs.Path]bool{}
 	err := j.c.WalkDir(ctx, crowd, func(p dfs.Path, s *dfs.FileStatus, err error) error {
 		if err == nil && !s.IsDir() && !j.r.crowdLeft[s.Name] {
 			known[p] = true
 		}
 		return err
-	})
+	}, opts...)
 	if err != nil {
 		return err
 	}
 	stored := map[dfs.Path]bool{}
 	if err := j.storedBelow(ctx, crowd, stored); err != nil && !dfs.IsKind(err, dfs.NotFound) {
-		return nil //nolint:nilerr // a store that does not answer now says nothing
+		return err
 	}
 	oracle.Same{Book: j.r.book}.Files(known, stored)
 	return nil

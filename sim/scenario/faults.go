@@ -16,6 +16,7 @@ var faultKinds = map[string]func(r *run, f Fault, n int) (end func()){
 	"deaf-leader":    deafenLeader,
 	kindBrownout:     troubleStore,
 	kindOutage:       troubleStore,
+	kindLostReplies:  troubleStore,
 	"cut-client":     cutClient,
 	kindKillLeader:   killLeader,
 	kindCutLeader:    cutLeader,
@@ -60,6 +61,7 @@ func (r *run) next(f Fault, after time.Duration, n int) {
 		}
 		// The recorder hears of the fault first: what a crash does at once belongs to it.
 		ended := r.told(f)
+		r.faultsUntil = max(r.faultsUntil, r.w.Sched.Elapsed()+f.For)
 		end := faultKinds[f.Kind](r, f, n)
 		r.beginTrial(f)
 		now := &fault{end: func() { end(); ended() }}
@@ -180,3 +182,6 @@ func loseMessages(r *run, _ Fault, _ int) func() {
 		}
 	}
 }
+
+// lasted reports whether a fault that ends at until (0: there was none) was still active at t.
+func lasted(until, t time.Duration) bool { return until > 0 && until >= t }

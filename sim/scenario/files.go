@@ -15,11 +15,9 @@ import (
 // Operations that change files of the user's own.
 
 // next is a new write of a file that is called name, with the write type that the scenario's weights give.
-//
-// Lost disks are counted when the write begins: one that is lost while it is under way may have had the bytes.
 func (u *user) next(name dfs.Path, size int64) *oracle.File {
 	u.made++
-	f := &oracle.File{Content: oracle.Content{Name: name, Write: uint64(u.made), Size: size}, WriteType: u.writeType(), Wipes: u.r.wipes, Copies: 1}
+	f := &oracle.File{Content: oracle.Content{Name: name, Write: uint64(u.made), Size: size}, WriteType: u.writeType(), Copies: 1}
 	if f.WriteType == dfs.WriteAsyncThrough {
 		f.Copies = max(u.r.s.Replicas, 1)
 	}
@@ -42,8 +40,8 @@ func (u *user) put(ctx context.Context, p dfs.Path, f *oracle.File, more ...clie
 		opts = append(opts, client.WithDurableReplicas(int32(f.Copies)))
 	}
 	w, err := u.create(ctx, p, f.Bytes(), opts...)
-	if err == nil && f.WriteType == dfs.WriteAsyncThrough {
-		u.r.judgeCopies(u.id, p, w.Status(), f)
+	if err == nil {
+		u.acknowledged(p, f, w.Status())
 	}
 	return err
 }
@@ -68,14 +66,14 @@ func (u *user) create(ctx context.Context, p dfs.Path, data []byte, opts ...clie
 
 // wrote notes the outcome of a write in place of before, which is nil for a new file. What was written through is in the
 // under store at once.
-func (u *user) wrote(ctx context.Context, p dfs.Path, before, f *oracle.File, err error) {
+func (u *user) wrote(p dfs.Path, before, f *oracle.File, err error) {
 	if err != nil {
 		u.tree.Doubt("write", oracle.State{p: before}, oracle.State{p: f})
 		return
 	}
 	u.tree.Wrote(p, f)
 	if f.WriteType == dfs.WriteThrough || f.WriteType == dfs.WriteCacheThrough {
-		u.r.judgeStored(ctx, u.id, p, f)
+		u.r.judgeStored(u.id, p, f)
 	}
 }
 
@@ -83,7 +81,7 @@ func (u *user) wrote(ctx context.Context, p dfs.Path, before, f *oracle.File, er
 // second execution can have is a violation.
 // A write whose session ended since its client was cut off for too long is rightly Stale.
 func (u *user) once(what string, p dfs.Path, err error) {
-	if u.r.s.SessionTimeout > 0 && dfs.IsKind(err, dfs.Stale) {
+	if timeout := u.r.s.SessionTimeout; timeout > 0 && dfs.IsKind(err, dfs.Stale) && lasted(u.r.faultsUntil, u.began-timeout) {
 		return
 	}
 	oracle.Once{Book: u.r.book}.Changed(u.id, what, p, err)
@@ -99,7 +97,7 @@ func (u *user) write(ctx context.Context) error {
 	}
 	err := u.put(ctx, p, f, more...)
 	u.once("write", p, err)
-	u.wrote(ctx, p, nil, f, err)
+	u.wrote(p, nil, f, err)
 	return err
 }
 
@@ -109,7 +107,7 @@ func (u *user) large(ctx context.Context) error {
 	f := u.next(p, u.rng.Int64N(int64(u.r.largeSize())))
 	err := u.put(ctx, p, f)
 	u.once("write", p, err)
-	u.wrote(ctx, p, nil, f, err)
+	u.wrote(p, nil, f, err)
 	return err
 }
 
@@ -128,7 +126,7 @@ func (u *user) overwrite(ctx context.Context) error {
 	if err == nil {
 		f.Count.Acknowledged++
 	}
-	u.wrote(ctx, p, before, f, err)
+	u.wrote(p, before, f, err)
 	return err
 }
 
@@ -220,8 +218,6 @@ func (u *user) mkdir(ctx context.Context) error {
 }
 
 // moveDir renames a directory with everything below it.
-// An error leaves everything below both names in doubt, since a client that gave up does not know how far the change came in
-// the under store.
 func (u *user) moveDir(ctx context.Context) error {
 	from, ok := choose(u, u.tree.Dirs())
 	if !ok {
@@ -232,7 +228,7 @@ func (u *user) moveDir(ctx context.Context) error {
 	err := u.c.Rename(ctx, from, to)
 	u.once("rename", from, err)
 	if err != nil {
-		u.tree.DoubtTree("rename", from, to)
+		u.tree.DoubtMove(from, to)
 		return err
 	}
 	u.tree.Moved(from, to)
@@ -248,7 +244,7 @@ func (u *user) removeTree(ctx context.Context) error {
 	err := u.c.Remove(ctx, dir, client.RemoveOptions{Recursive: true})
 	u.once("remove", dir, err)
 	if err != nil {
-		u.tree.DoubtTree("remove", dir)
+		u.tree.DoubtRemoval(dir)
 		return err
 	}
 	for _, p := range slices.Sorted(maps.Keys(u.tree.GoneBelow(dir))) {
@@ -271,7 +267,7 @@ func (u *user) expire(ctx context.Context) error {
 	const ttl = 5 * time.Second
 	if m, ok := choose(u, u.ttls); ok && u.rng.IntN(2) == 0 {
 		_, err := u.c.Stat(ctx, m.path)
-		if dfs.IsKind(err, dfs.NotFound) && u.r.w.Sched.Elapsed() < m.from && !u.r.skewed {
+		if dfs.IsKind(err, dfs.NotFound) && u.r.w.Sched.Elapsed() < m.from-u.r.clocksDiffer && !lasted(u.r.jumpUntil, m.from-ttl) {
 			u.r.book.Violation("acknowledged", "client %d: %s has a time to live until %v and is gone", u.id, m.path, m.from)
 		}
 		return err

@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"context"
-	"io"
 	"maps"
 	"slices"
 	"time"
@@ -60,7 +59,9 @@ func (r *run) lookAtWorkers() {
 		if r.w.Sched.Elapsed()-r.born[i].at > limit {
 			oracle.Capacity{Book: r.book}.Look(n.Name(), w.Store().Tiers())
 		}
-		r.kept.Look(n.Name(), w, w.Store(), r.damaged)
+		r.kept.Look(n.Name(), w, w.Store(), func(f dfs.FileVersion, offset int64) bool {
+			return r.durable.WasHit(f, r.disk(i), offset, offset+dfs.PageSizeBytes) || r.unreadable(i, f)
+		})
 	}
 }
 
@@ -88,7 +89,7 @@ func (r *run) settle(ctx context.Context) error {
 	// An operation that began at the last moment, its farewell (a writer that gives up tells the master), and the pause after
 	// it.
 	users := operationTimeout + 20*time.Second
-	if r.skewed { // a slow clock's timeouts end later
+	if r.clocksDiffer > 0 { // a slow clock's timeouts end later
 		users += users / 5
 	}
 	for at := time.Duration(0); at < max(r.s.Settle, users) && (at < r.s.Settle || r.working > 0); at += time.Second {
@@ -146,6 +147,7 @@ func (j *judge) all() {
 		j.bounded(func(ctx context.Context) error { return recommission(ctx, j.c) })
 	}
 	for _, u := range j.r.users {
+		u.auditCopies()
 		for _, p := range slices.Clone(u.tree.Files()) {
 			j.file(u, p)
 		}
@@ -167,9 +169,7 @@ func (j *judge) all() {
 	}
 	j.leftovers()
 	j.copied()
-	if !j.r.crowdInDoubt {
-		j.bounded(j.crowd)
-	}
+	j.bounded(j.crowd)
 	j.bounded(j.everything)
 }
 
@@ -206,69 +206,72 @@ func (j *judge) bounded(ask func(ctx context.Context) error) {
 	}
 }
 
-// file judges one acknowledged file: status, every byte, and what the under store has of it.
-// The status comes first: it says whether the data is one that may be away.
+// file judges one acknowledged file: its status, every block that no fault has destroyed, and its
+// object in the under store.
 func (j *judge) file(u *user, p dfs.Path) {
 	f := u.tree.File(p)
-	mayBeLost := j.r.mayBeLost(f)
+	inStore := f.Through()
 	j.bounded(func(ctx context.Context) error {
 		s, err := j.c.Stat(ctx, p)
-		switch {
-		case dfs.IsKind(err, dfs.NotFound):
-			u.tree.Lost(p, err)
-		case err != nil:
-			return err
-		default:
-			u.tree.Saw(p, s)
+		if err != nil {
+			return u.readFailed(ctx, p, f, err)
 		}
-		if err != nil || mayBeLost && s.Persist != dfs.Persisted {
-			return nil
-		}
-		if f.WriteType != dfs.WriteMustCache && s.Persist != dfs.Persisted {
+		u.tree.Saw(p, s)
+		lost := j.r.lostBlocks(s, f)
+		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted {
 			j.r.book.Violation("persisted", "%s was written %v and is %v after everything has settled", p, f.WriteType, s.Persist)
 		}
-		got, err := j.c.ReadFile(ctx, p)
-		if err == nil {
-			oracle.Contents{Book: j.r.book}.Read(j.id, p, f.Content, got, 0, f.Size)
+		inStore = inStore || s.Persist == dfs.Persisted
+		err = j.readExcept(ctx, s, lost, func(got []byte, offset, length int64) {
+			oracle.Contents{Book: j.r.book}.Read(j.id, p, f.Content, got, offset, length)
+		})
+		if dfs.IsKind(err, dfs.NotFound) {
+			u.tree.Lost(p, err)
 		}
 		return err
 	})
-	if f.WriteType != dfs.WriteMustCache && !mayBeLost {
-		j.bounded(func(ctx context.Context) error { return j.stored(ctx, u, p, f) })
+	if inStore {
+		j.r.judgeStored(u.id, p, f)
 	}
 }
 
-// mayBeLost tells whether the only copies of a file may be gone with disks.
-func (r *run) mayBeLost(f *oracle.File) bool {
-	return f.MayBeLost(r.wipes) || r.damaged && !f.Through()
-}
-
-// judgeStored looks whether the under store has a file whose write was acknowledged as through to it, behind Forebay's back
-// (contract C3). A store that does not answer now says nothing.
-// It asks from a node that no fault touches, so that "it is not there" is the store's word and not the network's.
-func (r *run) judgeStored(ctx context.Context, who int, p dfs.Path, f *oracle.File) bool {
-	e, err := r.store.Stat(ctx, string(p[1:]))
-	if dfs.IsKind(err, dfs.NotFound) || err == nil && e.Size != f.Size {
-		r.book.Violation("persisted", "client %d: %s was written %v with %d bytes, and the under store has %+v, %v", who, p, f.WriteType, f.Size, e, err)
+// readExcept reads all blocks of a file except the listed ones, and passes each result to visit.
+func (j *judge) readExcept(ctx context.Context, s *dfs.FileStatus, skip []uint32, visit func(got []byte, offset, length int64)) error {
+	if len(skip) == 0 {
+		got, err := j.c.ReadFile(ctx, s.Path)
+		if err == nil {
+			visit(got, 0, s.Length)
+		}
+		return err
 	}
-	return err == nil && e.Size == f.Size
-}
-
-// stored compares every byte of such a file with what the under store has.
-func (j *judge) stored(ctx context.Context, u *user, p dfs.Path, f *oracle.File) error {
-	if !j.r.judgeStored(ctx, u.id, p, f) {
-		return nil
-	}
-	o, err := j.r.store.Open(ctx, string(p[1:]), 0, f.Size)
+	f, err := j.c.Open(ctx, s.Path)
 	if err != nil {
 		return err
 	}
-	got, err := io.ReadAll(o)
-	_ = o.Close() // it was only read
-	if at := f.Differs(got, 0, f.Size); err == nil && at >= 0 {
-		j.r.book.Violation("persisted", "client %d: %s was written %v, and the under store has %d other bytes from %d on, of %d", u.id, p, f.WriteType, len(got), at, f.Size)
+	defer func() { _ = f.Close() }() // it was only read
+	for index := range s.Blocks() {
+		if slices.Contains(skip, index) {
+			continue
+		}
+		offset := int64(index) * s.BlockSize
+		length := min(s.BlockSize, s.Length-offset)
+		got, err := readAt(f, offset, length)
+		if err != nil {
+			return err
+		}
+		visit(got, offset, length)
 	}
-	return err
+	return nil
+}
+
+// judgeStored checks that the under store holds the content of a file that Forebay has declared
+// persisted (contract C3). It takes no time, and no fault affects it.
+func (r *run) judgeStored(who int, p dfs.Path, f *oracle.File) {
+	if !r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) {
+		e, err := r.cluster.Store.Look(string(p[1:]))
+		r.book.Violation("persisted", "client %d: %s was written %v with %d bytes, and the under store has other bytes or none: %+v, %v",
+			who, p, f.WriteType, f.Size, e, err)
+	}
 }
 
 // listed compares a directory's entries with what its user knows. A name too many is as wrong as one that is missing.
@@ -287,7 +290,7 @@ func (j *judge) listed(ctx context.Context, u *user, dir dfs.Path) error {
 }
 
 // holds tells whether a path is as one state of a doubt has it. A file that is not complete is nothing to its readers.
-// Data that may have gone with a worker's disk, or that is not yet where its write wanted it, is not asked for.
+// Blocks that faults have destroyed are not read.
 //
 // A change that was made in the under store, and whose client gave up before the namespace had it, is taken in by the next
 // sync: so there is one. A rename that a sync took in (byStore) has brought the content alone: the store knows of no attributes.
@@ -305,13 +308,14 @@ func (j *judge) holds(p dfs.Path, f *oracle.File, byStore bool) bool {
 		if !byStore && (f.Mode != 0 && f.Mode != s.Mode || string(s.Xattr[oracle.AttributeName]) != f.Attribute) {
 			return nil
 		}
-		if s.Persist != dfs.Persisted && (j.r.mayBeLost(f) || f.WriteType != dfs.WriteMustCache) {
-			there = true
+		lost := j.r.lostBlocks(s, f)
+		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted {
 			return nil
 		}
-		got, err := j.c.ReadFile(ctx, p)
-		there = err == nil && f.Differs(got, 0, f.Size) < 0
-		return err
+		there = true
+		return j.readExcept(ctx, s, lost, func(got []byte, offset, length int64) {
+			there = there && f.Differs(got, offset, length) < 0
+		})
 	})
 	return there
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
@@ -53,6 +52,7 @@ var operations = map[string]func(u *user, ctx context.Context) error{
 	"walk":      (*user).walk,
 	"mount":     (*user).mount,
 	"job":       (*user).job,
+	"mirror":    (*user).mirror,
 	"drain":     (*user).drain,
 	"pending":   (*user).pending,
 }
@@ -102,6 +102,9 @@ type user struct {
 	made int // names and writes so far: none is used twice
 	pins []pinned
 	ttls []mortal
+
+	began   time.Duration // of the current operation
+	audited time.Duration // when auditCopies last ran
 }
 
 // newUser makes a user without a group and without a client. work makes the client, on the user's own node and in its time;
@@ -165,6 +168,7 @@ func (u *user) one(ctx context.Context, name string) {
 	bounded, cancel := u.node.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 	before := u.r.w.Sched.Elapsed()
+	u.began = before
 	span := u.operation(name)
 	err := operations[name](u, bounded)
 	span.End(u.r.w.Sched.Elapsed(), outcomeOf(err))
@@ -173,6 +177,20 @@ func (u *user) one(ctx context.Context, name string) {
 	u.r.ended(before, err)
 	u.r.w.Sched.MixText(name)
 	u.r.w.Sched.Mix(uint64(dfs.KindOf(err)))
+	// Operations judge NotFound themselves, and a board is Incomplete during its first write.
+	expected := err == nil || dfs.IsKind(err, dfs.NotFound) || name == "look" && dfs.IsKind(err, dfs.Incomplete)
+	if !expected && u.r.mustSucceed() {
+		u.r.book.Violation("load", "client %d: %s failed in a run without faults: %v", u.id, name, err)
+	}
+	if u.r.s.Settle > 0 && u.r.w.Sched.Elapsed()-u.audited >= auditEvery {
+		u.auditCopies()
+	}
+}
+
+// mustSucceed reports whether nothing in the run so far gives an operation a reason to fail: no
+// fault, no rare path, no cache that can fill up and no under store with limits or errors.
+func (r *run) mustSucceed() bool {
+	return r.s.Settle > 0 && r.quiet() && r.s.WorkerCache == 0 && r.s.Store == UnderStore{Model: r.s.Store.Model}
 }
 
 // mine chooses a file of the user's own.
@@ -257,27 +275,23 @@ func (u *user) check(ctx context.Context, p dfs.Path, want *oracle.File) error {
 		length = min(1+u.rng.Int64N(2*dfs.PageSizeBytes), want.Size-offset)
 	}
 	got, err := u.fetch(ctx, p, offset, length)
+	if err == nil {
+		oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got, offset, length)
+	}
+	return u.readFailed(ctx, p, want, err)
+}
+
+// readFailed judges the error, if any, of a read of a file that must exist, and returns it.
+func (u *user) readFailed(ctx context.Context, p dfs.Path, f *oracle.File, err error) error {
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		u.tree.Lost(p, err)
-	case dfs.IsKind(err, dfs.Corrupted) && u.r.book.Count == 0 && !u.r.damaged:
-		u.r.book.Violation("contents", "client %d: %s is damaged, and no disk was: %v", u.id, p, err)
-	case dfs.IsKind(err, dfs.DataLost) && !u.r.mayBeLost(want) && !u.workerGivenUp(ctx):
-		u.r.book.Violation("contents", "client %d: %s is called lost, and no disk was: %v", u.id, p, err)
-	case err == nil:
-		oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got, offset, length)
+	case dfs.IsKind(err, dfs.Corrupted) && (f.Through() || !u.r.durable.AnyHit(f.Layout.File)):
+		u.r.book.Violation("contents", "client %d: %s is called damaged, and no fault hit its only copies: %v", u.id, p, err)
+	case dfs.IsKind(err, dfs.DataLost) && !u.mayBeUnreachable(ctx, f):
+		u.r.book.Violation("contents", "client %d: %s is called lost, and each block has an intact holder: %v", u.id, p, err)
 	}
 	return err
-}
-
-// workerGivenUp tells whether a leader with a shortened patience lacks a worker. It rightly calls that one's data lost until it is back: a
-// connection alone can take longer to be found dead. The judge reads all of it in the end.
-func (u *user) workerGivenUp(ctx context.Context) bool {
-	if u.r.s.WorkerLostAfter == 0 || u.r.quiet() {
-		return false
-	}
-	all, err := u.c.Workers(ctx)
-	return err != nil || len(slices.DeleteFunc(all, func(w client.Worker) bool { return !w.Live })) < u.r.s.Workers
 }
 
 // fetch reads a part of a file; whole files in one call, as most users do. A file that ends too early is an answer to be judged, and

@@ -13,18 +13,20 @@ import (
 // must end only what it has begun itself: faults of one kind may overlap.
 func init() {
 	for kind, begin := range map[string]func(r *run, f Fault, n int) func(){
-		"kill-all":     killAll,
-		"wipe-worker":  wipeWorker,
-		"pause-leader": func(r *run, _ Fault, n int) func() { return pause(r.leaderNode(n)) },
-		"pause-worker": func(r *run, f Fault, n int) func() { return pause(r.workerNode(f, n)) },
-		"cut-worker":   cutWorker,
-		"drift":        drift,
-		"clock-jump":   jumpClock,
-		"slow-card":    slowCard,
-		"slow-disk":    diskFault(world.DiskFaults{Slow: 100}),
-		"full-disk":    diskFault(world.DiskFaults{Full: true}),
-		"failing-disk": diskFault(world.DiskFaults{ReadErrors: 0.02, WriteErrors: 0.02, SyncErrors: 0.02}),
-		"rotten-disk":  diskFault(world.DiskFaults{RotReads: 0.3, RotWrites: 0.3}),
+		"kill-all":       killAll,
+		"wipe-worker":    wipeWorker,
+		"pause-leader":   func(r *run, _ Fault, n int) func() { return pause(r.leaderNode(n)) },
+		"pause-worker":   func(r *run, f Fault, n int) func() { return pause(r.workerNode(f, n)) },
+		"cut-worker":     cutWorker,
+		"drift":          drift,
+		"clock-jump":     jumpClock,
+		"slow-card":      slowCard,
+		"slow-disk":      diskFault(world.DiskFaults{Slow: 100}),
+		"full-disk":      diskFault(world.DiskFaults{Full: true}),
+		"failing-disk":   diskFault(world.DiskFaults{ReadErrors: 0.02, WriteErrors: 0.02, SyncErrors: 0.02}),
+		"lossy-fsync":    diskFault(world.DiskFaults{SyncErrors: 0.1, SyncDrops: true}),
+		kindRetireWorker: retireWorker,
+		"rotten-disk":    diskFault(world.DiskFaults{RotReads: 0.3, RotWrites: 0.3}),
 	} {
 		faultKinds[kind] = begin
 	}
@@ -69,6 +71,7 @@ func killAll(r *run, _ Fault, _ int) func() {
 // restart begins a worker's next life, unless an overlapping fault's end has done so.
 func (r *run) restart(worker int) {
 	if n := r.cluster.Workers[worker]; !n.Alive() {
+		r.forgetDiskErrors(worker)
 		n.Restart()
 		r.cluster.StartWorker(worker)
 	}
@@ -79,11 +82,9 @@ func (r *run) restart(worker int) {
 // The disk counts as lost from now on, and not when the machine is back: what is written in between is on other
 // workers.
 func wipeWorker(r *run, f Fault, n int) func() {
-	node := r.workerNode(f, n)
-	node.Crash()
-	node.Wipe()
-	r.wipes++
-	return func() { r.restart(slices.Index(r.cluster.Workers, node)) }
+	i := slices.Index(r.cluster.Workers, r.workerNode(f, n))
+	r.destroyDisk(i)
+	return func() { r.restart(i) }
 }
 
 // pause stops a process that still holds its connections, and that believes afterwards that no time has passed.
@@ -107,10 +108,10 @@ func cutWorker(r *run, f Fault, n int) func() {
 }
 
 // drift has every clock go at a rate of its own, up to a tenth too fast or too slow, and the clocks apart from then on.
-// Timeouts of single nodes are then up to a tenth off, for which the judge allows (skewed). That stays for the rest of the run,
-// since clocks that went apart do not come together again.
+// Timeouts of single nodes are then up to a tenth off, and clocks that went apart do not come together again.
 func drift(r *run, f Fault, n int) func() {
-	r.skewed = true
+	r.driftUntil = max(r.driftUntil, r.w.Sched.Elapsed()+f.For)
+	r.clocksDiffer += f.For / 5
 	for i, node := range r.w.Nodes() {
 		rate := 0.02 * float64((i*7+n+int(f.At/time.Millisecond))%11-5)
 		_ = node.SetDrift(rate) // within what it takes
@@ -126,10 +127,11 @@ func drift(r *run, f Fault, n int) func() {
 // where Go measures spans by a clock that never jumps.
 func jumpClock(r *run, f Fault, n int) func() {
 	const jump = 10 * time.Second
-	r.skewed = true
 	node := r.leaderNode(n)
 	if n%2 == 1 {
 		node = r.workerNode(f, n/2)
+	} else {
+		r.jumpUntil = max(r.jumpUntil, r.w.Sched.Elapsed()+f.For)
 	}
 	node.SetSkew(node.Skew() + jump)
 	return func() { node.SetSkew(node.Skew() - jump) }
@@ -157,10 +159,9 @@ func diskFault(faults world.DiskFaults) func(r *run, f Fault, n int) func() {
 		if faults.Full || faults.Slow > 0 {
 			return func() { _ = node.SetDiskFaults(world.DiskFaults{}) }
 		}
-		r.damaged = true
 		return func() {
 			_ = node.SetDiskFaults(world.DiskFaults{})
-			if faults.WriteErrors > 0 && node.Alive() {
+			if faults.SyncErrors > 0 && node.Alive() {
 				node.Crash()
 			}
 			r.restart(slices.Index(r.cluster.Workers, node))

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -33,8 +34,15 @@ func (u *user) scratch() dfs.Path {
 	return dfs.Path(fmt.Sprintf("/scratch/%d-%d", u.id, u.made))
 }
 
+// lockLease returns the lease under which a client holds its locks.
+func (s *Scenario) lockLease() time.Duration {
+	const longest = 30 * time.Second
+	return min(longest, cmp.Or(s.SessionTimeout, longest))
+}
+
 // lock holds one of two files that all users lock, or some of its bytes, for a moment.
-// Leases are not judged once clocks were tampered with: they rest on clocks that go at nearly one rate.
+// Leases rest on clocks that go at nearly one rate, so a lock is not judged within one lease of a
+// fault of the clocks.
 func (u *user) lock(ctx context.Context) error {
 	p := dfs.Path(fmt.Sprintf("/locks/%d", u.rng.IntN(2)))
 	s, err := u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
@@ -56,7 +64,11 @@ func (u *user) lock(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	release := u.r.exclusion.Granted(&oracle.Holding{Client: u.id, Path: p, Lock: l, Lost: func() bool { return u.r.skewed || u.c.LocksLost(r.By) }})
+	granted := u.r.w.Sched.Elapsed()
+	lost := func() bool {
+		return u.c.LocksLost(r.By) || lasted(max(u.r.driftUntil, u.r.jumpUntil), granted-u.r.s.lockLease())
+	}
+	release := u.r.exclusion.Granted(&oracle.Holding{Client: u.id, Path: p, Lock: l, Lost: lost})
 	err = u.node.Sleep(ctx, time.Duration(u.rng.Int64N(int64(time.Second))))
 	release()
 	if u.rng.IntN(2) == 0 {
@@ -85,7 +97,7 @@ func (u *user) link(ctx context.Context) error {
 		func() error { return u.absent(ctx, first) },
 		func() error {
 			if now.Through() {
-				u.r.judgeStored(ctx, u.id, third, now)
+				u.r.judgeStored(u.id, third, now)
 			}
 			return u.check(ctx, third, now)
 		},
@@ -116,6 +128,7 @@ func (u *user) patch(ctx context.Context) error {
 		}
 		if err == nil {
 			former = w.Digests()
+			u.acknowledged(p, f, w.Status())
 		}
 		return err
 	}
@@ -134,7 +147,7 @@ func (u *user) browse(ctx context.Context) error {
 	want := u.tree.File(p).Content
 	f, err := u.c.Open(ctx, p)
 	if err != nil {
-		return err
+		return u.readFailed(ctx, p, u.tree.File(p), err)
 	}
 	defer func() { _ = f.Close() }() // its error is of a wait that cannot end
 	pieces := make([]client.Range, 12)
@@ -154,7 +167,7 @@ func (u *user) browse(ctx context.Context) error {
 	for i := 0; err == nil && i < len(pieces); i++ {
 		oracle.Contents{Book: u.r.book}.Read(u.id, p, want, pieces[i].Data[:pieces[i].N], pieces[i].Offset, length)
 	}
-	return err
+	return u.readFailed(ctx, p, u.tree.File(p), err)
 }
 
 // readEach is ReadRanges by pread, or by lseek and read.
@@ -188,14 +201,14 @@ func (u *user) walk(ctx context.Context) error {
 		left--
 		f, err := tree.Open(name)
 		if err != nil {
-			return err
+			return u.readFailed(ctx, p, want, err)
 		}
 		defer func() { _ = f.Close() }() // it was only read
 		var got bytes.Buffer
 		if _, err = io.Copy(&got, f); err == nil {
 			oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got.Bytes(), 0, want.Size)
 		}
-		return err
+		return u.readFailed(ctx, p, want, err)
 	})
 }
 

@@ -45,7 +45,7 @@ type run struct {
 	s       *Scenario
 	w       *world.World
 	cluster *cluster.Cluster
-	store   ufs.Store // the under store without Forebay, from a node that nothing happens to
+	store   ufs.Store // the under store as its owner sees it: instant, and never failing
 	report  *Report
 	record  *trace.Recorder
 	users   []*user
@@ -60,14 +60,19 @@ type run struct {
 	races     *oracle.Races
 	kept      *oracle.Kept
 	exclusion oracle.Exclusion
-	born      []birth // of each worker
+	durable   oracle.Durability
+	disks     []workerDisk // of each worker
+	born      []birth      // of each worker
 
-	faults  []*fault // under way
-	healed  bool     // no fault begins any more
-	lossy   int      // faults under way by which the network loses messages
-	wipes   int      // disks of workers that were lost
-	damaged bool     // bytes on some disk were changed
-	skewed  bool     // clocks differ
+	faults []*fault // under way
+	healed bool     // no fault begins any more
+	lossy  int      // faults under way by which the network loses messages
+
+	draining     bool          // a drain or a retire-worker fault is decommissioning a worker
+	faultsUntil  time.Duration // the latest end of any fault that has begun
+	driftUntil   time.Duration // the same for drift
+	jumpUntil    time.Duration // the same for clock jumps of masters
+	clocksDiffer time.Duration // the most that drift has moved two clocks apart
 
 	crowdInDoubt bool            // a change of the crowd's directories may have happened or not
 	crowdLeft    map[string]bool // names of the crowd's files whose writers failed
@@ -82,10 +87,10 @@ func Run(ctx context.Context, s *Scenario, o Options) (*Report, error) {
 		return nil, fmt.Errorf("scenario %q: %w", s.Name, err)
 	}
 	w := world.New(o.Seed)
-	defer w.Close()
 	w.CPU, w.Copies = world.DefaultCPU, o.copies
 	w.TakePaths(s.Paths)
 	r := newRun(s, w, o)
+	defer r.cluster.Close()
 	if o.Trace != nil {
 		w.Sched.Trace(func(at time.Duration, node, task string) { fmt.Fprintf(o.Trace, "%12v  %-8s %s\n", at, node, task) })
 	}
@@ -127,9 +132,11 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	costs, _ := s.costs()
 	r.cluster = cluster.New(w, cluster.Config{Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
 		SessionTimeout: s.SessionTimeout, WorkerLostAfter: s.WorkerLostAfter, SnapshotEntries: s.SnapshotEntries,
-		Jobs: s.needsJobs(), Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
+		Pebble: s.InodeStore == inodeStorePebble,
+		Jobs:   s.needsJobs(), Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
 	r.sampler = newSampler(r)
-	r.store = r.cluster.Store.On(w.NewNode("auditor", world.NodeConfig{}))
+	r.store = r.cluster.Store
+	r.watchDisks()
 	for _, name := range spread(s.WriteTypes) {
 		t, _ := dfs.ParseWriteType(name) // Check has looked
 		r.writeTypes = append(r.writeTypes, t)

@@ -15,8 +15,8 @@
 //
 // # What may be lost
 //
-// Nothing that was written through to the under store. What only workers have may go with their disks: a file is excused by as
-// many lost disks as it had copies, counted since it was written, and when bytes on some disk were changed. An operation that
+// Nothing that was written through to the under store. A block that only workers have may be lost if a
+// fault destroyed or corrupted it on every disk that held it (oracle.Durability). An operation that
 // failed has an open outcome: as before and as after are both right, and nothing in between is.
 //
 // # Equal seeds
@@ -96,6 +96,8 @@ type Scenario struct {
 	KeepStatuses  bool `yaml:"keepStatuses,omitempty"`  // clients do, as mounts have them
 	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads at followers
 
+	InodeStore string `yaml:"inodeStore,omitempty"` // of the masters: heap or pebble; empty: heap
+
 	Paths []string `yaml:"paths,omitempty"` // rare paths of the code that are taken now and then (package host)
 
 	// Model is what `forebay-lab calibrate` wrote; "": rough costs (world.DefaultCPU). It is the text and not the file's name, since a
@@ -107,6 +109,12 @@ type Scenario struct {
 	WorkerLostAfter time.Duration `yaml:"workerLostAfter,omitempty"`
 	SnapshotEntries int           `yaml:"snapshotEntries,omitempty"` // of the journal, after which a snapshot is taken
 }
+
+// The values of Scenario.InodeStore.
+const (
+	inodeStoreHeap   = "heap"
+	inodeStorePebble = "pebble"
+)
 
 // Size is a number of bytes, written with a unit.
 //
@@ -217,6 +225,9 @@ func (s *Scenario) Check() error {
 	}
 	if s.WorkerCache != 0 && s.WorkerCache < dfs.PageSizeBytes {
 		err = errors.Join(err, fmt.Errorf("workerCache is %d: want a page of 1 MiB at least, or 0", s.WorkerCache))
+	}
+	if s.InodeStore != "" && s.InodeStore != inodeStoreHeap && s.InodeStore != inodeStorePebble {
+		err = errors.Join(err, fmt.Errorf("inodeStore is %q: want %s or %s", s.InodeStore, inodeStoreHeap, inodeStorePebble))
 	}
 	_, storeErr := s.Store.model()
 	_, costsErr := s.costs()

@@ -32,14 +32,36 @@ func swarmFaults() []string { return faultNames() }
 //
 // Draws have a fixed order. One that is put between others makes other scenarios of all seeds, and the numbers in old
 // reports of faults then mean nothing; that is bearable, since a report has the scenario's text beside its seed.
+//
+// The seed also selects a profile (profiles.go), which narrows the scenario to one area.
 func Swarm(seed uint64, kinds []string) *Scenario {
+	return swarm(seed, kinds, profiles[seed%uint64(len(profiles))])
+}
+
+func swarm(seed uint64, kinds []string, p profile) *Scenario {
 	rng := rand.New(rand.NewPCG(seed, 0x5a77))
 	if kinds == nil {
 		kinds = swarmFaults()
 	}
+	s := generalSwarm(seed, rng, kinds)
+	s.Description = "profile " + p.name
+	if p.shape != nil {
+		s.focus(rng, p, kinds)
+	}
+	if rng.IntN(pebbleOdds) == 0 {
+		s.InodeStore = inodeStorePebble
+	}
+	return s
+}
+
+// pebbleOdds: one seed in this many runs its masters on the Pebble inode store.
+const pebbleOdds = 5
+
+// generalSwarm draws from all operations and all given kinds of faults.
+func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	s := &Scenario{
 		Name: fmt.Sprintf("swarm-%d", seed), Masters: 1 + 2*rng.IntN(2), Workers: 1 + rng.IntN(5), Clients: 2 + rng.IntN(8), Racks: 3,
-		Duration: 30 * time.Second, Settle: swarmSettle, Rate: 1 + 2*rng.Float64(), Mix: map[string]int{},
+		Duration: 30 * time.Second, Settle: swarmSettle, Rate: 3 + 7*rng.Float64(), Mix: map[string]int{},
 		Files: 1 + rng.IntN(60), FileSize: Size(1 + rng.IntN(40_000)),
 		Boards: 1 + rng.IntN(6),
 	}
@@ -61,7 +83,7 @@ func Swarm(seed uint64, kinds []string) *Scenario {
 		s.Mix["read"] = 1
 	}
 	for _, kind := range kinds {
-		if rng.IntN(min(4, 2+len(kinds)/4)) == 0 {
+		if rng.IntN(2+len(kinds)/5) == 0 {
 			s.Faults = append(s.Faults, s.swarmFault(rng, kind))
 		}
 	}
@@ -86,7 +108,7 @@ func Swarm(seed uint64, kinds []string) *Scenario {
 }
 
 // longOperations have many steps each. In every seed they would leave the others little of a user's time.
-var longOperations = []string{"browse", "drain", "job", "link", "lock", "mount", "patch", "pending", "walk"}
+var longOperations = []string{"browse", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending", "walk"}
 
 // swarmPrograms has clients behave as mounts and operators do.
 func (s *Scenario) swarmPrograms(rng *rand.Rand) {
@@ -154,8 +176,14 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 	if rng.IntN(2) == 0 {
 		s.BlockSize = Size(1+rng.IntN(3)) * dfs.PageSizeBytes
 	}
+	if rng.IntN(3) > 0 { // most of a seed's CPU time would go into the bytes of large files
+		s.LargeSize = 200 << 10
+	}
 	if rng.IntN(2) == 0 {
-		s.WorkerCache = Size(8+rng.IntN(24)) * dfs.PageSizeBytes
+		s.WorkerCache = 4*s.LargeSize + Size(1+rng.IntN(2))*dfs.PageSizeBytes
+		if s.LargeSize == 0 {
+			s.WorkerCache = Size(8+rng.IntN(24)) * dfs.PageSizeBytes
+		}
 	}
 	if rng.IntN(2) == 0 {
 		s.Replicas = 1 + rng.IntN(min(2, s.Workers))

@@ -3,6 +3,7 @@ package scenario
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -33,6 +34,8 @@ type SweepOptions struct {
 	Kinds []string // of faults; nil: all
 	// KeepStatuses has the clients of all seeds do so. All else in a seed stays the same.
 	KeepStatuses bool
+	// Profile makes all seeds use the named profile. If it is empty, each seed selects one.
+	Profile string
 }
 
 // RunSweep runs many seeds, and goes on after those that fail. told hears of each seed's end, in the order of the seeds.
@@ -43,6 +46,9 @@ type SweepOptions struct {
 // same lines, and can be compared by diff.
 func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, error) {
 	sweep := &Sweep{Sometimes: map[string]int{}, Failed: []uint64{}}
+	if _, ok := profileNamed(o.Profile); !ok && o.Profile != "" {
+		return sweep, fmt.Errorf("there is no profile %q: want one of %s", o.Profile, strings.Join(ProfileNames(), ", "))
+	}
 	for _, name := range o.wanted() {
 		sweep.Sometimes[name] = 0
 	}
@@ -74,6 +80,9 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 // run runs one seed in a world of its own. It shares nothing with the others but the machine.
 func (o SweepOptions) run(ctx context.Context, seed uint64) Outcome {
 	s := Swarm(seed, o.Kinds)
+	if p, ok := profileNamed(o.Profile); ok {
+		s = swarm(seed, o.Kinds, p)
+	}
 	s.KeepStatuses = s.KeepStatuses || o.KeepStatuses
 	report, err := Run(ctx, s, Options{Seed: seed})
 	return Outcome{Seed: seed, Scenario: s, Report: report, Failure: FailureOf(report, err)}

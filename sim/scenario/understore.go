@@ -53,17 +53,20 @@ func (u UnderStore) model() (m store.Model, err error) {
 	return m, err
 }
 
-// Faults of the under store. Swarms leave them out: what they show is how slow things get and how errors reach users, and not
-// what state a cluster ends in.
+// Faults of the under store.
 const (
-	kindBrownout = "brownout"
-	kindOutage   = "outage"
+	kindBrownout    = "brownout"
+	kindOutage      = "outage"
+	kindLostReplies = "lost-replies"
 )
 
 // trouble is what a fault of the under store makes of it.
 func (f Fault) trouble() store.Trouble {
 	if f.Kind == kindOutage {
 		return store.Trouble{Down: true}
+	}
+	if f.Kind == kindLostReplies {
+		return store.Trouble{LostReplies: 0.3, Breaks: 0.1}
 	}
 	return store.Trouble{Slow: f.Slow, Errors: f.Errors, Capacity: f.Capacity}
 }

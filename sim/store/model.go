@@ -116,6 +116,9 @@ type Trouble struct {
 	Slow     float64 // a brownout: latencies times this, bandwidth by this; 0: 1
 	Errors   float64 // a brownout: further requests that fail
 	Capacity float64 // the share of the limits that is left; 0: 1
+
+	LostReplies float64 // the share of further changes that are applied and answered with an error
+	Breaks      float64 // the share of further pieces of streams that fail
 }
 
 // Check tells what of a trouble cannot be, all at once.
@@ -126,6 +129,9 @@ func (t Trouble) Check() error {
 	}
 	if !(t.Errors >= 0 && t.Errors <= 1) {
 		err = errors.Join(err, fmt.Errorf("errors: %v, want 0 to 1", t.Errors))
+	}
+	if !(t.LostReplies >= 0 && t.LostReplies <= 1 && t.Breaks >= 0 && t.Breaks <= 1) {
+		err = errors.Join(err, fmt.Errorf("lost replies %v, breaks %v: want 0 to 1", t.LostReplies, t.Breaks))
 	}
 	if !(t.Capacity >= 0 && t.Capacity <= 1) {
 		err = errors.Join(err, fmt.Errorf("capacity: %v, want 0 to 1", t.Capacity))

@@ -47,6 +47,7 @@ type Store struct {
 	files   tree
 	model   Model
 	trouble Trouble
+	broken  map[string]dfs.Kind // see Break
 	rng     *rand.Rand
 	counts  Counts
 
@@ -121,6 +122,28 @@ func (s *Store) Set(t Trouble) error {
 	return nil
 }
 
+// Break makes every request that names path fail with an error of the given kind, which must not
+// be dfs.Unknown, until repair is called. Listings of the parent are not affected.
+func (s *Store) Break(path string, kind dfs.Kind) (repair func()) {
+	if s.broken == nil {
+		s.broken = map[string]dfs.Kind{}
+	}
+	s.broken[path] = kind
+	return func() { delete(s.broken, path) }
+}
+
+// Holds reports whether path is a file with exactly the given content.
+func (s *Store) Holds(path string, id content.ID, size int64) bool {
+	n := s.files.get(path)
+	if n == nil || n.dir || n.size != size {
+		return false
+	}
+	if n.data != nil {
+		return id.Wrong(n.data, 0) < 0
+	}
+	return n.id == id
+}
+
 // Counts tells what was asked so far.
 func (s *Store) Counts() Counts { return s.counts }
 
@@ -142,6 +165,9 @@ func (s *Store) admit(kind Request, path string) (there, back time.Duration, los
 	case s.trouble.Down:
 		s.counts.Errors++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store is down: wait until it is back")
+	case s.broken[path] != dfs.Unknown:
+		s.counts.Errors++
+		err = dfs.Errorf(s.broken[path], kind.String(), path, "the store refuses requests for this path")
 	case !s.room(now):
 		s.counts.Throttled++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store is asked too much: reduce the rate of requests")
@@ -157,7 +183,7 @@ func (s *Store) admit(kind Request, path string) (there, back time.Duration, los
 	if !kind.changes() {
 		return d, 0, false, err
 	}
-	return d / 2, d - d/2, reply < s.model.LostReplies, err
+	return d / 2, d - d/2, reply < s.model.LostReplies+s.trouble.LostReplies, err
 }
 
 // room takes a request's place among those of this moment and this second, if there is one.
@@ -228,5 +254,5 @@ func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 // breaks tells whether a stream breaks within its next size bytes.
 // The chance grows with the bytes, so that it is nearly the same for a stream however it is cut into pieces.
 func (s *Store) breaks(size int) bool {
-	return s.rng.Float64() < s.model.Breaks*float64(size)/(1<<20)
+	return s.rng.Float64() < s.model.Breaks*float64(size)/(1<<20)+s.trouble.Breaks
 }

@@ -114,11 +114,11 @@ func (d *disk) sync(f *diskFile) {
 
 // wrap makes the operations on an open file count and charge. Opening itself costs nothing: names are in memory on
 // a machine that runs.
-func (d *disk) wrap(f vfs.File, err error) (vfs.File, error) {
+func (d *disk) wrap(name string, f vfs.File, err error) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &diskFile{File: f, d: d}, nil
+	return &diskFile{File: f, d: d, name: name}, nil
 }
 
 // path is a name as crash.go writes it.
@@ -141,17 +141,18 @@ func (d *disk) note(r renamed) {
 
 // Create implements vfs.FS.
 func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	f, err := d.wrap(d.FS.Create(name, category))
+	f, err := d.FS.Create(name, category)
 	if err == nil {
 		d.work(d.cfg.CPU.Create)
 		d.note(renamed{to: d.path(name)})
 	}
-	return f, err
+	return d.wrap(name, f, err)
 }
 
 // Open implements vfs.FS.
 func (d *disk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	return d.wrap(d.FS.Open(name, opts...))
+	f, err := d.FS.Open(name, opts...)
+	return d.wrap(name, f, err)
 }
 
 // OpenReadWrite implements vfs.FS.
@@ -161,7 +162,8 @@ func (d *disk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts .
 			d.work(d.cfg.CPU.Create)
 		}
 	}
-	return d.wrap(d.FS.OpenReadWrite(name, category, opts...))
+	f, err := d.FS.OpenReadWrite(name, category, opts...)
+	return d.wrap(name, f, err)
 }
 
 // OpenDir implements vfs.FS.
@@ -171,16 +173,16 @@ func (d *disk) OpenDir(name string) (vfs.File, error) {
 		return nil, err
 	}
 	path := d.path(name)
-	return &diskFile{File: f, d: d, directory: &path}, nil
+	return &diskFile{File: f, d: d, name: name, directory: &path}, nil
 }
 
 // ReuseForWrite implements vfs.FS.
 func (d *disk) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	f, err := d.wrap(d.FS.ReuseForWrite(oldname, newname, category))
+	f, err := d.FS.ReuseForWrite(oldname, newname, category)
 	if err == nil {
 		d.note(renamed{d.path(oldname), d.path(newname)})
 	}
-	return f, err
+	return d.wrap(newname, f, err)
 }
 
 // Unwrap implements vfs.FS.
@@ -191,6 +193,7 @@ func (d *disk) Unwrap() vfs.FS { return d.FS }
 type diskFile struct {
 	vfs.File
 	d        *disk
+	name     string
 	unsynced int
 
 	directory *string // its path when it was opened; nil: it is a file
@@ -198,29 +201,29 @@ type diskFile struct {
 
 // Read implements vfs.File.
 func (f *diskFile) Read(p []byte) (int, error) {
-	if err := f.d.faults.reading(); err != nil {
+	if err := f.d.faults.reading(f.name); err != nil {
 		return 0, err
 	}
 	n, err := f.File.Read(p)
 	f.d.use(f.d.cfg.Op, n, cmp.Or(f.d.cfg.ReadRate, f.d.cfg.Rate))
-	f.d.faults.read(p[:n])
+	f.d.faults.read(p[:n], f.name, sequential)
 	return n, err
 }
 
 // ReadAt implements vfs.File.
 func (f *diskFile) ReadAt(p []byte, offset int64) (int, error) {
-	if err := f.d.faults.reading(); err != nil {
+	if err := f.d.faults.reading(f.name); err != nil {
 		return 0, err
 	}
 	n, err := f.File.ReadAt(p, offset)
 	f.d.use(f.d.cfg.Op, n, cmp.Or(f.d.cfg.ReadRate, f.d.cfg.Rate))
-	f.d.faults.read(p[:n])
+	f.d.faults.read(p[:n], f.name, offset)
 	return n, err
 }
 
 // Write implements vfs.File: into memory; the disk works when it is synced.
 func (f *diskFile) Write(p []byte) (int, error) {
-	p, err := f.d.faults.writing(p)
+	p, err := f.d.faults.writing(p, f.name, sequential)
 	if err != nil {
 		return 0, err
 	}
@@ -232,7 +235,7 @@ func (f *diskFile) Write(p []byte) (int, error) {
 
 // WriteAt implements vfs.File.
 func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
-	p, err := f.d.faults.writing(p)
+	p, err := f.d.faults.writing(p, f.name, offset)
 	if err != nil {
 		return 0, err
 	}
@@ -247,7 +250,7 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 // it for nothing. It takes effect at once and is paid for after, so that a crash during the time that it takes
 // finds the content synced: callers lose the acknowledgement, never the reverse.
 func (f *diskFile) Sync() error {
-	if err := f.d.faults.syncing(); err != nil {
+	if err := f.syncError(); err != nil {
 		return err
 	}
 	f.d.sync(f)
@@ -296,9 +299,18 @@ func (d *disk) commit(dir string) {
 
 // SyncData implements vfs.File.
 func (f *diskFile) SyncData() error {
-	if err := f.d.faults.syncing(); err != nil {
+	if err := f.syncError(); err != nil {
 		return err
 	}
 	f.d.sync(f)
 	return f.File.SyncData()
+}
+
+// syncError returns the error of a sync that a fault makes fail, and applies DiskFaults.SyncDrops.
+func (f *diskFile) syncError() error {
+	err := f.d.faults.syncing(f.name)
+	if err != nil && f.d.faults.SyncDrops && f.directory == nil {
+		memfs.DropUnsynced(f.File)
+	}
+	return err
 }

@@ -396,7 +396,7 @@ func TestRotTouchesAllBits(t *testing.T) {
 	var seen [16]byte
 	for range 2000 {
 		var p [16]byte
-		x.rot(p[:], 1<<18)
+		x.rot(p[:], "", 0, 1<<18)
 		for i := range p {
 			seen[i] |= p[i]
 		}
@@ -446,5 +446,30 @@ func TestDiskFaultsAreApart(t *testing.T) {
 		if with, without := outcome(seed, faults), outcome(seed, DiskFaults{}); with != without {
 			t.Errorf("seed %d: with faults %s, without %s", seed, with, without)
 		}
+	}
+}
+
+// TestSyncDrops checks that a failed sync discards unsynced writes only, and is reported as a hit.
+func TestSyncDrops(t *testing.T) {
+	w := New(1)
+	defer w.Close()
+	n := w.NewNode("n", NodeConfig{})
+	var hits []DiskHit
+	n.OnDiskHit(func(h DiskHit) { hits = append(hits, h) })
+	got := make([]byte, 4)
+	n.Go("writer", func() {
+		f, _ := n.FS().Create("f", "")
+		_, _ = f.WriteAt([]byte("ab"), 0)
+		_ = f.Sync()
+		_, _ = f.WriteAt([]byte("XYZ"), 1)
+		_ = n.SetDiskFaults(DiskFaults{SyncErrors: 1, SyncDrops: true})
+		_ = f.Sync()
+		_, _ = f.ReadAt(got, 0)
+	})
+	if err := w.Sched.Run(time.Second); err != nil {
+		t.Fatal(err)
+	}
+	if string(got) != "ab\x00\x00" || len(hits) != 1 || !hits[0].Error || hits[0].Path != "f" {
+		t.Errorf("content %q, hits %+v", got, hits)
 	}
 }

@@ -118,6 +118,7 @@ func (f DiskFaults) text() string {
 	say(f.ReadErrors > 0, "fails %v of reads", f.ReadErrors)
 	say(f.WriteErrors > 0, "fails %v of writes", f.WriteErrors)
 	say(f.SyncErrors > 0, "fails %v of syncs", f.SyncErrors)
+	say(f.SyncDrops, "drops what a failed sync had to write")
 	say(f.Slow > 1, "is slow by %v", f.Slow)
 	say(f.RotReads > 0, "reads %v bits of a MiB wrong", f.RotReads)
 	say(f.RotWrites > 0, "stores %v bits of a MiB wrong", f.RotWrites)

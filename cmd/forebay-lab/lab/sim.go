@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -198,13 +201,16 @@ func simScenariosCommand() *cobra.Command {
 	return cmd
 }
 
+// sweepGCPercent is the GOGC of a sweep.
+const sweepGCPercent = 400
+
 // simSweepCommand prints what the sweep showed before it judges: the figures of a sweep that failed, or was interrupted, are
 // those of the seeds that were run. Three things end it with an error, in this order: it could not go on, a seed failed, or
 // something was reached by no seed.
 func simSweepCommand() *cobra.Command {
 	var opts scenario.SweepOptions
 	var faults string
-	var save string
+	var save, profile string
 	var asJSON, few bool
 	cmd := &cobra.Command{
 		Use:   "sweep",
@@ -234,7 +240,15 @@ Seeds that fail are saved, a file each, for sim replay and sim shrink.`,
 					fmt.Fprintf(cmd.ErrOrStderr(), "sim: %d of %d seeds\n", n, opts.Count)
 				}
 			}
+			stop, err := startProfile(profile)
+			if err != nil {
+				return fmt.Errorf("sim sweep: %w", err)
+			}
+			if os.Getenv("GOGC") == "" { // seeds have small heaps and allocate a lot
+				defer debug.SetGCPercent(debug.SetGCPercent(sweepGCPercent))
+			}
 			w, err := scenario.RunSweep(cmd.Context(), opts, told)
+			err = firstError(err, stop())
 			if asJSON {
 				err = firstError(err, writeJSON(out, w))
 			} else {
@@ -251,9 +265,9 @@ Seeds that fail are saved, a file each, for sim replay and sim shrink.`,
 				file := failureFile(save, w.Failed[0])
 				return fmt.Errorf("sim: %d seeds failed, the first is %d: see it with sim replay %s, make it small with sim shrink %s", len(w.Failed), w.Failed[0], file, file)
 			case len(w.Failed) > 0:
-				return fmt.Errorf("sim: %d seeds failed, the first is %d: run it again with sim sweep --first %d --seeds 1 --faults %s --keep-statuses=%v",
-					len(w.Failed), w.Failed[0], w.Failed[0], faults, opts.KeepStatuses)
-			case len(w.Missed(opts)) > 0 && !few:
+				return fmt.Errorf("sim: %d seeds failed, the first is %d: run it again with sim sweep --first %d --seeds 1 --faults %s --keep-statuses=%v --profile=%s",
+					len(w.Failed), w.Failed[0], w.Failed[0], faults, opts.KeepStatuses, opts.Profile)
+			case len(w.Missed(opts)) > 0 && !few && opts.Profile == "":
 				return fmt.Errorf("sim: no seed reached %v: run more seeds", w.Missed(opts))
 			}
 			return nil
@@ -264,6 +278,8 @@ Seeds that fail are saved, a file each, for sim replay and sim shrink.`,
 	f.Uint64Var(&opts.First, "first", 1, "the first seed")
 	f.IntVar(&opts.Jobs, "jobs", runtime.GOMAXPROCS(0), "seeds at a time")
 	f.StringVar(&faults, "faults", "all", "all, none, or `kinds` with commas between them")
+	f.StringVar(&opts.Profile, "profile", "", "use one `profile` for all seeds: "+strings.Join(scenario.ProfileNames(), ", "))
+	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile for go tool pprof to this `file`")
 	f.BoolVar(&few, "few", false, "take it for no error that something was reached by no seed, as it is when they are few")
 	f.BoolVar(&opts.KeepStatuses, "keep-statuses", false, "have the clients keep statuses that the leader has promised, as mounts do")
 	f.StringVar(&save, "save", "sim-failures", "the `directory` for seeds that fail; empty: none are saved")

@@ -1,0 +1,213 @@
+package scenario
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/sim/cluster"
+	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/worker/blockstore"
+)
+
+// This file feeds oracle.Durability with what faults did to the workers' disks and with where
+// acknowledged blocks are, and checks that unpersisted blocks stay there.
+
+// workerDisk is what faults have done to one worker's disk.
+type workerDisk struct {
+	generation int
+	// failed holds the file versions for which the disk has returned EIO since the worker started.
+	// The zero version stands for all other paths.
+	failed map[dfs.FileVersion]bool
+	// recovered is when a restart last cleared a non-empty failed.
+	recovered time.Duration
+}
+
+func (r *run) disk(worker int) oracle.Disk {
+	return oracle.Disk{Worker: worker, Generation: r.disks[worker].generation}
+}
+
+// watchDisks records every flipped bit and I/O error of the workers' disks. An I/O error is not a
+// hit: it may hide data until the worker restarts, but must not destroy any.
+func (r *run) watchDisks() {
+	r.disks = make([]workerDisk, len(r.cluster.Workers))
+	for i, n := range r.cluster.Workers {
+		n.OnDiskHit(func(h world.DiskHit) {
+			f, data, ok := cluster.ParseBackingFile(h.Path)
+			switch d := &r.disks[i]; {
+			case h.Error:
+				if d.failed == nil {
+					d.failed = map[dfs.FileVersion]bool{}
+				}
+				d.failed[f] = true
+			case data && h.Offset >= 0:
+				r.durable.Hit(f, r.disk(i), h.Offset, h.Offset+1)
+			case ok: // the header and the checksums
+				r.durable.Hit(f, r.disk(i), 0, math.MaxInt64)
+			}
+		})
+	}
+}
+
+// forgetDiskErrors is called when a worker restarts.
+func (r *run) forgetDiskErrors(worker int) {
+	if d := &r.disks[worker]; d.failed != nil {
+		d.failed, d.recovered = nil, r.w.Sched.Elapsed()
+	}
+}
+
+// destroyDisk stops a worker and wipes its disk. Everything that was on the disk counts as hit.
+func (r *run) destroyDisk(worker int) {
+	for _, f := range r.cluster.OnDisk(worker) {
+		r.durable.Hit(f, r.disk(worker), 0, math.MaxInt64)
+	}
+	r.replaceDisk(worker)
+}
+
+// replaceDisk stops a worker and gives it an empty disk.
+func (r *run) replaceDisk(worker int) {
+	r.cluster.Workers[worker].Crash()
+	r.cluster.Workers[worker].Wipe()
+	r.disks[worker].generation++
+}
+
+// unreadable reports whether I/O errors explain that a running worker does not serve a file: the
+// disk failed for that file, or so often that the worker gave up the tier.
+func (r *run) unreadable(worker int, f dfs.FileVersion) bool {
+	failed, w := r.disks[worker].failed, r.cluster.Worker(worker)
+	if failed == nil || failed[f] || w == nil {
+		return failed != nil
+	}
+	return slices.ContainsFunc(w.Store().Tiers(), func(t *proto.TierInfo) bool { return t.Failed })
+}
+
+// blockOn reports whether a worker serves a whole block, and whether it protects it from eviction
+// as unpersisted.
+func (r *run) blockOn(worker int, b dfs.BlockID) (held, protected bool) {
+	w := r.cluster.Worker(worker)
+	if w == nil {
+		return false, false
+	}
+	next, _, _ := w.Store().HeldBatch(blockstore.Cursor{File: b.File, Index: b.Index}, 1)
+	held = len(next) > 0 && next[0].File == b.File && next[0].Blocks[0] == b.Index
+	return held, held && next[0].Unpersisted
+}
+
+// noteHolders records the running workers that hold a block.
+func (r *run) noteHolders(b dfs.BlockID) {
+	for i := range r.cluster.Workers {
+		if held, _ := r.blockOn(i, b); held {
+			r.durable.Held(b, r.disk(i))
+		}
+	}
+}
+
+// acknowledged records the version and the holders of a file whose write has just returned, and
+// checks the number of copies. It runs in the same turn as the reply: a copy that arrives a moment
+// later was acknowledged too early.
+func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
+	r := u.r
+	f.Layout = oracle.Layout{File: s.File(), Length: f.Size, BlockSize: s.BlockSize}
+	if f.Count.First == 0 {
+		f.Count = oracle.Count{First: s.Version}
+	}
+	if f.Through() {
+		return
+	}
+	for index := range f.Layout.Blocks() {
+		b := dfs.BlockID{File: s.File(), Index: index}
+		r.noteHolders(b)
+		if len(r.durable.Holders(b)) >= f.Copies {
+			continue
+		}
+		// A fault may have hidden or destroyed a copy between the worker's reply and the master's.
+		from, to := f.Layout.Span(index)
+		copies := r.durable.HitDisks(b.File, from, to)
+		for i := range r.cluster.Workers {
+			hidden := (r.cluster.Worker(i) == nil || r.unreadable(i, b.File)) && slices.Contains(r.cluster.OnDisk(i), b.File)
+			if (hidden || slices.Contains(r.durable.Holders(b), r.disk(i))) && !slices.Contains(copies, r.disk(i)) {
+				copies = append(copies, r.disk(i))
+			}
+		}
+		if !r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) { // a late reply may follow the persist
+			oracle.Copies{Book: r.book}.Acknowledged(u.id, p, index, len(copies), f.Copies)
+		}
+	}
+}
+
+// auditEvery is the least time between two calls of auditCopies for one user.
+const auditEvery = 500 * time.Millisecond
+
+// auditCopies checks that, until the under store has a file of the user's, every intact holder keeps
+// its blocks and protects them from eviction. The user must not have an operation under way.
+func (u *user) auditCopies() {
+	r := u.r
+	u.audited = r.w.Sched.Elapsed()
+	for _, p := range u.tree.Files() {
+		f := u.tree.File(p)
+		if f.Through() || r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) {
+			continue
+		}
+		for index := range f.Layout.Blocks() {
+			b := dfs.BlockID{File: f.Layout.File, Index: index}
+			from, to := f.Layout.Span(index)
+			for _, d := range r.durable.Holders(b) {
+				held, protected := r.blockOn(d.Worker, b)
+				name := r.cluster.Workers[d.Worker].Name()
+				switch {
+				case protected || d != r.disk(d.Worker) || r.cluster.Worker(d.Worker) == nil || r.durable.WasHit(b.File, d, from, to):
+				case held:
+					r.book.Violation("durability", "client %d: the under store lacks %s, and %s may evict its block %v", u.id, p, name, b)
+				case !r.unreadable(d.Worker, b.File):
+					r.book.Violation("durability", "client %d: the under store lacks %s, and %s has dropped its block %v", u.id, p, name, b)
+				}
+			}
+		}
+	}
+}
+
+// lostBlocks returns the blocks of a file that faults have destroyed before it was persisted.
+func (r *run) lostBlocks(s *dfs.FileStatus, f *oracle.File) []uint32 {
+	if f.Through() || s.Persist == dfs.Persisted {
+		return nil
+	}
+	for index := range s.Blocks() {
+		r.noteHolders(dfs.BlockID{File: s.File(), Index: index})
+	}
+	return r.durable.Lost(oracle.Layout{File: s.File(), Length: s.Length, BlockSize: s.BlockSize}, f.Copies, nil)
+}
+
+// mayBeUnreachable reports whether a reader may rightly be told that a file's data is lost: every
+// holder of some block was hit, has I/O errors, or has been declared lost by the leader. The last
+// two are temporary, and the judge reads those blocks at the end of the run.
+func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
+	r := u.r
+	if f.Through() || r.quiet() {
+		return false
+	}
+	var away []oracle.Disk
+	for i, d := range r.disks {
+		if r.unreadable(i, f.Layout.File) || lasted(d.recovered, u.began) {
+			away = append(away, r.disk(i))
+		}
+	}
+	if len(r.durable.Lost(f.Layout, f.Copies, away)) > 0 {
+		return true
+	}
+	workers, err := u.c.Workers(ctx)
+	if err != nil {
+		return true // there is no leader to ask
+	}
+	for i := range r.disks {
+		serves := func(w client.Worker) bool { return w.Live && w.Registered && w.Address == r.cluster.WorkerAddress(i) }
+		if !slices.ContainsFunc(workers, serves) {
+			away = append(away, r.disk(i))
+		}
+	}
+	return len(r.durable.Lost(f.Layout, f.Copies, away)) > 0
+}

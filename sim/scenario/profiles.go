@@ -1,0 +1,161 @@
+package scenario
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// A profile narrows a swarm scenario to one area. A general seed spreads its few hundred operations
+// over dozens of kinds, and overlapping faults block most of them, so it rarely meets a bug that
+// needs two particular operations close together. A focused seed runs few kinds of operations at a
+// high rate, under few kinds of faults.
+type profile struct {
+	name string
+	// The operations and faults that every seed of the profile has.
+	operations, faults []string
+	// Those of which each seed draws a part.
+	moreOperations, moreFaults []string
+	// shape adjusts sizes and settings. It is nil in the general profile.
+	shape func(s *Scenario, rng *rand.Rand)
+}
+
+var general = profile{name: "general"}
+
+var leaderFaults = []string{kindKillLeader, kindCutLeader, "pause-leader", "deaf-leader"}
+
+// profiles is indexed by the seed modulo its length, so that even a short sweep runs each of them.
+var profiles = []profile{
+	general,
+	{
+		name:           "cache-pressure",
+		operations:     []string{"write", "overwrite", "read", "remove"},
+		moreOperations: []string{"pin", "free", "persist", "replace", "rename", "browse", "large"},
+		moreFaults:     []string{"restart-worker", "slow-disk", "full-disk", "cut-worker", kindOutage, kindKillLeader, "pause-leader"},
+		shape: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(3)
+			s.Files, s.FileSize, s.LargeSize = 100, Size(30_000+rng.IntN(30_000)), 300<<10
+			s.WorkerCache = Size(1+rng.IntN(2)) * dfs.PageSizeBytes
+			s.WriteTypes = weights(rng, dfs.WriteAsyncThrough, dfs.WriteCacheThrough, dfs.WriteMustCache)
+		},
+	},
+	{
+		name:           "locks",
+		operations:     []string{"lock", "post", "look"},
+		moreOperations: []string{"race", "stat"},
+		faults:         []string{kindKillLeader},
+		moreFaults:     append([]string{"cut-client", "lossy-network", "kill-all", kindCutZone}, leaderFaults[1:]...),
+		shape: func(s *Scenario, rng *rand.Rand) {
+			s.Masters, s.Workers, s.Clients = 3, 1+rng.IntN(2), 4+rng.IntN(4)
+			s.Mix["lock"] *= 3
+			s.SessionTimeout = time.Duration(4+rng.IntN(9)) * time.Second // so that faults outlast leases
+		},
+	},
+	general,
+	{
+		name:           "store-errors",
+		operations:     []string{"write", "overwrite", "rename", "remove", "read", "mkdir"},
+		moreOperations: []string{"replace", "movedir", "rmtree", "list", "jostle", "persist", "link", "job", "mirror", "race", "chmod"},
+		faults:         []string{kindLostReplies},
+		moreFaults:     []string{kindBrownout, kindOutage, kindKillLeader, "restart-worker"},
+		shape: func(s *Scenario, rng *rand.Rand) {
+			if rng.IntN(2) == 0 {
+				s.Store.Model = storeObject
+			}
+		},
+	},
+	{
+		name:           "decommission",
+		operations:     []string{"write", "overwrite", "read"},
+		moreOperations: []string{"rename", "replace", "remove", "large", "mkdir", "movedir", "persist"},
+		faults:         []string{kindRetireWorker},
+		moreFaults:     []string{kindKillLeader, "restart-worker", "cut-worker", "slow-card", "cut-client", kindOutage},
+		shape: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Clients, s.Replicas = 3+rng.IntN(2), 2+rng.IntN(3), 1+rng.IntN(2)
+			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough)
+			s.Rate /= 2
+		},
+	},
+	general,
+	{
+		name:           "disks",
+		operations:     []string{"write", "overwrite", "read"},
+		moreOperations: []string{"large", "patch", "persist", "pin", "remove", "browse"},
+		faults:         []string{"lossy-fsync"},
+		moreFaults:     []string{"kill-all", "restart-worker", "failing-disk", "rotten-disk", "wipe-worker", kindOutage},
+		shape: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(2)
+			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteCacheThrough)
+			if rng.IntN(2) == 0 { // files of several blocks
+				s.BlockSize, s.LargeSize = dfs.PageSizeBytes, 3*dfs.PageSizeBytes
+				s.Mix["large"], s.Rate = 1, s.Rate/3
+			}
+			s.Mix["patch"] = min(s.Mix["patch"], 1)
+		},
+	},
+	{
+		name:           "failover",
+		operations:     []string{"write", "rename", "remove", "stat", "mkdir"},
+		moreOperations: []string{"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look", "race", "link", "ttl"},
+		faults:         []string{kindKillLeader},
+		moreFaults:     append([]string{"cut-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
+		shape:          func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
+	},
+}
+
+// ProfileNames lists the profiles of a sweep.
+func ProfileNames() (names []string) {
+	for _, p := range profiles {
+		if !slices.Contains(names, p.name) {
+			names = append(names, p.name)
+		}
+	}
+	return names
+}
+
+func profileNamed(name string) (profile, bool) {
+	i := slices.IndexFunc(profiles, func(p profile) bool { return p.name == name })
+	return profiles[max(i, 0)], i >= 0
+}
+
+// focus replaces the load and the faults of a general scenario with those of a profile. Only faults
+// of the given kinds are used.
+func (s *Scenario) focus(rng *rand.Rand, p profile, kinds []string) {
+	s.Duration, s.Rate, s.Clients = 20*time.Second, 15+25*rng.Float64(), 3+rng.IntN(3)
+	s.FileSize, s.LargeSize, s.WorkerCache = Size(1+rng.IntN(8000)), 100<<10, 0
+	s.Jobs, s.Policies, s.Faults, s.Mix = nil, nil, nil, map[string]int{}
+	s.KeepStatuses = rng.IntN(3) == 0
+	for _, name := range p.operations {
+		s.Mix[name] = 10 + rng.IntN(20)
+	}
+	for _, name := range p.moreOperations {
+		if rng.IntN(2) == 0 {
+			s.Mix[name] = 1 + rng.IntN(10)
+		}
+	}
+	p.shape(s, rng)
+	s.Replicas = min(s.Replicas, s.Workers)
+	for i, kind := range slices.Concat(p.faults, p.moreFaults) {
+		always := i < len(p.faults)
+		if !always && rng.IntN(4) > 0 || !slices.Contains(kinds, kind) {
+			continue
+		}
+		f := s.swarmFault(rng, kind)
+		if always { // early and repeatedly
+			f.At, f.For = warmUp+f.At/5, min(f.For, 4*time.Second)
+			f.Every = f.For + time.Second + time.Duration(rng.Int64N(int64(3*time.Second)))
+		}
+		s.Faults = append(s.Faults, f)
+	}
+}
+
+// weights gives each write type a random weight.
+func weights(rng *rand.Rand, types ...dfs.WriteType) map[string]int {
+	all := map[string]int{}
+	for _, t := range types {
+		all[t.String()] = 1 + rng.IntN(4)
+	}
+	return all
+}
