@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // Profile is what a mount is for.
@@ -269,6 +270,9 @@ func StagingFolder(dir string) (string, error) {
 	if owner != os.Geteuid() && owner != 0 || s.Mode().Perm()&0o022 != 0 && s.Mode()&os.ModeSticky == 0 {
 		return "", dfs.Errorf(dfs.PermissionDenied, "mount", dir,
 			"the staging folder is one where others may rename files (user %d's, with mode %v): choose another --staging-dir", owner, s.Mode())
+	}
+	if err := host.MakePrivateDir(host.NewReal().FS(), dir); err != nil {
+		return "", dfs.Errorf(dfs.Unavailable, "mount", dir, "make the staging folder private: %v", err)
 	}
 	return dir, nil
 }

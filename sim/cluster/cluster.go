@@ -255,6 +255,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
 		Inventory:  c.inventory(i),
 		ReadRemote: node.ReadRemote(peers),
+		Pin:        peers.ClusterPin(),
 	})
 	if err != nil {
 		return err

@@ -89,7 +89,7 @@ func (c *core) connect() {
 		return
 	}
 	c.life, c.end = c.h.WithCancel(context.Background())
-	c.conns, c.workers = rpc.NewPool(c.h, 0), newWorkerList(c)
+	c.conns, c.workers = rpc.NewPinnedPool(c.h, cfg.Pin), newWorkerList(c)
 	cfg.Coalescer.Observe = func(answer *pb.ResultBatch) { c.workers.observe(answer.WorkersVersion) }
 	c.masters = newMasters(c.h, c.conns, cfg)
 }
@@ -154,6 +154,9 @@ func (c *Client) Reading(consistency Consistency) *Client {
 
 // Identity is on whose behalf this client works.
 func (c *Client) Identity() dfs.Identity { return c.who }
+
+// ClusterPin returns the pin that binds this client to its cluster.
+func (c *Client) ClusterPin() *rpc.ClusterPin { return c.core.cfg.Pin }
 
 // Close ends the client and all views of it. Operations under way fail with Canceled, later ones too; open Files and
 // Writers fail with their next request. It does not end the sessions at the master, which forgets them by itself. It may

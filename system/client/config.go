@@ -48,6 +48,10 @@ type Config struct {
 	// locks and kept statuses stay its own. Host, Masters, Coalescer and WorkerListAge are the carrier's, and it is closed with the carrier at the latest.
 	Carrier *Client
 
+	// Pin records the cluster that answers first. The client refuses every other cluster from then on, because its
+	// open files and cached IDs would name other data there. Nil means a pin of the client's own, or the carrier's.
+	Pin *rpc.ClusterPin
+
 	Coalescer rpc.CoalescerConfig
 }
 
@@ -55,6 +59,10 @@ type Config struct {
 func (c Config) withDefaults() (Config, error) {
 	if c.Carrier != nil {
 		c.Host, c.Masters = c.Carrier.core.h, c.Carrier.core.cfg.Masters
+		c.Pin = c.Carrier.core.cfg.Pin
+	}
+	if c.Pin == nil {
+		c.Pin = new(rpc.ClusterPin)
 	}
 	if c.Host == nil {
 		return c, dfs.Errorf(dfs.InvalidArgument, "make client", "", "Config.Host is missing: give host.NewReal()")

@@ -19,6 +19,7 @@ func (d diskFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts 
 	if err != nil {
 		return nil, err
 	}
+	makePrivate(f)
 	return &diskFile{File: f}, nil
 }
 

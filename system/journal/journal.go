@@ -6,6 +6,8 @@ package journal
 import (
 	"context"
 	"io"
+
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // Entry is one committed record.
@@ -30,6 +32,13 @@ type StateMachine interface {
 	Checkpoint(dir string) (uint64, error)
 	// Restore replaces the state by a checkpoint read from dir, which the state machine may consume.
 	Restore(dir string) error
+}
+
+// ClusterState is a StateMachine that records which cluster it belongs to. A journal with an identity
+// of its own refuses to run on the state of another cluster.
+type ClusterState interface {
+	// Cluster returns the zero value while the state has no identity.
+	Cluster() dfs.Cluster
 }
 
 // Pending is a proposal under way.
@@ -61,6 +70,10 @@ type Status struct {
 	LogBytes      int64
 	Restored      bool  // this member began with a backup: numbers that are newer than it may have been given out before
 	Fault         error // why the last write of the log failed, such as dfs.NoSpace; nil while writes succeed
+
+	// Cluster is the identity that the members agree on. It is the zero value if the journal keeps
+	// none; the first leader then chooses one.
+	Cluster dfs.Cluster
 }
 
 // Journal is one member's access to the log.

@@ -29,6 +29,7 @@ func (m *Master) Report(context.Context, *proto.ReportRequest) (*proto.ReportRes
 		CacheHits: stats.CacheHits, CacheMisses: stats.CacheMisses, Mounts: m.mounts(nil, false),
 		Started: m.started.UnixNano(), Version: m.cfg.Version,
 		ClusterVersion: uint32(m.machine.Version()), LatestVersion: uint32(namespace.LatestVersion),
+		Cluster: rpc.ClusterToProto(m.machine.Cluster()),
 	}
 	if j.Fault != nil {
 		out.Problems = append(out.Problems, "the journal cannot be written: "+j.Fault.Error())
@@ -84,6 +85,7 @@ func (l *leadership) problems() []string {
 			}
 		}
 	}
+	out = append(out, l.m.workers.Refusals(l.m.h.Now())...)
 	for _, w := range l.leaving.tell(l.leaving.all()) {
 		if w.Problem != "" {
 			out = append(out, fmt.Sprintf("worker %s at %s is to leave, and cannot: %s", w.Id, w.Address, w.Problem))

@@ -38,6 +38,12 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	if first.Worker == nil || first.Worker.Id == "" || first.Worker.Address == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "register worker", "", "the first message must carry the worker's id and address")
 	}
+	if err := m.checkWorkerCall(stream.Context()); err != nil {
+		return err
+	}
+	if err := m.workers.CheckDuplicate(first.Worker, m.h.Now()); err != nil {
+		return err
+	}
 	id := dfs.WorkerID(first.Worker.Id)
 	if m.workers.Supersede(id, first.Worker.Address, m.h.Now()) {
 		l.expireWorkers()
@@ -153,6 +159,9 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("heartbeat"))
 	}
+	if m.checkWorkerCall(ctx) != nil { // Identify gives the reason.
+		return &proto.HeartbeatResponse{Register: true}, nil
+	}
 	response, ok := m.workers.Heartbeat(req, m.h.Now())
 	if !ok {
 		return &proto.HeartbeatResponse{Register: true}, nil
@@ -172,6 +181,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 		l.accesses.unknown()
 	}
 	response.AccessesTaken = int32(l.accesses.reported(req.Accessed, req.AccessesLost))
+	response.Position = m.historyPosition()
 	response.NextNs = int64(m.workers.Patience())
 	return response, nil
 }
@@ -183,6 +193,9 @@ func (m *Master) Mounts(ctx context.Context, req *proto.MountsRequest) (*proto.M
 	l := m.leader.Load()
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("mounts"))
+	}
+	if err := m.checkWorkerCall(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
 	}
 	if err := l.reads.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)

@@ -172,6 +172,10 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 			return nil, err
 		}
 	}
+	if err := m.establishIdentity(ctx, e); err != nil {
+		e.Close()
+		return nil, err
+	}
 	leaving, err := m.machine.Leaving()
 	if err != nil {
 		e.Close()

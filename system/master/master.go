@@ -87,8 +87,9 @@ func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
 	proto.RegisterBlocksServer(s, m)
 	proto.RegisterAdminServer(s, m)
 	proto.RegisterFollowersServer(s, m)
-	proto.RegisterJobsServer(s, &jobsServer{m: m})
-	proto.RegisterWatchesServer(s, &watchesServer{m: m})
+	checked := rpc.CheckCluster(s, m.checkCluster) // The Metadata and Blocks services check the cluster themselves.
+	proto.RegisterJobsServer(checked, &jobsServer{m: m})
+	proto.RegisterWatchesServer(checked, &watchesServer{m: m})
 }
 
 // Start begins to follow the journal's leadership. It returns at once; Serving tells when this master leads. Start is

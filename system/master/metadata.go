@@ -59,6 +59,18 @@ func (s *leadersStream) Recv() (*proto.OperationBatch, error) {
 // The number of results is that of the operations, in their order. It is safe to send a batch again to any master:
 // mutations carry their sequence, reads change nothing.
 func (m *Master) execute(ctx context.Context, b *proto.OperationBatch) *proto.ResultBatch {
+	if err := m.checkCluster(rpc.ClusterFromProto(b.Cluster)); err != nil {
+		return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
+	}
+	answer := m.executeChecked(ctx, b)
+	if answer.Error == nil {
+		answer.Cluster = rpc.ClusterToProto(m.machine.Cluster())
+	}
+	return answer
+}
+
+// executeChecked is execute for a batch whose cluster has been checked.
+func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *proto.ResultBatch {
 	l := m.leader.Load()
 	switch {
 	case l == nil && !b.AnyMaster:

@@ -92,7 +92,7 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 	}
 	w.worker, err = worker.New(context.Background(), worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.server.Addr(), Masters: c.Masters, Version: Version, Logger: log, HeartbeatInterval: c.Heartbeat,
-		Tiers: tiers(c), Store: storeConfig(c), ReadRemote: ReadRemote(w.client),
+		Tiers: tiers(c), Store: storeConfig(c), ReadRemote: ReadRemote(w.client), Pin: w.client.ClusterPin(),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, m.Uri, m.Options)
 		},
@@ -101,7 +101,7 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 		return err
 	}
 	exportWorker(reg.Part("worker"), w.worker)
-	w.door, err = openDoor(c.HTTP, reg, nil, nil)
+	w.door, err = openDoor(c.HTTP, reg, nil, w.worker.Refused)
 	return err
 }
 

@@ -23,6 +23,7 @@ const (
 
 type ReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Probe         bool                   `protobuf:"varint,1,opt,name=probe,proto3" json:"probe,omitempty"` // also contact the other members of the quorum, and report their problems
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -57,6 +58,13 @@ func (*ReportRequest) Descriptor() ([]byte, []int) {
 	return file_admin_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *ReportRequest) GetProbe() bool {
+	if x != nil {
+		return x.Probe
+	}
+	return false
+}
+
 type ReportResponse struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Node           string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -82,6 +90,7 @@ type ReportResponse struct {
 	Problems       []string               `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`                                    // what a doctor would say, each with its remedy
 	ClusterVersion uint32                 `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"` // what the journal may hold
 	LatestVersion  uint32                 `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"`    // the highest cluster version that this master's build knows; 0: it knows of none
+	Cluster        *Cluster               `protobuf:"bytes,40,opt,name=cluster,proto3" json:"cluster,omitempty"`                                      // absent until this master has applied the cluster's first entries
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -275,6 +284,13 @@ func (x *ReportResponse) GetLatestVersion() uint32 {
 		return x.LatestVersion
 	}
 	return 0
+}
+
+func (x *ReportResponse) GetCluster() *Cluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
 }
 
 type UpgradeRequest struct {
@@ -824,8 +840,9 @@ var File_admin_proto protoreflect.FileDescriptor
 const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"\vadmin.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"\x0f\n" +
-	"\rReportRequest\"\xfc\x05\n" +
+	"forebay.v1\x1a\fcommon.proto\"%\n" +
+	"\rReportRequest\x12\x14\n" +
+	"\x05probe\x18\x01 \x01(\bR\x05probe\"\xab\x06\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x18\n" +
@@ -854,7 +871,8 @@ const file_admin_proto_rawDesc = "" +
 	"to_persist\x18\x14 \x01(\x03R\ttoPersist\x12\x1a\n" +
 	"\bproblems\x18\x15 \x03(\tR\bproblems\x12'\n" +
 	"\x0fcluster_version\x18\x16 \x01(\rR\x0eclusterVersion\x12%\n" +
-	"\x0elatest_version\x18\x17 \x01(\rR\rlatestVersion\"\xac\x01\n" +
+	"\x0elatest_version\x18\x17 \x01(\rR\rlatestVersion\x12-\n" +
+	"\acluster\x18( \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xac\x01\n" +
 	"\x0eUpgradeRequest\x12W\n" +
 	"\x0flatest_versions\x18\x01 \x03(\v2..forebay.v1.UpgradeRequest.LatestVersionsEntryR\x0elatestVersions\x1aA\n" +
 	"\x13LatestVersionsEntry\x12\x10\n" +
@@ -926,30 +944,32 @@ var file_admin_proto_goTypes = []any{
 	nil,                         // 12: forebay.v1.UpgradeRequest.LatestVersionsEntry
 	(*WorkerInfo)(nil),          // 13: forebay.v1.WorkerInfo
 	(*Mount)(nil),               // 14: forebay.v1.Mount
+	(*Cluster)(nil),             // 15: forebay.v1.Cluster
 }
 var file_admin_proto_depIdxs = []int32{
 	13, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
 	14, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
-	12, // 2: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
-	5,  // 3: forebay.v1.QuorumResponse.members:type_name -> forebay.v1.QuorumMember
-	5,  // 4: forebay.v1.ChangeQuorumRequest.add:type_name -> forebay.v1.QuorumMember
-	0,  // 5: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
-	4,  // 6: forebay.v1.Admin.Quorum:input_type -> forebay.v1.QuorumRequest
-	7,  // 7: forebay.v1.Admin.ChangeQuorum:input_type -> forebay.v1.ChangeQuorumRequest
-	8,  // 8: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
-	10, // 9: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
-	2,  // 10: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
-	1,  // 11: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
-	6,  // 12: forebay.v1.Admin.Quorum:output_type -> forebay.v1.QuorumResponse
-	6,  // 13: forebay.v1.Admin.ChangeQuorum:output_type -> forebay.v1.QuorumResponse
-	9,  // 14: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
-	11, // 15: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
-	3,  // 16: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
-	11, // [11:17] is the sub-list for method output_type
-	5,  // [5:11] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	15, // 2: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
+	12, // 3: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
+	5,  // 4: forebay.v1.QuorumResponse.members:type_name -> forebay.v1.QuorumMember
+	5,  // 5: forebay.v1.ChangeQuorumRequest.add:type_name -> forebay.v1.QuorumMember
+	0,  // 6: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
+	4,  // 7: forebay.v1.Admin.Quorum:input_type -> forebay.v1.QuorumRequest
+	7,  // 8: forebay.v1.Admin.ChangeQuorum:input_type -> forebay.v1.ChangeQuorumRequest
+	8,  // 9: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
+	10, // 10: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
+	2,  // 11: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
+	1,  // 12: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
+	6,  // 13: forebay.v1.Admin.Quorum:output_type -> forebay.v1.QuorumResponse
+	6,  // 14: forebay.v1.Admin.ChangeQuorum:output_type -> forebay.v1.QuorumResponse
+	9,  // 15: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
+	11, // 16: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
+	3,  // 17: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
+	12, // [12:18] is the sub-list for method output_type
+	6,  // [6:12] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_admin_proto_init() }

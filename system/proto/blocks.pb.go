@@ -79,7 +79,213 @@ func (x WorkerCommand_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkerCommand_Action.Descriptor instead.
 func (WorkerCommand_Action) EnumDescriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{6, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{9, 0}
+}
+
+// HistoryPosition is a namespace.HistoryPosition.
+type HistoryPosition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Epoch         uint64                 `protobuf:"fixed64,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryPosition) Reset() {
+	*x = HistoryPosition{}
+	mi := &file_blocks_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryPosition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryPosition) ProtoMessage() {}
+
+func (x *HistoryPosition) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryPosition.ProtoReflect.Descriptor instead.
+func (*HistoryPosition) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *HistoryPosition) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *HistoryPosition) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *HistoryPosition) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+type IdentifyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Worker        *WorkerInfo            `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	Cluster       *Cluster               `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // recorded in the worker's directory; absent before its first registration
+	Seen          *HistoryPosition       `protobuf:"bytes,3,opt,name=seen,proto3" json:"seen,omitempty"`       // the latest position that a leader of that cluster has reported to the worker
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentifyRequest) Reset() {
+	*x = IdentifyRequest{}
+	mi := &file_blocks_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentifyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentifyRequest) ProtoMessage() {}
+
+func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentifyRequest.ProtoReflect.Descriptor instead.
+func (*IdentifyRequest) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *IdentifyRequest) GetWorker() *WorkerInfo {
+	if x != nil {
+		return x.Worker
+	}
+	return nil
+}
+
+func (x *IdentifyRequest) GetCluster() *Cluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+func (x *IdentifyRequest) GetSeen() *HistoryPosition {
+	if x != nil {
+		return x.Seen
+	}
+	return nil
+}
+
+type IdentifyResponse struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Refusal  *Error                 `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`    // why the worker may not register; the fields from 3 on are unset then
+	Diverged bool                   `protobuf:"varint,2,opt,name=diverged,proto3" json:"diverged,omitempty"` // with a refusal: the masters' history does not contain what the worker has seen
+	Cluster  *Cluster               `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// This generation allocates inode IDs from first_inode on, and versions above base_version.
+	FirstInode    uint64           `protobuf:"varint,4,opt,name=first_inode,json=firstInode,proto3" json:"first_inode,omitempty"`
+	BaseVersion   uint32           `protobuf:"varint,5,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	Position      *HistoryPosition `protobuf:"bytes,6,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentifyResponse) Reset() {
+	*x = IdentifyResponse{}
+	mi := &file_blocks_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentifyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentifyResponse) ProtoMessage() {}
+
+func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentifyResponse.ProtoReflect.Descriptor instead.
+func (*IdentifyResponse) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *IdentifyResponse) GetRefusal() *Error {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
+}
+
+func (x *IdentifyResponse) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
+}
+
+func (x *IdentifyResponse) GetCluster() *Cluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+func (x *IdentifyResponse) GetFirstInode() uint64 {
+	if x != nil {
+		return x.FirstInode
+	}
+	return 0
+}
+
+func (x *IdentifyResponse) GetBaseVersion() uint32 {
+	if x != nil {
+		return x.BaseVersion
+	}
+	return 0
+}
+
+func (x *IdentifyResponse) GetPosition() *HistoryPosition {
+	if x != nil {
+		return x.Position
+	}
+	return nil
 }
 
 type HeldFile struct {
@@ -94,7 +300,7 @@ type HeldFile struct {
 
 func (x *HeldFile) Reset() {
 	*x = HeldFile{}
-	mi := &file_blocks_proto_msgTypes[0]
+	mi := &file_blocks_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -106,7 +312,7 @@ func (x *HeldFile) String() string {
 func (*HeldFile) ProtoMessage() {}
 
 func (x *HeldFile) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[0]
+	mi := &file_blocks_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -119,7 +325,7 @@ func (x *HeldFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldFile.ProtoReflect.Descriptor instead.
 func (*HeldFile) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{0}
+	return file_blocks_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HeldFile) GetInode() uint64 {
@@ -161,7 +367,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_blocks_proto_msgTypes[1]
+	mi := &file_blocks_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -173,7 +379,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[1]
+	mi := &file_blocks_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -186,7 +392,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{1}
+	return file_blocks_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RegisterRequest) GetWorker() *WorkerInfo {
@@ -221,7 +427,7 @@ type RegisterResponse struct {
 
 func (x *RegisterResponse) Reset() {
 	*x = RegisterResponse{}
-	mi := &file_blocks_proto_msgTypes[2]
+	mi := &file_blocks_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -233,7 +439,7 @@ func (x *RegisterResponse) String() string {
 func (*RegisterResponse) ProtoMessage() {}
 
 func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[2]
+	mi := &file_blocks_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -246,7 +452,7 @@ func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterResponse.ProtoReflect.Descriptor instead.
 func (*RegisterResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{2}
+	return file_blocks_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RegisterResponse) GetLease() uint64 {
@@ -284,13 +490,14 @@ type HeartbeatRequest struct {
 	Accessed      []*FileAccess          `protobuf:"bytes,10,rep,name=accessed,proto3" json:"accessed,omitempty"`                                     // the oldest first; what is not taken comes again
 	KnowsAccess   bool                   `protobuf:"varint,12,opt,name=knows_access,json=knowsAccess,proto3" json:"knows_access,omitempty"`           // it tells of files that are read; of others nobody knows what is read from them
 	AccessesLost  []uint64               `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"` // mounts with files that were read, and of which there was no room to tell; 0: of no mount
+	Started       int64                  `protobuf:"varint,13,opt,name=started,proto3" json:"started,omitempty"`                                      // as in WorkerInfo; it distinguishes two processes that have the same worker ID
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_blocks_proto_msgTypes[3]
+	mi := &file_blocks_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -302,7 +509,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[3]
+	mi := &file_blocks_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -315,7 +522,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{3}
+	return file_blocks_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HeartbeatRequest) GetWorker() string {
@@ -402,6 +609,13 @@ func (x *HeartbeatRequest) GetAccessesLost() []uint64 {
 	return nil
 }
 
+func (x *HeartbeatRequest) GetStarted() int64 {
+	if x != nil {
+		return x.Started
+	}
+	return 0
+}
+
 // FileHeat is how often a file was read.
 type FileHeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -415,7 +629,7 @@ type FileHeat struct {
 
 func (x *FileHeat) Reset() {
 	*x = FileHeat{}
-	mi := &file_blocks_proto_msgTypes[4]
+	mi := &file_blocks_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -427,7 +641,7 @@ func (x *FileHeat) String() string {
 func (*FileHeat) ProtoMessage() {}
 
 func (x *FileHeat) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[4]
+	mi := &file_blocks_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -440,7 +654,7 @@ func (x *FileHeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileHeat.ProtoReflect.Descriptor instead.
 func (*FileHeat) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{4}
+	return file_blocks_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FileHeat) GetInode() uint64 {
@@ -479,13 +693,14 @@ type HeartbeatResponse struct {
 	Answer        uint64                 `protobuf:"varint,4,opt,name=answer,proto3" json:"answer,omitempty"`                                    // counts the answers of a lease: the commands of one that was not heard come again
 	Leaving       bool                   `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`                                  // take no writes until an answer says otherwise
 	AccessesTaken int32                  `protobuf:"varint,6,opt,name=accesses_taken,json=accessesTaken,proto3" json:"accesses_taken,omitempty"` // of those that the heartbeat told
+	Position      *HistoryPosition       `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatResponse) Reset() {
 	*x = HeartbeatResponse{}
-	mi := &file_blocks_proto_msgTypes[5]
+	mi := &file_blocks_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -497,7 +712,7 @@ func (x *HeartbeatResponse) String() string {
 func (*HeartbeatResponse) ProtoMessage() {}
 
 func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[5]
+	mi := &file_blocks_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -510,7 +725,7 @@ func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResponse.ProtoReflect.Descriptor instead.
 func (*HeartbeatResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{5}
+	return file_blocks_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HeartbeatResponse) GetRegister() bool {
@@ -555,6 +770,13 @@ func (x *HeartbeatResponse) GetAccessesTaken() int32 {
 	return 0
 }
 
+func (x *HeartbeatResponse) GetPosition() *HistoryPosition {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
 type WorkerCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Action        WorkerCommand_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=forebay.v1.WorkerCommand_Action" json:"action,omitempty"`
@@ -573,7 +795,7 @@ type WorkerCommand struct {
 
 func (x *WorkerCommand) Reset() {
 	*x = WorkerCommand{}
-	mi := &file_blocks_proto_msgTypes[6]
+	mi := &file_blocks_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -585,7 +807,7 @@ func (x *WorkerCommand) String() string {
 func (*WorkerCommand) ProtoMessage() {}
 
 func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[6]
+	mi := &file_blocks_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -598,7 +820,7 @@ func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerCommand.ProtoReflect.Descriptor instead.
 func (*WorkerCommand) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{6}
+	return file_blocks_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WorkerCommand) GetAction() WorkerCommand_Action {
@@ -685,7 +907,7 @@ type PersistResult struct {
 
 func (x *PersistResult) Reset() {
 	*x = PersistResult{}
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -697,7 +919,7 @@ func (x *PersistResult) String() string {
 func (*PersistResult) ProtoMessage() {}
 
 func (x *PersistResult) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -710,7 +932,7 @@ func (x *PersistResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistResult.ProtoReflect.Descriptor instead.
 func (*PersistResult) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{7}
+	return file_blocks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PersistResult) GetInode() uint64 {
@@ -764,7 +986,7 @@ type MountsRequest struct {
 
 func (x *MountsRequest) Reset() {
 	*x = MountsRequest{}
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +998,7 @@ func (x *MountsRequest) String() string {
 func (*MountsRequest) ProtoMessage() {}
 
 func (x *MountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +1011,7 @@ func (x *MountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsRequest.ProtoReflect.Descriptor instead.
 func (*MountsRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{8}
+	return file_blocks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MountsRequest) GetId() uint64 {
@@ -808,7 +1030,7 @@ type MountsResponse struct {
 
 func (x *MountsResponse) Reset() {
 	*x = MountsResponse{}
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +1042,7 @@ func (x *MountsResponse) String() string {
 func (*MountsResponse) ProtoMessage() {}
 
 func (x *MountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +1055,7 @@ func (x *MountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsResponse.ProtoReflect.Descriptor instead.
 func (*MountsResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{9}
+	return file_blocks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MountsResponse) GetMounts() []*Mount {
@@ -848,7 +1070,23 @@ var File_blocks_proto protoreflect.FileDescriptor
 const file_blocks_proto_rawDesc = "" +
 	"\n" +
 	"\fblocks.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"t\n" +
+	"forebay.v1\x1a\fcommon.proto\"[\n" +
+	"\x0fHistoryPosition\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x06R\x05epoch\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xa1\x01\n" +
+	"\x0fIdentifyRequest\x12.\n" +
+	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12-\n" +
+	"\acluster\x18\x02 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12/\n" +
+	"\x04seen\x18\x03 \x01(\v2\x1b.forebay.v1.HistoryPositionR\x04seen\"\x87\x02\n" +
+	"\x10IdentifyResponse\x12+\n" +
+	"\arefusal\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\arefusal\x12\x1a\n" +
+	"\bdiverged\x18\x02 \x01(\bR\bdiverged\x12-\n" +
+	"\acluster\x18\x03 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12\x1f\n" +
+	"\vfirst_inode\x18\x04 \x01(\x04R\n" +
+	"firstInode\x12!\n" +
+	"\fbase_version\x18\x05 \x01(\rR\vbaseVersion\x127\n" +
+	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"t\n" +
 	"\bHeldFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -861,7 +1099,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x18\n" +
-	"\aleaving\x18\x03 \x01(\bR\aleaving\"\xd5\x03\n" +
+	"\aleaving\x18\x03 \x01(\bR\aleaving\"\xef\x03\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -875,19 +1113,21 @@ const file_blocks_proto_rawDesc = "" +
 	"\baccessed\x18\n" +
 	" \x03(\v2\x16.forebay.v1.FileAccessR\baccessed\x12!\n" +
 	"\fknows_access\x18\f \x01(\bR\vknowsAccess\x12#\n" +
-	"\raccesses_lost\x18\v \x03(\x04R\faccessesLost\"l\n" +
+	"\raccesses_lost\x18\v \x03(\x04R\faccessesLost\x12\x18\n" +
+	"\astarted\x18\r \x01(\x03R\astarted\"l\n" +
 	"\bFileHeat\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xd8\x01\n" +
+	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\x91\x02\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
 	"\anext_ns\x18\x03 \x01(\x03R\x06nextNs\x12\x16\n" +
 	"\x06answer\x18\x04 \x01(\x04R\x06answer\x12\x18\n" +
 	"\aleaving\x18\x05 \x01(\bR\aleaving\x12%\n" +
-	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\"\x86\x03\n" +
+	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\x127\n" +
+	"\bposition\x18\a \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x86\x03\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -919,8 +1159,9 @@ const file_blocks_proto_rawDesc = "" +
 	"\rMountsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\";\n" +
 	"\x0eMountsResponse\x12)\n" +
-	"\x06mounts\x18\x01 \x03(\v2\x11.forebay.v1.MountR\x06mounts2\xde\x01\n" +
-	"\x06Blocks\x12I\n" +
+	"\x06mounts\x18\x01 \x03(\v2\x11.forebay.v1.MountR\x06mounts2\xa5\x02\n" +
+	"\x06Blocks\x12E\n" +
+	"\bIdentify\x12\x1b.forebay.v1.IdentifyRequest\x1a\x1c.forebay.v1.IdentifyResponse\x12I\n" +
 	"\bRegister\x12\x1b.forebay.v1.RegisterRequest\x1a\x1c.forebay.v1.RegisterResponse(\x010\x01\x12H\n" +
 	"\tHeartbeat\x12\x1c.forebay.v1.HeartbeatRequest\x1a\x1d.forebay.v1.HeartbeatResponse\x12?\n" +
 	"\x06Mounts\x12\x19.forebay.v1.MountsRequest\x1a\x1a.forebay.v1.MountsResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
@@ -938,50 +1179,63 @@ func file_blocks_proto_rawDescGZIP() []byte {
 }
 
 var file_blocks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_blocks_proto_goTypes = []any{
 	(WorkerCommand_Action)(0), // 0: forebay.v1.WorkerCommand.Action
-	(*HeldFile)(nil),          // 1: forebay.v1.HeldFile
-	(*RegisterRequest)(nil),   // 2: forebay.v1.RegisterRequest
-	(*RegisterResponse)(nil),  // 3: forebay.v1.RegisterResponse
-	(*HeartbeatRequest)(nil),  // 4: forebay.v1.HeartbeatRequest
-	(*FileHeat)(nil),          // 5: forebay.v1.FileHeat
-	(*HeartbeatResponse)(nil), // 6: forebay.v1.HeartbeatResponse
-	(*WorkerCommand)(nil),     // 7: forebay.v1.WorkerCommand
-	(*PersistResult)(nil),     // 8: forebay.v1.PersistResult
-	(*MountsRequest)(nil),     // 9: forebay.v1.MountsRequest
-	(*MountsResponse)(nil),    // 10: forebay.v1.MountsResponse
-	(*WorkerInfo)(nil),        // 11: forebay.v1.WorkerInfo
-	(*TierInfo)(nil),          // 12: forebay.v1.TierInfo
-	(*FileAccess)(nil),        // 13: forebay.v1.FileAccess
-	(*Error)(nil),             // 14: forebay.v1.Error
-	(*Mount)(nil),             // 15: forebay.v1.Mount
+	(*HistoryPosition)(nil),   // 1: forebay.v1.HistoryPosition
+	(*IdentifyRequest)(nil),   // 2: forebay.v1.IdentifyRequest
+	(*IdentifyResponse)(nil),  // 3: forebay.v1.IdentifyResponse
+	(*HeldFile)(nil),          // 4: forebay.v1.HeldFile
+	(*RegisterRequest)(nil),   // 5: forebay.v1.RegisterRequest
+	(*RegisterResponse)(nil),  // 6: forebay.v1.RegisterResponse
+	(*HeartbeatRequest)(nil),  // 7: forebay.v1.HeartbeatRequest
+	(*FileHeat)(nil),          // 8: forebay.v1.FileHeat
+	(*HeartbeatResponse)(nil), // 9: forebay.v1.HeartbeatResponse
+	(*WorkerCommand)(nil),     // 10: forebay.v1.WorkerCommand
+	(*PersistResult)(nil),     // 11: forebay.v1.PersistResult
+	(*MountsRequest)(nil),     // 12: forebay.v1.MountsRequest
+	(*MountsResponse)(nil),    // 13: forebay.v1.MountsResponse
+	(*WorkerInfo)(nil),        // 14: forebay.v1.WorkerInfo
+	(*Cluster)(nil),           // 15: forebay.v1.Cluster
+	(*Error)(nil),             // 16: forebay.v1.Error
+	(*TierInfo)(nil),          // 17: forebay.v1.TierInfo
+	(*FileAccess)(nil),        // 18: forebay.v1.FileAccess
+	(*Mount)(nil),             // 19: forebay.v1.Mount
 }
 var file_blocks_proto_depIdxs = []int32{
-	11, // 0: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
-	1,  // 1: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.HeldFile
-	7,  // 2: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
-	12, // 3: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
-	1,  // 4: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.HeldFile
-	1,  // 5: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.HeldFile
-	8,  // 6: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	5,  // 7: forebay.v1.HeartbeatRequest.heat:type_name -> forebay.v1.FileHeat
-	13, // 8: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	7,  // 9: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	0,  // 10: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	14, // 11: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	15, // 12: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	2,  // 13: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	4,  // 14: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	9,  // 15: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	3,  // 16: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	6,  // 17: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	10, // 18: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	16, // [16:19] is the sub-list for method output_type
-	13, // [13:16] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	14, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
+	15, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
+	1,  // 2: forebay.v1.IdentifyRequest.seen:type_name -> forebay.v1.HistoryPosition
+	16, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
+	15, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
+	1,  // 5: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
+	14, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
+	4,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.HeldFile
+	10, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
+	17, // 9: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	4,  // 10: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.HeldFile
+	4,  // 11: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.HeldFile
+	11, // 12: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	8,  // 13: forebay.v1.HeartbeatRequest.heat:type_name -> forebay.v1.FileHeat
+	18, // 14: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	10, // 15: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	1,  // 16: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	0,  // 17: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	16, // 18: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	19, // 19: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	2,  // 20: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	5,  // 21: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	7,  // 22: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	12, // 23: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	3,  // 24: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	6,  // 25: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	9,  // 26: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	13, // 27: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	24, // [24:28] is the sub-list for method output_type
+	20, // [20:24] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }
@@ -996,7 +1250,7 @@ func file_blocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_blocks_proto_rawDesc), len(file_blocks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

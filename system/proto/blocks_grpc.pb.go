@@ -19,6 +19,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
+	Blocks_Identify_FullMethodName  = "/forebay.v1.Blocks/Identify"
 	Blocks_Register_FullMethodName  = "/forebay.v1.Blocks/Register"
 	Blocks_Heartbeat_FullMethodName = "/forebay.v1.Blocks/Heartbeat"
 	Blocks_Mounts_FullMethodName    = "/forebay.v1.Blocks/Mounts"
@@ -30,6 +31,8 @@ const (
 //
 // Blocks is what workers ask of the master.
 type BlocksClient interface {
+	// Identify precedes each registration. It returns the leader's cluster and whether the worker may register with it.
+	Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error)
 	// Register announces a worker and everything that it holds, in batches; each is acknowledged before the next is
 	// sent, and the master admits a bounded number of registrations at a time.
 	Register(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RegisterRequest, RegisterResponse], error)
@@ -44,6 +47,16 @@ type blocksClient struct {
 
 func NewBlocksClient(cc grpc.ClientConnInterface) BlocksClient {
 	return &blocksClient{cc}
+}
+
+func (c *blocksClient) Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(IdentifyResponse)
+	err := c.cc.Invoke(ctx, Blocks_Identify_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
 }
 
 func (c *blocksClient) Register(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RegisterRequest, RegisterResponse], error) {
@@ -85,6 +98,8 @@ func (c *blocksClient) Mounts(ctx context.Context, in *MountsRequest, opts ...gr
 //
 // Blocks is what workers ask of the master.
 type BlocksServer interface {
+	// Identify precedes each registration. It returns the leader's cluster and whether the worker may register with it.
+	Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error)
 	// Register announces a worker and everything that it holds, in batches; each is acknowledged before the next is
 	// sent, and the master admits a bounded number of registrations at a time.
 	Register(grpc.BidiStreamingServer[RegisterRequest, RegisterResponse]) error
@@ -101,6 +116,9 @@ type BlocksServer interface {
 // pointer dereference when methods are called.
 type UnimplementedBlocksServer struct{}
 
+func (UnimplementedBlocksServer) Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Identify not implemented")
+}
 func (UnimplementedBlocksServer) Register(grpc.BidiStreamingServer[RegisterRequest, RegisterResponse]) error {
 	return status.Error(codes.Unimplemented, "method Register not implemented")
 }
@@ -129,6 +147,24 @@ func RegisterBlocksServer(s grpc.ServiceRegistrar, srv BlocksServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Blocks_ServiceDesc, srv)
+}
+
+func _Blocks_Identify_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(IdentifyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BlocksServer).Identify(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Blocks_Identify_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BlocksServer).Identify(ctx, req.(*IdentifyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
 }
 
 func _Blocks_Register_Handler(srv interface{}, stream grpc.ServerStream) error {
@@ -181,6 +217,10 @@ var Blocks_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "forebay.v1.Blocks",
 	HandlerType: (*BlocksServer)(nil),
 	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Identify",
+			Handler:    _Blocks_Identify_Handler,
+		},
 		{
 			MethodName: "Heartbeat",
 			Handler:    _Blocks_Heartbeat_Handler,

@@ -749,6 +749,59 @@ func (x *TierInfo) GetFailed() bool {
 	return false
 }
 
+// Cluster is a dfs.Cluster.
+type Cluster struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Generation    uint64                 `protobuf:"fixed64,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cluster) Reset() {
+	*x = Cluster{}
+	mi := &file_common_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cluster) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cluster) ProtoMessage() {}
+
+func (x *Cluster) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
+func (*Cluster) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Cluster) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Cluster) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
@@ -842,7 +895,12 @@ const file_common_proto_rawDesc = "" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x03 \x01(\x03R\tusedBytes\x12\x16\n" +
-	"\x06failed\x18\x04 \x01(\bR\x06failedB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x06failed\x18\x04 \x01(\bR\x06failed\"9\n" +
+	"\aCluster\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x06R\n" +
+	"generationB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_common_proto_rawDescOnce sync.Once
@@ -856,7 +914,7 @@ func file_common_proto_rawDescGZIP() []byte {
 	return file_common_proto_rawDescData
 }
 
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_common_proto_goTypes = []any{
 	(*Error)(nil),      // 0: forebay.v1.Error
 	(*Identity)(nil),   // 1: forebay.v1.Identity
@@ -865,12 +923,13 @@ var file_common_proto_goTypes = []any{
 	(*Mount)(nil),      // 4: forebay.v1.Mount
 	(*WorkerInfo)(nil), // 5: forebay.v1.WorkerInfo
 	(*TierInfo)(nil),   // 6: forebay.v1.TierInfo
-	nil,                // 7: forebay.v1.FileStatus.XattrEntry
-	nil,                // 8: forebay.v1.Mount.OptionsEntry
+	(*Cluster)(nil),    // 7: forebay.v1.Cluster
+	nil,                // 8: forebay.v1.FileStatus.XattrEntry
+	nil,                // 9: forebay.v1.Mount.OptionsEntry
 }
 var file_common_proto_depIdxs = []int32{
-	7, // 0: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
-	8, // 1: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	8, // 0: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	9, // 1: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
 	6, // 2: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
 	3, // [3:3] is the sub-list for method output_type
 	3, // [3:3] is the sub-list for method input_type
@@ -890,7 +949,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

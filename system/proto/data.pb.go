@@ -21,6 +21,102 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ProbeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeRequest) Reset() {
+	*x = ProbeRequest{}
+	mi := &file_data_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeRequest) ProtoMessage() {}
+
+func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
+func (*ProbeRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{0}
+}
+
+type ProbeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	Cluster       *Cluster               `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Problems      []string               `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"` // each with its remedy
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeResponse) Reset() {
+	*x = ProbeResponse{}
+	mi := &file_data_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeResponse) ProtoMessage() {}
+
+func (x *ProbeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeResponse.ProtoReflect.Descriptor instead.
+func (*ProbeResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ProbeResponse) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *ProbeResponse) GetCluster() *Cluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+func (x *ProbeResponse) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
 // FileRef names a content and says where the under store has it, so that a worker needs no master to fill pages.
 type FileRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -39,7 +135,7 @@ type FileRef struct {
 
 func (x *FileRef) Reset() {
 	*x = FileRef{}
-	mi := &file_data_proto_msgTypes[0]
+	mi := &file_data_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -51,7 +147,7 @@ func (x *FileRef) String() string {
 func (*FileRef) ProtoMessage() {}
 
 func (x *FileRef) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[0]
+	mi := &file_data_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -64,7 +160,7 @@ func (x *FileRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileRef.ProtoReflect.Descriptor instead.
 func (*FileRef) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{0}
+	return file_data_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *FileRef) GetInode() uint64 {
@@ -145,7 +241,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_data_proto_msgTypes[1]
+	mi := &file_data_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -157,7 +253,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[1]
+	mi := &file_data_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -170,7 +266,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{1}
+	return file_data_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadRequest) GetFile() *FileRef {
@@ -232,7 +328,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_data_proto_msgTypes[2]
+	mi := &file_data_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -244,7 +340,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[2]
+	mi := &file_data_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -257,7 +353,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{2}
+	return file_data_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Range) GetOffset() int64 {
@@ -287,7 +383,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_data_proto_msgTypes[3]
+	mi := &file_data_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -299,7 +395,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[3]
+	mi := &file_data_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -312,7 +408,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{3}
+	return file_data_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReadResponse) GetOffset() int64 {
@@ -359,7 +455,7 @@ type WriteRequest struct {
 
 func (x *WriteRequest) Reset() {
 	*x = WriteRequest{}
-	mi := &file_data_proto_msgTypes[4]
+	mi := &file_data_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -371,7 +467,7 @@ func (x *WriteRequest) String() string {
 func (*WriteRequest) ProtoMessage() {}
 
 func (x *WriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[4]
+	mi := &file_data_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -384,7 +480,7 @@ func (x *WriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRequest.ProtoReflect.Descriptor instead.
 func (*WriteRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{4}
+	return file_data_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *WriteRequest) GetHeader() *WriteHeader {
@@ -450,7 +546,7 @@ type WriteHeader struct {
 
 func (x *WriteHeader) Reset() {
 	*x = WriteHeader{}
-	mi := &file_data_proto_msgTypes[5]
+	mi := &file_data_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -462,7 +558,7 @@ func (x *WriteHeader) String() string {
 func (*WriteHeader) ProtoMessage() {}
 
 func (x *WriteHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[5]
+	mi := &file_data_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -475,7 +571,7 @@ func (x *WriteHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHeader.ProtoReflect.Descriptor instead.
 func (*WriteHeader) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{5}
+	return file_data_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WriteHeader) GetFile() *FileRef {
@@ -531,7 +627,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_data_proto_msgTypes[6]
+	mi := &file_data_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +639,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[6]
+	mi := &file_data_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +652,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{6}
+	return file_data_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -592,7 +688,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[7]
+	mi := &file_data_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -604,7 +700,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[7]
+	mi := &file_data_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -617,7 +713,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{7}
+	return file_data_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -655,7 +751,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +763,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +776,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{8}
+	return file_data_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -745,7 +841,7 @@ type LocalRequest struct {
 
 func (x *LocalRequest) Reset() {
 	*x = LocalRequest{}
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -757,7 +853,7 @@ func (x *LocalRequest) String() string {
 func (*LocalRequest) ProtoMessage() {}
 
 func (x *LocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -770,7 +866,7 @@ func (x *LocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRequest.ProtoReflect.Descriptor instead.
 func (*LocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{9}
+	return file_data_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LocalRequest) GetFile() *FileRef {
@@ -847,7 +943,7 @@ type LocalResponse struct {
 
 func (x *LocalResponse) Reset() {
 	*x = LocalResponse{}
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -859,7 +955,7 @@ func (x *LocalResponse) String() string {
 func (*LocalResponse) ProtoMessage() {}
 
 func (x *LocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -872,7 +968,7 @@ func (x *LocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalResponse.ProtoReflect.Descriptor instead.
 func (*LocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{10}
+	return file_data_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LocalResponse) GetPath() string {
@@ -943,7 +1039,7 @@ type KeepRequest struct {
 
 func (x *KeepRequest) Reset() {
 	*x = KeepRequest{}
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1051,7 @@ func (x *KeepRequest) String() string {
 func (*KeepRequest) ProtoMessage() {}
 
 func (x *KeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1064,7 @@ func (x *KeepRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRequest.ProtoReflect.Descriptor instead.
 func (*KeepRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{11}
+	return file_data_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *KeepRequest) GetFile() *FileRef {
@@ -1010,7 +1106,7 @@ type KeepResponse struct {
 
 func (x *KeepResponse) Reset() {
 	*x = KeepResponse{}
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1118,7 @@ func (x *KeepResponse) String() string {
 func (*KeepResponse) ProtoMessage() {}
 
 func (x *KeepResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1131,7 @@ func (x *KeepResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepResponse.ProtoReflect.Descriptor instead.
 func (*KeepResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{12}
+	return file_data_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *KeepResponse) GetFetched() int64 {
@@ -1071,7 +1167,7 @@ type LookRequest struct {
 
 func (x *LookRequest) Reset() {
 	*x = LookRequest{}
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1083,7 +1179,7 @@ func (x *LookRequest) String() string {
 func (*LookRequest) ProtoMessage() {}
 
 func (x *LookRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1096,7 +1192,7 @@ func (x *LookRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookRequest.ProtoReflect.Descriptor instead.
 func (*LookRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{13}
+	return file_data_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LookRequest) GetMountId() uint64 {
@@ -1137,7 +1233,7 @@ type LookResponse struct {
 
 func (x *LookResponse) Reset() {
 	*x = LookResponse{}
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1149,7 +1245,7 @@ func (x *LookResponse) String() string {
 func (*LookResponse) ProtoMessage() {}
 
 func (x *LookResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1162,7 +1258,7 @@ func (x *LookResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookResponse.ProtoReflect.Descriptor instead.
 func (*LookResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{14}
+	return file_data_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LookResponse) GetEntries() []*StoreEntry {
@@ -1191,7 +1287,7 @@ type StoreEntry struct {
 
 func (x *StoreEntry) Reset() {
 	*x = StoreEntry{}
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1299,7 @@ func (x *StoreEntry) String() string {
 func (*StoreEntry) ProtoMessage() {}
 
 func (x *StoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1312,7 @@ func (x *StoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreEntry.ProtoReflect.Descriptor instead.
 func (*StoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{15}
+	return file_data_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StoreEntry) GetName() string {
@@ -1253,7 +1349,12 @@ const file_data_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
 	"data.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"\xfe\x01\n" +
+	"forebay.v1\x1a\fcommon.proto\"\x0e\n" +
+	"\fProbeRequest\"r\n" +
+	"\rProbeResponse\x12\x16\n" +
+	"\x06worker\x18\x01 \x01(\tR\x06worker\x12-\n" +
+	"\acluster\x18\x02 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12\x1a\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\"\xfe\x01\n" +
 	"\aFileRef\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -1354,7 +1455,7 @@ const file_data_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\bR\tdirectory\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12 \n" +
-	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint2\xb7\x03\n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint2\xf5\x03\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12@\n" +
@@ -1362,7 +1463,8 @@ const file_data_proto_rawDesc = "" +
 	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x129\n" +
 	"\x04Look\x12\x17.forebay.v1.LookRequest\x1a\x18.forebay.v1.LookResponse\x12<\n" +
 	"\x05Local\x12\x18.forebay.v1.LocalRequest\x1a\x19.forebay.v1.LocalResponse\x129\n" +
-	"\x04Keep\x12\x17.forebay.v1.KeepRequest\x1a\x18.forebay.v1.KeepResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x04Keep\x12\x17.forebay.v1.KeepRequest\x1a\x18.forebay.v1.KeepResponse\x12<\n" +
+	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_data_proto_rawDescOnce sync.Once
@@ -1376,61 +1478,67 @@ func file_data_proto_rawDescGZIP() []byte {
 	return file_data_proto_rawDescData
 }
 
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_data_proto_goTypes = []any{
-	(*FileRef)(nil),       // 0: forebay.v1.FileRef
-	(*ReadRequest)(nil),   // 1: forebay.v1.ReadRequest
-	(*Range)(nil),         // 2: forebay.v1.Range
-	(*ReadResponse)(nil),  // 3: forebay.v1.ReadResponse
-	(*WriteRequest)(nil),  // 4: forebay.v1.WriteRequest
-	(*WriteHeader)(nil),   // 5: forebay.v1.WriteHeader
-	(*WriteResponse)(nil), // 6: forebay.v1.WriteResponse
-	(*CheckRequest)(nil),  // 7: forebay.v1.CheckRequest
-	(*CheckResponse)(nil), // 8: forebay.v1.CheckResponse
-	(*LocalRequest)(nil),  // 9: forebay.v1.LocalRequest
-	(*LocalResponse)(nil), // 10: forebay.v1.LocalResponse
-	(*KeepRequest)(nil),   // 11: forebay.v1.KeepRequest
-	(*KeepResponse)(nil),  // 12: forebay.v1.KeepResponse
-	(*LookRequest)(nil),   // 13: forebay.v1.LookRequest
-	(*LookResponse)(nil),  // 14: forebay.v1.LookResponse
-	(*StoreEntry)(nil),    // 15: forebay.v1.StoreEntry
-	(*TierInfo)(nil),      // 16: forebay.v1.TierInfo
-	(*Error)(nil),         // 17: forebay.v1.Error
+	(*ProbeRequest)(nil),  // 0: forebay.v1.ProbeRequest
+	(*ProbeResponse)(nil), // 1: forebay.v1.ProbeResponse
+	(*FileRef)(nil),       // 2: forebay.v1.FileRef
+	(*ReadRequest)(nil),   // 3: forebay.v1.ReadRequest
+	(*Range)(nil),         // 4: forebay.v1.Range
+	(*ReadResponse)(nil),  // 5: forebay.v1.ReadResponse
+	(*WriteRequest)(nil),  // 6: forebay.v1.WriteRequest
+	(*WriteHeader)(nil),   // 7: forebay.v1.WriteHeader
+	(*WriteResponse)(nil), // 8: forebay.v1.WriteResponse
+	(*CheckRequest)(nil),  // 9: forebay.v1.CheckRequest
+	(*CheckResponse)(nil), // 10: forebay.v1.CheckResponse
+	(*LocalRequest)(nil),  // 11: forebay.v1.LocalRequest
+	(*LocalResponse)(nil), // 12: forebay.v1.LocalResponse
+	(*KeepRequest)(nil),   // 13: forebay.v1.KeepRequest
+	(*KeepResponse)(nil),  // 14: forebay.v1.KeepResponse
+	(*LookRequest)(nil),   // 15: forebay.v1.LookRequest
+	(*LookResponse)(nil),  // 16: forebay.v1.LookResponse
+	(*StoreEntry)(nil),    // 17: forebay.v1.StoreEntry
+	(*Cluster)(nil),       // 18: forebay.v1.Cluster
+	(*TierInfo)(nil),      // 19: forebay.v1.TierInfo
+	(*Error)(nil),         // 20: forebay.v1.Error
 }
 var file_data_proto_depIdxs = []int32{
-	0,  // 0: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	2,  // 1: forebay.v1.ReadRequest.more:type_name -> forebay.v1.Range
-	5,  // 2: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	0,  // 3: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	0,  // 4: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	16, // 5: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	0,  // 6: forebay.v1.LocalRequest.file:type_name -> forebay.v1.FileRef
-	9,  // 7: forebay.v1.LocalRequest.more:type_name -> forebay.v1.LocalRequest
-	10, // 8: forebay.v1.LocalResponse.more:type_name -> forebay.v1.LocalResponse
-	0,  // 9: forebay.v1.KeepRequest.file:type_name -> forebay.v1.FileRef
-	11, // 10: forebay.v1.KeepRequest.more:type_name -> forebay.v1.KeepRequest
-	17, // 11: forebay.v1.KeepResponse.error:type_name -> forebay.v1.Error
-	12, // 12: forebay.v1.KeepResponse.more:type_name -> forebay.v1.KeepResponse
-	15, // 13: forebay.v1.LookResponse.entries:type_name -> forebay.v1.StoreEntry
-	1,  // 14: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	4,  // 15: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	4,  // 16: forebay.v1.Data.Rewrite:input_type -> forebay.v1.WriteRequest
-	7,  // 17: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	13, // 18: forebay.v1.Data.Look:input_type -> forebay.v1.LookRequest
-	9,  // 19: forebay.v1.Data.Local:input_type -> forebay.v1.LocalRequest
-	11, // 20: forebay.v1.Data.Keep:input_type -> forebay.v1.KeepRequest
-	3,  // 21: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	6,  // 22: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	6,  // 23: forebay.v1.Data.Rewrite:output_type -> forebay.v1.WriteResponse
-	8,  // 24: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	14, // 25: forebay.v1.Data.Look:output_type -> forebay.v1.LookResponse
-	10, // 26: forebay.v1.Data.Local:output_type -> forebay.v1.LocalResponse
-	12, // 27: forebay.v1.Data.Keep:output_type -> forebay.v1.KeepResponse
-	21, // [21:28] is the sub-list for method output_type
-	14, // [14:21] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	18, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	2,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
+	4,  // 2: forebay.v1.ReadRequest.more:type_name -> forebay.v1.Range
+	7,  // 3: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	2,  // 4: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	2,  // 5: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	19, // 6: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	2,  // 7: forebay.v1.LocalRequest.file:type_name -> forebay.v1.FileRef
+	11, // 8: forebay.v1.LocalRequest.more:type_name -> forebay.v1.LocalRequest
+	12, // 9: forebay.v1.LocalResponse.more:type_name -> forebay.v1.LocalResponse
+	2,  // 10: forebay.v1.KeepRequest.file:type_name -> forebay.v1.FileRef
+	13, // 11: forebay.v1.KeepRequest.more:type_name -> forebay.v1.KeepRequest
+	20, // 12: forebay.v1.KeepResponse.error:type_name -> forebay.v1.Error
+	14, // 13: forebay.v1.KeepResponse.more:type_name -> forebay.v1.KeepResponse
+	17, // 14: forebay.v1.LookResponse.entries:type_name -> forebay.v1.StoreEntry
+	3,  // 15: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	6,  // 16: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	6,  // 17: forebay.v1.Data.Rewrite:input_type -> forebay.v1.WriteRequest
+	9,  // 18: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	15, // 19: forebay.v1.Data.Look:input_type -> forebay.v1.LookRequest
+	11, // 20: forebay.v1.Data.Local:input_type -> forebay.v1.LocalRequest
+	13, // 21: forebay.v1.Data.Keep:input_type -> forebay.v1.KeepRequest
+	0,  // 22: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	5,  // 23: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	8,  // 24: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	8,  // 25: forebay.v1.Data.Rewrite:output_type -> forebay.v1.WriteResponse
+	10, // 26: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	16, // 27: forebay.v1.Data.Look:output_type -> forebay.v1.LookResponse
+	12, // 28: forebay.v1.Data.Local:output_type -> forebay.v1.LocalResponse
+	14, // 29: forebay.v1.Data.Keep:output_type -> forebay.v1.KeepResponse
+	1,  // 30: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	23, // [23:31] is the sub-list for method output_type
+	15, // [15:23] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -1445,7 +1553,7 @@ func file_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

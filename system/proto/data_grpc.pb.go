@@ -26,6 +26,7 @@ const (
 	Data_Look_FullMethodName    = "/forebay.v1.Data/Look"
 	Data_Local_FullMethodName   = "/forebay.v1.Data/Local"
 	Data_Keep_FullMethodName    = "/forebay.v1.Data/Keep"
+	Data_Probe_FullMethodName   = "/forebay.v1.Data/Probe"
 )
 
 // DataClient is the client API for Data service.
@@ -45,6 +46,8 @@ type DataClient interface {
 	Local(ctx context.Context, in *LocalRequest, opts ...grpc.CallOption) (*LocalResponse, error)
 	// Keep has the worker cache a range of a file that the under store has. Nothing of it is sent; the answer comes once it is there.
 	Keep(ctx context.Context, in *KeepRequest, opts ...grpc.CallOption) (*KeepResponse, error)
+	// Probe writes, syncs, reads and removes a small file in every tier.
+	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error)
 }
 
 type dataClient struct {
@@ -140,6 +143,16 @@ func (c *dataClient) Keep(ctx context.Context, in *KeepRequest, opts ...grpc.Cal
 	return out, nil
 }
 
+func (c *dataClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ProbeResponse)
+	err := c.cc.Invoke(ctx, Data_Probe_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DataServer is the server API for Data service.
 // All implementations must embed UnimplementedDataServer
 // for forward compatibility.
@@ -157,6 +170,8 @@ type DataServer interface {
 	Local(context.Context, *LocalRequest) (*LocalResponse, error)
 	// Keep has the worker cache a range of a file that the under store has. Nothing of it is sent; the answer comes once it is there.
 	Keep(context.Context, *KeepRequest) (*KeepResponse, error)
+	// Probe writes, syncs, reads and removes a small file in every tier.
+	Probe(context.Context, *ProbeRequest) (*ProbeResponse, error)
 	mustEmbedUnimplementedDataServer()
 }
 
@@ -187,6 +202,9 @@ func (UnimplementedDataServer) Local(context.Context, *LocalRequest) (*LocalResp
 }
 func (UnimplementedDataServer) Keep(context.Context, *KeepRequest) (*KeepResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Keep not implemented")
+}
+func (UnimplementedDataServer) Probe(context.Context, *ProbeRequest) (*ProbeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
 }
 func (UnimplementedDataServer) mustEmbedUnimplementedDataServer() {}
 func (UnimplementedDataServer) testEmbeddedByValue()              {}
@@ -306,6 +324,24 @@ func _Data_Keep_Handler(srv interface{}, ctx context.Context, dec func(interface
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Data_Probe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ProbeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).Probe(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_Probe_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).Probe(ctx, req.(*ProbeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Data_ServiceDesc is the grpc.ServiceDesc for Data service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -328,6 +364,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Keep",
 			Handler:    _Data_Keep_Handler,
+		},
+		{
+			MethodName: "Probe",
+			Handler:    _Data_Probe_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -354,7 +354,8 @@ type OperationBatch struct {
 	Operations  []*Operation           `protobuf:"bytes,6,rep,name=operations,proto3" json:"operations,omitempty"`
 	Consistency Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // of the reads among them
 	// A follower may answer its statuses and listings, linearizably. What only the leader can answer gets NotLeader, each by itself.
-	AnyMaster     bool `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
+	AnyMaster     bool     `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
+	Cluster       *Cluster `protobuf:"bytes,14,opt,name=cluster,proto3" json:"cluster,omitempty"` // the cluster that the client has talked to so far; absent before the first answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,13 +446,21 @@ func (x *OperationBatch) GetAnyMaster() bool {
 	return false
 }
 
+func (x *OperationBatch) GetCluster() *Cluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
 type ResultBatch struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	BatchId uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
 	Results []*Result              `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
 	Error   *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // the whole batch was refused
 	// Of the placement that the leader would give now; 0: not told, as by a leader that is new. Who has this one need not ask.
-	WorkersVersion uint64 `protobuf:"varint,4,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
+	WorkersVersion uint64   `protobuf:"varint,4,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
+	Cluster        *Cluster `protobuf:"bytes,14,opt,name=cluster,proto3" json:"cluster,omitempty"` // of the master; absent when the batch was refused
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -512,6 +521,13 @@ func (x *ResultBatch) GetWorkersVersion() uint64 {
 		return x.WorkersVersion
 	}
 	return 0
+}
+
+func (x *ResultBatch) GetCluster() *Cluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
 }
 
 type Operation struct {
@@ -3318,7 +3334,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\achannel\x18\b \x01(\x04R\achannel\x12#\n" +
 	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\x12\x18\n" +
 	"\afilters\x18\n" +
-	" \x03(\x06R\afilters\"\xc8\x02\n" +
+	" \x03(\x06R\afilters\"\xf7\x02\n" +
 	"\x0eOperationBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1f\n" +
@@ -3332,12 +3348,14 @@ const file_metadata_proto_rawDesc = "" +
 	"operations\x129\n" +
 	"\vconsistency\x18\a \x01(\x0e2\x17.forebay.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
-	"any_master\x18\b \x01(\bR\tanyMaster\"\xa8\x01\n" +
+	"any_master\x18\b \x01(\bR\tanyMaster\x12-\n" +
+	"\acluster\x18\x0e \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xd7\x01\n" +
 	"\vResultBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
-	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\"\xd8\v\n" +
+	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
+	"\acluster\x18\x0e \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xd8\v\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\bforetold\x18\x02 \x01(\v2\x14.forebay.v1.ForetoldR\bforetold\x126\n" +
@@ -3651,72 +3669,75 @@ var file_metadata_proto_goTypes = []any{
 	nil,                       // 40: forebay.v1.MountUfs.OptionsEntry
 	(*Error)(nil),             // 41: forebay.v1.Error
 	(*Identity)(nil),          // 42: forebay.v1.Identity
-	(*FileStatus)(nil),        // 43: forebay.v1.FileStatus
-	(*Mount)(nil),             // 44: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 45: forebay.v1.WorkerInfo
-	(*FileAccess)(nil),        // 46: forebay.v1.FileAccess
+	(*Cluster)(nil),           // 43: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 44: forebay.v1.FileStatus
+	(*Mount)(nil),             // 45: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 46: forebay.v1.WorkerInfo
+	(*FileAccess)(nil),        // 47: forebay.v1.FileAccess
 }
 var file_metadata_proto_depIdxs = []int32{
 	41, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
 	42, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	7,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	8,  // 4: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	41, // 5: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	10, // 6: forebay.v1.Operation.foretold:type_name -> forebay.v1.Foretold
-	9,  // 7: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	11, // 8: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	13, // 9: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	15, // 10: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	16, // 11: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	38, // 12: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	12, // 13: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	19, // 14: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	20, // 15: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
-	21, // 16: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	22, // 17: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	24, // 18: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	25, // 19: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	27, // 20: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	28, // 21: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	29, // 22: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	30, // 23: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	31, // 24: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	33, // 25: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	34, // 26: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	35, // 27: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	23, // 28: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	32, // 29: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	36, // 30: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	26, // 31: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	41, // 32: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	43, // 33: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	43, // 34: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	14, // 35: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	44, // 36: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	45, // 37: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	39, // 38: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	46, // 39: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	18, // 40: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	14, // 41: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	40, // 42: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	37, // 43: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	37, // 44: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	5,  // 45: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	5,  // 46: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 47: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,  // 48: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
-	3,  // 49: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
-	6,  // 50: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	6,  // 51: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 52: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,  // 53: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
-	4,  // 54: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
-	50, // [50:55] is the sub-list for method output_type
-	45, // [45:50] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	43, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	8,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	41, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	43, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	10, // 8: forebay.v1.Operation.foretold:type_name -> forebay.v1.Foretold
+	9,  // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	11, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	13, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	15, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	16, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	38, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	12, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	19, // 16: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	20, // 17: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
+	21, // 18: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	22, // 19: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	24, // 20: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	25, // 21: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	27, // 22: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	28, // 23: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	29, // 24: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	30, // 25: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	31, // 26: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	33, // 27: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	34, // 28: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	35, // 29: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	23, // 30: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	32, // 31: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	36, // 32: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	26, // 33: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	41, // 34: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	44, // 35: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	44, // 36: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	14, // 37: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	45, // 38: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	46, // 39: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	39, // 40: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	47, // 41: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	18, // 42: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	14, // 43: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	40, // 44: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	37, // 45: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	37, // 46: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	5,  // 47: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	5,  // 48: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	1,  // 49: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,  // 50: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
+	3,  // 51: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
+	6,  // 52: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	6,  // 53: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	2,  // 54: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,  // 55: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
+	4,  // 56: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
+	52, // [52:57] is the sub-list for method output_type
+	47, // [47:52] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }

@@ -21,6 +21,7 @@ const DefaultPoolConnections = 4096
 type Pool struct {
 	h     host.Host
 	limit int
+	pin   *ClusterPin // nil: requests name no cluster
 
 	mu     sync.Mutex
 	conns  map[string]host.Conn
@@ -53,6 +54,9 @@ func (p *Pool) Get(address string) (host.Conn, error) {
 	conn, err := p.h.Dial(address) // does not block: it only prepares the connection
 	if err != nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "connect", address, "%v; give the address as host:port", err)
+	}
+	if p.pin != nil {
+		conn = pinnedConn{conn, p.pin}
 	}
 	p.conns[address] = conn
 	return conn, nil

@@ -26,7 +26,7 @@ const (
 func identity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err error) {
 	const op = "start worker"
 	fs := h.FS()
-	if err := fs.MkdirAll(dir, 0o755); err != nil {
+	if err := host.MakePrivateDir(fs, dir); err != nil {
 		return "", nil, tier.Convert(err, op, dir)
 	}
 	// The directory must outlast a power cut as the id in it does: else the worker would come back as another one. It is an
@@ -59,8 +59,8 @@ func readID(fs vfs.FS, path string) (dfs.WorkerID, error) {
 	text, err := io.ReadAll(io.LimitReader(f, 256))
 	id := strings.TrimSpace(string(text))
 	if err == nil && !strings.HasPrefix(id, "worker-") {
-		err = dfs.Errorf(dfs.Corrupted, "start worker", path, "it holds %q and not a worker's id: remove it for a new id, and the master will "+
-			"take this for a new worker", id)
+		err = dfs.Errorf(dfs.Corrupted, "start worker", path, "it holds %q and not a worker's id: write the ID from a tier's "+
+			"tier.id to it, or empty this directory and the tiers to start as a new worker", id)
 	}
 	return dfs.WorkerID(id), err
 }

@@ -27,8 +27,8 @@ type masters struct {
 	next    int    // in addresses, to try when it is not
 }
 
-func newMasters(h host.Host, addresses []string) *masters {
-	return &masters{h: h, addresses: addresses, pool: rpc.NewPool(h, 0), current: addresses[0], next: 1}
+func newMasters(h host.Host, addresses []string, pin *rpc.ClusterPin) *masters {
+	return &masters{h: h, addresses: addresses, pool: rpc.NewPinnedPool(h, pin), current: addresses[0], next: 1}
 }
 
 func (m *masters) close() { _ = m.pool.Close() } // nothing is in flight any more

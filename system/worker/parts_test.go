@@ -124,7 +124,7 @@ func TestMastersTable(t *testing.T) {
 		{"all away", map[string]error{"a": away(dfs.Unavailable), "b": away(dfs.Unavailable), "c": hint("")}, "a b c a b c a", dfs.Unavailable},
 		{"two that name each other", map[string]error{"a": hint("b"), "b": hint("a")}, "a b a b a b a", dfs.NotLeader},
 	} {
-		m := newMasters(host.NewReal(), []string{"a", "b", "c"})
+		m := newMasters(host.NewReal(), []string{"a", "b", "c"}, nil)
 		var asked []string
 		err := m.call(t.Context(), func(context.Context, proto.BlocksClient) error {
 			asked = append(asked, m.leader())
@@ -138,7 +138,7 @@ func TestMastersTable(t *testing.T) {
 		}
 		m.close()
 	}
-	m := newMasters(host.NewReal(), []string{"a", "b"})
+	m := newMasters(host.NewReal(), []string{"a", "b"}, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	n := 0
 	err := m.call(ctx, func(context.Context, proto.BlocksClient) error { n++; cancel(); return away(dfs.Unavailable) })

@@ -110,6 +110,9 @@ func (w *Worker) register() (lease uint64, err error) {
 	ctx, cancel := w.h.WithTimeout(w.ctx, registerTimeout)
 	defer cancel()
 	err = w.masters.call(ctx, func(ctx context.Context, stub proto.BlocksClient) error {
+		if err := w.identify(ctx, stub); err != nil {
+			return err
+		}
 		lease, err = w.registerAt(ctx, stub)
 		return err
 	})
@@ -176,6 +179,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 	}
 	request := &proto.HeartbeatRequest{Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results, Heard: unsent.heard,
 		KnowsAccess: true, Heat: w.data.Heat()} // lost with a call that fails: it is a guess
+	request.Started = w.started.UnixNano()
 	request.Accessed, request.AccessesLost = w.data.Accessed().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.HeldFile
 	request.Removed, restRemoved = cut(unsent.removed, pathSmallReport.Bound(w.h, batchBlocks, 1))
@@ -196,6 +200,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 		return 0, nil
 	}
 	w.data.SetLeaving(response.Leaving)
+	w.notePosition(response.Position)
 	*unsent = pending{added: restAdded, removed: restRemoved, patience: time.Duration(response.NextNs), heard: response.Answer, closed: unsent.closed}
 	// A leader that took none of them has more than it can do: it need not hear of them sooner.
 	unsent.more = w.data.Accessed().Taken(int(response.AccessesTaken), request.AccessesLost) && response.AccessesTaken > 0

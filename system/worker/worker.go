@@ -27,6 +27,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -34,6 +35,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/dataserver"
@@ -55,6 +57,8 @@ type Config struct {
 	// ReadRemote reads from other workers, for persisting a file of which this one does not hold every block. Without it
 	// such a file fails to persist.
 	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
+	// Pin is the pin of the client behind ReadRemote, which must use the same cluster as the worker.
+	Pin *rpc.ClusterPin
 	// Inventory wraps the store's lists for reports. nil: they are told as they are.
 	Inventory          func(*blockstore.Store) Inventory
 	HeartbeatInterval  time.Duration // 1 s
@@ -77,6 +81,9 @@ func (c *Config) setDefaults() {
 	}
 	if c.PersistConcurrency == 0 {
 		c.PersistConcurrency = 4
+	}
+	if c.Pin == nil {
+		c.Pin = new(rpc.ClusterPin)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -107,6 +114,12 @@ type Worker struct {
 	id      dfs.WorkerID
 	lock    io.Closer
 	started time.Time
+
+	cluster atomic.Pointer[dfs.Cluster] // never nil
+	refusal atomic.Pointer[refusal]     // nil unless the leader refused the last registration
+	seen    seenPosition                // owned by the report loop
+	tiers   []*claimedTier
+	probing *host.Mutex // held by Probe
 
 	store   *blockstore.Store
 	held    Inventory // of store
@@ -140,16 +153,26 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	}
 	w.log = w.log.With("worker", string(w.id))
 	c.Store.Tiers, c.Store.Logger = c.Tiers, w.log
-	if w.store, err = blockstore.Open(ctx, h, c.Store); err != nil {
-		_ = w.lock.Close()
+	c.Store.Claim, w.probing = w.claimTier, host.NewMutex(h)
+	if err = w.loadCluster(); err == nil {
+		w.store, err = blockstore.Open(ctx, h, c.Store)
+	}
+	if err == nil {
+		if err = c.Pin.Observe(w.Cluster()); err != nil {
+			w.store.Close()
+		}
+	}
+	if err != nil {
+		_ = w.releaseDirectories()
 		return nil, err
 	}
+	w.stampTiers()
 	w.held = w.store
 	if c.Inventory != nil {
 		w.held = c.Inventory(w.store)
 	}
 	w.ctx, w.cancel = h.WithCancel(context.Background())
-	w.masters = newMasters(h, c.Masters)
+	w.masters = newMasters(h, c.Masters, c.Pin)
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
 	c.Fetch.Store, c.Fetch.Mount, c.Fetch.Logger = w.store, w.mounts.get, w.log
 	w.fetcher = fetch.New(h, c.Fetch)
@@ -175,7 +198,9 @@ func (w *Worker) Store() *blockstore.Store { return w.store }
 func (w *Worker) Fetcher() *fetch.Fetcher { return w.fetcher }
 
 // Register adds the worker's services to a server. Call it before the server serves.
-func (w *Worker) Register(s grpc.ServiceRegistrar) { proto.RegisterDataServer(s, w.data) }
+func (w *Worker) Register(s grpc.ServiceRegistrar) {
+	proto.RegisterDataServer(rpc.CheckCluster(s, w.checkCaller), dataService{w.data, w})
+}
 
 // Start begins to talk to the masters. It does not wait for one.
 // It is called once. Reads and writes are served before and without it; only no master knows of the worker then.
@@ -195,6 +220,9 @@ func (w *Worker) Stop(ctx context.Context) error {
 	w.cancel()
 	w.commands.Close()
 	err := w.tasks.Wait(ctx)
+	if err == nil && w.seen.Number > 0 {
+		w.saveSeen()
+	}
 	if w.tickets != nil {
 		_ = w.tickets.Close()
 	}
@@ -202,7 +230,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 	w.store.Close()
 	w.mounts.close()
 	w.masters.close()
-	if closeErr := w.lock.Close(); err == nil {
+	if closeErr := w.releaseDirectories(); err == nil {
 		err = closeErr
 	}
 	return dfs.Wrap(err, "stop worker", string(w.id))

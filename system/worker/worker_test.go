@@ -74,6 +74,10 @@ func (m *master) refuse() error {
 	return rpc.ToStatus(&dfs.Error{Kind: dfs.NotLeader, Op: "heartbeat", Leader: m.leader})
 }
 
+func (m *master) Identify(context.Context, *proto.IdentifyRequest) (*proto.IdentifyResponse, error) {
+	return &proto.IdentifyResponse{Cluster: &proto.Cluster{Id: 1, Generation: 1}}, m.refuse()
+}
+
 func (m *master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest, proto.RegisterResponse]) error {
 	if err := m.refuse(); err != nil {
 		return err

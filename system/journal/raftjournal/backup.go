@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -122,7 +123,7 @@ func checkRestored(fs fileSystem, dir string) error {
 // unpack makes the journal's folder with the backup as its first snapshot. The mark comes first, so that no start sees the one
 // without the other.
 func (c *Config) unpack(fs fileSystem, index uint64, stream io.Reader) error {
-	if err := fs.MkdirAll(c.Dir, 0o755); err != nil {
+	if err := host.MakePrivateDir(fs.FS, c.Dir); err != nil {
 		return err
 	}
 	if err := errors.Join(fs.writeFile(fs.PathJoin(c.Dir, restoredName), nil), fs.syncDir(c.Dir), fs.syncDir(fs.PathDir(c.Dir))); err != nil {

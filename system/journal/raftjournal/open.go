@@ -90,7 +90,7 @@ func (j *Journal) open() error {
 // lockDir makes the directory, if it is new, and takes it.
 func (j *Journal) lockDir() (err error) {
 	dir := j.config.Dir
-	if err := j.fs.MkdirAll(dir, 0o755); err != nil {
+	if err := host.MakePrivateDir(j.fs.FS, dir); err != nil {
 		return diskError(err, "open journal", dir)
 	}
 	if err := j.fs.syncDir(j.fs.PathDir(dir)); err != nil {

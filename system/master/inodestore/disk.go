@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // fileSystem adds to the host's disk the steps that both drivers share.
@@ -18,7 +19,7 @@ type fileSystem struct{ vfs.FS }
 
 // makeDir makes dir so that it survives a crash; its parents are there or are the caller's to sync.
 func (f fileSystem) makeDir(dir string) error {
-	if err := f.MkdirAll(dir, 0o755); err != nil {
+	if err := host.MakePrivateDir(f.FS, dir); err != nil {
 		return err
 	}
 	return f.syncDir(f.PathDir(dir))

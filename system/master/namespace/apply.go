@@ -45,6 +45,7 @@ func (m *Machine) Apply(entries []journal.Entry) []error {
 		for _, effects := range accepted {
 			mountsChanged = m.applyEffects(b, effects) || mountsChanged
 		}
+		m.putEndedEpochs(b)
 		position := binary.BigEndian.AppendUint64(nil, m.epoch)
 		b.PutRecord(inodestore.TableMeta, metaPosition, binary.BigEndian.AppendUint64(position, m.sequence))
 	})
@@ -98,6 +99,9 @@ func (m *Machine) admit(entry journal.Entry) ([]effect, error) {
 		}
 		effects, m.decoded = all[len(m.decoded):], all
 	}
+	if h.epoch != m.epoch {
+		m.beginEpoch()
+	}
 	m.epoch, m.sequence = h.epoch, h.sequence
 	return effects, nil
 }
@@ -119,6 +123,7 @@ func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChan
 			b.DeleteInode(e.parent, e.name)
 		case effectPutRecord:
 			m.observeVersion(e)
+			m.observeIdentity(e)
 			b.PutRecord(e.table, e.key, e.value)
 			if e.table == inodestore.TableAlias {
 				m.linked.Store(true)

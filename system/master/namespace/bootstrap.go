@@ -45,6 +45,9 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 const (
 	idsPerSecond      = 1 << 22 // keeps ids below 2^53, which JSON readers can take, until 2038
 	versionsPerMinute = 64
+	// versionsPerRestore is the least step of the version base. It keeps the base above the versions
+	// in a backup that was taken shortly after an earlier restore, when the clock has hardly moved.
+	versionsPerRestore = 1 << 16
 )
 
 // versionsSince is the beginning of versions' minutes: 2020.
@@ -61,7 +64,8 @@ func (e *Evaluator) Renumber(ctx context.Context) error {
 			e.nextID, e.reserved = id, id+idReservation
 			t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
 		}
-		if v := uint64(now.Sub(versionsSince)/time.Minute) * versionsPerMinute; v > uint64(e.versions) && v < math.MaxUint32 {
+		v := uint64(max(now.Sub(versionsSince), 0)/time.Minute) * versionsPerMinute
+		if v = max(v, uint64(e.versions)+versionsPerRestore); v < math.MaxUint32 {
 			e.versions = uint32(v)
 			t.putRecord(inodestore.TableMeta, metaVersions, idKey(v))
 		}

@@ -25,6 +25,10 @@ type Machine struct {
 	sequence uint64
 	decoded  []effect // of the entries that are being applied; used again
 
+	epochs   uint64            // how many have begun
+	ended    []HistoryPosition // epochs that the running Apply has ended
+	identity atomic.Pointer[ClusterIdentity]
+
 	waitMu  sync.Mutex
 	waiting []applyWaiter
 
@@ -56,6 +60,9 @@ func (m *Machine) reload() error {
 	}
 	m.version.Store(uint32(versionOf(version)))
 	if err := CheckVersion(m.Version()); err != nil {
+		return err
+	}
+	if err := m.reloadIdentity(); err != nil {
 		return err
 	}
 	sessions := newSessionTable()

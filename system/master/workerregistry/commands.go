@@ -33,7 +33,7 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := r.leased(dfs.WorkerID(req.Worker), req.Lease)
-	if w == nil || w.overflow {
+	if w == nil || w.overflow || req.Started != w.info.Started { // Each master counts its leases from 1.
 		return nil, false
 	}
 	w.heard(now)

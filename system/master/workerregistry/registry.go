@@ -47,11 +47,12 @@ type Registry struct {
 	last    placement
 	leaving map[dfs.WorkerID]bool // live or not
 	moves   uint64                // see LeavingNow
+	refused map[string]refusal    // by address
 }
 
 // New makes an empty registry; a worker that is silent for lostAfter is lost.
 func New(lostAfter time.Duration) *Registry {
-	return &Registry{lostAfter: lostAfter, workers: map[dfs.WorkerID]*worker{}}
+	return &Registry{lostAfter: lostAfter, workers: map[dfs.WorkerID]*worker{}, refused: map[string]refusal{}}
 }
 
 // Begin starts a registration and returns its lease. An earlier lease of the same worker ends. Commands that waited
@@ -60,6 +61,7 @@ func New(lostAfter time.Duration) *Registry {
 func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	delete(r.refused, info.Address)
 	r.leases++
 	r.moves++
 	w := &worker{info: info, lease: r.leases, lastSeen: now, live: true, waiting: true}

@@ -25,7 +25,10 @@ type Config struct {
 	ScrubBytesPerSecond int64
 	// MaxChanges bounds the changes kept for the next report; past it everything is reported anew. 100,000 blocks.
 	MaxChanges int
-	Logger     *slog.Logger
+	// Claim, if not nil, is called for each tier before its files are read. A Conflict or Corrupted error makes Open
+	// fail. After a ReadOnly error the tier is only read, and after any other error it counts as failed.
+	Claim  func(*tier.Tier) error
+	Logger *slog.Logger
 }
 
 // setDefaults fills in what is zero. The budgets of background work are such that a disk of today hardly notices them.

@@ -189,6 +189,15 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		}
 		s.tiers, s.policies = append(s.tiers, t), append(s.policies, policy)
 		s.demand, s.dirs = append(s.demand, 0), append(s.dirs, dirSet{})
+		switch err := s.claim(t); {
+		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
+			s.cancel()
+			return nil, err
+		case err != nil:
+			failure = err
+			s.failTier(len(s.tiers)-1, err)
+			continue
+		}
 		if err := s.recover(ctx, len(s.tiers)-1); err != nil {
 			if ctx.Err() != nil {
 				s.cancel()
@@ -208,6 +217,34 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		_ = s.tasks.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
 	}
 	return s, nil
+}
+
+// claim calls Config.Claim.
+func (s *Store) claim(t *tier.Tier) error {
+	if s.config.Claim == nil {
+		return nil
+	}
+	err := s.config.Claim(t)
+	if dfs.IsKind(err, dfs.ReadOnly) {
+		t.Freeze(err)
+		return nil
+	}
+	return err
+}
+
+// FreeIf calls Free for every file version for which match returns true. match must not block.
+func (s *Store) FreeIf(match func(dfs.FileVersion) bool) {
+	s.mu.Lock()
+	var ids []dfs.FileVersion
+	for _, f := range s.allFiles() {
+		if match(f.id) {
+			ids = append(ids, f.id)
+		}
+	}
+	s.mu.Unlock()
+	for _, id := range ids {
+		s.Free(id.Inode, id.Version)
+	}
 }
 
 // anyTierWorks tells whether there is a disk to serve from. A store without one would refuse everything, one by one.

@@ -76,7 +76,7 @@ func Open(h host.Host, c Config) (*Tier, error) {
 	case c.Low > c.High || c.High > 1 || c.Low < 0:
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "watermarks low %v, high %v: want 0 <= low <= high <= 1", c.Low, c.High)
 	}
-	if err := h.FS().MkdirAll(c.Dir, 0o755); err != nil {
+	if err := host.MakePrivateDir(h.FS(), c.Dir); err != nil {
 		return nil, Convert(err, op, c.Dir)
 	}
 	if parent, err := h.FS().OpenDir(h.FS().PathDir(c.Dir)); err == nil { // so that the directory outlasts a power cut

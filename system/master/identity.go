@@ -1,0 +1,116 @@
+package master
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Cluster returns the identity of the cluster, or the zero value until this master has applied it.
+func (m *Master) Cluster() dfs.Cluster { return m.machine.Cluster() }
+
+// establishIdentity makes the state carry the journal's identity before a leadership serves anything.
+func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) error {
+	have, want := m.machine.Cluster(), m.journal.Status().Cluster
+	switch {
+	case !want.Known() && !have.Known():
+		want = dfs.Cluster{ID: dfs.ClusterID(m.h.Rand().Uint64() | 1), Generation: 1}
+	case !want.Known() || want == have:
+		return nil
+	case have.Known() && have.ID != want.ID:
+		return dfs.Errorf(dfs.Corrupted, "check cluster ID", m.cfg.ID, "the journal belongs to cluster %v, but the "+
+			"inode store to cluster %v: empty both directories, and start this master again", want.ID, have.ID)
+	case have.Known():
+		if err := e.Renumber(ctx); err != nil {
+			return err
+		}
+	}
+	return e.Identify(ctx, want)
+}
+
+// checkCluster refuses callers that belong to another cluster, or to a later generation of this one.
+func (m *Master) checkCluster(caller dfs.Cluster) error {
+	return rpc.CheckMaster(caller, m.machine.Cluster())
+}
+
+// checkWorkerCall is checkCluster for the Blocks service. Unlike a client, a worker must also have
+// adopted the current generation (see Identify).
+func (m *Master) checkWorkerCall(ctx context.Context) error {
+	caller, err := rpc.CallerCluster(ctx)
+	if ours := m.machine.Cluster(); err == nil && caller.Known() && caller != ours {
+		return foreignWorker(caller, ours)
+	}
+	return err
+}
+
+const opAdmitWorker = "admit worker"
+
+func foreignWorker(worker, masters dfs.Cluster) error {
+	if worker.ID == masters.ID {
+		return dfs.Errorf(dfs.Unavailable, opAdmitWorker, "", "the worker belongs to cluster %v, but the masters to %v: "+
+			"stop the masters that were left over from before the last restore or recovery", worker, masters)
+	}
+	return dfs.Errorf(dfs.Unavailable, opAdmitWorker, "", "the worker belongs to cluster %v, but the masters to cluster "+
+		"%v: correct worker.masters, or restore the masters from a backup; to discard the worker's data instead, stop "+
+		"it, empty worker.dir and its tier directories, and start it again", worker.ID, masters.ID)
+}
+
+// Identify implements proto.BlocksServer. Refusals are listed among the leader's problems for as long
+// as the worker keeps trying.
+func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*proto.IdentifyResponse, error) {
+	l := m.leader.Load()
+	if l == nil {
+		return nil, rpc.ToStatus(m.notLeader(opAdmitWorker))
+	}
+	ours, theirs := m.machine.Identity(), rpc.ClusterFromProto(req.Cluster)
+	var refusal error
+	diverged := false
+	switch {
+	case rpc.CheckMaster(theirs, ours.Cluster) != nil:
+		refusal = foreignWorker(theirs, ours.Cluster)
+	case theirs == ours.Cluster && req.Seen != nil:
+		var err error
+		if diverged, err = l.diverged(ctx, req.Seen); err != nil {
+			return nil, rpc.ToStatus(err)
+		}
+		if diverged {
+			refusal = dfs.Errorf(dfs.Unavailable, opAdmitWorker, "", "the worker has seen changes of cluster %v that "+
+				"the masters do not have, so their directories were replaced by an older copy and IDs may be in use "+
+				"twice: put the newer directories back, or stop the worker, empty worker.dir and its tier "+
+				"directories, and start it again", ours.ID)
+		}
+	}
+	if refusal == nil {
+		refusal = m.workers.CheckDuplicate(req.Worker, m.h.Now())
+	}
+	if refusal != nil {
+		m.workers.NoteRefusal(req.Worker, dfs.DetailOf(refusal), m.h.Now())
+		return &proto.IdentifyResponse{Refusal: rpc.ErrorToProto(refusal), Diverged: diverged}, nil
+	}
+	return &proto.IdentifyResponse{
+		Cluster: rpc.ClusterToProto(ours.Cluster), FirstInode: uint64(ours.FirstInode), BaseVersion: ours.BaseVersion,
+		Position: m.historyPosition(),
+	}, nil
+}
+
+// diverged reports whether the cluster's history lacks a position that a worker has seen.
+func (l *leadership) diverged(ctx context.Context, seen *proto.HistoryPosition) (bool, error) {
+	p := namespace.HistoryPosition{Number: seen.Number, Epoch: seen.Epoch, Sequence: seen.Sequence}
+	if ok, err := l.m.machine.Contains(p); ok || err != nil {
+		return false, err
+	}
+	// A deposed leader lacks its successor's entries too, so prove leadership and check again.
+	if err := l.reads.Wait(ctx); err != nil {
+		return false, err
+	}
+	ok, err := l.m.machine.Contains(p)
+	return !ok, err
+}
+
+func (m *Master) historyPosition() *proto.HistoryPosition {
+	p := m.machine.HistoryPosition()
+	return &proto.HistoryPosition{Number: p.Number, Epoch: p.Epoch, Sequence: p.Sequence}
+}

@@ -1,0 +1,294 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/worker/workertest"
+)
+
+// site starts and stops the processes of a cluster one by one, as an operator does.
+type site struct {
+	*testing.T
+	*Cluster // only for its configurations
+}
+
+func newSite(t *testing.T, masters int) site {
+	t.Parallel()
+	s := site{t, &Cluster{Dir: t.TempDir(), h: host.NewReal(),
+		layout: layout{Masters: masters, Port: basePort(t), Capacity: "64MiB"}}}
+	s.must(os.Mkdir(s.path("under"), 0o755))
+	return s
+}
+
+func (s site) path(name string) string { return filepath.Join(s.Dir, name) }
+
+func (s site) must(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s site) stop(process stoppable) {
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond) // Open streams need no grace.
+	defer cancel()
+	_ = process.Stop(ctx)
+}
+
+func (s site) tryMaster(cfg *config.Config) (*Master, error) {
+	m, err := StartMaster(s.h, cfg, slog.New(slog.DiscardHandler), drivers.Drivers{})
+	if err == nil {
+		s.Cleanup(func() { s.stop(m) })
+	}
+	return m, err
+}
+
+func (s site) master(i int) *Master {
+	s.Helper()
+	m, err := s.tryMaster(s.masterConfig(i))
+	s.must(err)
+	return m
+}
+
+func (s site) tryWorker(i int, change func(*config.Worker)) (*Worker, error) {
+	cfg, err := s.workerConfig(i)
+	s.must(err)
+	cfg.Worker.Heartbeat, cfg.Executor.Tasks = 20*time.Millisecond, 0
+	if change != nil {
+		change(&cfg.Worker)
+	}
+	w, err := StartWorker(s.h, cfg, slog.New(slog.DiscardHandler), drivers.Drivers{})
+	if err == nil {
+		s.Cleanup(func() { s.stop(w) })
+	}
+	return w, err
+}
+
+func (s site) worker(i int) *Worker {
+	s.Helper()
+	w, err := s.tryWorker(i, nil)
+	s.must(err)
+	return w
+}
+
+func (s site) client() *client.Client {
+	c, err := client.New(client.Config{Host: s.h, Masters: s.Masters(), Identity: dfs.Identity{User: "root"}})
+	s.must(err)
+	s.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+func (s site) awaitWorkers(m *Master, n int) {
+	s.Helper()
+	workertest.WaitFor(s.T, "workers to register", func() bool {
+		return m.Serving() && m.master.RootMounted() && m.master.RegisteredWorkers() >= n
+	})
+}
+
+// awaitProblem waits until m reports a problem that contains all of parts.
+func (s site) awaitProblem(m *Master, parts ...string) {
+	s.Helper()
+	workertest.WaitFor(s.T, fmt.Sprintf("a problem with %q", parts), func() bool {
+		report, err := m.master.Report(s.Context(), &proto.ReportRequest{Probe: true})
+		s.must(err)
+		for _, p := range report.Problems {
+			if containsAll(p, parts...) {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func containsAll(text string, parts ...string) bool {
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			return false
+		}
+	}
+	return true
+}
+
+func (s site) wantError(err error, parts ...string) {
+	s.Helper()
+	if err == nil || !containsAll(err.Error(), parts...) {
+		s.Fatalf("got error %v, want one that contains %q", err, parts)
+	}
+}
+
+func (s site) write(c *client.Client, path dfs.Path, content string) {
+	s.Helper()
+	s.must(c.WriteFile(s.Context(), path, []byte(content), client.WithWriteType(dfs.WriteMustCache),
+		client.WithOverwrite()))
+}
+
+func (s site) wantContent(c *client.Client, path dfs.Path, want string) {
+	s.Helper()
+	if got, err := c.ReadFile(s.Context(), path); err != nil || !bytes.Equal(got, []byte(want)) {
+		s.Fatalf("%s reads %q, %v; want %q", path, got, err, want)
+	}
+}
+
+func (s site) copyDir(from, to string) {
+	s.Helper()
+	s.must(os.CopyFS(s.path(to), os.DirFS(s.path(from))))
+}
+
+func (s site) brief() context.Context {
+	ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+	s.Cleanup(cancel)
+	return ctx
+}
+
+// TestWipedMaster checks that a worker and a client that outlive their cluster exchange nothing with
+// its replacement, which uses the same inode IDs for other files.
+func TestWipedMaster(t *testing.T) {
+	s := newSite(t, 1)
+	m, w, old := s.master(0), s.worker(0), s.client()
+	s.awaitWorkers(m, 1)
+	s.write(old, "/a", "old")
+	status, err := old.Stat(s.Context(), "/a")
+	s.must(err)
+	oldID := m.master.Cluster().ID.String()
+	s.stop(m)
+	s.must(os.RemoveAll(s.path("m1")))
+	m = s.master(0)
+	s.awaitWorkers(m, 0)
+	newID := m.master.Cluster().ID.String()
+	s.awaitProblem(m, "refused", oldID, newID, "empty worker.dir")
+
+	s.wantError(old.Mkdir(s.brief(), "/d"), oldID, newID)
+	fresh := s.client()
+	if _, err := fresh.Stat(s.Context(), "/d"); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("the old client's directory in the new cluster: %v", err)
+	}
+	pool := rpc.NewPinnedPool(s.h, fresh.ClusterPin())
+	defer pool.Close()
+	conn, err := pool.Get(w.Address())
+	s.must(err)
+	data := workertest.Client{TB: t, Stub: proto.NewDataClient(conn)}
+	ref := &proto.FileRef{Inode: uint64(status.ID), Version: status.Version, Length: 3, BlockSize: status.BlockSize}
+	_, _, err = data.Download(&proto.ReadRequest{File: ref, Length: 3}, true)
+	s.wantError(err, oldID, newID)
+	_, err = data.Stub.Local(s.brief(), &proto.LocalRequest{File: ref})
+	s.wantError(rpc.FromStatus(err), oldID, newID)
+	_, err = data.Upload(&proto.WriteHeader{File: ref}, 0, []byte("new"), 3, true, nil)
+	s.wantError(err, oldID, newID)
+
+	// Removing the worker's identity is not enough, because its tier names the old cluster too.
+	s.stop(w)
+	s.must(os.Remove(s.path("w1/cluster.id")))
+	w = s.worker(0)
+	workertest.WaitFor(t, "a refusal", func() bool { return w.worker.Refused() != nil })
+	s.stop(w)
+	s.must(os.Remove(s.path("w1/ssd/tier.id")))
+	_, err = s.tryWorker(0, nil)
+	s.wantError(err, "holds blocks but no tier.id")
+
+	s.must(os.RemoveAll(s.path("w1")))
+	s.worker(0)
+	s.awaitWorkers(m, 1)
+	s.write(fresh, "/b", "new")
+	s.wantContent(fresh, "/b", "new")
+	f, err := old.OpenStatus(s.brief(), status)
+	if err == nil {
+		defer f.Close()
+		if n, _ := f.ReadAt(make([]byte, 3), 0); n > 0 {
+			t.Error("the old client read from the new cluster's worker")
+		}
+	}
+}
+
+// TestMasterRolledBack checks that a worker is refused by a master whose directories were replaced by
+// an older copy, and is admitted again when the right ones are back.
+func TestMasterRolledBack(t *testing.T) {
+	s := newSite(t, 1)
+	m, w := s.master(0), s.worker(0)
+	s.awaitWorkers(m, 1)
+	s.stop(m)
+	s.copyDir("m1", "older")
+	m = s.master(0)
+	s.awaitWorkers(m, 1)
+	s.write(s.client(), "/a", "newer")
+	s.stop(m)
+	s.stop(w)
+	s.must(os.Rename(s.path("m1"), s.path("newer")))
+	s.must(os.Rename(s.path("older"), s.path("m1")))
+	m = s.master(0)
+	s.worker(0)
+	s.awaitProblem(m, "refused", "older copy")
+	s.stop(m)
+	s.must(os.RemoveAll(s.path("m1")))
+	s.must(os.Rename(s.path("newer"), s.path("m1")))
+	s.awaitWorkers(s.master(0), 1)
+	s.wantContent(s.client(), "/a", "newer")
+}
+
+// TestWorkerDirectories checks that a worker ID and a tier directory each serve one live process.
+func TestWorkerDirectories(t *testing.T) {
+	s := newSite(t, 1)
+	m, w, c := s.master(0), s.worker(0), s.client()
+	s.awaitWorkers(m, 1)
+	s.write(c, "/a", "content")
+	firstTier := func(c *config.Worker) { c.Tiers[0].Dir = s.path("w1/ssd") }
+	_, err := s.tryWorker(1, firstTier)
+	s.wantError(err, "w1/ssd", "in use")
+
+	s.must(os.RemoveAll(s.path("w2")))
+	s.copyDir("w1", "w2")
+	clone := s.worker(1)
+	s.awaitProblem(m, "refused", clone.Address(), w.Address(), "same worker ID")
+	s.wantContent(c, "/a", "content")
+	s.stop(clone)
+	s.stop(w)
+
+	_, err = s.tryWorker(0, func(c *config.Worker) {
+		c.Tiers = append(c.Tiers, config.Tier{Name: "HDD", Dir: s.path("w2/ssd"), Capacity: 1 << 20})
+	})
+	s.wantError(err, "w2/ssd", "a copy")
+	s.must(os.RemoveAll(s.path("w2")))
+	_, err = s.tryWorker(1, firstTier)
+	s.wantError(err, "belongs to "+string(w.worker.ID()))
+}
+
+// TestStateIsPrivate checks the modes of all state, in directories that the operator made for everyone.
+func TestStateIsPrivate(t *testing.T) {
+	s := newSite(t, 1)
+	dirs := []string{"m1/journal", "m1/metadata", "w1", "w1/ssd"}
+	for _, dir := range dirs {
+		s.must(os.MkdirAll(s.path(dir), 0o755))
+	}
+	m := s.master(0)
+	s.worker(0)
+	s.awaitWorkers(m, 1)
+	s.write(s.client(), "/a", "secret")
+	_, err := m.master.Checkpoint(s.Context(), &proto.CheckpointRequest{})
+	s.must(err)
+	for _, dir := range dirs {
+		s.must(filepath.WalkDir(s.path(dir), func(path string, d fs.DirEntry, err error) error {
+			if err != nil {
+				return err
+			}
+			if info, err := d.Info(); err == nil && info.Mode().Perm()&0o077 != 0 {
+				t.Errorf("%s has mode %v", path, info.Mode())
+			}
+			return nil
+		}))
+	}
+}

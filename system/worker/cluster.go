@@ -1,0 +1,148 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"os"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/tier"
+)
+
+// Records in a worker's directory.
+const (
+	clusterFile = "cluster.id"   // dfs.Cluster
+	seenFile    = "cluster.seen" // seenPosition
+)
+
+// seenPosition is the latest position in the masters' history that the worker has been told.
+type seenPosition struct {
+	Cluster                 dfs.Cluster
+	Number, Epoch, Sequence uint64
+}
+
+// refusal is why the leader has not admitted the worker.
+type refusal struct {
+	err      error
+	diverged bool // the leader has the worker's cluster identity, but another history
+}
+
+// Cluster returns the cluster that the worker's blocks belong to. It is the zero value until the
+// worker has reached a leader for the first time.
+func (w *Worker) Cluster() dfs.Cluster { return *w.cluster.Load() }
+
+// Refused returns the reason why the leader has refused this worker, or nil if it has not.
+func (w *Worker) Refused() error {
+	if r := w.refusal.Load(); r != nil {
+		return r.err
+	}
+	return nil
+}
+
+// loadCluster reads the records of the worker's directory.
+func (w *Worker) loadCluster() error {
+	var cluster dfs.Cluster
+	err := readRecord(w.h.FS(), w.c.Dir, clusterFile, &cluster)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return tier.Convert(err, "start worker", w.c.Dir)
+	}
+	w.cluster.Store(&cluster)
+	if readRecord(w.h.FS(), w.c.Dir, seenFile, &w.seen) != nil {
+		w.seen = seenPosition{} // The record is only an additional check.
+	}
+	return nil
+}
+
+// checkCaller refuses data requests whose inode IDs and versions may name other contents than they
+// do here. A request that names no cluster comes from a tool that talks to this worker directly.
+func (w *Worker) checkCaller(caller dfs.Cluster) error {
+	const op = "check cluster ID"
+	ours := w.Cluster()
+	if r := w.refusal.Load(); r != nil && r.diverged {
+		return r.err
+	}
+	switch {
+	case !caller.Known() || caller == ours:
+		return nil
+	case !ours.Known():
+		return dfs.Errorf(dfs.Unavailable, op, w.c.Address, "the worker has not joined a cluster yet: retry")
+	case caller.ID != ours.ID:
+		return dfs.Errorf(dfs.Unavailable, op, w.c.Address, "the client uses cluster %v, but the worker belongs to "+
+			"cluster %v: restart the client if its cluster was replaced, or run 'forebay admin doctor'", caller.ID, ours.ID)
+	}
+	return dfs.Errorf(dfs.Unavailable, op, w.c.Address, "the client uses cluster %v, but the worker belongs to %v: "+
+		"retry when both have reached the restored masters", caller, ours)
+}
+
+// identify asks a leader whether this worker may register, and joins the leader's cluster or
+// generation if it is new.
+func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
+	ctx, cancel := w.h.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	request := &proto.IdentifyRequest{Worker: w.info(), Cluster: rpc.ClusterToProto(w.Cluster())}
+	if s := w.seen; s.Number > 0 && s.Cluster == w.Cluster() {
+		request.Seen = &proto.HistoryPosition{Number: s.Number, Epoch: s.Epoch, Sequence: s.Sequence}
+	}
+	response, err := stub.Identify(ctx, request)
+	if err != nil {
+		return err
+	}
+	if err := rpc.ErrorFromProto(response.Refusal); err != nil {
+		if old := w.refusal.Swap(&refusal{err, response.Diverged}); old == nil || old.err.Error() != err.Error() {
+			w.log.Error("the leader refuses this worker", "error", err)
+		}
+		return err
+	}
+	if err := w.join(response); err != nil {
+		return err
+	}
+	w.refusal.Store(nil)
+	w.notePosition(response.Position)
+	return nil
+}
+
+// join durably binds the worker to the leader's cluster, before it serves a request of that cluster.
+func (w *Worker) join(leader *proto.IdentifyResponse) error {
+	old, cluster := w.Cluster(), rpc.ClusterFromProto(leader.Cluster)
+	if cluster == old {
+		return nil
+	}
+	if err := w.c.Pin.Observe(cluster); err != nil {
+		return err
+	}
+	if old.Known() {
+		// The new generation numbers files by the clock, above everything in its backup. If two
+		// restores follow each other closely, the discarded generation has used the same numbers.
+		w.store.FreeIf(func(f dfs.FileVersion) bool {
+			return uint64(f.Inode) >= leader.FirstInode || f.Version > leader.BaseVersion
+		})
+	}
+	if err := writeRecord(w.h.FS(), w.c.Dir, clusterFile, cluster); err != nil {
+		return tier.Convert(err, "record the cluster ID", w.c.Dir)
+	}
+	w.cluster.Store(&cluster)
+	w.stampTiers()
+	w.log.Info("joined the cluster", "cluster", cluster.String())
+	return nil
+}
+
+// notePosition remembers a position that a leader has reported. It is written to disk once for each
+// leadership, and when the worker stops. Only the report loop calls it.
+func (w *Worker) notePosition(p *proto.HistoryPosition) {
+	old := w.seen
+	if p == nil || old.Cluster == w.Cluster() && p.Number < old.Number {
+		return
+	}
+	w.seen = seenPosition{w.Cluster(), p.Number, p.Epoch, p.Sequence}
+	if old.Cluster != w.seen.Cluster || old.Number != p.Number {
+		w.saveSeen()
+	}
+}
+
+func (w *Worker) saveSeen() {
+	if err := writeRecord(w.h.FS(), w.c.Dir, seenFile, w.seen); err != nil {
+		w.log.Warn("cannot record the masters' position", "directory", w.c.Dir, "error", err)
+	}
+}
