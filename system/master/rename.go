@@ -3,6 +3,7 @@ package master
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -93,7 +94,7 @@ func (l *leadership) moveInStore(ctx context.Context, source *inodestore.Inode, 
 	}
 	_, rel := l.m.machine.Mounts().Resolve(to)
 	if source.Persist != dfs.Persisted {
-		return renameUnpersisted(ctx, src, source, from, to, rel)
+		return l.renameUnpersisted(ctx, src, source, from, to, rel)
 	}
 	err = src.store.Rename(ctx, src.rel, rel)
 	if dfs.IsKind(err, dfs.NotFound) {
@@ -112,26 +113,54 @@ func (l *leadership) known(p dfs.Path) bool {
 
 // renameUnpersisted is for a source that the under store need not have. What it has at the target is replaced and must
 // not come back, nor must what an earlier version left at the source.
-// Order matters: the target is cleared before the source's directory moves there, since a store may refuse to rename
-// onto something that is there. A crash between leaves the target here and not there; the retry goes on, and without
-// one the next sync takes the target for removed, which the rename would have done.
-func renameUnpersisted(ctx context.Context, src place, source *inodestore.Inode, from, to dfs.Path, rel string) error {
-	if err := removeLeft(ctx, src.store, rel); err != nil {
+//
+// A directory's target is cleared first, since a store may refuse to rename onto it. A file's target
+// is cleared last, so that a rename that fails leaves it in place. If the leader crashes after that
+// step, the next leader finishes the rename.
+func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *inodestore.Inode, from, to dfs.Path, rel string) error {
+	if !source.IsDir() && mayBeInStore(source) {
+		if err := removeLeft(ctx, src.store, src.rel); err != nil {
+			return dfs.Wrap(err, "rename: clear the source in the under store", string(from))
+		}
+	}
+	if err := l.removeReplaced(ctx, src.store, rel); err != nil {
 		return dfs.Wrap(err, "rename: remove the replaced target from the under store", string(to))
 	}
-	if !mayBeInStore(source) {
+	if !source.IsDir() {
 		return nil
 	}
-	var err error
-	if source.IsDir() {
-		err = src.store.Rename(ctx, src.rel, rel) // with what a persisted file's driver made in it
-	} else {
-		err = removeLeft(ctx, src.store, src.rel)
-	}
-	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
+	err := src.store.Rename(ctx, src.rel, rel) // with what a persisted file's driver made in it
+	if absentInStore(err) {
 		return nil
 	}
-	return dfs.Wrap(err, "rename: clear the source in the under store", string(from))
+	return dfs.Wrap(err, "rename in the under store", string(from))
+}
+
+// removeReplaced removes the target of a rename from a store. A removal that returns an error may
+// have been applied, and reporting that error would leave the target deleted by a failed rename. So
+// removeReplaced asks the store for the outcome until the store answers or ctx ends.
+func (l *leadership) removeReplaced(ctx context.Context, store ufs.Store, rel string) error {
+	if _, err := store.Stat(ctx, rel); absentInStore(err) {
+		return nil
+	} else if err != nil {
+		return err // the store is down, and nothing has changed
+	}
+	err := removeLeft(ctx, store, rel)
+	for err != nil {
+		_, statErr := store.Stat(ctx, rel)
+		if absentInStore(statErr) {
+			return nil
+		}
+		if statErr == nil || l.m.h.Sleep(ctx, time.Second) != nil {
+			break
+		}
+	}
+	return err
+}
+
+// absentInStore reports whether err says that a store has nothing at a path.
+func absentInStore(err error) bool {
+	return dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory)
 }
 
 // removeLeft removes what a store may have at a path; nothing there is what was wanted.

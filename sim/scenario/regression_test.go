@@ -1,0 +1,27 @@
+package scenario
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/forebay/forebay/sim/saved"
+)
+
+// TestRegressions runs the saved seeds that once found a bug. None may fail.
+func TestRegressions(t *testing.T) {
+	files, _ := filepath.Glob("testdata/regressions/*.yaml")
+	if len(files) == 0 {
+		t.Fatal("there are no saved seeds")
+	}
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			run, err := saved.Load(file)
+			ok(t, err)
+			s, err := Parse([]byte(run.Scenario))
+			ok(t, err)
+			if r := run1(t, s, run.Seed); r.ViolationCount > 0 {
+				t.Errorf("%q", r.Violations)
+			}
+		})
+	}
+}

@@ -1,0 +1,47 @@
+package master
+
+import (
+	"context"
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// lossyRemover applies the removal of one path and then reports an error.
+type lossyRemover struct {
+	ufs.Store
+	path string
+}
+
+func (s lossyRemover) Remove(ctx context.Context, path string) error {
+	if err := s.Store.Remove(ctx, path); err != nil || path != s.path {
+		return err
+	}
+	return dfs.Errorf(dfs.Unavailable, "remove", path, "the reply was lost")
+}
+
+// TestFailedRenameKeepsItsTarget (seed 661) renames an unpersisted file over a persisted one while
+// the store loses the reply to a removal. The target must exist afterwards, whatever the outcome.
+func TestFailedRenameKeepsItsTarget(t *testing.T) {
+	for _, lost := range []string{"source", "target"} {
+		t.Run(lost, func(t *testing.T) {
+			r := newRig(t, func(c *Config) {
+				open := c.OpenStore
+				c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
+					inner, err := open(ctx, uri, o)
+					return lossyRemover{inner, lost}, err
+				}
+			})
+			r.session = r.must(opSession(3)).Session
+			r.must(opMount("/m", "mem://a", false))
+			r.mustPut("/m/target", "THROUGH")
+			r.mustPut("/m/source", "THROUGH")
+			r.mustPut("/m/source", "MUST_CACHE")
+			_, renameErr := r.do(opRename("/m/source", "/m/target"))
+			if _, err := r.do(opStatNow("/m/target")); err != nil {
+				t.Errorf("after a rename that returned %v: %v", renameErr, err)
+			}
+		})
+	}
+}
