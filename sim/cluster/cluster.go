@@ -37,6 +37,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/node"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker"
 	"github.com/forebay/forebay/system/worker/tier"
@@ -103,9 +104,12 @@ type Cluster struct {
 	masters []*master.Master
 	stores  inodestore.Heaps
 	pebbles pebbles
-	Workers []*world.Node
-	workers []*worker.Worker
-	machine *world.Machine // of all nodes; nil: each has its own
+	pin     rpc.ClusterPin // of all clients, unless ClientOn changes it
+	// Misconfigured makes workers that refuse to start retry, instead of ending the run.
+	Misconfigured bool
+	Workers       []*world.Node
+	workers       []*worker.Worker
+	machine       *world.Machine // of all nodes; nil: each has its own
 }
 
 // New makes the nodes and starts the services on them, as tasks of theirs: they are up when the world has run for a while.
@@ -231,7 +235,8 @@ func (c *Cluster) StartWorker(i int) {
 	n.Go("start", func() {
 		server, err := n.Listen(n.Name() + ":" + workerPort)
 		c.mustStart(n.Name(), err)
-		for err = c.startWorker(i, server); err != nil && n.DiskFaults() != (world.DiskFaults{}); err = c.startWorker(i, server) {
+		excused := func() bool { return c.Misconfigured || n.DiskFaults() != (world.DiskFaults{}) }
+		for err = c.startWorker(i, server); err != nil && excused(); err = c.startWorker(i, server) {
 			if n.Sleep(context.Background(), time.Second) != nil {
 				return
 			}
@@ -284,7 +289,7 @@ func (c *Cluster) Client(n *world.Node) (*client.Client, error) { return c.Clien
 
 // ClientOn is Client with a configuration that change changes, unless it is nil.
 func (c *Cluster) ClientOn(n *world.Node, change func(*client.Config)) (*client.Client, error) {
-	cfg := client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Timeout: 30 * time.Second}
+	cfg := client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Timeout: 30 * time.Second, Pin: &c.pin}
 	cfg.KeepAlive = c.cfg.SessionTimeout / 2 // 0: the client's own, which is far below the master's own timeout
 	if change != nil {
 		change(&cfg)

@@ -264,3 +264,12 @@ func (*FS) GetDiskUsage(string) (vfs.DiskUsage, error) { return vfs.DiskUsage{},
 
 // Unwrap implements vfs.FS.
 func (*FS) Unwrap() vfs.FS { return nil }
+
+// Exchange durably swaps the entries of one name in the root directories of two file systems.
+func Exchange(a, b *FS, name string) {
+	x, y := a.root.entries[name], b.root.entries[name]
+	a.root.set(name, y)
+	b.root.set(name, x)
+	a.root.sync()
+	b.root.sync()
+}

@@ -14,8 +14,9 @@ type Durability struct {
 	hits    map[dfs.FileVersion][]hit
 }
 
-// Disk identifies a worker's disk. Each wipe starts a new generation.
-type Disk struct{ Worker, Generation int }
+// Disk identifies the contents of a worker's disk. It changes with a wipe, and moves with the contents
+// when an operator attaches them to another worker.
+type Disk int
 
 // Layout describes how a file version is divided into blocks.
 type Layout struct {

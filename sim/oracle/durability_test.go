@@ -10,7 +10,7 @@ import (
 // TestLost checks that a block is excused only when each of its holders was hit within that block.
 func TestLost(t *testing.T) {
 	l := Layout{File: dfs.FileVersion{Inode: 7, Version: 2}, Length: 150, BlockSize: 100}
-	a, b, c := Disk{Worker: 0}, Disk{Worker: 1}, Disk{Worker: 2}
+	const a, b, c Disk = 0, 1, 2
 	for name, tt := range map[string]struct {
 		fault func(o *Durability)
 		away  []Disk
@@ -19,7 +19,6 @@ func TestLost(t *testing.T) {
 		"no fault":          {fault: func(*Durability) {}},
 		"one holder":        {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150) }},
 		"another disk":      {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(l.File, c, 0, 150) }},
-		"a later disk":      {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(l.File, Disk{1, 1}, 0, 150) }},
 		"distinct blocks":   {fault: func(o *Durability) { o.Hit(l.File, a, 99, 100); o.Hit(l.File, b, 100, 101) }},
 		"another version":   {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(dfs.FileVersion{Inode: 7}, b, 0, 150) }},
 		"a retired disk":    {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Retire(b) }},

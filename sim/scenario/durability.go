@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -20,7 +21,7 @@ import (
 
 // workerDisk is what faults have done to one worker's disk.
 type workerDisk struct {
-	generation int
+	id oracle.Disk
 	// failed holds the file versions for which the disk has returned EIO since the worker started.
 	// The zero version stands for all other paths.
 	failed map[dfs.FileVersion]bool
@@ -28,8 +29,17 @@ type workerDisk struct {
 	recovered time.Duration
 }
 
-func (r *run) disk(worker int) oracle.Disk {
-	return oracle.Disk{Worker: worker, Generation: r.disks[worker].generation}
+func (r *run) disk(worker int) oracle.Disk { return r.disks[worker].id }
+
+// newDisk returns an identity that no disk has had.
+func (r *run) newDisk() oracle.Disk {
+	r.lastDisk++
+	return r.lastDisk
+}
+
+// workerWith returns the index of the worker that has a disk now, or -1.
+func (r *run) workerWith(d oracle.Disk) int {
+	return slices.IndexFunc(r.disks, func(x workerDisk) bool { return x.id == d })
 }
 
 // watchDisks records every flipped bit and I/O error of the workers' disks. An I/O error is not a
@@ -37,6 +47,7 @@ func (r *run) disk(worker int) oracle.Disk {
 func (r *run) watchDisks() {
 	r.disks = make([]workerDisk, len(r.cluster.Workers))
 	for i, n := range r.cluster.Workers {
+		r.disks[i].id = r.newDisk()
 		n.OnDiskHit(func(h world.DiskHit) {
 			f, data, ok := cluster.ParseBackingFile(h.Path)
 			switch d := &r.disks[i]; {
@@ -73,7 +84,7 @@ func (r *run) destroyDisk(worker int) {
 func (r *run) replaceDisk(worker int) {
 	r.cluster.Workers[worker].Crash()
 	r.cluster.Workers[worker].Wipe()
-	r.disks[worker].generation++
+	r.disks[worker].id = r.newDisk()
 }
 
 // unreadable reports whether I/O errors explain that a running worker does not serve a file: the
@@ -134,7 +145,8 @@ func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 				copies = append(copies, r.disk(i))
 			}
 		}
-		if !r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) { // a late reply may follow the persist
+		// A late reply may follow the persist, or an operator may have taken a holder's disk out.
+		if !r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) && !lasted(r.movedUntil, u.began) {
 			oracle.Copies{Book: r.book}.Acknowledged(u.id, p, index, len(copies), f.Copies)
 		}
 	}
@@ -157,13 +169,17 @@ func (u *user) auditCopies() {
 			b := dfs.BlockID{File: f.Layout.File, Index: index}
 			from, to := f.Layout.Span(index)
 			for _, d := range r.durable.Holders(b) {
-				held, protected := r.blockOn(d.Worker, b)
-				name := r.cluster.Workers[d.Worker].Name()
+				i := r.workerWith(d)
+				if i < 0 || r.cluster.Worker(i) == nil {
+					continue
+				}
+				held, protected := r.blockOn(i, b)
+				name := r.cluster.Workers[i].Name()
 				switch {
-				case protected || d != r.disk(d.Worker) || r.cluster.Worker(d.Worker) == nil || r.durable.WasHit(b.File, d, from, to):
+				case protected || r.durable.WasHit(b.File, d, from, to):
 				case held:
 					r.book.Violation("durability", "client %d: the under store lacks %s, and %s may evict its block %v", u.id, p, name, b)
-				case !r.unreadable(d.Worker, b.File):
+				case !r.unreadable(i, b.File):
 					r.book.Violation("durability", "client %d: the under store lacks %s, and %s has dropped its block %v", u.id, p, name, b)
 				}
 			}
@@ -190,7 +206,10 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	if f.Through() || r.quiet() {
 		return false
 	}
-	var away []oracle.Disk
+	away := slices.Clone(r.moved) // the leader lists them under other addresses, or not at all
+	if !lasted(r.movedUntil, u.began-r.s.workerLostAfter()) {
+		away = nil
+	}
 	for i, d := range r.disks {
 		if r.unreadable(i, f.Layout.File) || lasted(d.recovered, u.began) {
 			away = append(away, r.disk(i))
@@ -211,3 +230,6 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	}
 	return len(r.durable.Lost(f.Layout, f.Copies, away)) > 0
 }
+
+// workerLostAfter returns how long the leader waits for a silent worker.
+func (s *Scenario) workerLostAfter() time.Duration { return cmp.Or(s.WorkerLostAfter, 30*time.Second) }

@@ -43,7 +43,7 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 			u.r.writeTypes = []dfs.WriteType{dfs.WriteMustCache}
 			ok(t, u.write(ctx))
 			f := u.tree.File(u.tree.Files()[0]).Layout.File
-			tt.harm(u.r, u.r.durable.Holders(dfs.BlockID{File: f})[0].Worker, f)
+			tt.harm(u.r, u.r.workerWith(u.r.durable.Holders(dfs.BlockID{File: f})[0]), f)
 		})
 		found := slices.ContainsFunc(report.Violations, func(v string) bool { return strings.Contains(v, tt.want) })
 		if found != (tt.want != "") {
@@ -75,7 +75,7 @@ func TestProfiles(t *testing.T) {
 				t.Errorf("profile %s: no operation %q", p.name, name)
 			}
 		}
-		for _, kind := range slices.Concat(p.faults, p.moreFaults) {
+		for _, kind := range slices.Concat(p.faults, p.oneOf, p.moreFaults) {
 			if faultKinds[kind] == nil {
 				t.Errorf("profile %s: no fault %q", p.name, kind)
 			}

@@ -17,6 +17,7 @@ var faultKinds = map[string]func(r *run, f Fault, n int) (end func()){
 	kindBrownout:     troubleStore,
 	kindOutage:       troubleStore,
 	kindLostReplies:  troubleStore,
+	"isolate-client": isolateClient,
 	"cut-client":     cutClient,
 	kindKillLeader:   killLeader,
 	kindCutLeader:    cutLeader,
@@ -61,6 +62,7 @@ func (r *run) next(f Fault, after time.Duration, n int) {
 		}
 		// The recorder hears of the fault first: what a crash does at once belongs to it.
 		ended := r.told(f)
+		r.earlierFaultsUntil = r.faultsUntil
 		r.faultsUntil = max(r.faultsUntil, r.w.Sched.Elapsed()+f.For)
 		end := faultKinds[f.Kind](r, f, n)
 		r.beginTrial(f)
@@ -122,6 +124,18 @@ func cutClient(r *run, _ Fault, n int) func() {
 			r.w.Net.Heal(m.Name(), client)
 		}
 	}
+}
+
+// isolateClient cuts one client after the other off from the masters in both directions, so that its
+// session and its leases can expire.
+func isolateClient(r *run, _ Fault, n int) func() {
+	client := []string{r.users[n%len(r.users)].node.Name()}
+	var masters []string
+	for _, m := range r.cluster.Masters {
+		masters = append(masters, m.Name())
+	}
+	r.w.Net.Partition(client, masters)
+	return func() { r.w.Net.Join(client, masters) }
 }
 
 // killLeader crashes the master that leads, or any when none does.

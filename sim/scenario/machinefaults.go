@@ -24,6 +24,12 @@ func init() {
 		"slow-disk":      diskFault(world.DiskFaults{Slow: 100}),
 		"full-disk":      diskFault(world.DiskFaults{Full: true}),
 		"failing-disk":   diskFault(world.DiskFaults{ReadErrors: 0.02, WriteErrors: 0.02, SyncErrors: 0.02}),
+		"wipe-master":    wipeMaster,
+		"wipe-majority":  mistake(wipeMajority),
+		"wipe-masters":   mistake(wipeMasters),
+		"swap-workers":   mistake(swapWorkers),
+		"swap-tiers":     mistake(swapTiers),
+		"clone-worker":   mistake(cloneWorker),
 		"lossy-fsync":    diskFault(world.DiskFaults{SyncErrors: 0.1, SyncDrops: true}),
 		kindRetireWorker: retireWorker,
 		"rotten-disk":    diskFault(world.DiskFaults{RotReads: 0.3, RotWrites: 0.3}),
@@ -56,12 +62,7 @@ func killAll(r *run, _ Fault, _ int) func() {
 		n.Crash()
 	}
 	return func() {
-		for i, n := range r.cluster.Masters {
-			if !n.Alive() {
-				n.Restart()
-				r.cluster.StartMaster(i)
-			}
-		}
+		r.startMasters()
 		for i := range r.cluster.Workers {
 			r.restart(i)
 		}
@@ -83,6 +84,9 @@ func (r *run) restart(worker int) {
 // workers.
 func wipeWorker(r *run, f Fault, n int) func() {
 	i := slices.Index(r.cluster.Workers, r.workerNode(f, n))
+	if r.rearranging { // the worker may have parts of two disks
+		return func() {}
+	}
 	r.destroyDisk(i)
 	return func() { r.restart(i) }
 }

@@ -18,6 +18,8 @@ type profile struct {
 	operations, faults []string
 	// Those of which each seed draws a part.
 	moreOperations, moreFaults []string
+	// Each seed also has one of these faults.
+	oneOf []string
 	// shape adjusts sizes and settings. It is nil in the general profile.
 	shape func(s *Scenario, rng *rand.Rand)
 }
@@ -45,12 +47,12 @@ var profiles = []profile{
 		name:           "locks",
 		operations:     []string{"lock", "post", "look"},
 		moreOperations: []string{"race", "stat"},
-		faults:         []string{kindKillLeader},
+		faults:         []string{kindKillLeader, "isolate-client"},
 		moreFaults:     append([]string{"cut-client", "lossy-network", "kill-all", kindCutZone}, leaderFaults[1:]...),
 		shape: func(s *Scenario, rng *rand.Rand) {
 			s.Masters, s.Workers, s.Clients = 3, 1+rng.IntN(2), 4+rng.IntN(4)
 			s.Mix["lock"] *= 3
-			s.SessionTimeout = time.Duration(4+rng.IntN(9)) * time.Second // so that faults outlast leases
+			s.SessionTimeout = time.Duration(3+rng.IntN(2)) * time.Second // so that faults outlast leases
 		},
 	},
 	general,
@@ -100,8 +102,19 @@ var profiles = []profile{
 		operations:     []string{"write", "rename", "remove", "stat", "mkdir"},
 		moreOperations: []string{"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look", "race", "link", "ttl"},
 		faults:         []string{kindKillLeader},
-		moreFaults:     append([]string{"cut-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
+		moreFaults:     append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
 		shape:          func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
+	},
+	{
+		name:           "operator",
+		operations:     []string{"write", "overwrite", "read", "stat"},
+		moreOperations: []string{"rename", "remove", "post", "look", "list", "pin"},
+		oneOf:          []string{"wipe-master", "wipe-majority", "wipe-masters", "swap-workers", "swap-tiers", "clone-worker"},
+		moreFaults:     []string{kindKillLeader, "restart-worker", "wipe-master"},
+		shape: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Rate = 2+rng.IntN(2), s.Rate/2
+			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteCacheThrough)
+		},
 	},
 }
 
@@ -137,6 +150,9 @@ func (s *Scenario) focus(rng *rand.Rand, p profile, kinds []string) {
 	}
 	p.shape(s, rng)
 	s.Replicas = min(s.Replicas, s.Workers)
+	if len(p.oneOf) > 0 {
+		p.faults = append(slices.Clone(p.faults), p.oneOf[rng.IntN(len(p.oneOf))])
+	}
 	for i, kind := range slices.Concat(p.faults, p.moreFaults) {
 		always := i < len(p.faults)
 		if !always && rng.IntN(4) > 0 || !slices.Contains(kinds, kind) {
@@ -144,7 +160,7 @@ func (s *Scenario) focus(rng *rand.Rand, p profile, kinds []string) {
 		}
 		f := s.swarmFault(rng, kind)
 		if always { // early and repeatedly
-			f.At, f.For = warmUp+f.At/5, min(f.For, 4*time.Second)
+			f.At, f.For = warmUp+f.At/5, min(f.For, 6*time.Second)
 			f.Every = f.For + time.Second + time.Duration(rng.Int64N(int64(3*time.Second)))
 		}
 		s.Faults = append(s.Faults, f)

@@ -69,7 +69,11 @@ func (u *user) lock(ctx context.Context) error {
 		return u.c.LocksLost(r.By) || lasted(max(u.r.driftUntil, u.r.jumpUntil), granted-u.r.s.lockLease())
 	}
 	release := u.r.exclusion.Granted(&oracle.Holding{Client: u.id, Path: p, Lock: l, Lost: lost})
-	err = u.node.Sleep(ctx, time.Duration(u.rng.Int64N(int64(time.Second))))
+	longest := 300 * time.Millisecond
+	if u.rng.IntN(6) == 0 { // long enough for a short lease to expire
+		longest = 8 * time.Second
+	}
+	err = u.node.Sleep(ctx, time.Duration(u.rng.Int64N(int64(longest))))
 	release()
 	if u.rng.IntN(2) == 0 {
 		u.c.Unlock(ctx, s.ID, l)

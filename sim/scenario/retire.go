@@ -23,7 +23,7 @@ var stateRetired = host.NewState("a decommissioned worker is wiped")
 // worker comes back empty after Fault.For. The wipe excuses no loss.
 func retireWorker(r *run, f Fault, n int) func() {
 	i := slices.Index(r.cluster.Workers, r.workerNode(f, n))
-	if r.draining || r.s.Workers <= max(r.s.Replicas, 1) || r.cluster.Worker(i) == nil {
+	if r.draining || r.rearranging || r.s.Workers <= max(r.s.Replicas, 1) || r.cluster.Worker(i) == nil {
 		return func() {}
 	}
 	id, disk := string(r.cluster.Worker(i).ID()), r.disk(i)
@@ -67,7 +67,7 @@ func awaitReady(n *world.Node, c *client.Client, id string) bool {
 		if slices.ContainsFunc(leaving, func(w *proto.LeavingWorker) bool { return w.Id == id && w.Ready }) {
 			return true
 		}
-		if err = n.Sleep(ctx, 200*time.Millisecond); err == nil {
+		if err = n.Sleep(ctx, 20*time.Millisecond); err == nil {
 			leaving, err = c.Decommission(ctx)
 		}
 	}

@@ -62,17 +62,22 @@ type run struct {
 	exclusion oracle.Exclusion
 	durable   oracle.Durability
 	disks     []workerDisk // of each worker
-	born      []birth      // of each worker
+	lastDisk  oracle.Disk
+	born      []birth // of each worker
 
 	faults []*fault // under way
 	healed bool     // no fault begins any more
 	lossy  int      // faults under way by which the network loses messages
 
-	draining     bool          // a drain or a retire-worker fault is decommissioning a worker
-	faultsUntil  time.Duration // the latest end of any fault that has begun
-	driftUntil   time.Duration // the same for drift
-	jumpUntil    time.Duration // the same for clock jumps of masters
-	clocksDiffer time.Duration // the most that drift has moved two clocks apart
+	draining           bool          // a drain or a retire-worker fault is decommissioning a worker
+	rearranging        bool          // a fault of mistakes.go is under way
+	moved              []oracle.Disk // that such faults have moved
+	movedUntil         time.Duration // the latest end of those faults
+	faultsUntil        time.Duration // the latest end of any fault that has begun
+	earlierFaultsUntil time.Duration // faultsUntil before the latest fault began
+	driftUntil         time.Duration // the same for drift
+	jumpUntil          time.Duration // the same for clock jumps of masters
+	clocksDiffer       time.Duration // the most that drift has moved two clocks apart
 
 	crowdInDoubt bool            // a change of the crowd's directories may have happened or not
 	crowdLeft    map[string]bool // names of the crowd's files whose writers failed

@@ -25,11 +25,15 @@ func (m *Member) tick() {
 			continue // it may have been heard of meanwhile
 		}
 		m.heard, m.patience = m.now(), m.electionTimeout()
-		if m.isMember() && m.role != leader {
+		if m.mayCampaign() && m.role != leader {
 			m.askVotes(true, m.s.term+1)
 		}
 	}
 }
+
+// mayCampaign reports whether the member may ask for votes. A learner may do so only to found the
+// cluster, while its log is empty.
+func (m *Member) mayCampaign() bool { return m.isMember() && (!m.s.learner || m.s.last() == 0) }
 
 // checkLease steps down when a majority was not heard of for the length of the lease: they may follow another by now.
 // Section 6.2 of the dissertation: a leader that is cut off stops taking proposals by itself. Safety does not rest
@@ -53,7 +57,7 @@ func (m *Member) checkLease() {
 func (m *Member) askVotes(pre bool, term uint64) {
 	if !pre {
 		m.s.term, m.s.vote = term, m.id
-		m.role = candidate
+		m.role, m.s.learner = candidate, false
 		m.leaderID = ""
 		m.note("asks for votes in term %d", term)
 		m.change()
@@ -69,6 +73,7 @@ func (m *Member) askVotes(pre bool, term uint64) {
 	won := func() {
 		switch {
 		case m.over() || m.role == leader || !m.majority(func(id string) bool { return votes[id] }):
+		case pre && m.s.learner && len(votes) < len(m.members()): // founding takes every member
 		case pre && m.s.term+1 == term:
 			votes = nil // once
 			m.askVotes(false, term)
@@ -109,6 +114,7 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	mine := m.s.last()
 	myTerm, _ := m.s.termAt(mine)
 	upToDate := lastTerm > myTerm || lastTerm == myTerm && last >= mine
+	upToDate = upToDate && (!m.s.learner || last == 0) // a learner votes only in the founding election
 	if pre {
 		quiet := m.role != leader && m.now()-m.heard >= m.q.timing.Heartbeat*9/10
 		return upToDate && quiet, m.s.term
@@ -119,7 +125,7 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	if !upToDate || m.s.vote != "" && m.s.vote != candidate {
 		return false, m.s.term
 	}
-	m.s.vote = candidate
+	m.s.vote, m.s.learner = candidate, false
 	m.heard = m.now()
 	m.sync()
 	return m.s.term == term, m.s.term
@@ -162,7 +168,7 @@ func (m *Member) startPeer(id string) {
 // elect makes this member a candidate without asking whether it could win.
 // The pre-vote would fail, since the others hear of the leader that sends it (dissertation, section 3.10).
 func (m *Member) elect(term uint64) {
-	if m.s.term == term && m.role != leader && m.isMember() {
+	if m.s.term == term && m.role != leader && m.mayCampaign() {
 		m.heard = m.now()
 		m.askVotes(false, term+1)
 	}

@@ -85,7 +85,7 @@ var _ journal.Journal = (*Member)(nil)
 func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Member, error) {
 	s := q.stores[id]
 	if s == nil {
-		s = &store{}
+		s = &store{learner: true}
 		q.stores[id] = s
 	}
 	m := &Member{q: q, node: node, id: id, sm: sm, s: s, applying: host.NewMutex(node),
@@ -243,11 +243,20 @@ func (m *Member) send(to, name string, bytes int, do func(p *Member)) {
 	if node == nil || m.over() {
 		return
 	}
+	ours := m.cluster()
 	m.q.w.Net.Post(m.node, node, "journal "+name, bytes, func() {
-		if p := m.q.live[to]; p != nil && !p.over() {
+		if p := m.q.live[to]; p != nil && !p.over() && (ours == 0 || p.cluster() == 0 || p.cluster() == ours) {
 			do(p)
 		}
 	})
+}
+
+// cluster returns the ID of the cluster that the member's state belongs to, or 0 if it has none yet.
+func (m *Member) cluster() dfs.ClusterID {
+	if state, ok := m.sm.(journal.ClusterState); ok {
+		return state.Cluster().ID
+	}
+	return 0
 }
 
 // sync waits until what was just put into the store is safe.

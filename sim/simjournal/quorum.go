@@ -16,6 +16,13 @@
 // whose log is behind. INV-4: the state machine never has an entry that the log, after a crash, could miss: it is given
 // committed entries only, and those only when they are synced here, too. Member.take panics when a committed entry would be overwritten.
 //
+// # Empty members and other clusters
+//
+// The rules are raftjournal's. A member that starts on an empty store may have lost entries that it
+// acknowledged, so it is a learner: it neither votes nor campaigns until it has caught up with a
+// leader. Empty members found a cluster only if all founders are reachable and empty. Members ignore
+// messages from another cluster.
+//
 // # The life of a proposal
 //
 // Propose waits for one of a few slots, appends to the leader's log, and returns. The sync task makes the log safe, all
@@ -113,6 +120,8 @@ type store struct {
 	trimmed uint64  // index before the first of log
 	before  uint64  // its term
 
+	learner bool // it started empty and has not caught up or taken part in the founding election
+
 	scanned uint64           // up to where the log was looked through for changes of membership
 	changed []journal.Member // the last of them; nil: none
 }
@@ -208,9 +217,24 @@ func (q *Quorum) Committed() uint64 {
 }
 
 // Wipe forgets what a dead member has on its disk.
-// A voter that forgets its log and its vote breaks what Raft rests on: do it to one at a time, while the
-// others have what was committed.
 func (q *Quorum) Wipe(id string) { delete(q.stores, id) }
+
+// Disk is what a member has stored. The zero value is an empty disk.
+type Disk struct{ s *store }
+
+// SwapDisk gives a dead member another disk, and returns the former one.
+func (q *Quorum) SwapDisk(id string, d Disk) Disk {
+	former := Disk{q.stores[id]}
+	q.stores[id] = d.s
+	return former
+}
+
+// HasLearner reports whether some founder has an empty disk or has not caught up since it had one.
+func (q *Quorum) HasLearner() bool {
+	return slices.ContainsFunc(q.founded, func(m journal.Member) bool {
+		return q.stores[m.ID] == nil || q.stores[m.ID].learner
+	})
+}
 
 // Crashed is called when a member's process has ended without Close.
 // The network's own death is world.Node.Crash, which comes first: no task of the member runs any more.

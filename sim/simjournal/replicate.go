@@ -189,6 +189,9 @@ func (m *Member) accept(term uint64, from string, prev, prevTerm uint64, entries
 	if m.until(m.ctx, "", func() bool { return m.s.synced >= last || m.cuts != cuts || m.s.term != term }) != nil || m.s.term != term || m.cuts != cuts {
 		return false, min(prev, m.s.last()), m.s.term
 	}
+	if lastTerm, _ := m.s.termAt(last); lastTerm == term && last >= commit {
+		m.s.learner = false // it has everything that was committed, in this term or before
+	}
 	if to := min(commit, last); to > m.commit {
 		m.commit = to
 		m.change()

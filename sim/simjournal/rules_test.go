@@ -34,6 +34,7 @@ func single(t *testing.T, log []entry, term uint64) (*fleet, *Member) {
 	}
 	m := f.live[0]
 	m.s.log, m.s.term, m.s.synced = slices.Clone(log), term, uint64(len(log))
+	m.s.learner = false
 	m.heard = m.now()
 	return f, m
 }
@@ -588,4 +589,30 @@ func TestAppliesWhatIsSafe(t *testing.T) {
 		}
 		m.role = follower
 	})
+}
+
+// TestWipedMajority checks that two empty members of three elect no leader, whether the survivor is
+// running or not.
+func TestWipedMajority(t *testing.T) {
+	f := newFleet(t, 5, 3)
+	f.run(2 * time.Second)
+	for i := range 3 {
+		f.crash(i)
+	}
+	for i := range 2 {
+		f.q.Wipe(f.ids[i])
+		f.sms[i] = newRecorder(f, i)
+		f.restart(i)
+	}
+	for _, survivor := range []bool{false, true} {
+		if survivor {
+			f.restart(2)
+		}
+		f.run(f.w.Sched.Elapsed() + 5*time.Second)
+		for id, m := range f.q.live {
+			if m.role == leader {
+				t.Errorf("%s leads; the survivor runs: %v", id, survivor)
+			}
+		}
+	}
 }

@@ -267,14 +267,25 @@ func (n *Node) Crash() {
 }
 
 // Wipe gives a crashed node an empty disk, as a machine that was replaced. What is wrong with the disk stays as it was set.
-func (n *Node) Wipe() {
+func (n *Node) Wipe() { n.SwapDisk(memfs.New()) }
+
+// SwapDisk gives a crashed node other contents of its disk, and returns the former ones.
+func (n *Node) SwapDisk(contents *memfs.FS) *memfs.FS {
 	if n.Alive() {
 		panic(fmt.Sprintf("world: node %q is alive, and its disk is in use", n.name))
 	}
-	n.disk.mem = memfs.New()
-	n.disk.FS, n.disk.renames = n.disk.mem, nil
-	n.w.Note(n.name, "disk", "its disk is empty")
+	former := n.disk.mem
+	n.disk.mem, n.disk.FS, n.disk.renames = contents, contents, nil
+	if names, _ := contents.List(""); len(names) == 0 {
+		n.w.Note(n.name, "disk", "its disk is empty")
+	} else {
+		n.w.Note(n.name, "disk", "its disk is replaced")
+	}
+	return former
 }
+
+// CopyDisk returns a snapshot of what is synced on the node's disk.
+func (n *Node) CopyDisk() *memfs.FS { return n.disk.mem.Synced() }
 
 // Restart gives a crashed node its next life, on the disk that is left.
 // It starts nothing: the caller builds the node's services anew.

@@ -1,0 +1,44 @@
+package cluster
+
+import (
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/sim/memfs"
+	"github.com/forebay/forebay/sim/simjournal"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// MasterDirs is a master's journal and inode store. The zero value stands for empty directories.
+type MasterDirs struct {
+	disk    *memfs.FS
+	pebble  *vfs.MemFS
+	journal simjournal.Disk
+}
+
+// SwapMasterDirs gives a crashed master other directories, and returns the former ones.
+func (c *Cluster) SwapMasterDirs(i int, dirs MasterDirs) (former MasterDirs) {
+	n := c.Masters[i]
+	if dirs.disk == nil {
+		dirs.disk = memfs.New()
+	}
+	former = MasterDirs{n.SwapDisk(dirs.disk), c.pebbles.disks[n], c.quorum.SwapDisk(n.Name(), dirs.journal)}
+	if c.pebbles.disks != nil {
+		c.pebbles.disks[n] = dirs.pebble
+	}
+	return former
+}
+
+// SwapTiers exchanges the tier directories of two crashed workers.
+func (c *Cluster) SwapTiers(i, j int) {
+	a, b := c.Workers[i].SwapDisk(memfs.New()), c.Workers[j].SwapDisk(memfs.New())
+	memfs.Exchange(a, b, tierDir)
+	c.Workers[i].SwapDisk(a)
+	c.Workers[j].SwapDisk(b)
+}
+
+// HasLearner reports whether a master has not caught up since it started on empty directories.
+func (c *Cluster) HasLearner() bool { return c.quorum.HasLearner() }
+
+// Identity returns the cluster that the clients are bound to, or the zero value if none of them has
+// had an answer yet.
+func (c *Cluster) Identity() dfs.Cluster { return c.pin.Cluster() }
