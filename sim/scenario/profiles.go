@@ -106,6 +106,16 @@ var profiles = []profile{
 		shape:          func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
 	},
 	{
+		name:           "programs",
+		operations:     []string{"write", "job", "link"},
+		moreOperations: []string{"mirror", "mount", "walk", "browse", "pending", "drain", "patch", "mkdir", "intrude", "load"},
+		moreFaults:     []string{kindKillLeader, "restart-worker", kindBrownout, "cut-worker", "pause-worker"},
+		shape: func(s *Scenario, rng *rand.Rand) {
+			s.Mix["patch"] = min(s.Mix["patch"], 1)
+			s.swarmJobs(rng)
+		},
+	},
+	{
 		name:           "operator",
 		operations:     []string{"write", "overwrite", "read", "stat"},
 		moreOperations: []string{"rename", "remove", "post", "look", "list", "pin"},

@@ -245,7 +245,7 @@ func TestSweep(t *testing.T) {
 	}
 	missed := w.Missed(o)
 	for _, name := range swarmOperations() {
-		if slices.Contains(missed, "operation "+name) {
+		if slices.Contains(missed, "operation "+name) && !slices.Contains(longOperations, name) { // see TestStoriesEnd
 			t.Errorf("no %s ever succeeded", name)
 		}
 	}

@@ -124,7 +124,7 @@ func (s *Scenario) swarmPrograms(rng *rand.Rand) {
 func (s *Scenario) swarmJobs(rng *rand.Rand) {
 	for _, j := range []Job{{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Balance}, {Kind: job.Consistency}, {Kind: job.Copy, Target: "/copy"}} {
 		if rng.IntN(2) == 0 {
-			j.Path, j.At = "/shared", time.Duration(4+rng.IntN(20))*time.Second
+			j.Path, j.At = "/shared", time.Duration(4+rng.IntN(int(s.Duration.Seconds())-10))*time.Second
 			s.Jobs = append(s.Jobs, j)
 		}
 	}
