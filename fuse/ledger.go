@@ -41,6 +41,7 @@ type ledgerHead struct {
 	format  atomic.Uint64 // ledgerFormat; 0: void
 	changes atomic.Uint64 // that count
 	end     atomic.Uint64 // of the last cell
+	cluster atomic.Uint64 // the dfs.ClusterID that the recorded inode IDs belong to; 0: not known yet
 }
 
 // cellHead lies before each record.

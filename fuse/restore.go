@@ -32,6 +32,12 @@ func (f *fileSystem) keepIn(l *ledger) {
 	f.staging.noted = make(map[*os.File]*stagedFile)
 	last := l.head.changes.Load()
 	f.tree.last, f.handles.last, f.staging.uses = rootNode+last, last, last
+	// A successor must not use the kernel's nodes and the staged files with a cluster that replaced this one.
+	pin, recorded := f.c.ClusterPin(), dfs.Cluster{ID: dfs.ClusterID(l.head.cluster.Load())}
+	if pin.Cluster().ID != recorded.ID && pin.Observe(recorded) != nil {
+		l.head.format.Store(0)
+	}
+	pin.Notify(func(id dfs.ClusterID) { l.head.cluster.Store(uint64(id)) })
 	l.full = func() {
 		f.o.Log.Warn("the mount cannot note all that the kernel knows of it: if its process dies, programs have to open their files anew")
 	}

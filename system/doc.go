@@ -58,6 +58,12 @@
 //   - C5 The cache is never wrong silently: every page has a checksum, and a bad one is fetched again.
 //   - C6 Whatever can grow has a bound, at which callers wait or are refused.
 //
+// # Identity
+//
+// IDs of inodes, versions, mounts and sessions are unique only within one cluster. Every directory, every
+// connection between masters and every request therefore carries a cluster ID (dfs.Cluster), and a mismatch
+// is refused.
+//
 // # What checks what
 //
 //   - Conformance suites (journaltest, inodestoretest, ufstest) hold every driver of an interface to one behaviour.

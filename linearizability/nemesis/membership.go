@@ -43,7 +43,11 @@ func (n *Nemesis) caughtUp(target *cluster.Node) error {
 // quorum must survive that as well.
 func (n *Nemesis) replace(ctx context.Context, s Step, target *cluster.Node) error {
 	err := n.insist("remove "+target.Name, func(ctx context.Context) error {
-		return n.change(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: target.Name}})
+		err := n.change(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: target.Name}})
+		if dfs.IsKind(err, dfs.InvalidArgument) { // It is not a member: an earlier attempt has removed it.
+			return nil
+		}
+		return err
 	})
 	if err != nil {
 		return err
@@ -66,7 +70,7 @@ func eraseAndStart(ctx context.Context, after time.Duration, target *cluster.Nod
 	return restart(ctx, after, target)
 }
 
-// change asks whoever leads. A change that was made already is made again, which changes nothing.
+// change asks whoever leads.
 func (n *Nemesis) change(ctx context.Context, change *proto.ChangeQuorumRequest) error {
 	leader := n.Cluster.Leader(ctx)
 	if leader == nil {

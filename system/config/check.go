@@ -28,6 +28,8 @@ func (l *Loaded) check() error {
 		oneOf("master.metadata.store", c.Master.Metadata.Store, "pebble", "heap"),
 		address("master.address", c.Master.Address), address("master.journal.address", c.Master.Journal.Address),
 		address("worker.address", c.Worker.Address),
+		advertised("master.advertise", c.Master.Advertise), advertised("master.journal.advertise", c.Master.Journal.Advertise),
+		advertised("worker.advertise", c.Worker.Advertise),
 		optionalAddress("master.http.address", c.Master.HTTP.Address),
 		optionalAddress("worker.http.address", c.Worker.HTTP.Address),
 		addresses("client.masters", c.Client.Masters), addresses("worker.masters", c.Worker.Masters),
@@ -92,6 +94,24 @@ func address(key, value string) problem {
 	return when(key, err != nil, fmt.Sprintf("%q is no address: want host:port, with a port up to 65535", value))
 }
 
+// advertised checks a host or host:port that other machines will dial.
+func advertised(key, value string) problem {
+	if value == "" {
+		return problem{}
+	}
+	host, port, err := net.SplitHostPort(value)
+	if err != nil {
+		host, port = strings.Trim(value, "[]"), "1"
+	}
+	number, err := strconv.ParseUint(port, 10, 16)
+	malformed := strings.ContainsAny(host, "/ ") || strings.Contains(host, ":") && net.ParseIP(host) == nil
+	return when(key, err != nil || number == 0 || malformed || IsWildcard(host),
+		fmt.Sprintf("%q cannot be dialed: want the host or host:port by which other machines reach this one", value))
+}
+
+// IsWildcard reports whether host stands for all interfaces, so that it can be listened on but not dialed.
+func IsWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+
 // optionalAddress is address for doors that may be left out.
 func optionalAddress(key, value string) problem {
 	if value == "" {
@@ -124,6 +144,9 @@ func peers(values []string) problem {
 		journal, client, both := strings.Cut(where, "/")
 		if !ok || id == "" || !both || address("", journal).why != "" || address("", client).why != "" {
 			return problem{"master.peers", fmt.Sprintf("%q: want id=journal-address/client-address", v)}
+		}
+		if advertised("", journal).why != "" || advertised("", client).why != "" {
+			return problem{"master.peers", fmt.Sprintf("%q: want addresses that other machines can dial", v)}
 		}
 	}
 	return problem{}

@@ -26,6 +26,7 @@ func TestAddresses(t *testing.T) {
 				t.Errorf("addresses %q: %+v", list, p)
 			}
 		}
+		ok = ok && !strings.HasPrefix(text, ":") && !strings.HasPrefix(text, "0.0.0.0") // Wildcards cannot be dialed.
 		for _, peer := range []string{"m=" + text + "/a:1", "m=a:1/" + text} {
 			if p := peers([]string{"x=a:1/b:2", peer}); (p.why == "") != ok || !ok && !strings.Contains(p.why, peer) {
 				t.Errorf("peer %q: %+v", peer, p)
@@ -179,5 +180,16 @@ func TestVariables(t *testing.T) {
 			t.Errorf("%s has the variable %s, which %q has too, or none of the sections", s.Key, name, other)
 		}
 		names[name] = s.Key
+	}
+}
+
+func TestAdvertised(t *testing.T) {
+	for text, ok := range map[string]bool{
+		"": true, "h": true, "h:1": true, "fd00::1": true, "[fd00::1]": true, "[fd00::1]:1": true,
+		"0.0.0.0": false, "[::]:1": false, ":1": false, "h:0": false, "h:x": false, "h:1:2": false, "http://h": false,
+	} {
+		if p := advertised("k", text); (p.why == "") != ok {
+			t.Errorf("%q: %+v", text, p)
+		}
 	}
 }

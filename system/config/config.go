@@ -69,18 +69,26 @@ type HTTP struct {
 
 // Master configures one master.
 type Master struct {
-	ID       string        `yaml:"id" doc:"name of this master in the quorum, never used again for another"`
-	Address  string        `yaml:"address" doc:"where clients and workers find it"`
-	HTTP     HTTP          `yaml:"http"`
-	Journal  Journal       `yaml:"journal"`
-	Peers    []string      `yaml:"peers" doc:"all masters at first start as id=journal-address/client-address; empty: this one alone"`
-	Join     bool          `yaml:"join" doc:"at its first start, wait to be added to a quorum instead of founding one"`
-	Metadata Metadata      `yaml:"metadata"`
-	Root     Root          `yaml:"root"`
-	Block    Block         `yaml:"block"`
-	Session  MasterSession `yaml:"session"`
-	Worker   MasterWorker  `yaml:"worker"`
-	Jobs     MasterJobs    `yaml:"jobs"`
+	ID        string        `yaml:"id" doc:"name of this master in the quorum, never used again for another"`
+	Address   string        `yaml:"address" doc:"where it listens for clients and workers"`
+	Advertise string        `yaml:"advertise" doc:"host or host:port that clients and workers dial; empty: master.address"`
+	HTTP      HTTP          `yaml:"http"`
+	Journal   Journal       `yaml:"journal"`
+	Peers     []string      `yaml:"peers" doc:"all masters at first start as id=journal-address/client-address; empty: this one alone"`
+	Join      bool          `yaml:"join" doc:"at its first start, wait to be added to a quorum instead of founding one"`
+	Bootstrap Bootstrap     `yaml:"bootstrap"`
+	Metadata  Metadata      `yaml:"metadata"`
+	Root      Root          `yaml:"root"`
+	Block     Block         `yaml:"block"`
+	Session   MasterSession `yaml:"session"`
+	Worker    MasterWorker  `yaml:"worker"`
+	Jobs      MasterJobs    `yaml:"jobs"`
+}
+
+// Bootstrap configures how empty masters create a cluster. By default they wait until all of master.peers
+// have answered that they are empty too, because one that does not answer may have the cluster's history.
+type Bootstrap struct {
+	Force bool `yaml:"force" doc:"create a new cluster although a minority of master.peers does not answer; for one start only"`
 }
 
 // MasterJobs says what is remembered of jobs that have ended. The leader's values count.
@@ -100,8 +108,9 @@ type Executor struct {
 // Every mutation waits for a sync of this disk on most of the masters, so that its speed is that of
 // the cluster's mutations.
 type Journal struct {
-	Address string `yaml:"address" doc:"where other masters find this one's journal"`
-	Dir     string `yaml:"dir" doc:"of the log; on a disk that syncs fast"`
+	Address   string `yaml:"address" doc:"where it listens for other masters"`
+	Advertise string `yaml:"advertise" doc:"host or host:port that other masters dial; empty: master.journal.address"`
+	Dir       string `yaml:"dir" doc:"of the log; on a disk that syncs fast"`
 }
 
 // Metadata configures the inode store.
@@ -156,7 +165,8 @@ type Lost struct {
 
 // Worker configures one worker.
 type Worker struct {
-	Address   string        `yaml:"address" doc:"where clients find it"`
+	Address   string        `yaml:"address" doc:"where it listens for clients"`
+	Advertise string        `yaml:"advertise" doc:"host or host:port that clients dial; empty: worker.address"`
 	HTTP      HTTP          `yaml:"http"`
 	Masters   []string      `yaml:"masters" doc:"addresses of all masters"`
 	Dir       string        `yaml:"dir" doc:"of this worker's identity and, by default, its cache"`

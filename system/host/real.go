@@ -258,3 +258,14 @@ func (e *realEvent) Wait(ctx context.Context) error {
 		return ctx.Err()
 	}
 }
+
+// AwaitEither blocks until one of two channels is closed, and reports whether it was the first. It is for
+// the channels of libraries that have goroutines of their own; virtual time stands still meanwhile.
+func AwaitEither(first, second <-chan struct{}) bool {
+	select {
+	case <-first:
+		return true
+	case <-second:
+		return false
+	}
+}

@@ -68,8 +68,11 @@ type Status struct {
 	SnapshotIndex uint64
 	LeaderID      string
 	LogBytes      int64
-	Restored      bool  // this member began with a backup: numbers that are newer than it may have been given out before
-	Fault         error // why the last write of the log failed, such as dfs.NoSpace; nil while writes succeed
+	Restored      bool  // the cluster was restored or recovered, so entries that were once applied may be missing
+	Fault         error // why this member's disk does not take writes, such as dfs.NoSpace; nil while it does
+
+	Waiting error // why this member, which is empty, has neither bootstrapped nor joined a cluster
+	Failure error // why this member has stopped for good
 
 	// Cluster is the identity that the members agree on. It is the zero value if the journal keeps
 	// none; the first leader then chooses one.
@@ -97,7 +100,8 @@ type Journal interface {
 	Leader() string
 	// Members lists the quorum as this member knows it. Add joins a voter or updates one, Remove drops one, Transfer hands
 	// leadership over ("" picks the most advanced); these three are refused with NotLeader elsewhere. Add may wait until a new
-	// member, which must be running, has caught up; when it says Unavailable, ask again.
+	// member, which must be running, has caught up; when it says Unavailable, ask again. Remove returns InvalidArgument for
+	// an unknown member. A change that would leave no live majority may be refused with Conflict.
 	Members(ctx context.Context) ([]Member, error)
 	Add(ctx context.Context, m Member) error
 	Remove(ctx context.Context, id string) error
@@ -120,4 +124,10 @@ type Backup struct {
 type BackupTaker interface {
 	// Backup hands out the present state, which has everything that was applied here before the call. It needs no quorum.
 	Backup(ctx context.Context) (*Backup, error)
+}
+
+// Inspector is a Journal that can examine the other members of its quorum.
+type Inspector interface {
+	// Problems contacts the members and describes what is wrong with them, each problem with its remedy.
+	Problems(ctx context.Context) []string
 }

@@ -19,7 +19,7 @@ const maxProblems = 100
 // It is answered by followers too, since each master's disk and journal are its own matter; what only a leader knows
 // (workers, what waits to be persisted, its problems) is left out there. Nothing in it is proved: it is for people.
 // ToPersist stops counting at maxPersisting.
-func (m *Master) Report(context.Context, *proto.ReportRequest) (*proto.ReportResponse, error) {
+func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.ReportResponse, error) {
 	j, store := m.journal.Status(), m.machine.Store()
 	stats := store.Stats()
 	out := &proto.ReportResponse{
@@ -31,9 +31,7 @@ func (m *Master) Report(context.Context, *proto.ReportRequest) (*proto.ReportRes
 		ClusterVersion: uint32(m.machine.Version()), LatestVersion: uint32(namespace.LatestVersion),
 		Cluster: rpc.ClusterToProto(m.machine.Cluster()),
 	}
-	if j.Fault != nil {
-		out.Problems = append(out.Problems, "the journal cannot be written: "+j.Fault.Error())
-	}
+	out.Problems = m.journalProblems(ctx, j, req.GetProbe())
 	if l := m.leader.Load(); l != nil {
 		out.Serving, out.Workers = true, m.workerInfos()
 		queue, err := m.machine.PersistQueue(0, maxPersisting)

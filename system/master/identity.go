@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -114,3 +115,25 @@ func (m *Master) historyPosition() *proto.HistoryPosition {
 	p := m.machine.HistoryPosition()
 	return &proto.HistoryPosition{Number: p.Number, Epoch: p.Epoch, Sequence: p.Sequence}
 }
+
+// journalProblems lists what is wrong with this master's disks and journal. With probe it also
+// contacts the other members.
+func (m *Master) journalProblems(ctx context.Context, status journal.Status, probe bool) []string {
+	var out []string
+	if status.Fault != nil {
+		out = append(out, "the journal cannot be written: "+status.Fault.Error())
+	}
+	if status.Failure != nil {
+		out = append(out, "this master has stopped: "+status.Failure.Error())
+	}
+	if status.Waiting != nil {
+		out = append(out, "this master is empty and waits: "+dfs.DetailOf(status.Waiting))
+	}
+	if inspector, ok := m.journal.(journal.Inspector); ok && probe {
+		out = append(out, inspector.Problems(ctx)...)
+	}
+	return out
+}
+
+// Healthy returns an error if this master has stopped for good, and needs an operator or a restart.
+func (m *Master) Healthy() error { return m.journal.Status().Failure }

@@ -166,12 +166,6 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 		e.Close()
 		return nil, err
 	}
-	if m.journal.Status().Restored {
-		if err := e.Renumber(ctx); err != nil {
-			e.Close()
-			return nil, err
-		}
-	}
 	if err := m.establishIdentity(ctx, e); err != nil {
 		e.Close()
 		return nil, err

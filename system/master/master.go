@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync/atomic"
@@ -124,8 +125,12 @@ func (m *Master) Stop(ctx context.Context) error {
 }
 
 // Ready tells whether requests can be answered through this master, by itself or by naming the leader. A master that
-// follows is ready: it names the leader to whoever asks.
+// follows is ready: it names the leader to whoever asks. A master whose disk is full is not.
 func (m *Master) Ready() error {
+	status := m.journal.Status()
+	if err := cmp.Or(status.Failure, status.Fault, status.Waiting); err != nil {
+		return err
+	}
 	if m.leader.Load() != nil || m.journal.Leader() != "" {
 		return nil
 	}
@@ -145,8 +150,10 @@ func (m *Master) notLeader(op string) *dfs.Error {
 		return err
 	}
 	// Nobody leads that this master knows of: what keeps it from leading is what the client needs to hear.
-	if fault := m.journal.Status().Fault; fault != nil {
-		err.Detail += "; its journal cannot be written: " + fault.Error()
+	if status := m.journal.Status(); status.Fault != nil {
+		err.Detail += "; its journal cannot be written: " + status.Fault.Error()
+	} else if reason := cmp.Or(status.Failure, status.Waiting); reason != nil {
+		err.Detail += "; " + dfs.DetailOf(reason)
 	} else if t := m.trouble.Load(); t != nil && m.h.Now().Sub(t.at) < troubleLasts {
 		err.Detail += "; it could not: " + t.err.Error()
 	}

@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
@@ -19,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
@@ -290,5 +295,181 @@ func TestStateIsPrivate(t *testing.T) {
 			}
 			return nil
 		}))
+	}
+}
+
+// TestInodeStoreOfAnotherCluster checks that a master refuses a journal and an inode store that do not
+// belong together.
+func TestInodeStoreOfAnotherCluster(t *testing.T) {
+	s := newSite(t, 1)
+	var ids []string
+	for _, name := range []string{"first", "second"} {
+		m := s.master(0)
+		s.awaitWorkers(m, 0)
+		ids = append(ids, m.master.Cluster().ID.String())
+		s.stop(m)
+		s.must(os.Rename(s.path("m1"), s.path(name)))
+	}
+	cfg := s.masterConfig(0)
+	cfg.Master.Journal.Dir, cfg.Master.Metadata.Dir = s.path("second/journal"), s.path("first/metadata")
+	_, err := s.tryMaster(cfg)
+	s.wantError(err, ids...)
+}
+
+// TestRestoreTwice checks that a worker keeps what a backup knows of, and drops the versions that a
+// discarded generation wrote. Two restores within a minute allocate the same version numbers.
+func TestRestoreTwice(t *testing.T) {
+	s := newSite(t, 1)
+	m, w, c := s.master(0), s.worker(0), s.client()
+	s.awaitWorkers(m, 1)
+	s.write(c, "/kept", "kept")
+	s.write(c, "/f", "zero")
+	conn, err := s.h.Dial(m.Address())
+	s.must(err)
+	defer conn.Close()
+	stream, err := proto.NewAdminClient(conn).Backup(s.Context(), &proto.BackupRequest{})
+	s.must(err)
+	var backup []byte
+	for chunk, err := stream.Recv(); err == nil; chunk, err = stream.Recv() {
+		backup = append(backup, chunk.Data...)
+	}
+	var discarded []*dfs.FileStatus
+	for _, content := range []string{"once", "more"} {
+		before := m.master.Cluster()
+		s.stop(m)
+		s.must(os.RemoveAll(s.path("m1")))
+		_, err := RestoreMaster(s.h, s.masterConfig(0), bytes.NewReader(backup))
+		s.must(err)
+		m = s.master(0)
+		s.awaitWorkers(m, 1)
+		if now := w.worker.Cluster(); now.ID != before.ID || now.Generation <= before.Generation {
+			t.Fatalf("cluster %v after %v", now, before)
+		}
+		held, _, _ := w.worker.Store().HeldBatch(blockstore.Cursor{}, 100)
+		for _, h := range held {
+			for _, old := range discarded {
+				if h.File.Inode == old.ID && h.File.Version == old.Version && old.Version > m.baseVersion(s) {
+					t.Errorf("the worker still holds %v, which can be allocated again", h.File)
+				}
+			}
+		}
+		s.wantContent(c, "/kept", "kept")
+		s.write(c, "/f", content)
+		s.wantContent(c, "/f", content)
+		status, err := c.Stat(s.Context(), "/f")
+		s.must(err)
+		discarded = append(discarded, status)
+	}
+}
+
+// baseVersion returns the number above which m's generation allocates versions.
+func (m *Master) baseVersion(s site) uint32 {
+	answer, err := m.master.Identify(s.Context(), &proto.IdentifyRequest{})
+	s.must(err)
+	return answer.BaseVersion
+}
+
+// TestRecoverMaster checks that data that only a worker holds survives the loss of two masters of three.
+func TestRecoverMaster(t *testing.T) {
+	s := newSite(t, 3)
+	masters := []*Master{s.master(0), s.master(1), s.master(2)}
+	s.worker(0)
+	c := s.client()
+	workertest.WaitFor(t, "the cluster", func() bool {
+		return slices.ContainsFunc(masters, func(m *Master) bool {
+			return m.Serving() && m.master.RootMounted() && m.master.RegisteredWorkers() == 1
+		})
+	})
+	s.write(c, "/a", "before")
+	survivor := -1
+	workertest.WaitFor(t, "a leader", func() bool {
+		survivor = slices.IndexFunc(masters, (*Master).Serving)
+		return survivor >= 0
+	})
+	for _, m := range masters {
+		s.stop(m)
+	}
+	_, err := RecoverMaster(s.h, s.masterConfig(survivor))
+	s.must(err)
+	s.awaitWorkers(s.master(survivor), 1)
+	s.wantContent(c, "/a", "before")
+	s.write(c, "/b", "after")
+}
+
+// TestAdvertise checks that processes that listen on all interfaces are known by the advertised name.
+func TestAdvertise(t *testing.T) {
+	s := newSite(t, 1)
+	cfg := s.masterConfig(0)
+	c := &cfg.Master
+	wildcard := func(address string) string { return strings.Replace(address, "127.0.0.1", "0.0.0.0", 1) }
+	c.Peers, c.Address, c.Journal.Address = nil, wildcard(c.Address), wildcard(c.Journal.Address)
+	c.Advertise, c.Journal.Advertise = "localhost", "localhost"
+	m, err := s.tryMaster(cfg)
+	s.must(err)
+	_, err = s.tryWorker(0, func(c *config.Worker) { c.Address, c.Advertise = wildcard(c.Address), "localhost" })
+	s.must(err)
+	s.awaitWorkers(m, 1)
+	report, err := m.master.Report(s.Context(), &proto.ReportRequest{})
+	s.must(err)
+	quorum, err := m.master.Quorum(s.Context(), &proto.QuorumRequest{})
+	s.must(err)
+	for _, address := range []string{report.Leader, report.Workers[0].Address, quorum.Members[0].Address} {
+		if !strings.HasPrefix(address, "localhost:") {
+			t.Errorf("%s is advertised", address)
+		}
+	}
+	s.write(s.client(), "/a", "content")
+
+	machine, err := os.Hostname()
+	s.must(err)
+	for _, row := range [][5]string{ // advertise, listen, bound, from peers, result
+		{"", "name:1", "10.0.0.1:1", "", "name:1"},
+		{"", "name:0", "10.0.0.1:7", "peer:2", "name:7"},
+		{"", "0.0.0.0:1", "[::]:1", "", machine + ":1"},
+		{"", ":1", "[::]:1", "peer:2", "peer:2"},
+		{"nat:9", ":1", "[::]:1", "peer:2", "nat:9"},
+		{"fd00::1", "[::]:1", "[::]:1", "", "[fd00::1]:1"},
+	} {
+		if got, err := advertisedAddress(row[0], row[1], row[2], row[3]); err != nil || got != row[4] {
+			t.Errorf("%q: got %q, %v", row, got, err)
+		}
+	}
+}
+
+// fullDisk is a host whose disk reports no free space while full is set.
+type fullDisk struct {
+	host.Host
+	full *atomic.Bool
+}
+
+type fullFS struct {
+	vfs.FS
+	full *atomic.Bool
+}
+
+func (h fullDisk) FS() vfs.FS { return fullFS{h.Host.FS(), h.full} }
+
+func (fs fullFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
+	if fs.full.Load() {
+		return vfs.DiskUsage{TotalBytes: 1 << 30, UsedBytes: 1 << 30}, nil
+	}
+	return fs.FS.GetDiskUsage(path)
+}
+
+// TestFullDiskFailsReadiness checks that /readyz fails for as long as the disk is full.
+func TestFullDiskFailsReadiness(t *testing.T) {
+	s := newSite(t, 1)
+	var full atomic.Bool
+	s.h = fullDisk{s.h, &full}
+	m := s.master(0)
+	s.awaitWorkers(m, 0)
+	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
+		full.Store(want != http.StatusOK)
+		response, err := http.Get("http://" + m.door.Addr() + "/readyz")
+		s.must(err)
+		_ = response.Body.Close()
+		if response.StatusCode != want {
+			t.Errorf("status %d, want %d", response.StatusCode, want)
+		}
 	}
 }

@@ -25,11 +25,12 @@ import (
 //
 // What open sets is not changed afterwards, so that its methods need no lock.
 type Master struct {
-	h      host.Host
-	master *master.Master // nil when its state could not be opened
-	server host.Server
-	door   *door
-	stop   once
+	h       host.Host
+	master  *master.Master // nil when its state could not be opened
+	server  host.Server
+	address string // advertised
+	door    *door
+	stop    once
 }
 
 // RunMaster runs a master until ctx ends, then hands leadership over and stops, within stopTimeout. The process is the
@@ -65,7 +66,7 @@ func StartMaster(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 		return nil, dfs.Errorf(dfs.Unavailable, "start master", c.Address, "%v", err)
 	}
 	m := &Master{h: h, server: server}
-	if err := m.open(c, peers, d, log); err != nil {
+	if err := m.open(c, peers, d, metrics.RateLimited(log)); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		_ = m.Stop(ctx) // the first error says why
@@ -80,11 +81,15 @@ func StartMaster(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 func (m *Master) open(c *config.Master, peers []journal.Member, d drivers.Drivers, log *slog.Logger) error {
 	reg := metrics.New()
 	var err error
-	if m.master, err = openMaster(m.h, c, m.server.Addr(), peers, newOpener(m.h, d, reg), log); err != nil {
+	_, fromPeers := ownPeer(c)
+	if m.address, err = advertisedAddress(c.Advertise, c.Address, m.server.Addr(), fromPeers); err != nil {
+		return err
+	}
+	if m.master, err = openMaster(m.h, c, m.address, peers, newOpener(m.h, d, reg), log); err != nil {
 		return err
 	}
 	exportMaster(reg.Part("master"), m.master)
-	if m.door, err = openDoor(c.HTTP, reg, nil, m.master.Ready); err != nil {
+	if m.door, err = openDoor(c.HTTP, reg, m.master.Healthy, m.master.Ready); err != nil {
 		return err
 	}
 	m.master.RegisterServices(m.server)
@@ -108,8 +113,23 @@ func RestoreMaster(h host.Host, cfg *config.Config, backup io.Reader) (uint64, e
 	return raftjournal.Restore(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, Peers: peers}, backup)
 }
 
+// RecoverMaster makes a stopped master the only member of its cluster, after the majority was lost. See
+// raftjournal.Recover.
+func RecoverMaster(h host.Host, cfg *config.Config) (raftjournal.Recovery, error) {
+	c := &cfg.Master
+	address, _ := ownPeer(c)
+	if address == "" {
+		var err error
+		if address, err = journalAddress(c); err != nil {
+			return raftjournal.Recovery{}, err
+		}
+	}
+	self := journal.Member{ID: c.ID, Address: address, Voter: true}
+	return raftjournal.Recover(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, Peers: []journal.Member{self}})
+}
+
 // Address is where clients find this master.
-func (m *Master) Address() string { return m.server.Addr() }
+func (m *Master) Address() string { return m.address }
 
 // Serving tells whether this master leads and answers clients. It is false from the moment when Stop was called.
 func (m *Master) Serving() bool { return m.master.Serving() }
@@ -134,6 +154,13 @@ func (m *Master) Stop(ctx context.Context) error {
 // quorum.
 // It owns the store until the master has it: when that cannot be made, the store is closed here.
 func openMaster(h host.Host, c *config.Master, address string, peers []journal.Member, stores *opener, log *slog.Logger) (*master.Master, error) {
+	advertised, err := journalAddress(c)
+	if err != nil {
+		return nil, err
+	}
+	if strings.HasSuffix(advertised, ":0") {
+		advertised = "" // The journal advertises the port that it gets.
+	}
 	store, err := openInodeStore(h, c, log)
 	if err != nil {
 		return nil, err
@@ -144,7 +171,9 @@ func openMaster(h host.Host, c *config.Master, address string, peers []journal.M
 		Version: Version, Log: log, WorkerLostAfter: c.Worker.Lost.Timeout, SessionTimeout: c.Session.Timeout,
 		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
-			return raftjournal.Open(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address, Peers: peers, Logger: log}, sm)
+			return raftjournal.Open(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
+				AdvertiseAddr: advertised, Peers: peers, ForceBootstrap: c.Bootstrap.Force, Health: diskHealth(h, c, store),
+				Logger: log}, sm)
 		},
 	})
 	if err != nil {
@@ -177,7 +206,8 @@ func parsePeers(c *config.Master) ([]journal.Member, error) {
 		return nil, nil
 	}
 	if len(c.Peers) == 0 {
-		return []journal.Member{{ID: c.ID, Address: c.Journal.Address, Voter: true}}, nil
+		address, err := journalAddress(c)
+		return []journal.Member{{ID: c.ID, Address: address, Voter: true}}, err
 	}
 	var members []journal.Member
 	found := false

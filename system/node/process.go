@@ -121,7 +121,15 @@ func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start 
 	log.Info("stopping", "process", what)
 	stop, cancel := h.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	return s.Stop(stop)
+	stopped := make(chan error, 1)
+	go func() { stopped <- s.Stop(stop) }()
+	select {
+	case err := <-stopped:
+		return err
+	case <-time.After(stopTimeout + 2*time.Second):
+		// Closing a store waits for its disk. Exiting now is no worse than a crash, which loses nothing.
+		return dfs.Errorf(dfs.DeadlineExceeded, "stop", what, "its files could not be closed in time: check its disks")
+	}
 }
 
 // stopServer ends a gRPC server within ctx. Calls get a grace to end by themselves, then their contexts are cancelled.

@@ -27,13 +27,14 @@ import (
 //
 // What open sets is not changed afterwards, so that its methods need no lock.
 type Worker struct {
-	h      host.Host
-	worker *worker.Worker // nil when its tiers could not be opened
-	server host.Server
-	door   *door
-	client *client.Client // reads other workers' blocks, and does jobs
-	jobs   *executor.Executor
-	stop   once
+	h       host.Host
+	worker  *worker.Worker // nil when its tiers could not be opened
+	server  host.Server
+	address string // advertised
+	door    *door
+	client  *client.Client // reads other workers' blocks, and does jobs
+	jobs    *executor.Executor
+	stop    once
 }
 
 // RunWorker runs a worker until ctx ends, then stops it within stopTimeout. What only it holds is away until it runs again.
@@ -44,7 +45,7 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 		if err != nil {
 			return nil, err
 		}
-		log.Info("worker is up", "worker", w.worker.ID(), "address", w.server.Addr(), "http", w.door.Addr())
+		log.Info("worker is up", "worker", w.worker.ID(), "address", w.address, "http", w.door.Addr())
 		return w, nil
 	})
 }
@@ -60,7 +61,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start worker", c.Address, "%v", err)
 	}
-	w := &Worker{h: h, server: server}
+	w, log := &Worker{h: h, server: server}, metrics.RateLimited(log)
 	reg := metrics.New()
 	if err := w.open(c, newOpener(h, d, reg), reg, log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
@@ -84,14 +85,17 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 // the tiers are recovered.
 func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, log *slog.Logger) error {
 	var err error
-	if w.client, err = ownClient(w.h, c.Masters, "worker "+w.server.Addr()); err != nil {
+	if w.address, err = advertisedAddress(c.Advertise, c.Address, w.server.Addr(), ""); err != nil {
+		return err
+	}
+	if w.client, err = ownClient(w.h, c.Masters, "worker "+w.address); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "start worker", c.Dir, "%v: set worker.dir to a folder that can be written", err)
 	}
 	w.worker, err = worker.New(context.Background(), worker.Config{
-		Host: w.h, Dir: c.Dir, Address: w.server.Addr(), Masters: c.Masters, Version: Version, Logger: log, HeartbeatInterval: c.Heartbeat,
+		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: Version, Logger: log, HeartbeatInterval: c.Heartbeat,
 		Tiers: tiers(c), Store: storeConfig(c), ReadRemote: ReadRemote(w.client), Pin: w.client.ClusterPin(),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, m.Uri, m.Options)
@@ -134,7 +138,7 @@ func tiers(c *config.Worker) []tier.Config {
 }
 
 // Address is where clients find this worker.
-func (w *Worker) Address() string { return w.server.Addr() }
+func (w *Worker) Address() string { return w.address }
 
 // Stop ends the worker in order: no new streams, then its conversation with the masters, then its files. It also ends one
 // that was opened only in part. Further calls return what the first one did.

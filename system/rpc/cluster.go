@@ -55,7 +55,19 @@ func CheckMaster(client, master dfs.Cluster) error {
 // never interpreted by another cluster. The pin follows its cluster to later generations.
 //
 // The zero value is an unset pin. It is safe for concurrent use.
-type ClusterPin struct{ current atomic.Pointer[pinned] }
+type ClusterPin struct {
+	current atomic.Pointer[pinned]
+	notify  atomic.Pointer[func(dfs.ClusterID)]
+}
+
+// Notify makes the pin call f with its cluster's ID as soon as that is known, possibly more than once. It
+// is for a process whose cached IDs outlive it, and replaces an earlier f.
+func (p *ClusterPin) Notify(f func(dfs.ClusterID)) {
+	p.notify.Store(&f)
+	if c := p.Cluster(); c.Known() {
+		f(c.ID)
+	}
+}
 
 type pinned struct {
 	cluster dfs.Cluster
@@ -81,6 +93,9 @@ func (p *ClusterPin) Observe(c dfs.Cluster) error {
 			}
 		}
 		if p.current.CompareAndSwap(old, &pinned{c, ClusterToProto(c), formatCluster(c)}) {
+			if f := p.notify.Load(); f != nil {
+				(*f)(c.ID)
+			}
 			break
 		}
 	}

@@ -17,7 +17,8 @@ import (
 // a leader nor a session: they are for when something is wrong.
 func (a *app) adminCommand() *cobra.Command {
 	journal := group(&cobra.Command{Use: "journal", Short: "The masters' replicated log"}, a.quorumCommand(), a.checkpointCommand())
-	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"}, a.reportCommand(), a.doctorCommand(), a.backupCommand(), a.restoreCommand(), a.upgradeCommand(), journal)
+	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"}, a.reportCommand(), a.doctorCommand(), a.backupCommand(), a.restoreCommand(),
+		a.recoverCommand(), a.upgradeCommand(), journal)
 }
 
 // masterAnswer is what one master said, or why it did not: either report or err is set.
@@ -76,7 +77,12 @@ func (a *app) eachMaster(ctx context.Context, call func(ctx context.Context, add
 // reports asks every configured master, all at the same time: an operator asks when something is wrong, and several that
 // do not answer must not add up. One that does not answer is part of the answer, not an error of the command. The answers
 // are in the order of the configuration.
-func (a *app) reports(ctx context.Context) (answers []masterAnswer, err error) {
+func (a *app) reports(ctx context.Context) ([]masterAnswer, error) {
+	return a.reportsFor(ctx, &pb.ReportRequest{})
+}
+
+// reportsFor is reports with a given request.
+func (a *app) reportsFor(ctx context.Context, request *pb.ReportRequest) (answers []masterAnswer, err error) {
 	err = a.withMasters(func(doors []masterDoor) error {
 		answers = make([]masterAnswer, len(doors))
 		g := host.NewGroup(a.h, 0)
@@ -84,7 +90,7 @@ func (a *app) reports(ctx context.Context) (answers []masterAnswer, err error) {
 			ask := func() error {
 				bounded, cancel := a.h.WithTimeout(ctx, m.timeout)
 				defer cancel()
-				report, err := m.admin.Report(bounded, &pb.ReportRequest{})
+				report, err := m.admin.Report(bounded, request)
 				answers[i] = masterAnswer{m.address, report, dfs.Wrap(rpc.FromStatus(err), "ask master", m.address)}
 				return nil
 			}
@@ -178,6 +184,7 @@ func (a *app) masterRows(r *pb.ReportResponse, row func(...any)) {
 	}
 	row("state", state)
 	row("leader", r.Leader)
+	row("cluster", rpc.ClusterFromProto(r.Cluster))
 	row("version", r.Version)
 	row("cluster version", fmt.Sprintf("%d; this build knows up to %d", max(r.ClusterVersion, 1), max(r.LatestVersion, 1)))
 	row("started", time.Unix(0, r.Started).Local().Format(time.DateTime))
@@ -224,7 +231,7 @@ func (a *app) doctorCommand() *cobra.Command {
 		Long:    "Ask every master what is wrong, each problem with its remedy. Exit code 1 when there are problems.",
 		Example: "  forebay admin doctor",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answers, err := a.reports(cmd.Context())
+			answers, err := a.probingReports(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -232,6 +239,7 @@ func (a *app) doctorCommand() *cobra.Command {
 				return dfs.Wrap(err, "look for problems", "")
 			}
 			problems := diagnose(answers)
+			problems = append(problems, a.diagnoseNodes(cmd.Context(), answers)...)
 			if a.asJSON() {
 				if err := a.printJSON(map[string][]string{"problems": problems}); err != nil {
 					return err

@@ -163,8 +163,7 @@ func (a *app) restoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore FILE|URI", Short: "Give a new master on this machine the state of a backup", Args: cobra.ExactArgs(1),
 		Long: "Fills the empty folders master.journal.dir and master.metadata.dir of this machine's configuration, for a new cluster.\n" +
-			"Run it for each of master.peers with the same file, then start them all. Never start one that was not restored: it would\n" +
-			"vote for an empty namespace.",
+			"Run it for each of master.peers with the same file, then start them all. They wait until all of them are restored.",
 		Example: "  forebay admin restore /backup/forebay.backup --config /etc/forebay/forebay.yaml && systemctl start forebay-master",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			flags, err := settings(set)

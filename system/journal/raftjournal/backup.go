@@ -59,8 +59,8 @@ func (j *Journal) checkpointInto(dir string) (index uint64, size int64, err erro
 	return index, size, err
 }
 
-// restoredName is a file beside a journal that began with a backup. It stays: the numbers that the lost quorum gave out after the
-// backup are never known here, so each leadership of such a member begins above all of them (Status.Restored).
+// restoredName is a file beside a journal that began with a backup. The first start records the backup in the
+// member's identity, and the members then start a new generation of the cluster.
 const restoredName = "restored"
 
 // Restore founds a new quorum, config.Peers, whose state is that of a backup: each of its members restores the same one into a

@@ -27,6 +27,11 @@ type Config struct {
 	// Peers is the first quorum, this member included, with the same list at each of them. It counts only while the
 	// directory is new. Empty: this member waits until the leader adds it.
 	Peers []journal.Member
+	// ForceBootstrap lets an empty member create a cluster although a minority of Peers does not answer.
+	// A peer that answers and has history still prevents it.
+	ForceBootstrap bool
+	// Health, if not nil, returns why this member should not lead, such as a full disk. It must not block.
+	Health func() error
 
 	Timing Timing
 

@@ -14,6 +14,14 @@
 // A log that begins in an empty directory belongs to a newcomer, who may have had another one and lost it: it gives no vote until it has
 // caught up (newcomer.go). A log that is gone from a directory that had one is an error at the start.
 //
+// # Identity
+//
+// A directory belongs to one member of one cluster (identity.go). Every connection begins with a
+// handshake that compares the two ends' clusters (handshake.go). An empty member bootstraps a cluster
+// only after all of its configured peers have said that they are empty too. A member stops when it finds
+// that it is a copy of a live member, or that its peers belong to another cluster or to a later
+// generation (monitor.go). Recover makes a survivor the only member of a new generation (recovery.go).
+//
 // # Snapshots on their way
 //
 // A snapshot travels as a stream with checksums, unpacked as it comes, in the memory of a copy buffer (stream.go). One whose connection
@@ -23,8 +31,8 @@
 //
 // INV-2: a proposal enters Raft in the call of Propose and never later; at most three are in Raft at a time. Raft gives
 // indexes in the order of entry, and when it refuses one in a term (a failed write, a lost leadership) it refuses all
-// later ones of that term. Leadership transfers, during which Raft would refuse some and take later ones if the transfer
-// fails, wait until nothing is in flight and hold new proposals back.
+// later ones of that term. Leadership transfers wait until nothing is in flight and hold new proposals back, so that
+// the target's log stays complete.
 //
 // # A disk that fails
 //

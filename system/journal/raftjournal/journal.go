@@ -35,12 +35,16 @@ type Journal struct {
 	transport  *raft.NetworkTransport
 	proofs     *proofs
 	vigil      *vigil
+	admission  *admission
 	raft       *raft.Raft
 
 	slots  *host.Semaphore // INV-2 of the package: a slot is held from Propose until the answer
 	notify chan bool       // Raft tells of leadership
 
 	running atomic.Bool // Raft's tasks call, not Open
+
+	changing   *host.Mutex   // held while a membership change is checked and committed
+	staleIndex atomic.Uint64 // see staleEntry
 
 	mu sync.Mutex
 	// Lock order: mu is innermost. It is never held while Raft, the log or the state machine is called.
@@ -228,8 +232,13 @@ func (j *Journal) Leader() string {
 // Status implements journal.Journal. Its numbers are read one after the other and need not fit together.
 func (j *Journal) Status() journal.Status {
 	st := journal.Status{Term: j.raft.CurrentTerm(), CommitIndex: j.CommitIndex(), AppliedIndex: j.sm.AppliedIndex(),
-		LeaderID: j.Leader(), LogBytes: j.log.sizeBytes(), Fault: j.log.failed(),
-		Restored: j.fs.exists(j.fs.PathJoin(j.config.Dir, restoredName))}
+		LeaderID: j.Leader(), LogBytes: j.log.sizeBytes(), Fault: j.fault()}
+	id := j.admission.identity()
+	st.Cluster, st.Restored = id.Cluster, id.Origin != origin{} || id.Backup != origin{} || id.Recovered
+	j.mu.Lock()
+	st.Failure = j.failure
+	j.mu.Unlock()
+	st.Waiting = j.admission.blocked()
 	// A log that is being reopened has no indexes to report.
 	st.FirstLogIndex, _ = j.log.FirstIndex()
 	st.LastLogIndex, _ = j.log.LastIndex()

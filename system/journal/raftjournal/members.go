@@ -3,7 +3,9 @@ package raftjournal
 import (
 	"context"
 	"math"
+	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,6 +40,9 @@ func (j *Journal) Add(ctx context.Context, m journal.Member) error {
 		return dfs.Errorf(dfs.InvalidArgument, op, m.ID, "a member needs an id and an address")
 	}
 	id, address := raft.ServerID(m.ID), raft.ServerAddress(m.Address)
+	if err := j.checkAddress(ctx, m); err != nil {
+		return err
+	}
 	if !j.votes(id) {
 		if err := j.await(ctx, op, func() raft.Future { return j.raft.AddNonvoter(id, address, 0, 0) }); err != nil {
 			return err
@@ -46,6 +51,10 @@ func (j *Journal) Add(ctx context.Context, m journal.Member) error {
 			return err
 		}
 	}
+	if err := j.changing.Lock(ctx); err != nil {
+		return err
+	}
+	defer j.changing.Unlock()
 	return j.await(ctx, op, func() raft.Future { return j.raft.AddVoter(id, address, 0, 0) })
 }
 
@@ -82,40 +91,148 @@ func (j *Journal) caughtUp(ctx context.Context, id raft.ServerID, address raft.S
 	}
 }
 
-// Remove implements journal.Journal. A leader that removes itself steps down.
-// An id that nobody has is no error. Who was removed goes on running and is refused by the others; close it.
+// Remove implements journal.Journal. A leader that removes itself steps down. A removed member keeps
+// running and is refused by the others; close it.
 func (j *Journal) Remove(ctx context.Context, id string) error {
-	return j.await(ctx, "remove member", func() raft.Future { return j.raft.RemoveServer(raft.ServerID(id), 0, 0) })
+	const op = "remove member"
+	if err := j.changing.Lock(ctx); err != nil {
+		return err
+	}
+	defer j.changing.Unlock()
+	if j.raft.State() != raft.Leader {
+		return j.raftError(raft.ErrNotLeader, op)
+	}
+	members, err := j.Members(ctx)
+	if err != nil {
+		return err
+	}
+	named := func(m journal.Member) bool { return m.ID == id }
+	if !slices.ContainsFunc(members, named) {
+		return dfs.Errorf(dfs.InvalidArgument, op, id, "it is not a member: 'forebay admin journal quorum' lists the IDs")
+	}
+	if err := j.checkLiveMajority(ctx, op, id, slices.DeleteFunc(j.voters(), named)); err != nil {
+		return err
+	}
+	return j.await(ctx, op, func() raft.Future { return j.raft.RemoveServer(raft.ServerID(id), 0, 0) })
 }
 
-// Transfer implements journal.Journal. Proposals wait meanwhile (INV-2 of the package).
-func (j *Journal) Transfer(ctx context.Context, id string) error {
+// checkLiveMajority refuses a change after which a majority of voters would not be live. Raft applies a
+// change as soon as it is appended, so it could be neither committed nor undone.
+func (j *Journal) checkLiveMajority(ctx context.Context, op, id string, voters []journal.Member) error {
+	if len(voters) == 0 {
+		return dfs.Errorf(dfs.InvalidArgument, op, id, "it is the only voter: add another master first")
+	}
+	var away []string
+	for _, p := range j.probeAll(ctx, j.others(voters), probeTimeLimit) {
+		if !j.isLive(p) {
+			away = append(away, p.ID)
+		}
+	}
+	if live := len(voters) - len(away); live <= len(voters)/2 {
+		return dfs.Errorf(dfs.Conflict, op, id, "only %d of the %d voters would be live, which is no majority: first "+
+			"start or remove %s", live, len(voters), strings.Join(away, ", "))
+	}
+	return nil
+}
+
+// checkAddress refuses to add m if another member answers at its address, or a member of another cluster.
+// A voter's address may be changed only to one at which it answers.
+func (j *Journal) checkAddress(ctx context.Context, m journal.Member) error {
+	const op = "add member"
 	if j.raft.State() != raft.Leader {
-		return j.raftError(raft.ErrNotLeader, "transfer leadership")
+		return j.raftError(raft.ErrNotLeader, op)
 	}
-	// Raft picks the follower whose log is longest.
-	start := j.raft.LeadershipTransfer
-	if id != "" {
-		members, err := j.Members(ctx)
-		if err != nil {
-			return err
-		}
-		for _, m := range members {
-			if m.ID == id && m.Voter {
-				start = func() raft.Future {
-					return j.raft.LeadershipTransferToServer(raft.ServerID(m.ID), raft.ServerAddress(m.Address))
-				}
-				id = ""
-			}
-		}
-		if id != "" {
-			return dfs.Errorf(dfs.InvalidArgument, "transfer leadership", id, "no voter has this id")
-		}
+	if host, _, err := net.SplitHostPort(m.Address); err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
+		return dfs.Errorf(dfs.InvalidArgument, op, m.ID, "%q is not a host:port that other masters can dial", m.Address)
 	}
-	// All slots: nothing is in flight then, and proposals that come meanwhile wait in Acquire (INV-2 of the package).
+	p, ours := j.probeAll(ctx, []journal.Member{m}, probeTimeLimit)[0], j.admission.identity().Cluster
+	voters := j.voters()
+	at := slices.IndexFunc(voters, func(v journal.Member) bool { return v.ID == m.ID })
+	switch {
+	case p.err == nil && p.Member != m.ID:
+		return dfs.Errorf(dfs.Conflict, op, m.ID, "master %s answers at %s: correct the ID or the address", p.Member, m.Address)
+	case p.err == nil && p.History && p.Cluster != ours:
+		return dfs.Errorf(dfs.Conflict, op, m.ID, "%s; a new master needs master.join=true",
+			mismatch(m.ID, p.Cluster, j.config.ID, ours))
+	case at < 0 || voters[at].Address == m.Address:
+		return nil
+	case p.err != nil:
+		return dfs.Errorf(dfs.Conflict, op, m.ID, "it is a member at %s, and does not answer at %s: start it there first (%v)",
+			voters[at].Address, m.Address, p.err)
+	}
+	voters[at].Address = m.Address
+	return j.checkLiveMajority(ctx, op, m.ID, voters)
+}
+
+// transferPoll is how often a transfer checks its progress.
+const transferPoll = 2 * time.Millisecond
+
+// Transfer implements journal.Journal. Proposals wait meanwhile (INV-2 of the package).
+//
+// It does not use Raft's LeadershipTransfer, whose goroutine can block forever when the target lags. The
+// member then rejects all proposals whenever it leads (https://github.com/hashicorp/raft/issues/696).
+func (j *Journal) Transfer(ctx context.Context, id string) error {
+	const op = "transfer leadership"
+	term := j.raft.CurrentTerm()
+	leading := func() bool { return j.raft.State() == raft.Leader && j.raft.CurrentTerm() == term }
+	if !leading() {
+		return j.raftError(raft.ErrNotLeader, op)
+	}
+	targets := slices.DeleteFunc(j.others(j.voters()), func(m journal.Member) bool { return id != "" && m.ID != id })
+	if len(targets) == 0 {
+		return dfs.Errorf(dfs.InvalidArgument, op, id, "there is no such voter besides the leader")
+	}
 	if err := j.slots.Acquire(ctx, MaxInFlight); err != nil {
 		return err
 	}
 	defer j.slots.Release(MaxInFlight)
-	return j.await(ctx, "transfer leadership", start)
+	target, ok := j.firstUpToDate(ctx, targets)
+	if !ok {
+		return dfs.Errorf(dfs.Unavailable, op, id, "no target is live, healthy and up to date: see 'forebay admin doctor'")
+	}
+	if !leading() {
+		return j.raftError(raft.ErrNotLeader, op)
+	}
+	j.host.Go("journal transfer", func() {
+		request := &raft.TimeoutNowRequest{RPCHeader: j.vigil.header()}
+		// A failure shows as a timeout below.
+		_ = j.transport.TimeoutNow(raft.ServerID(target.ID), raft.ServerAddress(target.Address), request,
+			new(raft.TimeoutNowResponse))
+	})
+	ctx, cancel := j.host.WithTimeout(ctx, 2*j.config.Timing.Election)
+	defer cancel()
+	for leading() {
+		if j.host.Sleep(ctx, transferPoll) != nil {
+			return dfs.Errorf(dfs.Unavailable, op, target.ID, "it did not start an election in time: try again")
+		}
+	}
+	return nil
+}
+
+// firstUpToDate waits, for at most an election timeout, until one of targets can lead and has this
+// member's last entry.
+func (j *Journal) firstUpToDate(ctx context.Context, targets []journal.Member) (journal.Member, bool) {
+	ctx, cancel := j.host.WithTimeout(ctx, j.config.Timing.Election)
+	defer cancel()
+	ready := make(chan journal.Member, len(targets))
+	for _, m := range targets {
+		j.host.Go("journal transfer probe", func() {
+			for pause := transferPoll; ; pause *= 2 {
+				p := j.probeAll(ctx, []journal.Member{m}, probeTimeLimit)[0]
+				if index, term, ok := j.vigil.lastEntry(); ok && j.canLead(p) && p.LastIndex == index && p.LastTerm == term {
+					ready <- m
+					return
+				}
+				if j.host.Sleep(ctx, pause) != nil {
+					return
+				}
+			}
+		})
+	}
+	select {
+	case m := <-ready:
+		return m, true
+	case <-ctx.Done():
+		return journal.Member{}, false
+	}
 }

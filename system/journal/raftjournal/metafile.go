@@ -89,7 +89,7 @@ func (m *metaFile) open(dir string) (err error) {
 		m.file = nil
 		return err
 	}
-	return nil
+	return m.file.SyncData() // A killed process may have left the newer slot in the page cache only.
 }
 
 // create makes the file with a first state, under another name until it is whole. Zeros are written rather than allocated:

@@ -45,6 +45,8 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 		notify:  make(chan bool),
 		stopped: config.Host.NewEvent(),
 		proofs:  newProofs(config.Host),
+
+		changing: host.NewMutex(config.Host),
 	}
 	j.fsm = &fsm{journal: j, sm: sm}
 	j.ctx, j.cancel = j.host.WithCancel(background)
@@ -56,12 +58,32 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	j.running.Store(true)
 	j.host.Go("journal leadership", j.watchLeadership)
 	j.host.Go("journal trim", j.trimLoop)
+	if err := j.checkPeers(openCheckLimit); err != nil {
+		return nil, errors.Join(err, j.stop(err))
+	}
+	j.host.Go("journal bootstrap", j.admission.bootstrapLoop)
+	j.host.Go("journal peer check", j.peerCheckLoop)
+	j.host.Go("journal step down", j.stepDownLoop)
 	return j, nil
 }
 
 // open takes what the journal owns, from the outside in: the directory's lock before anything in it is read, then log and
 // snapshots, and Raft last, once INV-1 of the package holds. After an error the caller gives all of it back (closeDisk).
 func (j *Journal) open() error {
+	if err := j.openDisk(); err != nil {
+		return err
+	}
+	if err := j.recover(); err != nil {
+		return err
+	}
+	if err := j.loadIdentity(); err != nil {
+		return err
+	}
+	return j.startRaft()
+}
+
+// openDisk locks the directory, opens the log and the snapshots, and checks whose they are.
+func (j *Journal) openDisk() error {
 	if err := checkRestored(j.fs, j.config.Dir); err != nil {
 		return err
 	}
@@ -81,10 +103,7 @@ func (j *Journal) open() error {
 		}
 		return 0
 	}
-	if err := j.recover(); err != nil {
-		return err
-	}
-	return j.startRaft()
+	return j.checkIdentity()
 }
 
 // lockDir makes the directory, if it is new, and takes it.
@@ -183,8 +202,12 @@ func (j *Journal) startRaft() (err error) {
 		}
 	}()
 	j.vigil = newVigil(j)
-	if j.transport, err = listen(&j.config, j.logger, j.vigil.connectionEnded); err != nil {
+	if j.transport, err = listen(&j.config, j.logger, j.admission); err != nil {
 		return err
+	}
+	waited, err := j.admission.foundAlone()
+	if err != nil {
+		return errors.Join(err, j.transport.Close())
 	}
 	rc := j.config.raft()
 	rc.Logger = j.logger
@@ -201,17 +224,23 @@ func (j *Journal) startRaft() (err error) {
 		return errors.Join(corruptedError("start raft", j.config.Dir, "%v", err), j.transport.Close())
 	}
 	j.vigil.start(received)
+	if waited { // The wait has taken the place of the first election timeout.
+		j.host.Go("journal campaign", j.vigil.campaign)
+	}
 	return nil
 }
 
 // bootstrap writes the first quorum into a new directory. Each member of it writes the same one, so it does not matter who
 // starts first, and a directory that has anything is left alone: its log knows the quorum better than the configuration.
 // A member that joins a quorum later comes without peers, and waits until a leader adds it.
+// No election follows until the members have agreed that the cluster is new (admission.mayFound).
 func (j *Journal) bootstrap(rc *raft.Config, stable raft.StableStore) error {
 	exists, err := raft.HasExistingState(j.log, stable, j.snapshots)
 	switch {
 	case err != nil || len(j.config.Peers) == 0:
 		return err
+	case len(j.config.Peers) == 1 && !j.admission.identity().Founder:
+		return nil // A leader has contacted this member, so it is not alone after all.
 	case exists:
 		return j.finishBootstrap(stable)
 	}

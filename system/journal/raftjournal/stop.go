@@ -101,6 +101,9 @@ type logReader struct {
 // journal stops, and then ends the task that called it.
 func (l logReader) GetLog(index uint64, log *raft.Log) error {
 	err := l.logStore.GetLog(index, log)
+	if errors.Is(err, raft.ErrLogNotFound) && l.journal.staleEntry(index, log) {
+		return nil
+	}
 	for dfs.IsKind(err, dfs.Unavailable) && l.journal.running.Load() {
 		if l.journal.host.Sleep(l.journal.ctx, stableRetryInterval) != nil {
 			runtime.Goexit()

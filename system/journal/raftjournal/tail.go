@@ -85,7 +85,9 @@ func settleSegment(file vfs.File, info types.SegmentInfo, keep uint64) (tailEnd,
 	case limit != noLimit && end.entries < limit:
 		return tailEnd{}, nil // acknowledged entries are missing: repair says so, and the file stays as it was found
 	case limit == noLimit && !stray:
-		return end, nil // what else lies behind is raft-wal's to judge, and a person's to look at
+		// A killed process may have left a batch in the page cache only, and Raft acknowledges entries that it
+		// finds without writing them again. What else lies behind is raft-wal's to judge.
+		return end, file.SyncData()
 	}
 	return end, zeroFrom(file, end.offset)
 }

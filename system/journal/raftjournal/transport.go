@@ -18,7 +18,7 @@ import (
 type streamLayer struct {
 	net.Listener
 	advertised advertisedAddr
-	ended      func() // hears of the end of each connection that was accepted
+	admission  *admission
 }
 
 // Accept implements net.Listener.
@@ -27,7 +27,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return watchedConn{conn, s.ended}, nil
+	return &acceptedConn{Conn: conn, admission: s.admission}, nil
 }
 
 // advertisedAddr is a "host:port" that others dial.
@@ -45,14 +45,14 @@ func (a advertisedAddr) String() string { return string(a) }
 func (s *streamLayer) Addr() net.Addr { return s.advertised }
 
 // Dial implements raft.StreamLayer.
-// timeout covers the look-up of the name as well as the connection.
+// timeout covers the look-up of the name, the connection and the handshake.
 func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	return net.DialTimeout("tcp", string(address), timeout)
+	return s.admission.dial(address, timeout)
 }
 
 // listen opens the transport.
 // The address is taken before anything of Raft runs, so a second process of the same member fails here or at the lock.
-func listen(c *Config, logger hclog.Logger, ended func()) (*raft.NetworkTransport, error) {
+func listen(c *Config, logger hclog.Logger, a *admission) (*raft.NetworkTransport, error) {
 	l, err := net.Listen("tcp", c.BindAddr)
 	if err != nil {
 		return nil, &dfs.Error{Kind: dfs.Unavailable, Op: "listen for the journal", Path: c.BindAddr, Err: err,
@@ -63,7 +63,7 @@ func listen(c *Config, logger hclog.Logger, ended func()) (*raft.NetworkTranspor
 		advertised = l.Addr().String()
 	}
 	t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &streamLayer{l, advertisedAddr(advertised), ended},
+		Stream: &streamLayer{l, advertisedAddr(advertised), a},
 		// A call's timeout. It bounds how long a member that hangs, rather than being gone, holds up one task.
 		Timeout: 5 * time.Second,
 		MaxPool: 4,

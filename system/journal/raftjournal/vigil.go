@@ -31,6 +31,7 @@ type vigil struct {
 	mu    sync.Mutex
 	gone  departure
 	awake time.Time // since when this process has had its turns in time
+	beat  time.Time // when heartbeat last acknowledged the leader
 }
 
 // departure is that the process of a leader was found to be gone.
@@ -74,6 +75,10 @@ func (v *vigil) forward(received <-chan raft.RPC) {
 		case rpc := <-received:
 			if ask, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && v.grants(ask) {
 				rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: v.header(), Term: ask.Term, Granted: true}, nil)
+				continue
+			}
+			if request, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && v.followsStaleTail(request) {
+				v.appendAfterSnapshot(rpc, request)
 				continue
 			}
 			v.pass(rpc)
@@ -138,7 +143,7 @@ func (v *vigil) probe() {
 	begin, pause := time.Now(), time.Millisecond
 	for range probeAttempts {
 		address, leader := v.raft.LeaderWithID()
-		if address == "" || v.raft.State() != raft.Follower || v.raft.LastContact().After(begin) {
+		if address == "" || v.raft.State() != raft.Follower || v.lastContact().After(begin) {
 			return
 		}
 		term := v.raft.CurrentTerm()
@@ -170,7 +175,7 @@ func (v *vigil) givenUp() (leader raft.ServerID, term uint64, gone bool) {
 	v.mu.Lock()
 	departed, awake := v.gone, v.awake
 	v.mu.Unlock()
-	heard := v.raft.LastContact()
+	heard := v.lastContact()
 	silent := min(time.Since(heard), time.Since(awake)) > v.silentFor()
 	return leader, term, silent || departed.leader == leader && departed.term == term && !heard.After(departed.at)
 }
@@ -187,7 +192,7 @@ func (v *vigil) stand(leader raft.ServerID, term uint64) {
 		}
 		if v.agreed(others, term) {
 			v.logger.Info("the leader is gone: standing for election", "leader", leader, "term", term)
-			v.pass(raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: v.header()}, RespChan: make(chan raft.RPCResponse, 1)})
+			v.campaign()
 			_ = v.host.Sleep(v.ctx, standApart) // until Raft has begun
 			return
 		}
@@ -195,6 +200,11 @@ func (v *vigil) stand(leader raft.ServerID, term uint64) {
 			return
 		}
 	}
+}
+
+// campaign makes Raft start an election at once.
+func (v *vigil) campaign() {
+	v.pass(raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: v.header()}, RespChan: make(chan raft.RPCResponse, 1)})
 }
 
 // electorate lists the voters but for this member and the leader, and says how many of them stand before this member; less than 0 when

@@ -164,7 +164,7 @@ func (s *pebbleStore) openGeneration(number uint64, dir string) (g *generation, 
 			err = corruptedError("open inode store", dir, r)
 		}
 	}()
-	db, err := pebble.Open(dir, s.opts.pebble(markerFS{s.fs}, s.block))
+	db, err := pebble.Open(dir, s.health.watch(s.opts.pebble(markerFS{s.fs}, s.block)))
 	if err != nil {
 		return nil, 0, openError(err, dir)
 	}

@@ -35,6 +35,8 @@ type pebbleStore struct {
 	cache *cache
 	block *pebble.Cache
 
+	health diskHealth
+
 	lock    io.Closer   // of dir
 	applyMu sync.Mutex  // Apply against the short end of a checkpoint; never held while waiting for anything but the disk
 	batch   pebbleBatch // of Apply, whose calls are serial

@@ -40,7 +40,7 @@ func (s *pebbleStore) Flush() error {
 	if err := g.buffer.drain(g.db); err != nil {
 		return diskError(err, "flush inode store", s.dir)
 	}
-	return diskError(g.db.Flush(), "flush inode store", s.dir)
+	return diskError(s.health.flushOrFail(g.db), "flush inode store", s.dir)
 }
 
 // Checkpoint implements Store. With the write-ahead log off a checkpoint holds what tables hold and silently leaves the

@@ -1,0 +1,245 @@
+package raftjournal
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/journal"
+)
+
+// Every connection begins with one hello in each direction: helloMagic, a big-endian uint16 length,
+// and that many bytes of JSON. Raft's messages follow, unless the connection is a probe or is refused.
+const (
+	helloMagic       = "FBJ1"
+	handshakeTimeout = 5 * time.Second
+	probeTimeLimit   = time.Second
+)
+
+// hello describes its sender.
+type hello struct {
+	Probe   bool   `json:",omitempty"` // in a request: only answer, and close the connection
+	Target  string `json:",omitempty"` // in a request: the member that is expected at the address
+	Refusal string `json:",omitempty"` // in an answer: why the connection is not admitted
+
+	Member         string
+	Process        uint64
+	Cluster        dfs.Cluster
+	Origin, Backup origin
+	History        bool
+	Founder        bool
+	Force          bool   // Config.ForceBootstrap
+	Peers          uint32 // a checksum of Config.Peers; 0 if there are none
+
+	// The remaining fields are set in answers to probes only.
+	Members             []journal.Member `json:",omitempty"`
+	LastIndex, LastTerm uint64
+	Voting              bool   // the member has caught up, and can write its log
+	Fault               string `json:",omitempty"`
+}
+
+func writeHello(w io.Writer, h hello) error {
+	body, err := json.Marshal(h)
+	if err != nil {
+		return err
+	}
+	if len(body) > 1<<16-1 {
+		return fmt.Errorf("a handshake of %d bytes is too long", len(body))
+	}
+	_, err = w.Write(append(binary.BigEndian.AppendUint16([]byte(helloMagic), uint16(len(body))), body...))
+	return err
+}
+
+// readHello reads exactly one hello.
+func readHello(r io.Reader) (h hello, err error) {
+	var head [len(helloMagic) + 2]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return h, err
+	}
+	if string(head[:len(helloMagic)]) != helloMagic {
+		return h, errors.New("the other end is not a master's journal: check the address")
+	}
+	body := make([]byte, binary.BigEndian.Uint16(head[len(helloMagic):]))
+	if _, err := io.ReadFull(r, body); err != nil {
+		return h, err
+	}
+	return h, json.Unmarshal(body, &h)
+}
+
+func peersChecksum(peers []journal.Member) uint32 {
+	if len(peers) == 0 {
+		return 0
+	}
+	var all []string
+	for _, p := range peers {
+		all = append(all, p.ID+"="+p.Address)
+	}
+	slices.Sort(all)
+	return crc32.ChecksumIEEE([]byte(strings.Join(all, ","))) | 1
+}
+
+// describe returns this member's hello, with the fields for probes if full is set.
+func (a *admission) describe(full bool) hello {
+	id := a.identity()
+	h := hello{Member: id.Member, Process: a.process, Cluster: id.Cluster, Origin: id.Origin, Backup: id.Backup,
+		History: a.hasHistory(id), Founder: id.Founder, Force: a.config.ForceBootstrap, Peers: peersChecksum(a.config.Peers)}
+	if !full || !a.running.Load() {
+		return h
+	}
+	h.Members, _ = a.Members(background)
+	h.LastIndex, h.LastTerm, _ = a.vigil.lastEntry()
+	mark, _ := a.log.meta.GetStable(newcomerKey)
+	h.Voting = a.log.failed() == nil && (len(mark) != 8 || binary.BigEndian.Uint64(mark) == 0)
+	if err := a.fault(); err != nil {
+		h.Fault = err.Error()
+	}
+	return h
+}
+
+// exchange connects to address and exchanges hellos, within ctx.
+func exchange(ctx context.Context, address string, request hello) (net.Conn, hello, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, hello{}, err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	var answer hello
+	if err = writeHello(conn, request); err == nil {
+		answer, err = readHello(conn)
+	}
+	if !stop() {
+		err = ctx.Err()
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, hello{}, fmt.Errorf("handshake with %s: %w", address, err)
+	}
+	return conn, answer, nil
+}
+
+// probed is a member's answer to a probe.
+type probed struct {
+	ID, Address string // as expected by the prober
+	hello
+	err error
+}
+
+// probeAll asks members to describe themselves, all at the same time.
+func (j *Journal) probeAll(ctx context.Context, members []journal.Member, limit time.Duration) []probed {
+	ctx, cancel := j.host.WithTimeout(ctx, limit)
+	defer cancel()
+	all := make([]probed, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() {
+			conn, answer, err := exchange(ctx, m.Address, hello{Probe: true})
+			if err == nil {
+				_ = conn.Close()
+			}
+			all[i] = probed{m.ID, m.Address, answer, err}
+		})
+	}
+	wg.Wait()
+	return all
+}
+
+// dial opens a connection for Raft's messages.
+func (a *admission) dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if err := a.beginDial(); err != nil {
+		return nil, err
+	}
+	request := a.describe(false)
+	if a.running.Load() {
+		members, _ := a.Members(background)
+		if i := slices.IndexFunc(members, func(m journal.Member) bool { return m.Address == string(address) }); i >= 0 {
+			request.Target = members[i].ID
+		}
+	}
+	ctx, cancel := a.host.WithTimeout(a.ctx, timeout)
+	defer cancel()
+	conn, answer, err := exchange(ctx, string(address), request)
+	if err == nil && answer.Refusal != "" {
+		_ = conn.Close()
+		err = fmt.Errorf("%s refuses the connection: %s", address, answer.Refusal)
+	}
+	if err != nil {
+		a.release(nil)
+		return nil, err
+	}
+	return &admittedConn{Conn: conn, release: sync.OnceFunc(func() { a.release(conn) })}, nil
+}
+
+// admittedConn is a connection that counts as open until it is closed.
+type admittedConn struct {
+	net.Conn
+	release func()
+}
+
+// Close implements net.Conn.
+func (c *admittedConn) Close() error {
+	c.release()
+	return c.Conn.Close()
+}
+
+// acceptedConn performs the handshake in its first Read, so that a slow peer does not block Accept.
+// The transport reads and closes it from one goroutine, and closes it only after Raft has answered
+// the last request.
+type acceptedConn struct {
+	net.Conn
+	admission *admission
+	admitted  bool
+}
+
+// Read implements net.Conn. It returns io.EOF after a probe or a refusal.
+func (c *acceptedConn) Read(b []byte) (int, error) {
+	if !c.admitted {
+		if err := c.handshake(); err != nil {
+			return 0, err
+		}
+	}
+	return watchedConn{c.Conn, c.admission.vigil.connectionEnded}.Read(b)
+}
+
+func (c *acceptedConn) handshake() error {
+	a := c.admission
+	_ = c.SetDeadline(time.Now().Add(handshakeTimeout))
+	peer, err := readHello(c.Conn)
+	if err != nil {
+		return err
+	}
+	var refusal string
+	if !peer.Probe {
+		if err := a.admit(c.Conn, peer); err != nil {
+			refusal = dfs.DetailOf(err)
+			a.logger.Error("refused a connection", "from", peer.Member, "reason", refusal)
+		}
+		c.admitted = refusal == ""
+	}
+	answer := a.describe(peer.Probe)
+	answer.Refusal = refusal
+	if writeHello(c.Conn, answer) != nil || !c.admitted {
+		return io.EOF
+	}
+	return c.SetDeadline(time.Time{})
+}
+
+// Close implements net.Conn.
+func (c *acceptedConn) Close() error {
+	if c.admitted {
+		c.admitted = false
+		c.admission.release(c.Conn)
+	}
+	return c.Conn.Close()
+}

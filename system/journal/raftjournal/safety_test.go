@@ -1,0 +1,251 @@
+package raftjournal
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/journal/journaltest"
+)
+
+// onSync returns a file system that calls f before each sync of a file's data, and fails if f does.
+func onSync(fs vfs.FS, f func() error) vfs.FS { return syncHookFS{fs, f} }
+
+type syncHookFS struct {
+	vfs.FS
+	hook func() error
+}
+
+func (fs syncHookFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := fs.FS.OpenReadWrite(name, c, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return syncHookFile{f, fs.hook}, nil
+}
+
+type syncHookFile struct {
+	vfs.File
+	hook func() error
+}
+
+func (f syncHookFile) SyncData() error {
+	if err := f.hook(); err != nil {
+		return err
+	}
+	return f.File.SyncData()
+}
+
+// settledLeader waits until one of the members leads and all of them vote, and returns the leader.
+func settledLeader(t *testing.T, members []*Journal) int {
+	t.Helper()
+	leading(t, members)
+	for _, j := range members {
+		until(t, "every member votes", func() bool { h := j.admission.describe(true); return h.Voting && h.History })
+	}
+	return leading(t, members)
+}
+
+// TestDeposedLeaderWritesNothing checks that a leader that learns of its successor through a heartbeat
+// appends no entry with the successor's term (hashicorp/raft issue 695).
+func TestDeposedLeaderWritesNothing(t *testing.T) {
+	c, _ := startMembers(t, 3, nil)
+	at := settledLeader(t, c.running[:3])
+	j, successor := c.running[at], c.running[(at+1)%3]
+	if err := propose(t, j, "first"); err != nil && !dfs.IsKind(err, dfs.NotLeader) {
+		t.Fatal(err)
+	}
+	led := j.raft.CurrentTerm()
+	heartbeat := &raft.AppendEntriesRequest{RPCHeader: successor.vigil.header(), Term: led + 1}
+	err := successor.transport.AppendEntries(raft.ServerID(c.members[at].ID), raft.ServerAddress(c.members[at].Address),
+		heartbeat, new(raft.AppendEntriesResponse))
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer := propose(t, j, "late")
+	last, _ := j.log.LastIndex()
+	for index := uint64(1); index <= last; index++ {
+		var l raft.Log
+		if j.log.GetLog(index, &l) == nil && string(l.Data) == "late" && l.Term == led+1 {
+			t.Errorf("the leader of term %d wrote entry %d with term %d; the proposal returned %v", led, index, l.Term, answer)
+		}
+	}
+}
+
+// TestSlowDisks checks that syncs that take longer than the lease and the heartbeat timeout depose no
+// leader, and that a leader that dies meanwhile is replaced.
+func TestSlowDisks(t *testing.T) {
+	t.Parallel()
+	var delay atomic.Int64
+	c, _ := startMembers(t, 3, func(config *Config) {
+		slowRace(config)
+		config.SegmentBytes = 64 << 10
+		config.Host = diskHost{host.NewReal(), onSync(vfs.NewMem(), func() error {
+			time.Sleep(time.Duration(delay.Load()))
+			return nil
+		})}
+	})
+	defer delay.Store(0)
+	at := settledLeader(t, c.running[:3])
+	j := c.running[at]
+	term := j.raft.CurrentTerm()
+	delay.Store(int64(3 * j.config.Timing.Heartbeat))
+	if err := propose(t, j, "slow"); err != nil {
+		t.Fatal(err)
+	}
+	if err := j.VerifyLeader(patient(t)); err != nil || j.raft.CurrentTerm() != term {
+		t.Fatalf("term %d after %d, %v", j.raft.CurrentTerm(), term, err)
+	}
+	// An election needs two syncs on the candidate and two on a voter within the election timeout.
+	delay.Store(int64(j.config.Timing.Election / 5))
+	c.Kill(at)
+	c.running[at] = nil
+	if err := propose(t, c.running[waitLeader(t, c)], "after"); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestTransferToHungMember checks that repeated transfers to a member that does not answer leave the
+// leader able to commit (hashicorp/raft issue 696).
+func TestTransferToHungMember(t *testing.T) {
+	t.Parallel()
+	c, _ := startMembers(t, 3, slowRace)
+	at := settledLeader(t, c.running[:3])
+	j, hung := c.running[at], (at+1)%3
+	c.Kill(hung)
+	silent, err := net.Listen("tcp", c.members[hung].Address) // It never accepts.
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	for i := range 3 {
+		if err := propose(t, j, "x"); err != nil {
+			t.Fatalf("after %d transfers: %v", i, err)
+		}
+		if err := j.Transfer(patient(t), c.members[hung].ID); !dfs.IsKind(err, dfs.Unavailable) {
+			t.Fatalf("transfer %d: %v", i, err)
+		}
+	}
+	if err := propose(t, j, "y"); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestSnapshotOverDivergentLog checks that a follower whose uncommitted entries reach to or beyond the
+// leader's snapshot catches up after installing it once (hashicorp/raft issue 697).
+func TestSnapshotOverDivergentLog(t *testing.T) {
+	for _, beyond := range []uint64{0, 10} {
+		t.Run(fmt.Sprint(beyond), func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 3, func(config *Config) {
+				slowRace(config)
+				config.TrailingLogs, config.SegmentBytes = 1, 256 // Trimming removes whole segments only.
+			})
+			var members []*Journal
+			for i := range 3 {
+				members = append(members, mustOpen(t, c.config(i), journaltest.NewRecorder(host.NewReal())))
+			}
+			at := settledLeader(t, members)
+			behind, other := (at+1)%3, (at+2)%3
+			oldTerm := members[at].raft.CurrentTerm()
+			_ = members[behind].stop(nil)
+			until(t, "a transfer", func() bool { return members[at].Transfer(patient(t), c.members[other].ID) == nil })
+			pair := []*Journal{members[at], members[other]}
+			j := pair[leading(t, pair)]
+			for i := range 10 {
+				if err := propose(t, j, fmt.Sprint("e", i)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			snapshot, err := j.Snapshot(patient(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			config := c.config(behind)
+			fs := fileSystem{config.Host.FS()}
+			log := mustOpenLog(t, fs, fs.PathJoin(config.Dir, logDirName))
+			for log.last < snapshot+beyond {
+				if err := log.StoreLog(&raft.Log{Index: log.last + 1, Term: oldTerm, Type: raft.LogNoop}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			_ = log.close()
+			sm := journaltest.NewRecorder(host.NewReal())
+			mustOpen(t, config, sm)
+			until(t, "the snapshot is installed", func() bool { return sm.Restores() > 0 })
+			if err := propose(t, j, "e10"); err != nil {
+				t.Fatal(err)
+			}
+			until(t, "the follower catches up", func() bool { return len(sm.Entries()) == 11 })
+			wantEntries(t, sm, "e", 11)
+			if n := sm.Restores(); n != 1 {
+				t.Errorf("the snapshot was installed %d times", n)
+			}
+		})
+	}
+}
+
+func mustOpenLog(t *testing.T, fs fileSystem, dir string) *logStore {
+	t.Helper()
+	log, err := openLog(host.NewReal(), fs, dir, 4<<10, raftLogger(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return log
+}
+
+// TestTruncatedTailIsReadable checks that the segment that a truncation seals can be read after a
+// restart (raft-wal issue 31).
+func TestTruncatedTailIsReadable(t *testing.T) {
+	fs := fileSystem{vfs.NewMem()}
+	log := mustOpenLog(t, fs, "/log")
+	for index := uint64(1); index <= 5; index++ {
+		if err := log.StoreLog(&raft.Log{Index: index, Term: 1, Type: raft.LogNoop}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := log.DeleteRange(5, 5); err != nil {
+		t.Fatal(err)
+	}
+	_ = log.close()
+	log = mustOpenLog(t, fs, "/log")
+	defer log.close()
+	if err := log.GetLog(1, new(raft.Log)); err != nil || log.last != 4 {
+		t.Errorf("the log ends at %d, and reading entry 1 returns %v", log.last, err)
+	}
+}
+
+// TestRecoveredEntriesAreDurable checks that an entry that a killed process wrote but did not sync
+// survives a power failure after the next process has found it, and so may have acknowledged it.
+func TestRecoveredEntriesAreDurable(t *testing.T) {
+	disk := vfs.NewCrashableMem()
+	var killed atomic.Bool
+	log := mustOpenLog(t, fileSystem{onSync(disk, func() error {
+		if killed.Load() {
+			return syscall.EIO
+		}
+		return nil
+	})}, "/log")
+	for index := uint64(1); index <= 2; index++ {
+		_ = log.StoreLog(&raft.Log{Index: index, Term: 1, Type: raft.LogNoop})
+		killed.Store(true)
+	}
+	_ = log.close()
+	restarted := mustOpenLog(t, fileSystem{disk}, "/log")
+	defer restarted.close()
+	afterPowerLoss := mustOpenLog(t, fileSystem{disk.CrashClone(vfs.CrashCloneCfg{})}, "/log")
+	defer afterPowerLoss.close()
+	if restarted.last != 2 || afterPowerLoss.last != 2 {
+		t.Errorf("the log ends at %d after the restart, and at %d after the power failure", restarted.last, afterPowerLoss.last)
+	}
+}

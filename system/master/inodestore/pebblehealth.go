@@ -1,0 +1,115 @@
+package inodestore
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/host"
+)
+
+const (
+	// retryPause delays each new table while the disk fails. Pebble retries a failed flush or compaction
+	// at once and without end, which on a full disk takes a core and floods the log.
+	retryPause = 200 * time.Millisecond
+	// maxFlushFailures is how many failed flushes in a row make Flush give up.
+	maxFlushFailures = 3
+)
+
+// FaultReporter is a Store that writes to its disk in the background.
+type FaultReporter interface {
+	// Fault returns why the background writes are failing, or nil if they are not. It does not block.
+	Fault() error
+}
+
+// diskHealth tracks whether Pebble's flushes and compactions succeed.
+type diskHealth struct {
+	mu                sync.Mutex
+	flush, compaction error         // of the last attempt
+	failures          int           // of flushes, in a row
+	gaveUp            chan struct{} // closed at the next failure from maxFlushFailures on
+}
+
+// Fault implements FaultReporter.
+func (s *pebbleStore) Fault() error { return diskError(s.health.fault(), "write inode store", s.dir) }
+
+func (d *diskHealth) fault() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.flush != nil {
+		return d.flush
+	}
+	return d.compaction
+}
+
+// systemError returns err if the file system caused it. Pebble also reports empty flushes and canceled
+// compactions as errors.
+func systemError(err error) error {
+	if errno := syscall.Errno(0); errors.As(err, &errno) {
+		return err
+	}
+	return nil
+}
+
+// watch makes d follow the database that is opened with options.
+func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
+	options.FS = pausingFS{options.FS, d}
+	options.EventListener.FlushEnd = func(info pebble.FlushInfo) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.flush = systemError(info.Err); d.flush == nil {
+			d.failures = 0
+		} else if d.failures++; d.failures >= maxFlushFailures && d.gaveUp != nil {
+			close(d.gaveUp)
+			d.gaveUp = nil
+		}
+	}
+	options.EventListener.CompactionEnd = func(info pebble.CompactionInfo) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.compaction = systemError(info.Err)
+	}
+	return options
+}
+
+// flushOrFail is db.Flush, except that it returns the disk's error instead of waiting until the disk works.
+func (d *diskHealth) flushOrFail(db *pebble.DB) error {
+	flushed, err := db.AsyncFlush()
+	for err == nil {
+		d.mu.Lock()
+		if d.gaveUp == nil {
+			d.gaveUp = make(chan struct{})
+		}
+		gaveUp := d.gaveUp
+		d.mu.Unlock()
+		if host.AwaitEither(flushed, gaveUp) {
+			return nil
+		}
+		err = d.fault()
+	}
+	return err
+}
+
+// pausingFS applies retryPause.
+type pausingFS struct {
+	vfs.FS
+	health *diskHealth
+}
+
+// Create implements vfs.FS.
+func (f pausingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if strings.HasSuffix(name, ".sst") && f.health.fault() != nil {
+		// Pebble's goroutines run on the machine's clock, whatever the host.
+		_ = host.NewReal().Sleep(context.Background(), retryPause)
+	}
+	return f.FS.Create(name, category)
+}
+
+// Unwrap implements vfs.FS.
+func (f pausingFS) Unwrap() vfs.FS { return f.FS }

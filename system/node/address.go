@@ -1,0 +1,53 @@
+package node
+
+import (
+	"net"
+	"os"
+	"strings"
+
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// advertisedAddress returns the address that other processes should dial. Host names are never resolved
+// here, so that they may resolve differently elsewhere or later.
+//
+// The setting advertise wins, and takes the port from bound if it has none. Otherwise the host is that of
+// the setting listen. If that is a wildcard, the result is fromPeers or, failing that, the machine's name.
+func advertisedAddress(advertise, listen, bound, fromPeers string) (string, error) {
+	_, port, _ := net.SplitHostPort(bound)
+	if _, _, err := net.SplitHostPort(advertise); err == nil {
+		return advertise, nil
+	}
+	host, _, _ := net.SplitHostPort(listen)
+	switch {
+	case advertise != "":
+		host = strings.Trim(advertise, "[]")
+	case !config.IsWildcard(host):
+	case fromPeers != "":
+		return fromPeers, nil
+	default:
+		var err error
+		if host, err = os.Hostname(); err != nil {
+			return "", dfs.Errorf(dfs.InvalidArgument, "advertise", listen, "the machine has no name (%v): set the "+
+				"matching advertise key", err)
+		}
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// ownPeer returns the journal and client addresses that master.peers lists for this master, if any.
+func ownPeer(c *config.Master) (journal, client string) {
+	for _, peer := range c.Peers {
+		if addresses, ok := strings.CutPrefix(peer, c.ID+"="); ok {
+			journal, client, _ = strings.Cut(addresses, "/")
+		}
+	}
+	return journal, client
+}
+
+// journalAddress returns the advertised address of a master's journal.
+func journalAddress(c *config.Master) (string, error) {
+	fromPeers, _ := ownPeer(c)
+	return advertisedAddress(c.Journal.Advertise, c.Journal.Address, c.Journal.Address, fromPeers)
+}
