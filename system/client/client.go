@@ -152,6 +152,18 @@ func (c *Client) Reading(consistency Consistency) *Client {
 	return view
 }
 
+// AsGateway returns a view of c for a FUSE mount that c's user runs; see dfs.Identity.Gateway. It
+// reads with the same consistency as c.
+func (c *Client) AsGateway() *Client {
+	who := c.who
+	who.Gateway = who.User
+	consistency := Consistency(c.reads.Consistency)
+	if c.anyMaster != nil {
+		consistency = Followers
+	}
+	return c.As(who).Reading(consistency)
+}
+
 // Identity is on whose behalf this client works.
 func (c *Client) Identity() dfs.Identity { return c.who }
 

@@ -116,6 +116,8 @@ type options struct {
 	checks      *Checks
 	former      *Digests
 	digests     bool
+	expected    dfs.FileVersion
+	noTakeover  bool
 }
 
 // Option changes one setting of one call; those that a call has no use for are ignored by it.
@@ -155,6 +157,19 @@ func WithModTime(t time.Time) Option { return func(o *options) { o.modTime = t }
 // WithOverwrite lets Create replace a file that exists.
 // The old content stays readable until Close, and stays for good when the write fails.
 func WithOverwrite() Option { return func(o *options) { o.overwrite = true } }
+
+// WithIfVersion makes Create a conditional overwrite of exactly this file at this version. Create
+// returns Stale if the path leads to another file, another version or nothing. Version 0 matches
+// any version of the file. Close returns Stale if another client has removed the file or taken the
+// write over, or if another program has changed it in the under store. Nothing is replaced in
+// either case: Stat the file WithSyncInterval(0), read it again and retry.
+func WithIfVersion(v dfs.FileVersion) Option {
+	return func(o *options) { o.overwrite, o.expected = true, v }
+}
+
+// WithoutTakeover makes Create return Incomplete while another write of the file is open. By
+// default an overwrite takes that write over, and its Close fails.
+func WithoutTakeover() Option { return func(o *options) { o.noTakeover = true } }
 
 // WithParents makes missing parents, and lets Mkdir succeed when the directory exists.
 func WithParents() Option { return func(o *options) { o.recursive = true } }

@@ -153,7 +153,11 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 	kept := make(map[dfs.BlockID][]byte)
 	var out ufs.Writer
 	if first.Header.ToUfs {
-		if out, err = w.store.Create(stream.Context(), first.Header.File.UfsPath, first.Header.Mode); err != nil {
+		path := first.Header.File.UfsPath
+		if nonce := first.Header.Staged; nonce != 0 {
+			path = ufs.StagedWrite(first.Header.File.Inode, first.Header.File.Version, nonce)
+		}
+		if out, err = w.store.Create(stream.Context(), path, first.Header.Mode); err != nil {
 			return err
 		}
 		defer out.Abort()

@@ -251,6 +251,8 @@ type Attributes struct {
 	TTLAction      *dfs.TTLAction
 	ReplicationMin *int32
 	ReplicationMax *int32
+	// Only makes SetAttr return Stale if the path leads to another inode. Zero matches any.
+	Only dfs.InodeID
 }
 
 // SetAttr changes the attributes that are given: of one file or directory all of them or none.
@@ -260,10 +262,10 @@ type Attributes struct {
 func (c *Client) SetAttr(ctx context.Context, path dfs.Path, a Attributes) error {
 	set := &pb.SetAttribute{
 		Path: string(path), Recursive: a.Recursive, Mode: a.Mode, Owner: a.Owner, Group: a.Group, Pinned: a.Pinned,
-		ReplicationMin: a.ReplicationMin, ReplicationMax: a.ReplicationMax,
+		ReplicationMin: a.ReplicationMin, ReplicationMax: a.ReplicationMax, IfInode: uint64(a.Only),
 	}
 	if a.ModTime != nil {
-		set.ModTime = new(a.ModTime.UnixNano())
+		set.ModTime = new(dfs.UnixNanos(*a.ModTime))
 	}
 	if a.TTL != nil {
 		set.Ttl = new(int64(*a.TTL))

@@ -208,6 +208,7 @@ func (c *Client) mutate(ctx context.Context, op, path string, mutation *pb.Opera
 			}
 		}
 		notePosition(ctx, result)
+		c.core.statuses.directoriesChanged(mutation, result)
 		return result, mutationError(err, op, path, doubt)
 	}
 }

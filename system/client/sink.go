@@ -159,6 +159,7 @@ func (s *throughSink) start() error {
 	}
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
+	s.main.staged = s.w.status.Version > 1 // an overwrite: the leader publishes it if it is still current
 	return nil
 }
 
@@ -246,7 +247,7 @@ func (s *throughSink) commit() error {
 	for _, index := range response.Blocks {
 		s.w.located(index, s.main.worker.ID)
 	}
-	s.w.fingerprint = response.Fingerprint
+	s.w.fingerprint, s.w.staged = response.Fingerprint, s.main.nonce
 	s.endSide()
 	return nil
 }

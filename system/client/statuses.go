@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -187,7 +188,8 @@ func (c *Client) Promised(path dfs.Path, status *dfs.FileStatus) time.Duration {
 }
 
 func looksSame(a, b *dfs.FileStatus) bool {
-	return a.File() == b.File() && a.Length == b.Length && a.ModTime.Equal(b.ModTime) && a.SameRights(b) && a.Links == b.Links
+	return a.File() == b.File() && a.Length == b.Length && a.ModTime.Equal(b.ModTime) && a.ChangeTime.Equal(b.ChangeTime) &&
+		a.SameRights(b) && a.Links == b.Links
 }
 
 // OnRecall has hear called, until stop is, with each path whose promise is broken; with below, those of all paths under it are too. When the leader
@@ -266,6 +268,39 @@ func (s *statuses) answered(a *asking, status *dfs.FileStatus, promised time.Dur
 		k.views = k.views[1:]
 	}
 	k.views = append(k.views, v)
+}
+
+// directoriesChanged updates the cached times of the directories whose entries this client has just
+// changed. The leader sends no invalidation for the times of a busy directory, and a client must
+// see its own changes at once.
+func (s *statuses) directoriesChanged(mutation *pb.Operation, result *pb.Result) {
+	if !s.c.cfg.KeepStatuses || len(result.GetDirectoryTimes()) == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, path := range [...]string{
+		mutation.GetCreateFile().GetPath(), mutation.GetMakeDirectory().GetPath(), mutation.GetRemove().GetPath(),
+		mutation.GetRename().GetSource(), mutation.GetRename().GetTarget(), mutation.GetLinkFile().GetTarget(),
+	} {
+		if !strings.HasPrefix(path, "/") {
+			continue
+		}
+		dir := dfs.Path(path).Parent()
+		for _, a := range s.asking {
+			a.broken = a.broken || a.path == dir
+		}
+		k := s.known[dir]
+		for i := 0; k != nil && i < len(k.views); i++ {
+			status := ownCopy(k.views[i].status)
+			for _, d := range result.DirectoryTimes {
+				if at := time.Unix(0, d.Time).UTC(); d.Inode == uint64(status.ID) && at.After(status.ChangeTime) {
+					status.ModTime, status.ChangeTime = at, at
+				}
+			}
+			k.views[i].status = status
+		}
+	}
 }
 
 // dropLocked forgets a path for all identities. The last one of drawn takes its place there, so that lots can be drawn without holes.

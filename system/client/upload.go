@@ -5,6 +5,8 @@ import (
 	"hash/crc32"
 	"time"
 
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -60,6 +62,8 @@ type upload struct {
 	header *pb.WriteHeader
 	places *places
 	cache  func(chunk) bool // whether the worker is to keep it; nil: yes
+	staged bool             // the worker writes a staged object, not the file's path
+	nonce  uint64           // of the current attempt's staged object
 
 	worker     *Worker
 	stream     pb.Data_WriteClient
@@ -308,7 +312,13 @@ func (u *upload) replay(w *Worker) error {
 		return rpc.FromStatus(err)
 	}
 	u.stream, u.cancel, u.watch = stream, cancel, u.c.newStallWatch(inner, cancel)
-	if err := u.message(&pb.WriteRequest{Header: u.header}); err != nil {
+	header := u.header
+	if u.staged { // the worker of an earlier attempt may still be writing or removing its object
+		u.nonce = u.c.h.Rand().Uint64() | 1
+		header = protobuf.CloneOf(header)
+		header.Staged = u.nonce
+	}
+	if err := u.message(&pb.WriteRequest{Header: header}); err != nil {
 		return err
 	}
 	for _, piece := range u.kept {

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // abandonTimeout bounds how long a writer that gives up waits for its farewell to be answered.
@@ -35,13 +36,15 @@ type Writer struct {
 	ref    *pb.FileRef
 	sink   sink
 
-	page        *rpc.PageBuffer // being filled; nil when there is none
-	filled      int             // bytes of page
-	length      int64           // of the file so far, page included
-	blocks      map[uint32][]string
-	fingerprint string
-	err         error // sticky
-	done        bool
+	page                     *rpc.PageBuffer // being filled; nil when there is none
+	filled                   int             // bytes of page
+	length                   int64           // of the file so far, page included
+	blocks                   map[uint32][]string
+	fingerprint              string
+	staged                   uint64 // nonce of the staged object in the under store; 0: none
+	baseModTime, writtenTime int64  // see SetBuffered
+	err                      error  // sticky
+	done                     bool
 
 	former, digests *Digests // of the version that pages are taken from, and of this one so far; nil: none
 	unchangedBytes  int64
@@ -49,7 +52,8 @@ type Writer struct {
 }
 
 // Create starts a new file. Writing ends with ctx, and so does the file when it was not closed before. Options:
-// WithWriteType, WithBlockSize, WithMode, WithModTime, WithOverwrite, WithParents, WithTTL, WithReplication, WithDurableReplicas, WithFormer.
+// WithWriteType, WithBlockSize, WithMode, WithModTime, WithOverwrite, WithIfVersion, WithoutTakeover,
+// WithParents, WithTTL, WithReplication, WithDurableReplicas, WithFormer.
 //
 // Until Close the file is there for the master and not for readers. A client that dies leaves it so; what workers hold of
 // it is freed when the master clears it away.
@@ -76,11 +80,19 @@ func (o *options) create(path dfs.Path, empty bool) *pb.Operation {
 		Path: string(path), BlockSize: o.blockSize, Mode: o.mode, Overwrite: o.overwrite, Recursive: o.recursive, Empty: empty,
 		WriteType: uint32(o.writeType), ReplicationMin: o.minReplicas, ReplicationMax: o.maxReplicas,
 		ReplicationDurable: o.replication, Ttl: int64(o.ttl), TtlAction: uint32(o.ttlAction), Symlink: o.symlink, Special: o.special,
+		IfInode: uint64(o.expected.Inode), IfVersion: o.expected.Version, NoTakeover: o.noTakeover,
 	}}}
 }
 
 // Status is the file as it was created: its id, version and block size.
 func (w *Writer) Status() *dfs.FileStatus { return w.status }
+
+// SetBuffered describes content that was buffered before this write began. Close gives the file the
+// modification time modTime, unless another client changed it from baseModTime after written, the
+// time of the last buffered change.
+func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
+	w.o.modTime, w.baseModTime, w.writtenTime = modTime, dfs.UnixNanos(baseModTime), dfs.UnixNanos(written)
+}
 
 // Length is the number of bytes written so far.
 func (w *Writer) Length() int64 { return w.length }
@@ -251,14 +263,24 @@ func (w *Writer) commit() error {
 	complete := &pb.CompleteFile{
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,
 		WriteType: uint32(w.o.writeType), Path: string(w.status.Path),
+		Staged: w.staged, Conditional: w.o.expected.Inode != 0, BaseModTime: w.baseModTime, WrittenTime: w.writtenTime,
 	}
 	if !w.o.modTime.IsZero() {
-		complete.ModTime = w.o.modTime.UnixNano()
+		complete.ModTime = new(dfs.UnixNanos(w.o.modTime))
 	}
 	for _, index := range slices.Sorted(maps.Keys(w.blocks)) {
 		complete.Blocks = append(complete.Blocks, &pb.BlockLocations{Index: index, Workers: w.blocks[index]})
 	}
-	_, err = w.c.mutate(w.ctx, "complete", complete.Path, &pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, shared)
+	ctx, way := w.ctx, shared
+	if copying := ufs.RenameTime(w.length); w.staged != 0 && copying > 0 { // an object store copies the staged object
+		way = alone
+		if _, bounded := ctx.Deadline(); !bounded {
+			var cancel context.CancelFunc
+			ctx, cancel = w.c.core.h.WithTimeout(ctx, w.c.core.cfg.Timeout+copying)
+			defer cancel()
+		}
+	}
+	_, err = w.c.mutate(ctx, "complete", complete.Path, &pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, way)
 	return err
 }
 

@@ -41,12 +41,12 @@ func TestACLAllows(t *testing.T) {
 		who     Identity
 		may, no uint32
 	}{
-		{"the owner is not masked", Identity{"owner", []string{"writers"}}, 5, 2},
-		{"a named user is", Identity{"ann", nil}, 6, 1},
-		{"his groups do not help him", Identity{"bob", []string{"staff"}}, 0, 4},
-		{"groups do not add up", Identity{"cy", []string{"staff", "writers"}}, 2, 6},
-		{"a member is none of the others", Identity{"cy", []string{"staff"}}, 4, 1},
-		{"the others are not masked", Identity{"di", nil}, 1, 4},
+		{"the owner is not masked", Identity{User: "owner", Groups: []string{"writers"}}, 5, 2},
+		{"a named user is", Identity{User: "ann", Groups: nil}, 6, 1},
+		{"his groups do not help him", Identity{User: "bob", Groups: []string{"staff"}}, 0, 4},
+		{"groups do not add up", Identity{User: "cy", Groups: []string{"staff", "writers"}}, 2, 6},
+		{"a member is none of the others", Identity{User: "cy", Groups: []string{"staff"}}, 4, 1},
+		{"the others are not masked", Identity{User: "di", Groups: nil}, 1, 4},
 		{"who has no name is not the owner", Identity{}, 1, 4},
 	} {
 		if !a.Allows(c.who, "owner", "staff", c.may) || a.Allows(c.who, "owner", "staff", c.no) {
@@ -64,7 +64,7 @@ func TestPlainGivesNoMore(t *testing.T) {
 		for i := range a {
 			a[i].Rights = rng.Uint32N(8)
 		}
-		who := Identity{[]string{"owner", "ann", "bob"}[rng.IntN(3)], []string{"staff", "guests"}[rng.IntN(2) : 1+rng.IntN(2)]}
+		who := Identity{User: []string{"owner", "ann", "bob"}[rng.IntN(3)], Groups: []string{"staff", "guests"}[rng.IntN(2) : 1+rng.IntN(2)]}
 		mode, want := a.Plain(a.Mode()), rng.Uint32N(8)
 		if plain.WithMode(mode).Allows(who, "owner", "staff", want) && !a.Allows(who, "owner", "staff", want) {
 			t.Fatalf("mode %o gives %v rights %o, and %v does not", mode, who, want, a)

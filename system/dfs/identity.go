@@ -6,6 +6,11 @@ package dfs
 type Identity struct {
 	User   string
 	Groups []string
+	// Gateway is the user that runs the FUSE mount through which the request came, or empty. The
+	// kernel has then checked read and search permissions as POSIX requires: at open, and along the
+	// path that the caller really walked. The master skips those checks only where that grants the
+	// gateway nothing new: if the gateway is a superuser, or if User owns the inode.
+	Gateway string
 }
 
 // Superuser tells whether permission checks pass by: the user that the master runs as, or "root".

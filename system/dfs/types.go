@@ -127,6 +127,9 @@ type FileStatus struct {
 	Owner     string
 	Group     string
 	ModTime   time.Time
+	// ChangeTime is when the attributes, or a directory's entries, last changed by the leader's clock.
+	// It is zero if they never have. Writing a file's content does not move it.
+	ChangeTime time.Time
 	// AccessTime is what counts as the last reading, to about a day (package access). It is told only when asked for: the zero time says nothing.
 	AccessTime time.Time
 

@@ -15,6 +15,9 @@ import (
 // the store has another content than the writer's. Either way the writer writes again. The fingerprint that is logged
 // is the store's, not the client's (INV-1 of the package).
 func (l *leadership) completeThrough(ctx context.Context, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
+	if op.Staged != 0 {
+		return l.completeStaged(ctx, r, op)
+	}
 	written, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return nil, err
@@ -29,8 +32,7 @@ func (l *leadership) completeThrough(ctx context.Context, r namespace.Request, o
 	if err != nil {
 		return nil, err
 	}
-	confirmed := &proto.CompleteFile{Inode: op.Inode, Version: op.Version, Length: op.Length, WriteType: op.WriteType, Path: op.Path, ModTime: op.ModTime,
-		Blocks: op.Blocks, Fingerprint: entry.Fingerprint} // a copy: the message is the caller's
+	confirmed := withFingerprint(op, entry.Fingerprint)
 	return l.finish(ctx, string(p))(l.e.Complete(ctx, r, confirmed, l.completed(confirmed)))
 }
 

@@ -40,7 +40,7 @@ func (l *leadership) fast(op *proto.Operation) evaluated {
 			return l.createFast(k.CreateFile)
 		}
 	case *proto.Operation_CompleteFile:
-		if !l.e.NeedsStore(dfs.InodeID(k.CompleteFile.Inode), k.CompleteFile.Version) {
+		if k.CompleteFile.Staged == 0 && !l.e.NeedsStore(dfs.InodeID(k.CompleteFile.Inode), k.CompleteFile.Version) {
 			return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
 				out, err := l.e.Complete(ctx, r, k.CompleteFile, l.completed(k.CompleteFile))
 				return out.Ticket, l.statusAnswer(out, k.CompleteFile.Path), err

@@ -24,6 +24,7 @@ type pageKey struct {
 	path, after  string
 	limit        int32
 	user, groups string
+	gateway      string
 }
 
 type page struct {
@@ -32,7 +33,7 @@ type page struct {
 }
 
 func keyOf(req *namespace.Request, op *proto.ListStatus) pageKey {
-	return pageKey{op.Path, op.StartAfter, int32(op.Limit), req.Identity.User, strings.Join(req.Identity.Groups, "\x00")}
+	return pageKey{op.Path, op.StartAfter, int32(op.Limit), req.Identity.User, strings.Join(req.Identity.Groups, "\x00"), req.Identity.Gateway}
 }
 
 // get finds a page of the state at index.

@@ -145,8 +145,22 @@ func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Pat
 	if err != nil || !l.promises.Promise(op.Watch, p, way, n.IsDir()) {
 		return 0
 	}
+	if n.IsDir() {
+		if l.m.h.Now().Sub(namespace.EntriesChanged(r, n)).Abs() < busyDirectory {
+			return min(rest, busyDirectoryTTL)
+		}
+		l.promises.PromiseTimes(op.Watch, way[len(way)-1])
+	}
 	return rest
 }
+
+// A directory whose entries changed within busyDirectory is likely to change again. Its times are
+// not promised, or every create in it would wait for an invalidation at every client that uses it.
+// Clients cache its status for busyDirectoryTTL instead, which bounds how stale those times can be.
+const (
+	busyDirectory    = time.Second
+	busyDirectoryTTL = 250 * time.Millisecond
+)
 
 // maxFiltered is how many names a directory may have whose filter is given: they are read while nothing can be applied, in about a millisecond.
 const maxFiltered = 4096

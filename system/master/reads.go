@@ -89,7 +89,7 @@ func (rd *reader) addAccess(r inodestore.Reader, n *inodestore.Inode, s *proto.F
 		return nil
 	}
 	at, err := namespace.LastAccess(r, n, dfs.MountID(s.MountId))
-	s.AccessTime = at.UnixNano()
+	s.AccessTime = dfs.UnixNanos(at)
 	return err
 }
 
@@ -99,6 +99,9 @@ func statusFor(r inodestore.Reader, req *namespace.Request, n *inodestore.Inode,
 	s := namespace.ToProto(n, p, mounts)
 	if n.IsDir() {
 		s.Links = uint32(namespace.Links(r, n))
+		if at := namespace.EntriesChanged(r, n); !at.IsZero() {
+			s.ModTime, s.ChangeTime = at.UnixNano(), max(s.ChangeTime, at.UnixNano())
+		}
 	}
 	if s.Unreadable = !namespace.MayRead(req, n); s.Unreadable {
 		s.Xattr = namespace.PublicXattrs(n.Xattr)

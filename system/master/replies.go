@@ -26,7 +26,7 @@ func plainAnswer(t *namespace.Ticket) (*proto.Result, error) {
 func (l *leadership) statusAnswer(out namespace.Outcome, text string) answering {
 	return func(t *namespace.Ticket) (*proto.Result, error) {
 		id, version, count := t.Answer()
-		res := &proto.Result{Count: count}
+		res := &proto.Result{Count: count, DirectoryTimes: t.DirectoryTimes()}
 		if out.Path != "" {
 			res.Status = namespace.ToProto(out.Inode, out.Path, l.m.machine.Mounts())
 		} else if out.Inode != nil {

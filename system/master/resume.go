@@ -73,7 +73,7 @@ func (l *leadership) resume(r namespace.Request, logged []byte) bool {
 	r.Identity, r.Claim = p.Identity, claim
 	run, _ := l.enter(r)
 	l.task("resume-intent", func() {
-		ctx, cancel := l.m.h.WithTimeout(l.ctx, slowLimit)
+		ctx, cancel := l.m.h.WithTimeout(l.ctx, slowLimitOf(op))
 		defer cancel()
 		res := l.attempt(ctx, r, op)
 		l.release(r)

@@ -107,7 +107,7 @@ func (l *leadership) start(ctx context.Context, r namespace.Request, op *proto.O
 		return
 	}
 	err := l.m.tasks.Go(l.ctx, "under-store-operation", func() error {
-		ctx, cancel := l.m.h.WithTimeout(l.ctx, slowLimit)
+		ctx, cancel := l.m.h.WithTimeout(l.ctx, slowLimitOf(op))
 		defer cancel()
 		work(ctx)
 		return nil

@@ -102,6 +102,7 @@ type Identity struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	Groups        []string               `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
+	Gateway       string                 `protobuf:"bytes,3,opt,name=gateway,proto3" json:"gateway,omitempty"` // see dfs.Identity
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -150,6 +151,13 @@ func (x *Identity) GetGroups() []string {
 	return nil
 }
 
+func (x *Identity) GetGateway() string {
+	if x != nil {
+		return x.Gateway
+	}
+	return ""
+}
+
 // FileStatus is a dfs.FileStatus. Times are Unix nanoseconds, durations nanoseconds, sizes bytes.
 type FileStatus struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
@@ -181,6 +189,7 @@ type FileStatus struct {
 	HotCopies          int32                  `protobuf:"varint,26,opt,name=hot_copies,json=hotCopies,proto3" json:"hot_copies,omitempty"`    // so many workers serve it now, since it is read much; only of one path that is asked for
 	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"` // Unix nanoseconds: what counts as its last reading; 0: not asked for
 	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                             // names that the file has, if more than one (hard links); else 0
+	ChangeTime         int64                  `protobuf:"varint,40,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"` // see dfs.FileStatus; 0: none
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -407,6 +416,13 @@ func (x *FileStatus) GetAccessTime() int64 {
 func (x *FileStatus) GetLinks() uint32 {
 	if x != nil {
 		return x.Links
+	}
+	return 0
+}
+
+func (x *FileStatus) GetChangeTime() int64 {
+	if x != nil {
+		return x.ChangeTime
 	}
 	return 0
 }
@@ -813,10 +829,11 @@ const file_common_proto_rawDesc = "" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\tR\x04path\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x16\n" +
-	"\x06leader\x18\x05 \x01(\tR\x06leader\"6\n" +
+	"\x06leader\x18\x05 \x01(\tR\x06leader\"P\n" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
-	"\x06groups\x18\x02 \x03(\tR\x06groups\"\xf9\x06\n" +
+	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
+	"\agateway\x18\x03 \x01(\tR\agateway\"\x9a\a\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -854,7 +871,9 @@ const file_common_proto_rawDesc = "" +
 	"hot_copies\x18\x1a \x01(\x05R\thotCopies\x12\x1f\n" +
 	"\vaccess_time\x18\x1b \x01(\x03R\n" +
 	"accessTime\x12\x14\n" +
-	"\x05links\x18\x1c \x01(\rR\x05links\x1a8\n" +
+	"\x05links\x18\x1c \x01(\rR\x05links\x12\x1f\n" +
+	"\vchange_time\x18( \x01(\x03R\n" +
+	"changeTime\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

@@ -540,6 +540,7 @@ type WriteHeader struct {
 	Mode          uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
 	FormerVersion uint32                 `protobuf:"varint,5,opt,name=former_version,json=formerVersion,proto3" json:"former_version,omitempty"` // of Rewrite: of the same inode, with the same block size
 	FormerLength  int64                  `protobuf:"varint,6,opt,name=former_length,json=formerLength,proto3" json:"former_length,omitempty"`
+	Staged        uint64                 `protobuf:"fixed64,30,opt,name=staged,proto3" json:"staged,omitempty"` // not 0, with to_ufs: write to ufs.StagedWrite with this nonce instead of the file's path
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -612,6 +613,13 @@ func (x *WriteHeader) GetFormerVersion() uint32 {
 func (x *WriteHeader) GetFormerLength() int64 {
 	if x != nil {
 		return x.FormerLength
+	}
+	return 0
+}
+
+func (x *WriteHeader) GetStaged() uint64 {
+	if x != nil {
+		return x.Staged
 	}
 	return 0
 }
@@ -1390,7 +1398,7 @@ const file_data_proto_rawDesc = "" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12\x1c\n" +
 	"\tunchanged\x18\x06 \x01(\bR\tunchanged\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xcc\x01\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xe4\x01\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x12\x1d\n" +
@@ -1398,7 +1406,8 @@ const file_data_proto_rawDesc = "" +
 	"write_type\x18\x03 \x01(\rR\twriteType\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\rR\x04mode\x12%\n" +
 	"\x0eformer_version\x18\x05 \x01(\rR\rformerVersion\x12#\n" +
-	"\rformer_length\x18\x06 \x01(\x03R\fformerLength\"a\n" +
+	"\rformer_length\x18\x06 \x01(\x03R\fformerLength\x12\x16\n" +
+	"\x06staged\x18\x1e \x01(\x06R\x06staged\"a\n" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\tR\vfingerprint\x12\x16\n" +

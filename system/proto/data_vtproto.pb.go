@@ -513,6 +513,14 @@ func (m *WriteHeader) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Staged != 0 {
+		i -= 8
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Staged))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xf1
+	}
 	if m.FormerLength != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FormerLength))
 		i--
@@ -1460,6 +1468,9 @@ func (m *WriteHeader) SizeVT() (n int) {
 	}
 	if m.FormerLength != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.FormerLength))
+	}
+	if m.Staged != 0 {
+		n += 10
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3026,6 +3037,16 @@ func (m *WriteHeader) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 30:
+			if wireType != 1 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Staged", wireType)
+			}
+			m.Staged = 0
+			if (iNdEx + 8) > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Staged = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			iNdEx += 8
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

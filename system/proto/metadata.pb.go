@@ -1012,11 +1012,12 @@ type Result struct {
 	WorkersVersion uint64 `protobuf:"varint,10,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
 	Placement      []byte `protobuf:"bytes,11,opt,name=placement,proto3" json:"placement,omitempty"` // a Placement, encoded: it is encoded once for thousands of clients
 	// The leader is new, and workers may still have to register: who knows of others goes on with them too.
-	WorkersPartial bool        `protobuf:"varint,12,opt,name=workers_partial,json=workersPartial,proto3" json:"workers_partial,omitempty"`
-	PromisedNs     int64       `protobuf:"varint,13,opt,name=promised_ns,json=promisedNs,proto3" json:"promised_ns,omitempty"` // the status is promised for so long, from the question on; 0: it is not. Locks end after so long without a word
-	Locks          []*HeldLock `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
-	Position       uint64      `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"` // of a mutation in the journal: its entry's index << 16, plus its place in the entry; 0: not told
-	Names          []byte      `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`        // with NotFound: a dfs.NameFilter of the directory, promised for promised_ns
+	WorkersPartial bool             `protobuf:"varint,12,opt,name=workers_partial,json=workersPartial,proto3" json:"workers_partial,omitempty"`
+	PromisedNs     int64            `protobuf:"varint,13,opt,name=promised_ns,json=promisedNs,proto3" json:"promised_ns,omitempty"` // the status is promised for so long, from the question on; 0: it is not. Locks end after so long without a word
+	Locks          []*HeldLock      `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
+	Position       uint64           `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"`                                  // of a mutation in the journal: its entry's index << 16, plus its place in the entry; 0: not told
+	Names          []byte           `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`                                         // with NotFound: a dfs.NameFilter of the directory, promised for promised_ns
+	DirectoryTimes []*DirectoryTime `protobuf:"bytes,30,rep,name=directory_times,json=directoryTimes,proto3" json:"directory_times,omitempty"` // of the directories whose entries a mutation changed
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1163,6 +1164,66 @@ func (x *Result) GetNames() []byte {
 	return nil
 }
 
+func (x *Result) GetDirectoryTimes() []*DirectoryTime {
+	if x != nil {
+		return x.DirectoryTimes
+	}
+	return nil
+}
+
+// DirectoryTime is the new modification and change time of a directory.
+type DirectoryTime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"` // Unix nanoseconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectoryTime) Reset() {
+	*x = DirectoryTime{}
+	mi := &file_metadata_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectoryTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectoryTime) ProtoMessage() {}
+
+func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
+func (*DirectoryTime) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DirectoryTime) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *DirectoryTime) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
 type GetStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -1180,7 +1241,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1192,7 +1253,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1205,7 +1266,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{8}
+	return file_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -1282,7 +1343,7 @@ type Foretold struct {
 
 func (x *Foretold) Reset() {
 	*x = Foretold{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1294,7 +1355,7 @@ func (x *Foretold) String() string {
 func (*Foretold) ProtoMessage() {}
 
 func (x *Foretold) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1307,7 +1368,7 @@ func (x *Foretold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Foretold.ProtoReflect.Descriptor instead.
 func (*Foretold) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Foretold) GetFilter() uint64 {
@@ -1339,7 +1400,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1412,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1425,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -1428,7 +1489,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1501,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1514,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -1484,7 +1545,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1557,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1570,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -1557,7 +1618,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1630,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1643,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -1607,7 +1668,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1680,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1693,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 type ListWorkers struct {
@@ -1645,7 +1706,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1657,7 +1718,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1670,7 +1731,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListWorkers) GetKnown() uint64 {
@@ -1697,7 +1758,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1709,7 +1770,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1722,7 +1783,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -1744,7 +1805,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1756,7 +1817,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1769,7 +1830,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -1810,7 +1871,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +1883,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +1896,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -1860,7 +1921,7 @@ type KeepSession struct {
 
 func (x *KeepSession) Reset() {
 	*x = KeepSession{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +1933,7 @@ func (x *KeepSession) String() string {
 func (*KeepSession) ProtoMessage() {}
 
 func (x *KeepSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +1946,7 @@ func (x *KeepSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepSession.ProtoReflect.Descriptor instead.
 func (*KeepSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 type CreateFile struct {
@@ -1901,16 +1962,19 @@ type CreateFile struct {
 	ReplicationDurable int32                  `protobuf:"varint,9,opt,name=replication_durable,json=replicationDurable,proto3" json:"replication_durable,omitempty"`
 	Ttl                int64                  `protobuf:"varint,10,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	TtlAction          uint32                 `protobuf:"varint,11,opt,name=ttl_action,json=ttlAction,proto3" json:"ttl_action,omitempty"`
-	Symlink            string                 `protobuf:"bytes,12,opt,name=symlink,proto3" json:"symlink,omitempty"` // not empty: the new file is a symbolic link to this, and has no content
-	Special            string                 `protobuf:"bytes,13,opt,name=special,proto3" json:"special,omitempty"` // not empty: it is a pipe, socket or device of this description, and has no content
-	Empty              bool                   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`    // the new file is complete at once, without content; the under store gets it later, unless the write type is MUST_CACHE
+	Symlink            string                 `protobuf:"bytes,12,opt,name=symlink,proto3" json:"symlink,omitempty"`                          // not empty: the new file is a symbolic link to this, and has no content
+	Special            string                 `protobuf:"bytes,13,opt,name=special,proto3" json:"special,omitempty"`                          // not empty: it is a pipe, socket or device of this description, and has no content
+	Empty              bool                   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`                             // the new file is complete at once, without content; the under store gets it later, unless the write type is MUST_CACHE
+	IfInode            uint64                 `protobuf:"varint,30,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // not 0: overwrite only this file; STALE if the path leads to another one or to nothing
+	IfVersion          uint32                 `protobuf:"varint,31,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // not 0, with if_inode: STALE unless this is the file's readable version
+	NoTakeover         bool                   `protobuf:"varint,32,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // INCOMPLETE while another write of the file is open, instead of taking that write over
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1922,7 +1986,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1935,7 +1999,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -2036,24 +2100,51 @@ func (x *CreateFile) GetEmpty() bool {
 	return false
 }
 
+func (x *CreateFile) GetIfInode() uint64 {
+	if x != nil {
+		return x.IfInode
+	}
+	return 0
+}
+
+func (x *CreateFile) GetIfVersion() uint32 {
+	if x != nil {
+		return x.IfVersion
+	}
+	return 0
+}
+
+func (x *CreateFile) GetNoTakeover() bool {
+	if x != nil {
+		return x.NoTakeover
+	}
+	return false
+}
+
 // CompleteFile publishes a version. length, fingerprint and placement are what the writer saw.
 type CompleteFile struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	Fingerprint   string                 `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // of the object in the under store, for the THROUGH types
-	Blocks        []*BlockLocations      `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	WriteType     uint32                 `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3" json:"write_type,omitempty"`
-	Path          string                 `protobuf:"bytes,7,opt,name=path,proto3" json:"path,omitempty"`                       // where the writer created it, for messages
-	ModTime       int64                  `protobuf:"varint,8,opt,name=mod_time,json=modTime,proto3" json:"mod_time,omitempty"` // Unix nanoseconds; 0: now, by the master's clock
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Inode       uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version     uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Length      int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	Fingerprint string                 `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // of the object in the under store, for the THROUGH types
+	Blocks      []*BlockLocations      `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	WriteType   uint32                 `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3" json:"write_type,omitempty"`
+	Path        string                 `protobuf:"bytes,7,opt,name=path,proto3" json:"path,omitempty"`                             // where the writer created it, for messages
+	ModTime     *int64                 `protobuf:"varint,8,opt,name=mod_time,json=modTime,proto3,oneof" json:"mod_time,omitempty"` // Unix nanoseconds; absent: now, by the master's clock
+	Staged      uint64                 `protobuf:"fixed64,30,opt,name=staged,proto3" json:"staged,omitempty"`                      // not 0: the object is at ufs.StagedWrite with this nonce, and the leader renames it
+	Conditional bool                   `protobuf:"varint,31,opt,name=conditional,proto3" json:"conditional,omitempty"`             // with staged: STALE if another program has changed the file's object in the under store
+	// For a writer that buffered its changes. The file keeps its modification time if that is no longer base_mod_time and
+	// was set after written_time, the time of the last buffered write.
+	BaseModTime   int64 `protobuf:"varint,32,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
+	WrittenTime   int64 `protobuf:"varint,33,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0: the writer did not buffer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2156,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2169,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -2131,8 +2222,36 @@ func (x *CompleteFile) GetPath() string {
 }
 
 func (x *CompleteFile) GetModTime() int64 {
+	if x != nil && x.ModTime != nil {
+		return *x.ModTime
+	}
+	return 0
+}
+
+func (x *CompleteFile) GetStaged() uint64 {
 	if x != nil {
-		return x.ModTime
+		return x.Staged
+	}
+	return 0
+}
+
+func (x *CompleteFile) GetConditional() bool {
+	if x != nil {
+		return x.Conditional
+	}
+	return false
+}
+
+func (x *CompleteFile) GetBaseModTime() int64 {
+	if x != nil {
+		return x.BaseModTime
+	}
+	return 0
+}
+
+func (x *CompleteFile) GetWrittenTime() int64 {
+	if x != nil {
+		return x.WrittenTime
 	}
 	return 0
 }
@@ -2147,7 +2266,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2159,7 +2278,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2172,7 +2291,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -2201,7 +2320,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2213,7 +2332,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2226,7 +2345,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -2270,7 +2389,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2401,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2414,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Rename) GetSource() string {
@@ -2344,7 +2463,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2475,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2369,7 +2488,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -2401,7 +2520,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2532,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +2545,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Remove) GetPath() string {
@@ -2492,13 +2611,14 @@ type SetAttribute struct {
 	TtlAction      *uint32                `protobuf:"varint,9,opt,name=ttl_action,json=ttlAction,proto3,oneof" json:"ttl_action,omitempty"`
 	ReplicationMin *int32                 `protobuf:"varint,10,opt,name=replication_min,json=replicationMin,proto3,oneof" json:"replication_min,omitempty"`
 	ReplicationMax *int32                 `protobuf:"varint,11,opt,name=replication_max,json=replicationMax,proto3,oneof" json:"replication_max,omitempty"`
+	IfInode        uint64                 `protobuf:"varint,30,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"` // not 0: STALE if the path leads to another inode
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2510,7 +2630,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2523,7 +2643,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -2603,6 +2723,13 @@ func (x *SetAttribute) GetReplicationMax() int32 {
 	return 0
 }
 
+func (x *SetAttribute) GetIfInode() uint64 {
+	if x != nil {
+		return x.IfInode
+	}
+	return 0
+}
+
 type SetXattr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -2617,7 +2744,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2756,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2769,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -2701,7 +2828,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +2840,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2726,7 +2853,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -2780,7 +2907,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2919,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2932,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -2828,7 +2955,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2840,7 +2967,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2853,7 +2980,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -2888,7 +3015,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +3027,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3040,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Free) GetPath() string {
@@ -2947,7 +3074,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2959,7 +3086,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2972,7 +3099,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Persist) GetPath() string {
@@ -3000,7 +3127,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3139,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3152,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Load) GetPath() string {
@@ -3057,7 +3184,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3196,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3209,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LockFile) GetPath() string {
@@ -3134,7 +3261,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3273,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3286,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -3213,7 +3340,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3225,7 +3352,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3238,7 +3365,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -3259,7 +3386,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3398,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3411,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -3391,7 +3518,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\fchange_mount\x18+ \x01(\v2\x17.forebay.v1.ChangeMountH\x00R\vchangeMount\x123\n" +
 	"\tlock_file\x18, \x01(\v2\x14.forebay.v1.LockFileH\x00R\blockFile\x123\n" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFileB\x06\n" +
-	"\x04kind\"\xe2\x04\n" +
+	"\x04kind\"\xa6\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -3411,7 +3538,11 @@ const file_metadata_proto_rawDesc = "" +
 	"promisedNs\x12*\n" +
 	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
 	"\bposition\x18\x0f \x01(\x04R\bposition\x12\x14\n" +
-	"\x05names\x18\x10 \x01(\fR\x05names\"\xfb\x01\n" +
+	"\x05names\x18\x10 \x01(\fR\x05names\x12B\n" +
+	"\x0fdirectory_times\x18\x1e \x03(\v2\x19.forebay.v1.DirectoryTimeR\x0edirectoryTimes\"9\n" +
+	"\rDirectoryTime\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\xfb\x01\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -3463,7 +3594,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\r\n" +
-	"\vKeepSession\"\xac\x03\n" +
+	"\vKeepSession\"\x87\x04\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -3483,7 +3614,12 @@ const file_metadata_proto_rawDesc = "" +
 	"ttl_action\x18\v \x01(\rR\tttlAction\x12\x18\n" +
 	"\asymlink\x18\f \x01(\tR\asymlink\x12\x18\n" +
 	"\aspecial\x18\r \x01(\tR\aspecial\x12\x14\n" +
-	"\x05empty\x18\x0e \x01(\bR\x05empty\"\xfa\x01\n" +
+	"\x05empty\x18\x0e \x01(\bR\x05empty\x12\x19\n" +
+	"\bif_inode\x18\x1e \x01(\x04R\aifInode\x12\x1d\n" +
+	"\n" +
+	"if_version\x18\x1f \x01(\rR\tifVersion\x12\x1f\n" +
+	"\vno_takeover\x18  \x01(\bR\n" +
+	"noTakeover\"\x8d\x03\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -3492,8 +3628,13 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06blocks\x18\x05 \x03(\v2\x1a.forebay.v1.BlockLocationsR\x06blocks\x12\x1d\n" +
 	"\n" +
 	"write_type\x18\x06 \x01(\rR\twriteType\x12\x12\n" +
-	"\x04path\x18\a \x01(\tR\x04path\x12\x19\n" +
-	"\bmod_time\x18\b \x01(\x03R\amodTime\"=\n" +
+	"\x04path\x18\a \x01(\tR\x04path\x12\x1e\n" +
+	"\bmod_time\x18\b \x01(\x03H\x00R\amodTime\x88\x01\x01\x12\x16\n" +
+	"\x06staged\x18\x1e \x01(\x06R\x06staged\x12 \n" +
+	"\vconditional\x18\x1f \x01(\bR\vconditional\x12\"\n" +
+	"\rbase_mod_time\x18  \x01(\x03R\vbaseModTime\x12!\n" +
+	"\fwritten_time\x18! \x01(\x03R\vwrittenTimeB\v\n" +
+	"\t_mod_time\"=\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\"t\n" +
@@ -3521,7 +3662,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\tdirectory\x18\x04 \x01(\bR\tdirectory\x12\x12\n" +
 	"\x04file\x18\x05 \x01(\bR\x04file\x12\x14\n" +
 	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\a \x01(\rR\aversion\"\xd7\x03\n" +
+	"\aversion\x18\a \x01(\rR\aversion\"\xf2\x03\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +
@@ -3535,7 +3676,8 @@ const file_metadata_proto_rawDesc = "" +
 	"ttl_action\x18\t \x01(\rH\x06R\tttlAction\x88\x01\x01\x12,\n" +
 	"\x0freplication_min\x18\n" +
 	" \x01(\x05H\aR\x0ereplicationMin\x88\x01\x01\x12,\n" +
-	"\x0freplication_max\x18\v \x01(\x05H\bR\x0ereplicationMax\x88\x01\x01B\a\n" +
+	"\x0freplication_max\x18\v \x01(\x05H\bR\x0ereplicationMax\x88\x01\x01\x12\x19\n" +
+	"\bif_inode\x18\x1e \x01(\x04R\aifInodeB\a\n" +
 	"\x05_modeB\b\n" +
 	"\x06_ownerB\b\n" +
 	"\x06_groupB\v\n" +
@@ -3624,7 +3766,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(*ReadIndexRequest)(nil),  // 1: forebay.v1.ReadIndexRequest
@@ -3635,109 +3777,111 @@ var file_metadata_proto_goTypes = []any{
 	(*ResultBatch)(nil),       // 6: forebay.v1.ResultBatch
 	(*Operation)(nil),         // 7: forebay.v1.Operation
 	(*Result)(nil),            // 8: forebay.v1.Result
-	(*GetStatus)(nil),         // 9: forebay.v1.GetStatus
-	(*Foretold)(nil),          // 10: forebay.v1.Foretold
-	(*ListStatus)(nil),        // 11: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 12: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 13: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 14: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 15: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 16: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 17: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 18: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 19: forebay.v1.OpenSession
-	(*KeepSession)(nil),       // 20: forebay.v1.KeepSession
-	(*CreateFile)(nil),        // 21: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 22: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 23: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 24: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 25: forebay.v1.Rename
-	(*LinkFile)(nil),          // 26: forebay.v1.LinkFile
-	(*Remove)(nil),            // 27: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 28: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 29: forebay.v1.SetXattr
-	(*MountUfs)(nil),          // 30: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 31: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 32: forebay.v1.ChangeMount
-	(*Free)(nil),              // 33: forebay.v1.Free
-	(*Persist)(nil),           // 34: forebay.v1.Persist
-	(*Load)(nil),              // 35: forebay.v1.Load
-	(*LockFile)(nil),          // 36: forebay.v1.LockFile
-	(*FileLock)(nil),          // 37: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 38: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 39: forebay.v1.HeldLock
-	nil,                       // 40: forebay.v1.MountUfs.OptionsEntry
-	(*Error)(nil),             // 41: forebay.v1.Error
-	(*Identity)(nil),          // 42: forebay.v1.Identity
-	(*Cluster)(nil),           // 43: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 44: forebay.v1.FileStatus
-	(*Mount)(nil),             // 45: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 46: forebay.v1.WorkerInfo
-	(*FileAccess)(nil),        // 47: forebay.v1.FileAccess
+	(*DirectoryTime)(nil),     // 9: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 10: forebay.v1.GetStatus
+	(*Foretold)(nil),          // 11: forebay.v1.Foretold
+	(*ListStatus)(nil),        // 12: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 13: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 14: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 15: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 16: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 17: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 18: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 19: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 20: forebay.v1.OpenSession
+	(*KeepSession)(nil),       // 21: forebay.v1.KeepSession
+	(*CreateFile)(nil),        // 22: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 23: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 24: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 25: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 26: forebay.v1.Rename
+	(*LinkFile)(nil),          // 27: forebay.v1.LinkFile
+	(*Remove)(nil),            // 28: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 29: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 30: forebay.v1.SetXattr
+	(*MountUfs)(nil),          // 31: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 32: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 33: forebay.v1.ChangeMount
+	(*Free)(nil),              // 34: forebay.v1.Free
+	(*Persist)(nil),           // 35: forebay.v1.Persist
+	(*Load)(nil),              // 36: forebay.v1.Load
+	(*LockFile)(nil),          // 37: forebay.v1.LockFile
+	(*FileLock)(nil),          // 38: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 39: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 40: forebay.v1.HeldLock
+	nil,                       // 41: forebay.v1.MountUfs.OptionsEntry
+	(*Error)(nil),             // 42: forebay.v1.Error
+	(*Identity)(nil),          // 43: forebay.v1.Identity
+	(*Cluster)(nil),           // 44: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 45: forebay.v1.FileStatus
+	(*Mount)(nil),             // 46: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 47: forebay.v1.WorkerInfo
+	(*FileAccess)(nil),        // 48: forebay.v1.FileAccess
 }
 var file_metadata_proto_depIdxs = []int32{
-	41, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
-	42, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	42, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
+	43, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	7,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	43, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	44, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	8,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	41, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	43, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	10, // 8: forebay.v1.Operation.foretold:type_name -> forebay.v1.Foretold
-	9,  // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	11, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	13, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	15, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	16, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	38, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	12, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	19, // 16: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	20, // 17: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
-	21, // 18: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	22, // 19: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	24, // 20: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	25, // 21: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	27, // 22: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	28, // 23: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	29, // 24: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	30, // 25: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	31, // 26: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	33, // 27: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	34, // 28: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	35, // 29: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	23, // 30: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	32, // 31: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	36, // 32: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	26, // 33: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	41, // 34: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	44, // 35: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	44, // 36: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	14, // 37: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	45, // 38: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	46, // 39: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	39, // 40: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	47, // 41: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	18, // 42: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	14, // 43: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	40, // 44: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	37, // 45: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	37, // 46: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	5,  // 47: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	5,  // 48: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 49: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,  // 50: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
-	3,  // 51: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
-	6,  // 52: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	6,  // 53: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 54: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,  // 55: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
-	4,  // 56: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
-	52, // [52:57] is the sub-list for method output_type
-	47, // [47:52] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	42, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	44, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	11, // 8: forebay.v1.Operation.foretold:type_name -> forebay.v1.Foretold
+	10, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	12, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	14, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	16, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	17, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	39, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	13, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	20, // 16: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	21, // 17: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
+	22, // 18: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	23, // 19: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	25, // 20: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	26, // 21: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	28, // 22: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	29, // 23: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	30, // 24: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	31, // 25: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	32, // 26: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	34, // 27: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	35, // 28: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	36, // 29: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	24, // 30: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	33, // 31: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	37, // 32: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	27, // 33: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	42, // 34: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	45, // 35: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	45, // 36: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	15, // 37: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	46, // 38: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	47, // 39: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	40, // 40: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	9,  // 41: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	48, // 42: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	19, // 43: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	15, // 44: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	41, // 45: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	38, // 46: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	38, // 47: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	5,  // 48: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	5,  // 49: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	1,  // 50: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,  // 51: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
+	3,  // 52: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
+	6,  // 53: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	6,  // 54: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	2,  // 55: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,  // 56: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
+	4,  // 57: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
+	53, // [53:58] is the sub-list for method output_type
+	48, // [48:53] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -3773,14 +3917,15 @@ func file_metadata_proto_init() {
 		(*Operation_LockFile)(nil),
 		(*Operation_LinkFile)(nil),
 	}
-	file_metadata_proto_msgTypes[27].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[22].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

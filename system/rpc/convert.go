@@ -20,6 +20,7 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable, Ttl: int64(s.TTL),
 		TtlAction: uint32(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
 		Unreadable: s.Unreadable, HotCopies: s.HotCopies, AccessTime: timeToNanos(s.AccessTime),
+		ChangeTime: timeToNanos(s.ChangeTime),
 	}
 }
 
@@ -42,6 +43,9 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
 		Unreadable: m.Unreadable, HotCopies: m.HotCopies, Links: max(int(m.Links), 1),
 	}
+	if m.ChangeTime != 0 {
+		s.ChangeTime = time.Unix(0, m.ChangeTime).UTC()
+	}
 	if m.AccessTime != 0 {
 		s.AccessTime = time.Unix(0, m.AccessTime).UTC()
 	}
@@ -50,13 +54,13 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 
 // IdentityToProto is id as a message.
 func IdentityToProto(id dfs.Identity) *pb.Identity {
-	return &pb.Identity{User: id.User, Groups: id.Groups}
+	return &pb.Identity{User: id.User, Groups: id.Groups, Gateway: id.Gateway}
 }
 
 // IdentityFromProto is the message as a noun; nil is the nobody without a name.
 // It shares the message's list of groups. What is in it is the client's word: checking it is the server's part.
 func IdentityFromProto(m *pb.Identity) dfs.Identity {
-	return dfs.Identity{User: m.GetUser(), Groups: m.GetGroups()}
+	return dfs.Identity{User: m.GetUser(), Groups: m.GetGroups(), Gateway: m.GetGateway()}
 }
 
 // LockToProto is l as a message.
@@ -74,5 +78,5 @@ func timeToNanos(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
-	return t.UnixNano()
+	return dfs.UnixNanos(t)
 }

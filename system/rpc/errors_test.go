@@ -89,6 +89,8 @@ func fill(t *testing.T, f reflect.Value, name string) {
 		f.SetString(name)
 	case f.Kind() == reflect.Bool:
 		f.SetBool(true)
+	case f.Type() == reflect.TypeFor[time.Time]():
+		f.Set(reflect.ValueOf(time.Unix(7, 8).UTC()))
 	case f.CanInt():
 		f.SetInt(1)
 	case f.CanUint():

@@ -204,4 +204,5 @@ func (d *decoder) fields(n *Inode) {
 	n.TTL = time.Duration(d.int(hasTTL, 0))
 	n.TTLAction = dfs.TTLAction(d.uint(hasTTLAction, 0, math.MaxUint8))
 	n.Xattr = d.xattr()
+	n.ChangeTime = d.time(hasChangeTime, hasChangeNanos)
 }

@@ -39,6 +39,8 @@ const (
 	hasTTLAction                  // uvarint
 	hasXattr                      // count, then name and value of each, names ascending
 	hasNegativeLength             // no field of its own: Length is the complement of what is stored
+	hasChangeTime                 // as hasModTime
+	hasChangeNanos                // as hasModNanos
 	knownBits         = 1<<iota - 1
 )
 
@@ -106,6 +108,8 @@ func maskOf(n *Inode) uint64 {
 	set(hasTTL, n.TTL != 0)
 	set(hasTTLAction, n.TTLAction != 0)
 	set(hasXattr, len(n.Xattr) > 0)
+	set(hasChangeTime, !n.ChangeTime.IsZero())
+	set(hasChangeNanos, n.ChangeTime.Nanosecond() != 0)
 	return mask
 }
 
@@ -168,6 +172,7 @@ func appendInode(dst []byte, n *Inode) []byte {
 	e.int(hasTTL, int64(n.TTL))
 	e.uint(hasTTLAction, uint64(n.TTLAction))
 	e.xattr(n.Xattr)
+	e.time(hasChangeTime, hasChangeNanos, n.ChangeTime)
 	return e.buf
 }
 

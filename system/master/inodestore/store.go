@@ -56,6 +56,8 @@ type Inode struct {
 	Length    int64
 	BlockSize int64
 	ModTime   time.Time
+	// ChangeTime is when attributes were last set. It is zero, and takes no space, if they never were.
+	ChangeTime time.Time
 
 	Version     uint32 // of the readable content; 0: never completed
 	LastVersion uint32 // highest ever given out; versions are not used again
@@ -97,6 +99,7 @@ const (
 	TableReplicas  Table = 'r' // inode id of a file with a least number of copies -> nothing
 	TableJob       Table = 'j' // job id -> job; job id ‖ task id -> task that is not done; 0 -> last job id given out
 	TableDirs      Table = 'd' // id of a directory -> how many directories are in it; directories of former versions have none
+	TableDirTimes  Table = 'T' // id of a directory -> when its entries last changed
 	TableAlias     Table = 'h' // id of a file with several names ‖ inode id of one after the first -> nothing
 	TableSwap      Table = 'x' // id of a file that moves to another of its names in its under store -> that name's inode id
 	TableLock      Table = 'k' // inode id -> who has locks of the file, and which

@@ -103,6 +103,7 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 		alias := &inodestore.Inode{ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: to.Name(), Type: dfs.TypeFile, Mode: 0o777,
 			Owner: file.Owner, Group: file.Group, ModTime: e.now(), BlockSize: dfs.DefaultBlockSizeBytes,
 			Version: 1, LastVersion: 1, Persist: dfs.NotPersisted, Xattr: map[string][]byte{aliasXattr: idKey(uint64(file.ID))}}
+		t.touch(parent.ID)
 		t.putInode(alias)
 		t.reindex(&inodestore.Inode{ID: alias.ID}, alias)
 		t.putRecord(inodestore.TableAlias, aliasKey(file.ID, alias.ID), []byte{})

@@ -15,7 +15,7 @@ import (
 // not exist.
 func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op *proto.SetAttribute, onApplied func(*inodestore.Inode)) (Outcome, error) {
 	const what = "set attribute"
-	return e.change(ctx, r, p, what, func(n *inodestore.Inode) error {
+	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
 		if err := demandChange(&r, n, op, p); err != nil {
 			return err
 		}
@@ -29,6 +29,9 @@ func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op 
 			return err
 		}
 		chmod(n, mode)
+		if op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil {
+			t.attributesChanged(n, op.ModTime != nil)
+		}
 		return nil
 	}, onApplied)
 }
@@ -63,11 +66,15 @@ func withoutSetID(r *Request, n *inodestore.Inode) uint32 {
 	return mode
 }
 
-// demandChange: mode, owner and group are the owner's; the rest takes the right to write.
+// demandChange: mode, owner and group are the owner's; the rest takes the right to write, except that
+// the owner may always set the modification time, as in utimensat(2).
 // A group may be given away to any group that the user is a member of, as in chown(2). An owner or group that stays
 // what it is asks for nothing more than the owner's right, so that tools which set everything work.
 func demandChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	const what = "set attribute"
+	if op.IfInode != 0 && op.IfInode != uint64(n.ID) {
+		return dfs.Errorf(dfs.Stale, what, string(p), "another file has this path now")
+	}
 	if op.Owner != nil && *op.Owner != n.Owner && !r.super() {
 		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change the owner")
 	}
@@ -76,6 +83,10 @@ func demandChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs
 	}
 	if op.Mode != nil || op.Owner != nil || op.Group != nil {
 		return demandOwner(r, n, what, p)
+	}
+	timeOnly := op.Pinned == nil && op.Ttl == nil && op.TtlAction == nil && op.ReplicationMin == nil && op.ReplicationMax == nil
+	if op.ModTime != nil && timeOnly && r.Identity.User == n.Owner {
+		return nil
 	}
 	return demand(r, n, permWrite, what, p)
 }
@@ -121,7 +132,7 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 	return setTTL(n, op, p)
 }
 
-// setTTL: directories have none. Their modification time does not follow their entries, so what would run out is not
+// setTTL: directories have none. Their modification time does not follow what lies deeper, so what would run out is not
 // their use; a recursive change passes them by.
 // A TTL counts from the time of modification; the record of when it runs out is reindex's.
 func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
@@ -143,7 +154,7 @@ func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 // The answer's count is 1: one inode was changed. An edit that changes nothing is logged all the same, since its
 // answer has to be remembered. onApplied runs once the entry is applied, on this leader alone; a failover loses it,
 // which callers must be able to bear.
-func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string, edit func(*inodestore.Inode) error,
+func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string, edit func(*txn, *inodestore.Inode) error,
 	onApplied func(*inodestore.Inode)) (Outcome, error) {
 	var out Outcome
 	var err error
@@ -162,7 +173,7 @@ func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string
 		if err := r.onlyIf(&n, op, p); err != nil {
 			return err
 		}
-		if err := edit(&n); err != nil {
+		if err := edit(t, &n); err != nil {
 			return err
 		}
 		t.putInode(&n)

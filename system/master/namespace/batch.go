@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // batch is one entry in the making.
@@ -33,6 +34,7 @@ type Ticket struct {
 	// e knows whom the mutation concerns; first and end are its effects in the batch. nil: nobody is to be waited for.
 	e          *Evaluator
 	first, end int
+	touched    []*proto.DirectoryTime
 }
 
 // Wait returns once the mutation is applied, or why it may not have been. After an error of ctx the mutation may still

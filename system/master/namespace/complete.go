@@ -16,25 +16,20 @@ import (
 // What the client says of locations and of the store is not looked at here; the fingerprint in op is the caller's, who
 // has asked the store. A file's time of modification is when it was completed, by the leader's clock, unless the client knows better.
 func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteFile, onApplied func(before, after *inodestore.Inode)) (Outcome, error) {
-	const what = "complete"
-	id := dfs.InodeID(op.Inode)
 	var out Outcome
 	var err error
 	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
-		before, open, err := e.writing(&r, id, op.Version, what, op.Path)
-		if err == nil {
-			err = e.checkStillWritable(what, op.Path)
-		}
-		if err == nil {
-			err = checkLength(op.Length, before.BlockSize, what, op.Path)
-		}
+		before, open, err := e.planComplete(&r, op)
 		if err != nil {
 			return err
 		}
 		n := *before
 		n.Version, n.Length, n.ModTime = op.Version, op.Length, e.now()
-		if op.ModTime != 0 {
-			n.ModTime = time.Unix(0, op.ModTime)
+		if op.ModTime != nil {
+			n.ModTime = time.Unix(0, *op.ModTime)
+		}
+		if op.WrittenTime != 0 && dfs.UnixNanos(before.ModTime) != op.BaseModTime && before.ChangeTime.After(time.Unix(0, op.WrittenTime)) {
+			n.ModTime = before.ModTime // another client set it after the last buffered write
 		}
 		n.Fingerprint, n.Writing = op.Fingerprint, false
 		n.Persist = persistAfter(open.writeType)
@@ -55,6 +50,27 @@ func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteF
 		return nil
 	})
 	return out, err
+}
+
+// CheckComplete returns the file that Complete would change, or the error that it would return.
+func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (*inodestore.Inode, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	n, _, err := e.planComplete(&r, op)
+	return n, err
+}
+
+// planComplete checks a completion without effects. e.mu is held.
+func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestore.Inode, openWrite, error) {
+	const what = "complete"
+	n, open, err := e.writing(r, dfs.InodeID(op.Inode), op.Version, what, op.Path)
+	if err == nil {
+		err = e.checkStillWritable(what, op.Path)
+	}
+	if err == nil {
+		err = checkLength(op.Length, n.BlockSize, what, op.Path)
+	}
+	return n, open, err
 }
 
 // checkStillWritable refuses what was begun before its mount became read-only: whoever copies the mount's files then has them all. It goes by
@@ -178,6 +194,10 @@ func (t *txn) abandon(n *inodestore.Inode) {
 	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
 	if n.Version == 0 {
 		t.drop(n)
+		// A removed directory has no location, and must not get a record again.
+		if dir, err := located(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil || n.Parent == dfs.RootID {
+			t.touch(n.Parent)
+		}
 		return
 	}
 	t.unfinished(n)

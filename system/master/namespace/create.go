@@ -55,6 +55,9 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 		f, err := lookup(e.view, &r, p)
+		if op.IfInode != 0 && (dfs.IsKind(err, dfs.NotDirectory) || err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode)) {
+			return dfs.Errorf(dfs.Stale, what, string(p), "the file was removed, renamed or replaced")
+		}
 		if err != nil {
 			return dfs.Wrap(err, what, string(p))
 		}
@@ -180,15 +183,23 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 	case isLink(f.inode):
 		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a symbolic link has this name: write to %q, where it leads, or remove it first", f.inode.Xattr[dfs.SymlinkXattr])
 	}
-	if err := demand(r, f.inode, permWrite, what, p); err != nil {
+	// A FUSE mount writes for descriptors that were opened earlier, which a chmod does not revoke.
+	flush := op.IfInode != 0 && r.opened(f.inode)
+	if err := demand(r, f.inode, permWrite, what, p); err != nil && !flush {
 		return nil, err
+	}
+	if op.IfVersion != 0 && op.IfVersion != f.inode.Version {
+		return nil, dfs.Errorf(dfs.Stale, what, string(p), "the file has version %d, not %d: read it again", f.inode.Version, op.IfVersion)
+	}
+	if f.inode.Writing && op.NoTakeover {
+		return nil, dfs.Errorf(dfs.Incomplete, what, string(p), "another client is writing the file: try again")
 	}
 	if f.inode.Writing {
 		t.unfinished(f.inode)
 	}
 	n := *f.inode
 	n.LastVersion, n.Writing = t.e.nextVersion(n.LastVersion), true
-	if !r.super() {
+	if !r.super() && !flush { // a mount has cleared the bits at the time of the write
 		n.Mode = withoutSetID(r, &n) // who may write to it must not do so with its owner's rights, as in write(2)
 	}
 	if op.BlockSize != 0 && n.Version == 0 {

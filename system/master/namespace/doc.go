@@ -36,6 +36,7 @@
 //   - access: when files were last read, as coarsely as policies ask for it (access.go).
 //   - alias and swap: the further names of files, and files that are about to lie at another of theirs (alias.go).
 //   - dirs: how many directories are in each, which POSIX counts as links (subdirs.go).
+//   - dir times: when the entries of each directory last changed (dirtimes.go).
 //   - session and mount, with what the process keeps of them in memory: the session table and the mount table are
 //     derived from the records, by every replica, when an entry changes them and when it starts.
 //

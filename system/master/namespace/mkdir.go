@@ -99,6 +99,7 @@ func (t *txn) parents(r *Request, f found, p dfs.Path, recursive bool, persist d
 	if err := demand(r, f.deepest, permWrite|permExecute, op, p); err != nil {
 		return nil, err
 	}
+	t.touch(f.deepest.ID)
 	dir, mode := f.deepest, uint32(0o755)
 	if dfs.ACLIn(dir.Xattr, dfs.DefaultACLXattr) != nil { // it takes the place of the umask
 		mode = 0o777

@@ -21,6 +21,11 @@ func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 	if r.super() {
 		return true
 	}
+	if r.opened(n) {
+		if want &^= permRead | permExecute; want == 0 {
+			return true
+		}
+	}
 	if a := dfs.ACLIn(n.Xattr, dfs.ACLXattr); a != nil && n.Mode&0o070 != 0 { // Linux does not look at a list with an empty mask, either
 		return a.Allows(r.Identity, n.Owner, n.Group, want)
 	}
@@ -32,6 +37,13 @@ func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 		shift = 3
 	}
 	return n.Mode>>shift&want == want
+}
+
+// opened reports whether the permission checks that a FUSE mount's kernel made on n stand in for the
+// master's. That gives the mount's user no new right: a superuser has all, and an owner may chmod.
+func (r *Request) opened(n *inodestore.Inode) bool {
+	gateway := dfs.Identity{User: r.Identity.Gateway}
+	return gateway.User != "" && (gateway.Superuser(r.Superuser) || r.Identity.User == n.Owner)
 }
 
 // demand refuses when r lacks all of want on n. The error names what was asked, of whom the entry is, and its mode.

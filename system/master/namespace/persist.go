@@ -56,7 +56,7 @@ func (m *Machine) filesOf(table inodestore.Table, from dfs.InodeID, limit int) (
 // error and changes nothing, and so is a symbolic link, which under stores do not get: there it would be an empty file. Incomplete for a
 // file without content.
 func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
-	return e.change(ctx, r, p, "persist", func(n *inodestore.Inode) error {
+	return e.change(ctx, r, p, "persist", func(_ *txn, n *inodestore.Inode) error {
 		if err := demand(&r, n, permWrite, "persist", p); err != nil {
 			return err
 		}

@@ -33,7 +33,7 @@ func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChange
 			changes = append(changes, promise.Change{Place: e.place(), Dir: e.kind == effectPutInode && (e.inode == nil || e.inode.IsDir())})
 		case effectPutRecord:
 			if at, ok := m.placeOf(e); ok {
-				changes = append(changes, promise.Change{Place: at, Count: true})
+				changes = append(changes, promise.Change{Place: at, Count: true, Times: e.table == inodestore.TableDirTimes})
 			}
 		}
 		// One operation may change several places, as a rename does. A client has to hear of all of them together, or it could see half of it.
@@ -80,6 +80,9 @@ func (t *Ticket) told(ctx context.Context) error {
 		case effectPutInode, effectDeleteInode:
 			places = append(places, e.place())
 		case effectPutRecord:
+			if e.table == inodestore.TableDirTimes {
+				continue // the entry that changed stands for its directory
+			}
 			if at, ok := t.e.m.placeOf(&e); ok {
 				places = append(places, at)
 			}

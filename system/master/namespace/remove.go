@@ -42,6 +42,7 @@ func (e *Evaluator) Remove(ctx context.Context, r Request, p dfs.Path, op *proto
 			}
 		}
 		t.answer.inode, t.answer.count = fileID(n), 1
+		t.touch(n.Parent)
 		if aliasOf(n) != 0 {
 			return t.removeAlias(n, &out)
 		}
@@ -161,6 +162,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 	if n.IsDir() {
 		t.putRecord(inodestore.TableGarbage, key, []byte{})
 		t.deleteRecord(inodestore.TableDirs, key)
+		t.deleteRecord(inodestore.TableDirTimes, key)
 		t.subdirs(n.Parent, -1)
 		t.e.view.absent.drop(n.ID)
 		return

@@ -47,6 +47,11 @@ func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op
 		}
 		moved := *plan.source
 		moved.Parent, moved.Name = plan.parent.ID, to.Name()
+		if moved.IsDir() {
+			t.attributesChanged(&moved, false)
+		}
+		t.touch(plan.source.Parent)
+		t.touch(moved.Parent)
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
 		if moved.IsDir() {

@@ -1,6 +1,8 @@
 package namespace
 
 import (
+	"time"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
@@ -111,9 +113,10 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 	s := &proto.FileStatus{
 		Id: uint64(n.ID), Path: string(p), Type: uint32(n.Type), Length: n.Length, BlockSize: n.BlockSize,
 		Version: n.Version, Completed: n.Completed(), Mode: n.Mode, Owner: n.Owner, Group: n.Group,
-		ModTime: n.ModTime.UnixNano(), Persist: uint32(n.Persist), MountPoint: n.MountID != 0, Pinned: n.Pinned,
+		ModTime: unixNanos(n.ModTime), Persist: uint32(n.Persist), MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
 		Ttl: int64(n.TTL), TtlAction: uint32(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
+		ChangeTime: unixNanos(n.ChangeTime),
 	}
 	if everLinked(n) {
 		s.Links, s.Xattr = uint32(1+aliases(n)), withoutAliases(n.Xattr)
@@ -122,6 +125,14 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		s.MountId, s.UfsPath = uint64(mount.ID), rel
 	}
 	return s
+}
+
+// unixNanos converts a time for a message. An unknown (zero) time becomes the epoch.
+func unixNanos(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return dfs.UnixNanos(t)
 }
 
 // PeekLocked is Peek for callers that are inside View already.

@@ -46,6 +46,7 @@ func (e *Evaluator) SyncChildren(ctx context.Context, claim *Claim, dir dfs.Path
 		if t.settled, err = t.readOfLate(dir); err != nil {
 			return err
 		}
+		defer t.touchIfSynced(parent, e.nextID)
 		for _, entry := range entries {
 			did, err := t.syncChild(parent, entry, dir, onRemoved)
 			if err != nil {

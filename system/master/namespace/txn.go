@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // txn gathers one operation's effects; they join the open batch together or not at all. Evaluator.mu is held for the
@@ -18,6 +19,7 @@ type txn struct {
 	answer  answer
 	files   map[dfs.InodeID]*inodestore.Inode // with aliases, as this txn leaves them; nil: gone
 	dirs    map[dfs.InodeID]int               // how many directories come into others, or leave them (countSubdirs)
+	touched []*proto.DirectoryTime            // directories whose entries change
 	fault   error                             // of reading what was needed for effects; it ends the operation
 	settled bool                              // all files that are being synced count as read not long ago
 }
@@ -110,5 +112,5 @@ func (t *txn) commit(r Request) *Ticket {
 	if r.More == 0 {
 		b.due.Set()
 	}
-	return &Ticket{batch: b, answer: t.answer, e: e, first: first, end: end}
+	return &Ticket{batch: b, answer: t.answer, e: e, first: first, end: end, touched: t.touched}
 }

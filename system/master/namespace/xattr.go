@@ -20,7 +20,8 @@ const (
 // content: version and time of modification stay.
 func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *proto.SetXattr) (Outcome, error) {
 	const what = "set xattr"
-	return e.change(ctx, r, p, what, func(n *inodestore.Inode) error {
+	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
+		t.attributesChanged(n, false)
 		if op.Name == dfs.ACLXattr || op.Name == dfs.DefaultACLXattr {
 			return e.setACL(&r, n, op, p)
 		}

@@ -44,6 +44,9 @@ type Change struct {
 	Place
 	// Count: it is a directory of which nothing has changed but the number of those in it. What lies below is as it was.
 	Count bool
+	// Times, with Count: only the directory's times have changed. That invalidates a status only if
+	// it was promised with PromiseTimes, and reads below the directory do not wait for that.
+	Times bool
 	// Dir: a directory lies there now. Whoever waits for the place waits for all below it.
 	Dir bool
 	// Above: it has not changed, and lies on the way to one that has. Such places are told while RecallingTrees.
@@ -83,6 +86,7 @@ type promise struct {
 	path       string // by which the client knows it; that of its last question
 	tree       bool   // it is a directory: all that is known of what lies below goes with it
 	shown      bool   // its own status was promised, and not only the way through it
+	timed      bool   // its times were promised too
 	next, prev *promise
 }
 
@@ -161,6 +165,15 @@ func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 	return true
 }
 
+// PromiseTimes extends the promise that a watch has just been given for a directory to its times.
+func (t *Table) PromiseTimes(watch uint64, at Place) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if w := t.watches[watch]; w != nil && w.held[at] != nil {
+		w.held[at].timed = true
+	}
+}
+
 // addLocked notes a promise at its place and with its watch. Several clients may be promised one place.
 func (t *Table) addLocked(p *promise) {
 	if p.next = t.held[p.place]; p.next != nil {
@@ -213,10 +226,15 @@ func (t *Table) Changed(changes []Change) {
 		}
 		for p := t.held[c.Place]; p != nil; {
 			next := p.next
-			if r := t.breakPlaceLocked(p, c.Count); r != nil {
-				t.standLocked(r, changes)
+			if !c.Times || p.timed {
+				if r := t.breakPlaceLocked(p, c.Count); r != nil {
+					t.standLocked(r, changes)
+				}
 			}
 			p = next
+		}
+		if c.Times {
+			continue
 		}
 		t.namedLocked(c.Place)
 		if len(t.recalls) == 0 {
@@ -238,7 +256,7 @@ func (t *Table) breakPlaceLocked(p *promise, count bool) *recall {
 	case !p.shown:
 		return nil
 	}
-	p.shown = false
+	p.shown, p.timed = false, false
 	t.count.Broken.Add(1)
 	return p.watch.tellLocked(p.path, p.tree && !count)
 }
@@ -246,7 +264,7 @@ func (t *Table) breakPlaceLocked(p *promise, count bool) *recall {
 // standLocked has each of the places wait for r.
 func (t *Table) standLocked(r *recall, changes []Change) {
 	for _, c := range changes {
-		if !c.Above && !t.standsLocked(r, c.Place) {
+		if !c.Above && !c.Times && !t.standsLocked(r, c.Place) {
 			t.recalled[c.Place] = append(t.recalled[c.Place], r)
 			r.places = append(r.places, c.Place)
 		}

@@ -123,7 +123,11 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Wri
 	if err != nil {
 		return nil, dfs.Wrap(err, "write", header.File.UfsPath)
 	}
-	w, err := store.Create(ctx, header.File.UfsPath, header.Mode)
+	path := header.File.UfsPath
+	if header.Staged != 0 {
+		path = ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged)
+	}
+	w, err := store.Create(ctx, path, header.Mode)
 	return w, dfs.Wrap(err, "write", header.File.UfsPath)
 }
 

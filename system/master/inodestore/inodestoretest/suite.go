@@ -171,7 +171,10 @@ func Difference(got, want *inodestore.Inode) string {
 	if !a.ModTime.Equal(b.ModTime) {
 		return fmt.Sprintf("time: got %v, want %v", a.ModTime, b.ModTime)
 	}
-	a.ModTime, b.ModTime = time.Time{}, time.Time{}
+	if !a.ChangeTime.Equal(b.ChangeTime) {
+		return fmt.Sprintf("change time: got %v, want %v", a.ChangeTime, b.ChangeTime)
+	}
+	a.ModTime, b.ModTime, a.ChangeTime, b.ChangeTime = time.Time{}, time.Time{}, time.Time{}, time.Time{}
 	if x, y := fmt.Sprintf("%+v", a), fmt.Sprintf("%+v", b); x != y { // fmt sorts maps
 		return fmt.Sprintf("got %s, want %s", x, y)
 	}

@@ -1,0 +1,84 @@
+package namespace
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// The time at which a directory's entries last changed is a record in TableDirTimes, not a field of
+// its inode. Rewriting the inode would invalidate everything that clients cache below the directory
+// on every create. While the record exists, it is the directory's modification time; setting that
+// time explicitly deletes the record.
+
+// dirTime reads a directory's record. It returns the zero time if there is none.
+func dirTime(record recordReader, dir dfs.InodeID) (time.Time, error) {
+	value, err := record(inodestore.TableDirTimes, idKey(uint64(dir)))
+	if err != nil || len(value) != 8 {
+		return time.Time{}, err
+	}
+	return time.Unix(0, int64(binary.BigEndian.Uint64(value))), nil
+}
+
+// EntriesChanged returns when an entry was last added to dir or removed from it. It returns the
+// zero time if that has not happened since the inode's ModTime was set. Call it inside View.
+func EntriesChanged(r inodestore.Reader, dir *inodestore.Inode) time.Time {
+	at, _ := dirTime(r.Record, dir.ID) // an unreadable record leaves the inode's own time
+	return at
+}
+
+// touch records that the entries of dir change. All changes in one journal entry become visible
+// together, so they share one record. The time strictly increases from entry to entry, even if the
+// leader's clock does not, because programs compare it to detect changes.
+func (t *txn) touch(dir dfs.InodeID) {
+	if slices.ContainsFunc(t.touched, func(d *proto.DirectoryTime) bool { return d.Inode == uint64(dir) }) {
+		return
+	}
+	key := idKey(uint64(dir))
+	at, err := dirTime(t.e.view.record, dir)
+	if err != nil {
+		t.fault = err
+		return
+	}
+	pending := t.e.view.records[recordKey{inodestore.TableDirTimes, string(key)}]
+	if pending.value == nil || pending.sequence != t.e.open.sequence {
+		if !at.IsZero() {
+			t.e.lastTime = max(t.e.lastTime, at.UnixNano())
+		}
+		t.e.lastTime++
+		at = t.e.now()
+		t.putRecord(inodestore.TableDirTimes, key, idKey(uint64(at.UnixNano())))
+	}
+	t.touched = append(t.touched, &proto.DirectoryTime{Inode: uint64(dir), Time: at.UnixNano()})
+}
+
+// touchIfSynced touches dir if this metadata sync has added or removed one of its entries. firstNew
+// is the evaluator's nextID before the sync. Loading a directory for the first time changes nothing.
+func (t *txn) touchIfSynced(dir *inodestore.Inode, firstNew uint64) {
+	if dir.Loaded && slices.ContainsFunc(t.effects, func(e effect) bool {
+		return e.kind == effectDeleteInode && e.parent == dir.ID ||
+			e.kind == effectPutInode && e.inode.Parent == dir.ID && uint64(e.inode.ID) >= firstNew
+	}) {
+		t.touch(dir.ID)
+	}
+}
+
+// attributesChanged advances the change time of n, which is the caller's copy.
+func (t *txn) attributesChanged(n *inodestore.Inode, setsModTime bool) {
+	if setsModTime && n.IsDir() {
+		t.deleteRecord(inodestore.TableDirTimes, idKey(uint64(n.ID)))
+	}
+	if now := t.e.now(); now.After(n.ChangeTime) {
+		n.ChangeTime = now
+	} else {
+		n.ChangeTime = n.ChangeTime.Add(1)
+	}
+}
+
+// DirectoryTimes returns the new times of the directories whose entries the mutation changed. It
+// returns nil for a replayed mutation.
+func (t *Ticket) DirectoryTimes() []*proto.DirectoryTime { return t.touched }
