@@ -127,8 +127,7 @@ func (f *fileSystem) getACL(header *fuse.InHeader, name string, dest []byte) (ui
 	return answer(dest, f.ids.encodeACL(a))
 }
 
-// setACL is SetXAttr for a list, which is how cp -p sets a mode, too. The owner keeps the right to write until the chmod that follows:
-// that one waits for unsent bytes, and reaches the under store.
+// setACL is SetXAttr for a list, which is how cp -p sets a mode, too. The chmod that follows reaches the under store.
 func (f *fileSystem) setACL(header *fuse.InHeader, name string, value []byte) error {
 	a, err := f.ids.decodeACL(value)
 	if err != nil {
@@ -143,15 +142,15 @@ func (f *fileSystem) setACL(header *fuse.InHeader, name string, value []byte) er
 		f.tree.touch(n, changed)
 		return c.SetXattr(context.Background(), path, name, []byte(a.String()), client.XattrAny)
 	}
-	s, _, err := f.status(header.Caller, n)
+	s, _, err := f.freshStatus(header.Caller, n)
 	if err == nil {
-		err = c.SetXattr(context.Background(), path, name, []byte(a.WithMode(a.Mode()|ownerWrites).String()), client.XattrAny)
+		err = c.SetXattr(context.Background(), path, name, []byte(a.String()), client.XattrAny)
 	}
 	if err != nil {
 		return err
 	}
 	chmod := fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: *header, Valid: fuse.FATTR_MODE, Mode: s.Mode&^0o777 | a.Mode()}}
-	if header.Uid != 0 && !c.Identity().MemberOf(s.Group) { // as the kernel does for chmod(2); a mode that waits is sent with the mount's rights
+	if header.Uid != 0 && !c.Identity().MemberOf(s.Group) { // as the kernel does for chmod(2)
 		chmod.Mode &^= syscall.S_ISGID
 	}
 	return f.change(&chmod, n)

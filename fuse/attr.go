@@ -39,6 +39,7 @@ func (f *fileSystem) fill(n *node, s *dfs.FileStatus, out *fuse.Attr) {
 		out.Size = uint64(len(target))
 	}
 	f.tree.timesOf(n, s, out)
+	n.rights.Store(rightsOf(s))
 	out.Uid, out.Gid = f.ids.uid(s.Owner), f.ids.gid(s.Group)
 }
 

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,7 +24,7 @@ import (
 // INV-4: status never goes back to an older version: answers of the master overtake each other, and a copy made from an old one
 // would undo what was written since.
 // INV-5: a program that has bytes of a version gets none of another one's, until it opens the file again or somebody else does, or a lock
-// is taken for which others had to give theirs back (locks.go).
+// is taken for which others had to give theirs back (locks.go), or a write is merged into a newer version (flush.go).
 type content struct {
 	appended appended // so that a request which comes again is known (resent.go)
 
@@ -35,7 +37,15 @@ type content struct {
 	writers int             // of the handles, those that may write
 	cached  dfs.FileVersion // what the kernel has pages of, and of nothing else
 	given   atomic.Bool     // bytes of status's version went to the kernel
-	mode    *uint32         // to be set once the copy was sent
+	checked time.Time       // when status last got the cluster's attributes
+
+	changes    changes         // of a dirty copy
+	emptied    dfs.FileVersion // the empty version that an open with O_CREAT and O_TRUNC made
+	movedTo    dfs.Path        // where the last flush found the file after another client's rename
+	outdated   atomic.Uint64   // calls of outdatePages since the kernel last dropped its pages
+	superseded image           // the copy before a merge, for as long as the kernel may have its pages
+	dropping   sync.Mutex      // held by dropOutdated; taken before mu
+
 	// Of a file that was locked here (lostlocks.go). distrusted: the copy was written under a lock that is lost, and is not sent. doubted: a lock was passed on
 	// before what was written under it could be sent.
 	distrusted, doubted bool
@@ -63,6 +73,7 @@ func (c *content) open(f *fileSystem, status *dfs.FileStatus) (opened dfs.FileVe
 // openLocked tells which version is opened, and whether the kernel may keep its pages: they are of that version, and nobody writes here.
 func (c *content) openLocked(f *fileSystem, status *dfs.FileStatus) (opened dfs.FileVersion, keep bool) {
 	c.holdLocked(f, status)
+	c.mergeEarly(f, status)
 	opened = c.status.File()
 	return opened, c.local == nil && c.cached == opened
 }
@@ -87,9 +98,13 @@ func (c *content) hold(f *fileSystem, status *dfs.FileStatus) {
 //
 // A copy that was sent and is still the cluster's version stays: it saves the next writer from fetching the file again.
 // One that others have written over goes, and with it the right to the old bytes (INV-5: somebody has opened the file
-// again). A dirty one stays whatever the cluster has: its writer decides, by closing it, and the last to close wins.
+// again). A dirty one stays, to be merged with what the cluster has.
 func (c *content) holdLocked(f *fileSystem, status *dfs.FileStatus) {
 	c.handles++
+	c.checked = time.Now()
+	if c.local != nil && c.status.ID == status.ID {
+		c.status = withAttributes(c.status, status)
+	}
 	if c.loan != nil {
 		c.takeAttributes(status)
 		return // it stays with its version (passthrough.go)
@@ -115,6 +130,13 @@ func (c *content) holdLocked(f *fileSystem, status *dfs.FileStatus) {
 	}
 }
 
+// withAttributes returns a copy of own with the attributes of s that do not describe the content.
+func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
+	both := *own
+	both.Mode, both.Owner, both.Group, both.Xattr, both.Links, both.ChangeTime = s.Mode, s.Owner, s.Group, s.Xattr, s.Links, s.ChangeTime
+	return &both
+}
+
 func (c *content) closeRemote() {
 	if c.remote != nil {
 		_ = c.remote.Close() // its error is that of a wait without end
@@ -122,15 +144,15 @@ func (c *content) closeRemote() {
 	}
 }
 
-// shown is what stat says while this mount knows better than the cluster; nil when it does not.
-func (c *content) shown() *dfs.FileStatus {
+// shown returns the status of a dirty copy, or nil, and how old its attributes are.
+func (c *content) shown() (*dfs.FileStatus, time.Duration) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if !c.dirty || c.distrusted {
-		return nil
+		return nil, 0
 	}
 	s := *c.status
-	return &s
+	return &s, time.Since(c.checked)
 }
 
 // newest is what to tell of a file of which the cluster said s: what this mount has not sent yet, or has sent since it asked. An answer that was
@@ -140,6 +162,9 @@ func (c *content) newest(s *dfs.FileStatus) *dfs.FileStatus {
 	defer c.mu.RUnlock()
 	if c.distrusted || !c.dirty && (c.status == nil || c.status.ID != s.ID || c.status.Version <= s.Version) {
 		return s
+	}
+	if c.dirty && c.status.ID == s.ID {
+		return withAttributes(c.status, s)
 	}
 	own := *c.status
 	return &own
@@ -293,7 +318,7 @@ func (c *content) stage(ctx context.Context, f *fileSystem, keep int64) error {
 	}
 	local, err := f.staging.create()
 	if err == nil && keep > 0 {
-		err = c.fetch(ctx, f.c, local, keep)
+		err = fetch(ctx, f.c, c.status, local, keep)
 	}
 	if err != nil {
 		if local != nil {
@@ -313,11 +338,11 @@ func (c *content) stage(ctx context.Context, f *fileSystem, keep int64) error {
 	return nil
 }
 
-// fetch copies the first n bytes of the readable version. mu is held.
+// fetch copies the first n bytes of the version that status describes.
 // It reads by a handle of its own: the shared one may be in the middle of other reads, and its read-ahead would mix with
 // theirs.
-func (c *content) fetch(ctx context.Context, cl *client.Client, to io.Writer, n int64) error {
-	s := *c.status
+func fetch(ctx context.Context, cl *client.Client, status *dfs.FileStatus, to io.Writer, n int64) error {
+	s := *status
 	if s.Unreadable { // to who writes it; the mount itself may have the right, and the kernel lets him read nothing
 		own, err := cl.Stat(ctx, s.Path)
 		s.Unreadable = err != nil || own.ID != s.ID || own.Unreadable
@@ -329,7 +354,7 @@ func (c *content) fetch(ctx context.Context, cl *client.Client, to io.Writer, n 
 	defer from.Close()
 	_, err = io.CopyN(to, from, n)
 	if errors.Is(err, io.EOF) {
-		return dfs.Errorf(dfs.Stale, "copy", c.status.Name, "the file changed while it was being copied for writing: open it again")
+		return dfs.Errorf(dfs.Stale, "copy", s.Name, "the file changed while it was being copied for writing: open it again")
 	}
 	return err
 }
@@ -340,6 +365,7 @@ func (c *content) resized(f *fileSystem, length int64) {
 		c.losses = f.c.LockLosses()
 	}
 	c.status.Length, c.status.ModTime, c.dirty = length, time.Now(), true
+	c.changes.written, c.changes.timeSet = c.status.ModTime, false
 }
 
 // write puts p at offset; a negative one means the end.
@@ -354,12 +380,24 @@ func (c *content) write(ctx context.Context, f *fileSystem, p []byte, offset int
 
 // writeLocked is write for who holds mu.
 func (c *content) writeLocked(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, error) {
-	if err := c.stage(ctx, f, c.status.Length); err != nil {
+	if err := c.stageCurrent(ctx, f, math.MaxInt64); err != nil {
 		return 0, err
 	}
-	if offset < 0 {
+	appends := offset < 0
+	if appends {
 		offset = c.status.Length
 	}
+	n, err := c.writeCopy(f, p, offset)
+	if n > 0 && appends {
+		c.changes.appended(offset)
+	} else if n > 0 {
+		c.changes.wrote(offset, offset+int64(n))
+	}
+	return n, err
+}
+
+// writeCopy writes to the copy. The caller holds mu, and records the change.
+func (c *content) writeCopy(f *fileSystem, p []byte, offset int64) (int, error) {
 	length := max(c.status.Length, offset+int64(len(p)))
 	if err := f.staging.resize(c.status.Length, length); err != nil {
 		return 0, err
@@ -385,10 +423,18 @@ func noSpace(err error) error {
 //
 // A length beyond the end takes no space on the disk, and counts all the same: what counts is what the cluster will be
 // sent.
-func (c *content) truncate(ctx context.Context, f *fileSystem, length int64) error {
+//
+// current is the file's status in the cluster, or nil. Versions up to that one come before the
+// truncation, and so do not conflict with it.
+func (c *content) truncate(ctx context.Context, f *fileSystem, length int64, current *dfs.FileStatus) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.stage(ctx, f, length); err != nil {
+	if current != nil && length > 0 && !c.mergeEarly(f, current) && c.newer(current) {
+		if err := c.advance(f, current); err != nil {
+			return err
+		}
+	}
+	if err := c.stageCurrent(ctx, f, length); err != nil {
 		return err
 	}
 	if err := f.staging.resize(c.status.Length, length); err != nil {
@@ -399,20 +445,24 @@ func (c *content) truncate(ctx context.Context, f *fileSystem, length int64) err
 		return noSpace(err)
 	}
 	c.resized(f, length)
+	if length == 0 && current != nil && current.ID == c.status.ID && current.Version > c.status.Version && !c.doubted {
+		c.rebase(current, 0)
+	}
+	c.changes.truncated(length)
 	return nil
 }
 
 // send brings the copy to the cluster as the file's next version, if it has changed. The copy stays, for handles that go on.
-// A file that this mount has removed is nobody's business any more: what is written to it ends with its last handle. One whose name
-// another client has given to another file is Stale, and stays as it is here.
+// A file that this mount has removed is nobody's business any more: what is written to it ends with its last handle. One that
+// another client has removed or replaced is Stale, and stays as it is here. See flush.go.
 //
 // The lock is held while the bytes travel. Writers of the same file wait, as they would for a disk that syncs; without
 // it the version could hold half of a write. Others read meanwhile from what the kernel has, or wait as well.
 //
 // A crash on the way leaves the version before: a new one is there when it is whole.
 //
-// After an error the copy is as dirty as before, so that the next close or fsync tries again. An error of the mode
-// alone is told once: the bytes have arrived by then.
+// After an error the copy is as dirty as before, so that the next close or fsync tries again. The exception is a
+// conflict with another client's changes, which sets the copy aside.
 func (c *content) send(ctx context.Context, f *fileSystem, n *node) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -433,48 +483,10 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 	if err := c.settle(ctx, f, n); err != nil {
 		return err
 	}
-	w, path, err := c.begins(ctx, f, n)
-	if w == nil {
-		c.dirty = c.dirty && err != nil
-		return err
-	}
-	_, err = w.ReadFrom(io.NewSectionReader(c.local, 0, c.status.Length))
-	if err == nil {
-		err = c.settle(ctx, f, n) // the locks may have been lost while the bytes travelled
-	}
-	if err := w.CloseWithError(err); w.NeedsAll() {
-		f.o.Log.Debug("unchanged pages could not be left out: the whole file is sent", "file", path, "error", err)
-		c.digests = nil
-		return c.sendLocked(ctx, f, n)
-	} else if err != nil {
-		return err
-	}
-	c.digests = w.Digests()
-	c.dirty, c.doubted = false, false
-	c.copies.Add(1)
-	// The kernel has written the same bytes into its pages as into the copy. They are the new version's, if they were
-	// the old one's.
-	pages := c.cached == c.status.File() // else they are of an older version than the copy was made from
-	anew := w.Status().ID != c.status.ID
-	c.status.ID, c.status.Version, c.status.Completed = w.Status().ID, w.Status().Version, true
-	if pages {
-		c.cached = c.status.File()
-	}
-	if anew {
-		f.tree.adopt(n, c.status.ID)
-		c.own(ctx, f, path, w.Status())
-	}
-	if c.mode == nil {
-		return nil
-	}
-	c.mu.note() // with that mode a successor may not be let to send it again
-	mode := c.mode
-	c.mode = nil
-	return f.c.SetAttr(ctx, path, client.Attributes{Mode: mode})
+	return c.publishCopy(ctx, f, n)
 }
 
-// own gives a file that was made anew the owner, group and rights of the one that it goes on for. The mount made it in its own name: where
-// that may not give files away, the two owners are one, but for files that their group writes.
+// own gives an O_TMPFILE file that has just got its name the owner, group and mode that it had.
 //
 // An error is no reason to fail the close: the bytes are safe, and the log says whose rights to look at.
 func (c *content) own(ctx context.Context, f *fileSystem, path dfs.Path, made *dfs.FileStatus) {
@@ -486,61 +498,9 @@ func (c *content) own(ctx context.Context, f *fileSystem, path dfs.Path, made *d
 		a.Group = &c.status.Group
 	}
 	if err := f.c.SetAttr(ctx, path, a); err != nil {
-		f.o.Log.Warn("a file that another client had renamed was written anew, with other rights than it had", "file", path, "error", err)
+		f.o.Log.Warn("a temporary file got its name, but not its owner and mode", "file", path, "error", err)
 	}
 }
-
-// begins begins the next version of the file, wherever it is; without an error and a writer this mount has removed it. mu is held.
-//
-// Between the look for the path and the cluster's answer the file can be renamed or removed, and what lies at its old name then is another
-// file, or a new one that this has just made. So when the answer names another file, or no directory, what was begun is dropped, and
-// changes of names that are under way here are waited for. If the path is another one then, it begins there. If not, another client has
-// moved the file away: it goes on as a new one, unless somebody else's has the name. That may be a file which its writer could
-// not write to, and nobody asked the cluster for him.
-func (c *content) begins(ctx context.Context, f *fileSystem, n *node) (*client.Writer, dfs.Path, error) {
-	for moved := false; ; {
-		path, err := f.tree.path(n)
-		if err != nil {
-			if dfs.IsKind(err, dfs.NotFound) {
-				err = nil
-			}
-			return nil, "", err
-		}
-		o := []client.Option{client.WithMode(c.status.PlainMode() | ownerWrites), client.WithModTime(c.status.ModTime), client.WithFormer(c.digests.Of(c.status.File()))}
-		if !moved {
-			o = append(o, client.WithOverwrite())
-		}
-		w, err := f.c.Create(ctx, path, o...)
-		switch {
-		case err == nil && w.Status().ID == c.status.ID:
-			return w, path, nil
-		case err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.AlreadyExists):
-			return nil, path, err
-		}
-		f.renames.Lock()
-		now, _ := f.tree.path(n)
-		f.renames.Unlock()
-		if now == path && !moved && f.tree.next(n) { // another client has taken this name, and the file has others
-			if w != nil {
-				_ = w.CloseWithError(errMoved)
-			}
-			continue
-		}
-		switch {
-		case now == path && dfs.IsKind(err, dfs.AlreadyExists):
-			return nil, path, dfs.Errorf(dfs.Stale, "write", string(path), "another client has put another file there")
-		case now == path && (err != nil || moved):
-			return w, path, err
-		}
-		if w != nil {
-			_ = w.CloseWithError(errMoved)
-		}
-		moved = now == path
-	}
-}
-
-// errMoved drops a file that was begun at a name which another one has.
-var errMoved = errors.New("it was renamed meanwhile")
 
 // releaseWriter is release of a handle that could write.
 func (c *content) releaseWriter(ctx context.Context, f *fileSystem, n *node) {
@@ -574,7 +534,8 @@ func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 		return
 	}
 	c.closeRemote()
-	c.digests = nil
+	f.discardImage(c.superseded)
+	c.digests, c.superseded, c.movedTo = nil, image{}, ""
 	if c.loan != nil {
 		c.loan.rest()
 	}
@@ -624,7 +585,7 @@ func (c *content) preserve(ctx context.Context, f *fileSystem) error {
 func (c *content) allocate(ctx context.Context, f *fileSystem, mode uint32, offset, n int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.stage(ctx, f, c.status.Length); err != nil {
+	if err := c.stageCurrent(ctx, f, math.MaxInt64); err != nil {
 		return err
 	}
 	length := max(c.status.Length, offset+n)
@@ -637,6 +598,12 @@ func (c *content) allocate(ctx context.Context, f *fileSystem, mode uint32, offs
 	if err := unix.Fallocate(int(c.local.Fd()), mode, offset, n); err != nil {
 		_ = f.staging.resize(length, c.status.Length)
 		return err
+	}
+	if mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
+		c.changes.wrote(offset, min(offset+n, length))
+	}
+	if length > c.status.Length {
+		c.changes.truncated(length)
 	}
 	c.resized(f, length)
 	return nil
@@ -651,37 +618,43 @@ func (c *content) alone() bool {
 	return c.handles == 1
 }
 
-// begin makes a new file, which was made with more rights than asked for, one that has to be sent: its first close gives it those that it
-// is to have.
-func (c *content) begin(ctx context.Context, f *fileSystem, mode uint32) error {
-	if err := c.truncate(ctx, f, 0); err != nil {
-		return err
-	}
-	c.postpone(client.Attributes{Mode: &mode})
-	return nil
+// createdEmpty records that an open with O_TRUNC has created the file.
+func (c *content) createdEmpty(s *dfs.FileStatus) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.emptied = s.File()
 }
 
-// postpone notes attributes, and gives back those that the cluster can be told now. Mode and time of a copy that was not sent go with it:
-// until then the owner must be able to write.
-func (c *content) postpone(a client.Attributes) client.Attributes {
+// postponeTime sets the modification time of a dirty copy, to be sent with it. It reports whether
+// there is such a copy.
+func (c *content) postponeTime(t time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.dirty {
+		s := *c.status
+		s.ModTime = t
+		c.status, c.changes.written, c.changes.timeSet = &s, time.Now(), true
+	}
+	return c.dirty
+}
+
+// setAttributes records attributes that this mount has changed.
+func (c *content) setAttributes(a client.Attributes) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.status == nil {
-		return a
+		return
 	}
 	s := *c.status // also without a copy: one that is made later begins with it
 	c.status = &s
 	set(&s.Mode, a.Mode)
 	set(&s.Owner, a.Owner)
 	set(&s.Group, a.Group)
-	set(&s.ModTime, a.ModTime)
 	if c.dirty {
-		if a.Mode != nil {
-			c.mode = a.Mode
-		}
-		a.Mode, a.ModTime = nil, nil
+		c.changes.written = time.Now() // or the new change time would pass for another client's utimes
+	} else {
+		set(&s.ModTime, a.ModTime)
 	}
-	return a
 }
 
 func set[T any](to, from *T) {

@@ -272,11 +272,12 @@ func testRenewed(t *testing.T, f *fileSystem) {
 }
 
 // testFailedCreate: the kernel forgets a file whose creation failed, and so must the mount: nothing else ever ends that handle. It fails after
-// the cluster has the file: one that is read-only from birth needs a copy at once.
+// the cluster has answered: another client has made the file, and truncating it needs a copy.
 func testFailedCreate(t *testing.T, f *fileSystem) {
+	ok(t, f.c.WriteFile(t.Context(), "/failed", []byte("theirs")))
 	dir := f.staging.dir
 	f.staging.dir = filepath.Join(dir, "missing")
-	in := &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444}
+	in := &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444, Flags: syscall.O_WRONLY | syscall.O_TRUNC}
 	if status := f.Create(nil, in, "failed", &fuse.CreateOut{}); status != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("without a staging folder: %v", status)
 	}
@@ -491,7 +492,7 @@ func testDistrusted(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testRenamedElsewhere: the cluster knows files by their paths. When another mount has moved the directory away in which a file is
+// testRenamedElsewhere: the cluster knows files by their paths. When another mount has moved the directory to another parent in which a file is
 // being written, the program hears of it at close, and what it wrote is kept.
 func testRenamedElsewhere(t *testing.T, f *fileSystem) {
 	dir, out := &fuse.EntryOut{}, &fuse.CreateOut{}
@@ -502,10 +503,8 @@ func testRenamedElsewhere(t *testing.T, f *fileSystem) {
 		t.Fatal(status)
 	}
 	f.write(out.Fh, 0, "kept")
-	if err := f.c.Rename(t.Context(), "/dir", "/moved"); err != nil {
-		t.Fatal(err)
-	}
-	if status := f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}); status != fuse.ENOENT {
+	ok(t, f.c.Mkdir(t.Context(), "/far"), f.c.Rename(t.Context(), "/dir", "/far/moved"))
+	if status := f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}); status != fuse.Status(syscall.ESTALE) {
 		t.Errorf("close: %v", status)
 	}
 	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})

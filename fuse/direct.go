@@ -4,6 +4,7 @@ import (
 	"os"
 	"slices"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -19,7 +20,10 @@ import (
 // The kernel holds the file's own lock for each write, and for each request that appends, cuts or allocates: the length does not change under those.
 
 // writesDirectly tells whether an opening may. Who wants each write to be safe needs the cluster for each.
-func writesDirectly(flags uint32) bool { return flags&(syscall.O_DSYNC|syscall.O_DIRECT) == 0 }
+// Appends must be seen here, to be merged with those of other mounts.
+func writesDirectly(flags uint32) bool {
+	return flags&(syscall.O_DSYNC|syscall.O_DIRECT|syscall.O_APPEND) == 0
+}
 
 // lendCopy begins the copy of an empty file as a loan, if it can be one. The content's mu is held, and nobody has the file open.
 func (f *fileSystem) lendCopy(n *node, s *dfs.FileStatus) {
@@ -58,9 +62,10 @@ func (c *content) noteDirect(f *fileSystem) {
 	if err == nil && info.ModTime().UnixNano() == 0 {
 		return
 	}
-	if !c.dirty {
+	if c.track(); !c.dirty {
 		c.dirty, c.losses = true, losses
 	}
+	c.changes.untracked, c.changes.written = true, time.Now()
 	c.distrusted = c.distrusted || f.writtenWithoutLock(c.mu.node)
 	c.mu.note() // before the only other trace of it is gone
 	if err == nil {

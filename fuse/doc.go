@@ -17,9 +17,9 @@
 // written once it was closed (close-to-open). What could not be sent when its last handle was closed stays in the staging folder,
 // and the log says where.
 //
-// The cluster knows a file by its path, and a mount does not hear what others rename. A file that another mount renames while it is
-// written here gets its next version under the old name, as a new file that the writer's handles go on with. When another file has the name by
-// then, or the directory is gone, close fails with ESTALE or ENOENT, and the copy is kept.
+// A flush replaces only the version that the copy was made from. If another client has written the
+// file since, the flush merges its changes into the current version, or fails with ESTALE and keeps
+// the copy (flush.go, changes.go). It never creates a file, so it cannot bring a removed one back.
 //
 // # Hard links
 //
@@ -43,10 +43,10 @@
 //
 // # What the mount adds
 //
-// The cluster knows less of a file than POSIX asks for. Times of access and of change, and those of directories, are kept here while the kernel
+// The cluster knows less of a file than POSIX asks for. Times of access, and of changes to a file's names, are kept here while the kernel
 // knows the node (times). Pipes, sockets and devices are names with a description, and work within a machine. A file that is opened without a
-// name is a copy in the staging folder until link(2) gives it one. Rights are checked by the kernel, from modes and owners, and then by the
-// cluster, which is told all groups of a process; see users.go for the one case where they differ.
+// name is a copy in the staging folder until link(2) gives it one. The kernel checks all permissions, from modes and owners. The
+// cluster checks those for changes again, with all groups of the process; see users.go and dfs.Identity.Gateway.
 //
 // testdata/posix has what each call answers, held against the local disk by `make test-posix`. docs/posix.md lists what differs.
 //

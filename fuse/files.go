@@ -31,7 +31,6 @@ type handles struct {
 type handle struct {
 	opening
 	node   *node
-	append bool
 	writes bool
 	opened dfs.FileVersion // for which the kernel dropped its pages; zero: it kept them
 	used   sync.Once
@@ -113,42 +112,39 @@ func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string
 		return f.statusOf(err)
 	}
 	asked := f.tree.now()
-	s, err := f.make(&input.InHeader, path, input.Mode|ownerWrites)
-	if err == nil && s.Mode&ownerWrites == 0 { // by its directory's default list
-		mode := s.Mode | ownerWrites
-		input.Mode = s.Mode
-		err = f.as(input.Caller).SetAttr(context.Background(), path, client.Attributes{Mode: &mode})
-	}
+	s, err := f.make(&input.InHeader, path, input.Mode)
 	made, flags := err == nil, input.Flags
 	if made {
 		flags &^= syscall.O_TRUNC // it is empty
 	}
 	if dfs.IsKind(err, dfs.AlreadyExists) && input.Flags&syscall.O_EXCL == 0 {
-		err = nil // another mount was faster
+		// Another client was faster. The kernel checks nothing on a file that it believes to be new, so
+		// in any but the plain case ESTALE has it start over with a lookup.
+		asked = f.tree.now()
+		s, err = f.as(input.Caller).Stat(context.Background(), path)
+		if dfs.IsKind(err, dfs.NotFound) || err == nil && (typeOf(s) != syscall.S_IFREG || !f.permits(input.Caller, s, flags)) {
+			return fuse.Status(syscall.ESTALE)
+		}
 	}
 	if status := f.made(&input.InHeader, name, s, asked, err, &out.EntryOut); status != fuse.OK {
 		return status
 	}
 	n := f.tree.get(out.NodeId)
 	// made has counted a lookup for the kernel, which is taken back below if the answer becomes an error.
-	status := f.open(&input.InHeader, n, s, flags, &out.OpenOut)
-	if status == fuse.OK && made && input.Mode&ownerWrites == 0 {
-		if err := n.content.begin(context.Background(), f, input.Mode&0o7777); err != nil {
-			f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
-			status = f.statusOf(err)
-		}
+	status := fuse.Status(syscall.ESTALE)
+	if f.tree.is(n, s.ID) {
+		status = f.open(&input.InHeader, n, s, flags, &out.OpenOut)
 	}
 	if status != fuse.OK { // the kernel takes nothing from an answer that is an error: neither the handle nor the node
 		f.tree.forget(n.id, 1)
 		return status
 	}
+	if made && input.Flags&syscall.O_TRUNC != 0 {
+		n.content.createdEmpty(s)
+	}
 	f.fill(n, n.content.last(), &out.Attr)
 	return fuse.OK
 }
-
-// ownerWrites is the right that a file needs until its content was sent. Programs may make files that are read-only from birth, and
-// write them through the handle that they got.
-const ownerWrites = 0o200
 
 // make makes an empty file. AlreadyExists: there is one.
 func (f *fileSystem) make(header *fuse.InHeader, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
@@ -197,7 +193,11 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 	caller := header.Caller
 	hung, s, gone, err := f.tree.hangs(n), known, false, error(nil)
 	if known == nil {
-		s, gone, err = f.status(caller, n)
+		if s, gone, err = f.clusterStatus(caller, n); err == nil {
+			if own := n.content.newest(s); own.Version >= s.Version { // else a dirty copy is merged into s
+				s = own
+			}
+		}
 	}
 	if err == nil && gone && (hung || n.content.held() == nil) {
 		f.tree.lose(n) // so that /proc/self/fd, which leads here past all names, opens it at the second attempt
@@ -205,6 +205,9 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 	}
 	if err == nil && known == nil && !gone {
 		err = f.lookAgain(caller, n)
+	}
+	if err == nil && known == nil {
+		err = f.checkAgain(caller, n, s, flags)
 	}
 	if err != nil {
 		return f.statusOf(err)
@@ -218,6 +221,7 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 		out.Fh = f.handles.add(&handle{opening: openingOf(header, n), node: n})
 		return fuse.OK
 	}
+	f.collectMapped(n, s)
 	n.content.mu.Lock()
 	lent, err := f.openLent(n, s, flags, out)
 	var opened dfs.FileVersion
@@ -241,7 +245,7 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 		opened = dfs.FileVersion{}
 	}
 	if flags&syscall.O_TRUNC != 0 {
-		err := n.content.truncate(context.Background(), f, 0)
+		err := n.content.truncate(context.Background(), f, 0, s)
 		if err == nil && caller.Uid != 0 {
 			err = f.lendLess(caller, n)
 		}
@@ -250,7 +254,7 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 			return f.statusOf(err)
 		}
 	}
-	out.Fh = f.handles.add(&handle{opening: openingOf(header, n), node: n, append: flags&syscall.O_APPEND != 0, writes: writing(flags), opened: opened})
+	out.Fh = f.handles.add(&handle{opening: openingOf(header, n), node: n, writes: writing(flags), opened: opened})
 	return fuse.OK
 }
 
@@ -311,9 +315,12 @@ func (f *fileSystem) Write(_ <-chan struct{}, input *fuse.WriteIn, data []byte) 
 	}
 	var n int
 	var err error
-	if h.append && input.WriteFlags&fuse.WRITE_CACHE == 0 {
-		n, err = h.use().append(f, &input.InHeader, data)
-	} else {
+	switch {
+	case input.WriteFlags&fuse.WRITE_CACHE != 0:
+		n, err = h.use().writeMapped(context.Background(), f, data, int64(input.Offset))
+	case input.Flags&syscall.O_APPEND != 0: // the flags as they are now: F_SETFL changes them without a request
+		n, err = h.use().append(f, &input.InHeader, data, int64(input.Offset))
+	default:
 		n, err = h.use().write(context.Background(), f, data, int64(input.Offset))
 	}
 	h.noteWrite()
@@ -360,6 +367,7 @@ func (f *fileSystem) send(id uint64) fuse.Status {
 	if err := f.checkLocks(h); err != nil {
 		return f.statusOf(err)
 	}
+	defer f.dropOutdated(h.node) // the caller reads what a merge has brought
 	return f.statusOf(h.use().send(context.Background(), f, h.node))
 }
 

@@ -41,7 +41,7 @@ type fileSystem struct {
 	ledger    *ledger             // nil: nobody will go on after this process
 	inherited map[uint64][]uint64 // handles of the processes before, by the requests that opened them; it never changes
 
-	// renames is held for reading by each rename, from before the cluster does it until the tree has it; see content.begins.
+	// renames is held for reading by each rename, from before the cluster does it until the tree has it; see settledPath.
 	renames sync.RWMutex
 }
 
@@ -151,7 +151,27 @@ func (f *fileSystem) Forget(id, lookups uint64) {
 // status is what stat says of a node, open or not, there or gone. Another mount may have removed or replaced the file since the
 // kernel heard of its name: who has it open keeps what was known of it; for all others the answer is Stale, upon which the kernel
 // looks the name up again, and the program never hears of it.
+//
+// For a short while after a file was opened, its dirty copy answers without a request to the master.
 func (f *fileSystem) status(caller fuse.Caller, n *node) (s *dfs.FileStatus, gone bool, err error) {
+	if s, age := n.content.shown(); s != nil && age < f.o.valid {
+		_, err := f.tree.path(n)
+		return s, err != nil, nil
+	}
+	return f.freshStatus(caller, n)
+}
+
+// freshStatus is status with the attributes that the cluster has now.
+func (f *fileSystem) freshStatus(caller fuse.Caller, n *node) (s *dfs.FileStatus, gone bool, err error) {
+	s, gone, err = f.clusterStatus(caller, n)
+	if err == nil && !gone {
+		s = n.content.newest(s)
+	}
+	return s, gone, err
+}
+
+// clusterStatus is freshStatus without what this mount has written and not sent.
+func (f *fileSystem) clusterStatus(caller fuse.Caller, n *node) (s *dfs.FileStatus, gone bool, err error) {
 	if s := n.content.fixed(f.o.Profile); s != nil {
 		return s, !f.tree.hangs(n), nil
 	}
@@ -162,24 +182,28 @@ func (f *fileSystem) status(caller fuse.Caller, n *node) (s *dfs.FileStatus, gon
 		}
 		return nil, true, err
 	}
-	if s := n.content.shown(); s != nil {
-		return s, false, nil
+	ctx := context.Background()
+	dirty, _ := n.content.shown()
+	if dirty != nil { // a writer goes on while the masters are unreachable
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, statPatience)
+		defer cancel()
 	}
-	s, err = f.as(caller).Stat(context.Background(), path)
+	s, err = f.as(caller).Stat(ctx, path)
 	if dfs.IsKind(err, dfs.PermissionDenied) && f.tree.several(n) { // he came by another name
-		s, err = f.c.Stat(context.Background(), path)
+		s, err = f.c.Stat(ctx, path)
+	}
+	if dirty != nil && err != nil && !dfs.IsKind(err, dfs.NotFound) {
+		return dirty, false, nil
 	}
 	if err == nil && f.outgrown(n, s) {
 		return n.content.last(), false, nil // what is there is another node's to tell
 	}
 	if n.parent == nil || !dfs.IsKind(err, dfs.NotFound) && (err != nil || f.tree.is(n, s.ID)) {
-		if err == nil {
-			s = n.content.newest(s)
-		}
 		return s, false, err
 	}
-	if f.tree.next(n) {
-		return f.status(caller, n)
+	if dirty != nil && f.settledPath(n) != path || f.tree.next(n) {
+		return f.clusterStatus(caller, n)
 	}
 	if s := n.content.held(); s != nil {
 		return s, true, nil
@@ -251,7 +275,7 @@ func (f *fileSystem) SetAttr(_ <-chan struct{}, input *fuse.SetAttrIn, out *fuse
 // never find the file empty meanwhile. One who cannot write, and yet has cut the file, sends it now: the kernel does not tell of his close.
 func (f *fileSystem) resizeOpen(h *handle, size int64) error {
 	c := &h.node.content
-	err := c.truncate(context.Background(), f, size)
+	err := c.truncate(context.Background(), f, size, f.current(h.node))
 	if err == nil && !h.writes {
 		err = c.send(context.Background(), f, h.node)
 	}
@@ -263,7 +287,7 @@ func (f *fileSystem) resizeOpen(h *handle, size int64) error {
 // It holds the file for the time of the change, as if it had opened it, so that copy and version have an owner. With
 // other handles there the new length is sent with what those write.
 func (f *fileSystem) resize(caller fuse.Caller, n *node, size int64) error {
-	s, gone, err := f.status(caller, n)
+	s, gone, err := f.clusterStatus(caller, n)
 	n.content.mu.RLock()
 	opened := n.content.writers > 0 // this may be the second half of an opening with O_TRUNC that was let in
 	n.content.mu.RUnlock()
@@ -277,14 +301,7 @@ func (f *fileSystem) resize(caller fuse.Caller, n *node, size int64) error {
 		return dfs.Errorf(dfs.IsDirectory, "truncate", n.name, "it is a directory")
 	}
 	n.content.hold(f, s)
-	if size > 0 { // what stays of it is to be of the version that the caller knows
-		n.content.mu.Lock()
-		_, err = n.content.catchUp(f, s)
-		n.content.mu.Unlock()
-	}
-	if err == nil {
-		err = n.content.truncate(context.Background(), f, size)
-	}
+	err = n.content.truncate(context.Background(), f, size, s)
 	if err == nil && n.content.alone() {
 		err = n.content.send(context.Background(), f, n)
 	}
@@ -311,13 +328,15 @@ func (f *fileSystem) change(input *fuse.SetAttrIn, n *node) error {
 		a.Group = &name
 	}
 	if t, ok := input.GetMTime(); ok {
-		a.ModTime = &t
+		if t = dfs.ClampTime(t); !n.content.postponeTime(t) {
+			a.ModTime = &t
+		}
 	}
 	if a == (client.Attributes{}) {
 		return nil
 	}
 	if (a.Owner != nil || a.Group != nil) && a.Mode == nil {
-		s, _, err := f.status(input.Caller, n)
+		s, _, err := f.freshStatus(input.Caller, n)
 		if err != nil {
 			return err
 		}
@@ -325,13 +344,27 @@ func (f *fileSystem) change(input *fuse.SetAttrIn, n *node) error {
 			a.Mode = &less
 		}
 	}
-	now := n.content.postpone(a)
+	err := f.setInCluster(input, n, a)
+	if err == nil {
+		n.content.setAttributes(a)
+	}
+	return err
+}
+
+// setInCluster changes the attributes of n's own inode, never those of a file that has replaced it.
+func (f *fileSystem) setInCluster(input *fuse.SetAttrIn, n *node, now client.Attributes) error {
 	path, err := f.tree.path(n)
-	if err != nil || now == (client.Attributes{}) {
-		return nil // nobody else can see it any more, or not yet
+	if dfs.IsKind(err, dfs.NotFound) {
+		return nil // it has no name, so no other client can see it
+	}
+	if err != nil {
+		return err
+	}
+	if n.id != rootNode {
+		now.Only = f.tree.inodeOf(n)
 	}
 	err = f.as(input.Caller).SetAttr(context.Background(), path, now)
-	for dfs.IsKind(err, dfs.NotFound) && f.tree.next(n) {
+	for (dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Stale)) && f.tree.next(n) {
 		if path, err = f.tree.path(n); err == nil {
 			err = f.as(input.Caller).SetAttr(context.Background(), path, now)
 		}
@@ -360,6 +393,9 @@ func (f *fileSystem) lendLess(caller fuse.Caller, n *node) error {
 	if s == nil || withoutSetID(s.Mode) == s.Mode {
 		return nil
 	}
+	if now, _, err := f.freshStatus(caller, n); err == nil { // another client may have changed the mode
+		s = now
+	}
 	input := fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{Valid: fuse.FATTR_MODE, Mode: withoutSetID(s.Mode)}}
 	input.Caller = caller
 	err := f.change(&input, n)
@@ -373,7 +409,6 @@ func (f *fileSystem) made(header *fuse.InHeader, name string, s *dfs.FileStatus,
 	if err != nil {
 		return f.statusOf(err)
 	}
-	f.tree.touch(f.tree.get(header.NodeId), entriesChanged)
 	if s != nil && f.tell(header.NodeId, name, s, asked, false, out) {
 		return fuse.OK
 	}
@@ -419,14 +454,13 @@ func (f *fileSystem) remove(header *fuse.InHeader, name string, o client.RemoveO
 			return f.statusOf(err)
 		}
 	}
-	f.renames.RLock() // a file that is sent meanwhile must not come back (content.begins)
+	f.renames.RLock() // a file that is sent meanwhile must not count as removed by another client
 	defer f.renames.RUnlock()
 	left, err := f.as(header.Caller).Unlink(context.Background(), path, o)
 	if err != nil {
 		return f.statusOf(err)
 	}
 	f.unname(place{header.NodeId, name}, left)
-	f.tree.touch(f.tree.get(header.NodeId), entriesChanged)
 	return fuse.OK
 }
 
@@ -487,8 +521,6 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 	f.tree.touch(f.tree.at(source.parent, source.name), changed)
 	f.unname(target, left)
 	f.tree.move(source, target)
-	f.tree.touch(f.tree.get(input.NodeId), entriesChanged)
-	f.tree.touch(f.tree.get(input.Newdir), entriesChanged)
 	return fuse.OK
 }
 

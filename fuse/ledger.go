@@ -53,7 +53,7 @@ type cellHead struct {
 }
 
 const (
-	ledgerFormat   = 3       // of cells and records: the program may have been replaced by another release since it was started
+	ledgerFormat   = 4       // of cells and records: the program may have been replaced by another release since it was started
 	maxLedgerBytes = 1 << 30 // of addresses; memory is taken as it is used
 	minCellLog     = 6
 	cellHeadBytes  = int(unsafe.Sizeof(cellHead{}))

@@ -131,7 +131,6 @@ func (f *fileSystem) Link(_ <-chan struct{}, input *fuse.LinkIn, name string, ou
 		f.tree.link(n, at)
 		n.content.counted(s)
 	}
-	f.tree.touch(f.tree.get(input.NodeId), entriesChanged)
 	f.tree.touch(n, changed)
 	s, _, err := f.status(input.Caller, n)
 	if err != nil {

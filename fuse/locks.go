@@ -158,17 +158,23 @@ func (f *fileSystem) refresh(n *node) {
 	}
 	aside := n.content.settled(f, n)
 	s, err := f.c.Stat(context.Background(), path)
-	if err != nil || !f.tree.is(n, s.ID) || !s.Completed || !n.content.follow(f, s) && !aside {
+	if err != nil || !f.tree.is(n, s.ID) || !s.Completed {
+		return
+	}
+	if f.collectMapped(n, s); !n.content.follow(f, s) && !aside {
 		return
 	}
 	f.dropPages(n)
 	n.content.dropped(s.File())
 }
 
-// follow takes a newer version for that which is open. It is false when there is none, or what was written here is not sent yet.
+// follow takes a newer version for that which is open. It is false when there is none, or unsent changes cannot be merged into it.
 func (c *content) follow(f *fileSystem, s *dfs.FileStatus) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.mergeEarly(f, s) {
+		return true
+	}
 	if c.handles == 0 || c.dirty || c.status.ID != s.ID || c.status.Version >= s.Version {
 		return false
 	}
@@ -189,7 +195,7 @@ func (c *content) follow(f *fileSystem, s *dfs.FileStatus) bool {
 	return true
 }
 
-// lockedAs are the inodes that a node's locks are of: more than one when the file was made anew, since another client had renamed it.
+// lockedAs are the inodes that a node's locks are of: more than one after tree.adopt.
 func (n *node) lockedAs() []dfs.InodeID {
 	if ids := n.locked.Load(); ids != nil {
 		return *ids

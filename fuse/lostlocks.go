@@ -78,7 +78,7 @@ func (c *content) settle(ctx context.Context, f *fileSystem, n *node) error {
 	switch {
 	case c.distrusted && (err != nil || s.ID != c.status.ID):
 		return refused
-	case dfs.IsKind(err, dfs.NotFound), err == nil && s.ID != c.status.ID: // no lock reaches it any more, and begins sees to the rest
+	case dfs.IsKind(err, dfs.NotFound), err == nil && s.ID != c.status.ID: // no lock reaches it any more, and the flush looks for it
 		return nil
 	case err != nil:
 		return err

@@ -159,7 +159,7 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 
 func newFileSystem(c *client.Client, o Options) *fileSystem {
 	f := &fileSystem{
-		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: c, o: o, tree: newTree(o.Root), ids: newIDs(), gone: make(chan struct{}),
+		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: c.AsGateway(), o: o, tree: newTree(o.Root), ids: newIDs(), gone: make(chan struct{}),
 		staging: staging{dir: o.StagingDir, limit: o.StagingBytes},
 		loans: loans{
 			checks: make(map[dfs.FileVersion]*client.Checks), refused: make(map[dfs.FileVersion]time.Time), lent: make(map[*node]bool), ending: make(map[*node]bool),

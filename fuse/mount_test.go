@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // TestOptions: what is left out has a value that works, a data set is never written, and a profile of no name is refused.
@@ -35,6 +36,9 @@ func TestOptions(t *testing.T) {
 
 // TestMountRefuses: what cannot be a mount fails before anything is mounted, and says what to do.
 func TestMountRefuses(t *testing.T) {
+	unconnected, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+	ok(t, err)
+	defer unconnected.Close()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
 	put(t, file, "")
@@ -54,7 +58,7 @@ func TestMountRefuses(t *testing.T) {
 		"staging in a file":      {dir, Options{StagingDir: filepath.Join(file, "x")}, dfs.Unavailable, "staging folder"},
 		"staging open to others": {dir, Options{StagingDir: open}, dfs.PermissionDenied, "--staging-dir"},
 	} {
-		m, err := Mount(&client.Client{}, c.point, c.o)
+		m, err := Mount(unconnected, c.point, c.o)
 		if m != nil || !dfs.IsKind(err, c.kind) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v; want %v that says %q", name, err, c.kind, c.says)
 		}

@@ -3,7 +3,6 @@ package fuse
 import (
 	"context"
 	"io"
-	"syscall"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -32,12 +31,12 @@ func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.
 	}
 	n.content.open(f, s)
 	n.content.writers = 1 // nobody else has it yet
-	if err := n.content.truncate(context.Background(), f, 0); err != nil {
+	if err := n.content.truncate(context.Background(), f, 0, nil); err != nil {
 		n.content.releaseWriter(context.Background(), f, n)
 		f.tree.forget(n.id, 1)
 		return f.statusOf(err)
 	}
-	out.Fh = f.handles.add(&handle{opening: openingOf(&input.InHeader, n), node: n, append: input.Flags&syscall.O_APPEND != 0, writes: true})
+	out.Fh = f.handles.add(&handle{opening: openingOf(&input.InHeader, n), node: n, writes: true})
 	out.NodeId = n.id
 	out.SetAttrTimeout(f.o.valid)
 	f.fill(n, n.content.last(), &out.Attr)
@@ -63,7 +62,7 @@ func (c *content) publish(ctx context.Context, f *fileSystem, as *client.Client,
 	if err := w.CloseWithError(err); err != nil {
 		return err
 	}
-	c.status.ID, c.status.Version, c.dirty, c.mode = w.Status().ID, w.Status().Version, false, nil
+	c.status.ID, c.status.Version, c.dirty = w.Status().ID, w.Status().Version, false
 	c.cached = c.status.File()
 	if made := w.Status(); made.Owner != c.status.Owner || made.Group != c.status.Group {
 		c.own(ctx, f, path, made)

@@ -58,7 +58,6 @@ func (r *nodeRecord) layout(f *fields) {
 	if present(f, &r.times) {
 		f.time(&r.times.access)
 		f.time(&r.times.change)
-		f.time(&r.times.entries)
 	}
 }
 
@@ -172,8 +171,8 @@ func (r *contentRecord) layout(f *fields) {
 	integer(f, &r.appended.bytes)
 	f.flags(&r.dirty, &r.distrusted, &r.locked)
 	f.status(&r.status)
-	if present(f, &r.mode) {
-		integer(f, r.mode)
+	if r.dirty {
+		r.changes.layout(f)
 	}
 	if present(f, &r.loan) {
 		l := r.loan
@@ -251,7 +250,7 @@ type opened interface {
 
 func (h *handle) layout(f *fields) recordKind {
 	h.opening.layout(f)
-	f.flags(&h.append, &h.writes, &h.locks)
+	f.flags(&h.writes, &h.locks)
 	f.shared(&h.failed)
 	return ofHandle
 }

@@ -45,7 +45,7 @@ type appended struct {
 }
 
 // append writes at the end, once. The request is written down in one change with the length that it has led to.
-func (c *content) append(f *fileSystem, h *fuse.InHeader, p []byte) (int, error) {
+func (c *content) append(f *fileSystem, h *fuse.InHeader, p []byte, kernelEnd int64) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if resent(h) && c.appended.request == requestOf(h) {
@@ -54,6 +54,9 @@ func (c *content) append(f *fileSystem, h *fuse.InHeader, p []byte) (int, error)
 	n, err := c.writeLocked(context.Background(), f, p, -1)
 	if n > 0 {
 		c.appended = appended{requestOf(h), n}
+		if kernelEnd != c.status.Length-int64(n) { // the kernel has cached the bytes at the wrong offset
+			c.outdatePages(f)
+		}
 	}
 	return n, err
 }

@@ -61,7 +61,7 @@ var resendable = map[string]struct {
 	do   func(*scene) fuse.Status
 }{
 	"append": {"d f=abc g", func(s *scene) fuse.Status {
-		_, status := s.Write(nil, &fuse.WriteIn{InHeader: s.ofFile(), Fh: s.file.Fh}, []byte("c"))
+		_, status := s.Write(nil, &fuse.WriteIn{InHeader: s.ofFile(), Fh: s.file.Fh, Flags: syscall.O_APPEND}, []byte("c"))
 		return status
 	}},
 	"cut": {"d f=a g", func(s *scene) fuse.Status {

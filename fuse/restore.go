@@ -3,10 +3,6 @@ package fuse
 import (
 	"context"
 	"os"
-	"time"
-
-	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
 )
 
 // This file makes a mount's memory anew from the ledger. Nobody is answered meanwhile, so that nothing needs a lock.
@@ -148,7 +144,10 @@ func (r *restoring) content(at cell, in *fields) {
 		c.local, r.lost[n] = nil, true
 	}
 	if c.local == nil && c.dirty { // or it was being set aside, or sent by its last handle
-		c.dirty, c.distrusted, c.mode, r.lost[n] = false, false, nil, true
+		c.dirty, c.distrusted, r.lost[n] = false, false, true
+	}
+	if c.dirty && c.loan != nil && c.loan.torn { // a merge was cut off, and its changes are gone
+		c.dirty, r.lost[n] = false, true
 	}
 	if record.locked {
 		n.lockAs(c.status.ID)
@@ -200,6 +199,8 @@ func (r *restoring) local(c *content, use uint64) (err error) {
 	case info.Size() > c.status.Length && (c.loan == nil || !c.loan.direct):
 		err = c.local.Truncate(c.status.Length)
 	case info.Size() != c.status.Length:
+		c.track()
+		c.changes.truncated(info.Size())
 		c.resized(r.f, info.Size())
 	}
 	if err == nil {
@@ -252,21 +253,13 @@ func (r *restoring) open(what opened) *node {
 	return n
 }
 
-// mendPatience bounds how long programs wait for what a successor can do without.
-const mendPatience = 5 * time.Second
-
 // mend does what needs the cluster, and cannot wait until requests come.
 func (r *restoring) mend() {
-	ctx, cancel := context.WithTimeout(context.Background(), mendPatience)
-	defer cancel()
 	for _, n := range r.contents {
 		c := &n.content
 		c.mu.Lock()
-		switch {
-		case c.loan != nil && c.loan.torn:
+		if c.loan != nil && c.loan.torn {
 			r.replaceAgain(n)
-		case c.mode != nil && !c.dirty:
-			r.setMode(ctx, n)
 		}
 		c.mu.Unlock()
 	}
@@ -284,18 +277,6 @@ func (r *restoring) replaceAgain(n *node) {
 		_ = r.f.staging.resize(c.status.Length, 0)
 	}
 	c.local, c.loan.taken, c.loan.spoiled, c.loan.torn = nil, false, true, false
-}
-
-// setMode is the end of a send whose bytes have arrived.
-func (r *restoring) setMode(ctx context.Context, n *node) {
-	c := &n.content
-	path, err := r.f.tree.path(n)
-	if err == nil && r.f.lies(ctx, path, c.status.ID) != nil {
-		err = r.f.c.SetAttr(ctx, path, client.Attributes{Mode: c.mode})
-	}
-	if c.mode = nil; err != nil && !dfs.IsKind(err, dfs.NotFound) {
-		r.f.o.Log.Warn("a file was sent and has not got its mode: chmod it", "file", n.name, "error", err)
-	}
 }
 
 // finish lets go of the contents, which ends those whose last handle was being released. Requests are answered by now: to drop pages waits for reads.

@@ -94,7 +94,7 @@ func TestRestored(t *testing.T) {
 	c := cluster(t)
 	for name, test := range map[string]func(*testing.T, *fileSystem, *fuse.CreateOut){
 		"numbers": numbersAreNew, "released": diedInRelease, "copy gone": copyIsGone, "copy used again": copyIsAnothers,
-		"mode": diedBeforeMode, "forgotten": nothingStays, "no directory": directoryIsForgotten,
+		"appended once": diedAfterFlush, "forgotten": nothingStays, "no directory": directoryIsForgotten,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := apart(t, c)
@@ -154,21 +154,26 @@ func copyIsAnothers(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	f.reads(t, other.Fh, "secret")
 }
 
-// diedBeforeMode: the bytes have arrived, and the mode that waited for them follows.
-func diedBeforeMode(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
-	c := &f.tree.get(file.NodeId).content
-	c.postpone(client.Attributes{Mode: new(uint32(0o400))})
-	var first []byte
-	c.mu.changed = func(n *node) {
-		if f.noteContent(n); first == nil {
-			first = f.noted()
-		}
-	}
+// diedAfterFlush: a flush has reached the cluster, and the process died before it could record that.
+// The successor does not append the same bytes again, whether or not another client wrote since.
+func diedAfterFlush(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	answers(t, fuse.OK, f.send(file.Fh))
-	ok(t, f.c.SetAttr(t.Context(), f.o.Root.Join("f"), client.Attributes{Mode: new(uint32(0o644))}))
-	f.successor(t, first)
-	if s, err := f.c.Stat(t.Context(), f.o.Root.Join("f")); err != nil || s.Mode != 0o400 {
-		t.Errorf("%+v: %v", s, err)
+	want := "unsent"
+	for _, other := range []string{"", " theirs"} {
+		_, status := f.Write(nil, &fuse.WriteIn{Fh: file.Fh, Flags: syscall.O_APPEND}, []byte(" more"))
+		var first []byte
+		f.tree.get(file.NodeId).content.mu.changed = func(n *node) {
+			if f.noteContent(n); first == nil && n.content.changes.attempt.version != 0 {
+				first = f.noted()
+			}
+		}
+		answers(t, fuse.OK, status, f.send(file.Fh))
+		if want += " more" + other; other != "" {
+			ok(t, f.c.WriteFile(t.Context(), f.o.Root.Join("f"), []byte(want)))
+		}
+		f = f.successor(t, first)
+		answers(t, fuse.OK, f.send(file.Fh))
+		f.sent(t, "f", want)
 	}
 }
 
@@ -182,8 +187,8 @@ func nothingStays(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	f.Forget(file.NodeId, 1)
 	f.Forget(dir.NodeId, 1)
 	f.idle(t)
-	if found, err := ledgerIn(f.noted()).recover(); err != nil || len(found) != 1 || len(found[ofNode]) != 1 {
-		t.Errorf("want the root alone: %v, %v", found, err)
+	if found, err := ledgerIn(f.noted()).recover(); err != nil || len(found) != 0 {
+		t.Errorf("want nothing: %v, %v", found, err)
 	}
 }
 

@@ -24,42 +24,22 @@ func (f *fileSystem) find(t testing.TB, name string) (id uint64) {
 	return out.NodeId
 }
 
-// testRotated: another client renames a log whose writer goes on. The writer's next lines begin a new file under the old name, which stays
-// the writer's also when somebody looks at it, and has the owner and the rights of the old one.
+// testRotated: another client renames a log, and then its directory, while the writer goes on. The
+// lines follow the file, and nothing comes back under the old name.
 func testRotated(t *testing.T, f *fileSystem) {
-	log := f.create(t, "log", 0)
-	f.write(log.Fh, 0, "one ")
-	if status := f.send(log.Fh); status != fuse.OK {
-		t.Fatal(status)
-	}
-	owner, mode := f.tree.get(log.NodeId).content.last().Owner, uint32(0o600)
-	if os.Getuid() == 0 {
-		owner = "1234"
-	}
-	if err := f.c.SetAttr(t.Context(), "/log", client.Attributes{Owner: &owner, Mode: &mode}); err != nil {
-		t.Fatal(err)
-	}
-	f.tree.get(log.NodeId).content.status.Owner, f.tree.get(log.NodeId).content.status.Mode = owner, mode
-	if err := f.c.Rename(t.Context(), "/log", "/log.1"); err != nil {
-		t.Fatal(err)
-	}
-	for i, line := range []string{"two ", "more", "last"} {
-		f.write(log.Fh, 4+4*i, line)
-		if status := f.send(log.Fh); status != fuse.OK {
-			t.Errorf("fsync after %q: %v", line, status)
-		}
-		if id := f.find(t, "log"); id != log.NodeId {
-			t.Errorf("the name leads to node %d, which the writer does not have", id)
+	dir, log := &fuse.EntryOut{}, &fuse.CreateOut{}
+	answers(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "var", dir))
+	answers(t, fuse.OK, f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
+	for i, rename := range [][2]dfs.Path{{"/var/log", "/var/log.1"}, {"/var/log.1", "/var/log.2"}, {"/var", "/var.old"}} {
+		ok(t, f.c.Rename(t.Context(), rename[0], rename[1]))
+		answers(t, fuse.OK, f.write(log.Fh, i, fmt.Sprint(i)), f.send(log.Fh))
+		if s, err := f.c.Stat(t.Context(), rename[0]); !dfs.IsKind(err, dfs.NotFound) {
+			t.Errorf("%s is back: %+v, %v", rename[0], s, err)
 		}
 	}
 	f.Release(nil, &fuse.ReleaseIn{Fh: log.Fh})
-	for path, want := range map[dfs.Path]string{"/log": "one two morelast", "/log.1": "one "} {
-		if got, err := f.c.ReadFile(t.Context(), path); err != nil || string(got) != want {
-			t.Errorf("%s holds %q, want %q: %v", path, got, want, err)
-		}
-	}
-	if s, err := f.c.Stat(t.Context(), "/log"); err != nil || s.Owner != owner || s.Mode != mode {
-		t.Errorf("the new file is %+v: %v", s, err)
+	if got, err := f.c.ReadFile(t.Context(), "/var.old/log.2"); err != nil || string(got) != "012" {
+		t.Errorf("the log holds %q: %v", got, err)
 	}
 }
 

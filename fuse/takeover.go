@@ -60,7 +60,7 @@ func (c *content) replace(ctx context.Context, f *fileSystem, s *dfs.FileStatus)
 	fetched, err := f.staging.create()
 	if err == nil {
 		defer f.staging.discard(fetched)
-		err = c.fetch(ctx, f.c, fetched, s.Length)
+		err = fetch(ctx, f.c, s, fetched, s.Length)
 	}
 	overtaken := c.overtaken() // then the copy stays, as every dirty one does
 	if err == nil && s.Length > 0 && !overtaken {
@@ -116,8 +116,11 @@ func (c *content) noteMapped(f *fileSystem) error {
 	if err != nil {
 		return err
 	}
-	if !c.dirty && now != c.loan.sent {
-		c.resized(f, c.status.Length)
+	if now != c.loan.sent {
+		if c.track(); !c.dirty {
+			c.resized(f, c.status.Length)
+		}
+		c.changes.untracked = true
 	}
 	c.loan.sent = now
 	return nil

@@ -20,9 +20,11 @@ func TestTakenOver(t *testing.T) {
 	here, f := mountLending(t, c[0], lendAll(Options{StagingBytes: 8 << 20}))
 	there, _ := mountLending(t, c[1], lendAll(Options{}))
 	for name, test := range map[string]func(l *lending){
-		"cut after a lock":           func(l *lending) { cutNewer(l, "lock", false) },
-		"cut beside a writer":        func(l *lending) { cutNewer(l, "write", true) },
-		"read while it is mapped":    readWhileMapped,
+		"cut after a lock":            func(l *lending) { cutNewer(l, "lock", false) },
+		"cut beside a writer":         func(l *lending) { cutNewer(l, "write", true) },
+		"read while it is mapped":     readWhileMapped,
+		"append beside another mount": appendBesideAnother,
+
 		"former without an heir":     formerWithoutHeir,
 		"cut by its number":          cutByNumber,
 		"cut without room":           cutWithoutRoom,
@@ -81,7 +83,8 @@ func cutNewer(l *lending, name string, writer bool) {
 	l.has(l.there+"/"+name, newer[:5000])
 }
 
-// readWhileMapped: what was written through a map is sent by who did so, whatever others write and read meanwhile.
+// readWhileMapped: what was written through a map stays readable while another mount writes the file.
+// The mount does not see such writes, so it cannot merge them, and fsync says so.
 func readWhileMapped(l *lending) {
 	want, _ := l.write("map", "0123456789abcdef")
 	w := l.open("map", os.O_RDWR)
@@ -91,8 +94,24 @@ func readWhileMapped(l *lending) {
 	ok(l.T, os.WriteFile(l.there+"/map", bytes.Repeat([]byte("B"), len(want)), 0))
 	time.Sleep(1100 * time.Millisecond) // for as long the kernel knows the file
 	l.reads("who opens it now", l.open("map", os.O_RDONLY), want)
-	ok(l.T, w.Sync())
-	l.has(l.there+"/map", want)
+	if err := w.Sync(); !errors.Is(err, unix.ESTALE) {
+		l.Errorf("fsync: %v", err)
+	}
+	l.has(l.there+"/map", bytes.Repeat([]byte("B"), len(want)))
+}
+
+// appendBesideAnother: appends to a passthrough file are merged in place, where its readers see them.
+func appendBesideAnother(l *lending) {
+	for name, flags := range map[string]int{"log": os.O_WRONLY, "rwlog": os.O_RDWR} {
+		want, reader := l.write(name, "0123456789abcdef")
+		ours, theirs := l.open(name, flags|os.O_APPEND), both(l.T, l.there+"/"+name, os.O_APPEND)
+		say(l.T, ours, "ours")
+		say(l.T, theirs, "theirs")
+		ok(l.T, theirs.Close(), ours.Close())
+		want = append(want, "theirsours"...)
+		l.reads("the reader", reader, want)
+		l.has(l.there+"/"+name, want)
+	}
 }
 
 // formerWithoutHeir: a program asks about a version that is gone and closes it before anybody looks the new one up.

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -8,13 +9,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// times are what POSIX wants to know of a node and the cluster does not keep, which has one time for each file, that of its content.
-// A mount remembers them while the kernel knows the node. Other mounts, and this one after that, tell the content's time instead: what
-// compares times to find changes then looks once more than it had to, or misses that a directory has other entries.
+// times are the times that the cluster does not keep. A mount remembers them while the kernel knows
+// the node; other mounts, and this one after that, show the cluster's times instead.
 type times struct {
-	access  time.Time // as programs have set it; reading does not change it
-	change  time.Time // of anything but the content
-	entries time.Time // of a directory
+	access time.Time // as programs have set it; reading does not change it
+	change time.Time // of a file's names and attributes
 }
 
 // touch notes a change of n's times, if it is a node; now is when.
@@ -33,21 +32,21 @@ func (t *tree) touch(n *node, note func(of *times, now time.Time)) {
 
 func changed(of *times, now time.Time) { of.change = now }
 
-func entriesChanged(of *times, now time.Time) { of.change, of.entries = now, now }
-
 // timesOf are n's times for the kernel, next to those that s has.
 //
 // The time of change is never before that of the content: backups compare it to find what was written.
 func (t *tree) timesOf(n *node, s *dfs.FileStatus, out *fuse.Attr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	access, change, content := s.ModTime, s.ModTime, s.ModTime
+	access, change, content := s.ModTime, later(s.ModTime, s.ChangeTime), s.ModTime
 	if known := n.times; known != nil {
 		if !known.access.IsZero() {
 			access = known.access
 		}
-		content = later(content, known.entries)
-		change = later(content, known.change)
+		change = later(change, known.change)
+	}
+	if s.IsDir() { // the same on every mount
+		change = cmp.Or(s.ChangeTime, s.ModTime)
 	}
 	out.SetTimes(&access, &content, &change)
 }
@@ -60,17 +59,11 @@ func later(a, b time.Time) time.Time {
 }
 
 // setTimes notes the times that a program sets with utimensat(2) or another call, beside what the cluster is told.
-//
-// A directory's time that a program sets replaces the one that follows from its entries, until the next entry changes.
-// That is how archives are unpacked: the times of directories come last.
 func (t *tree) setTimes(n *node, input *fuse.SetAttrIn) {
 	t.touch(n, func(of *times, now time.Time) {
 		of.change = now
 		if at, ok := input.GetATime(); ok {
-			of.access = at
-		}
-		if _, ok := input.GetMTime(); ok {
-			of.entries = time.Time{}
+			of.access = dfs.ClampTime(at)
 		}
 	})
 }

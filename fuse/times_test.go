@@ -24,10 +24,6 @@ func TestTimes(t *testing.T) {
 	if a := shown(); a.Atime != 1000 || a.Mtime != 1000 || a.Ctime <= 1000 {
 		t.Errorf("changed: %+v", a)
 	}
-	tree.touch(n, entriesChanged)
-	if a := shown(); a.Mtime <= 1000 || a.Mtime != a.Ctime {
-		t.Errorf("with other entries: %+v", a)
-	}
 	tree.setTimes(n, &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{Valid: fuse.FATTR_ATIME | fuse.FATTR_MTIME, Atime: 7, Mtime: 1000}})
 	if a := shown(); a.Atime != 7 || a.Mtime != 1000 || a.Ctime <= 1000 {
 		t.Errorf("set: %+v", a)

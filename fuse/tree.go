@@ -26,9 +26,10 @@ type node struct {
 	placed  uint64   // the change of the tree that hung it at its name
 	taken   uint64   // the last change that took one of its names down
 	dir     atomic.Bool
-	trusted atomic.Bool // the kernel may have been told to believe its name for long (trust.go)
-	cell    cell        // in the ledger
-	times   *times      // nil: nothing is known beside the cluster's
+	trusted atomic.Bool   // the kernel may have been told to believe its name for long (trust.go)
+	rights  atomic.Uint64 // a hash of the permissions that the kernel was last given; 0: unknown
+	cell    cell          // in the ledger
+	times   *times        // nil: nothing is known beside the cluster's
 	content content
 	locked  atomic.Pointer[[]dfs.InodeID] // see lockedAs; nil: it never had locks
 
@@ -337,7 +338,7 @@ func (t *tree) inodeOf(n *node) dfs.InodeID {
 	return n.now().inode
 }
 
-// adopt notes that n stands for another inode from now on: what its file is sent to, since the one before has gone elsewhere.
+// adopt notes that n stands for another inode from now on: the file that replaced its own before any of that was read.
 //
 // The kernel is not told: it knows the node by its own number, and hears of the inode's with the next attributes.
 func (t *tree) adopt(n *node, inode dfs.InodeID) {

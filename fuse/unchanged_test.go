@@ -93,15 +93,15 @@ func TestUnchangedPagesGone(t *testing.T) {
 	}
 }
 
-// TestUnchangedPagesOfAnother: the last to send wins with all of its bytes, and takes no page of the version that came between.
+// TestUnchangedPagesOfAnother: a flush that merges takes no page from the version that was replaced.
 func TestUnchangedPagesOfAnother(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
-	r := newRewritten(t, c[0], Options{})
+	r := newRewritten(t, c[0], Options{NoPassthrough: true})
 	r.sync(func(f *os.File) error {
-		if err := scribbleAt(5)(f); err != nil || f == r.twin {
-			return err
+		if f == r.twin {
+			return errors.Join(os.WriteFile(f.Name(), make([]byte, rewrittenBytes), 0o600), scribbleAt(5)(f))
 		}
-		return c[1].WriteFile(t.Context(), "/f", make([]byte, rewrittenBytes))
+		return errors.Join(scribbleAt(5)(f), c[1].WriteFile(t.Context(), "/f", make([]byte, rewrittenBytes)))
 	})
 }
 

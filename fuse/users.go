@@ -2,9 +2,11 @@ package fuse
 
 import (
 	"fmt"
+	"hash/maphash"
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -21,7 +23,12 @@ func (f *fileSystem) as(caller fuse.Caller) *client.Client {
 	if !f.o.AllowOther {
 		return f.c
 	}
-	who := dfs.Identity{User: f.ids.user(caller.Uid), Groups: []string{f.ids.group(caller.Gid)}}
+	return f.o.views.get(f.c, f.identity(caller))
+}
+
+// identity returns the names of the calling process's user and groups.
+func (f *fileSystem) identity(caller fuse.Caller) dfs.Identity {
+	who := dfs.Identity{User: f.ids.user(caller.Uid), Groups: []string{f.ids.group(caller.Gid)}, Gateway: f.c.Identity().User}
 	if caller.Uid != 0 { // the superuser needs none
 		for _, gid := range f.groups.of(caller) {
 			if group := f.ids.group(number(gid)); group != who.Groups[0] {
@@ -29,14 +36,60 @@ func (f *fileSystem) as(caller fuse.Caller) *client.Client {
 			}
 		}
 	}
-	return f.o.views.get(f.c, who)
+	return who
+}
+
+// permits reports whether the mode and access control list of s let the caller open it with flags.
+// It does not know the caller's capabilities, so the kernel has the last word on a refusal.
+func (f *fileSystem) permits(caller fuse.Caller, s *dfs.FileStatus, flags uint32) bool {
+	if caller.Uid == 0 {
+		return true
+	}
+	const read, write, execute, forExec = 4, 2, 1, 0x20 // the last is the kernel's __FMODE_EXEC
+	want := [...]uint32{syscall.O_RDONLY: read, syscall.O_WRONLY: write, syscall.O_RDWR: read | write, 3: read | write}[flags&syscall.O_ACCMODE]
+	if flags&forExec != 0 {
+		want = execute
+	} else if flags&syscall.O_TRUNC != 0 {
+		want |= write
+	}
+	who := f.identity(caller)
+	switch a := dfs.ACLIn(s.Xattr, dfs.ACLXattr); {
+	case a != nil && s.Mode&0o070 != 0:
+		return a.Allows(who, s.Owner, s.Group, want)
+	case who.User == s.Owner:
+		want <<= 6
+	case who.MemberOf(s.Group):
+		want <<= 3
+	}
+	return s.Mode&want == want
+}
+
+// checkAgain returns Stale if the kernel has allowed an open by permissions that another client has
+// since taken away. The kernel then fetches the attributes again and repeats its check.
+func (f *fileSystem) checkAgain(caller fuse.Caller, n *node, s *dfs.FileStatus, flags uint32) error {
+	if known := n.rights.Load(); known == 0 || known == rightsOf(s) || f.permits(caller, s, flags) {
+		return nil
+	}
+	f.forgetAttributes(n.id)
+	return dfs.Errorf(dfs.Stale, "open", string(s.Path), "its permissions have changed")
+}
+
+var rightsSeed = maphash.MakeSeed()
+
+// rightsOf hashes everything that decides who may open a file. The result is never 0.
+func rightsOf(s *dfs.FileStatus) uint64 {
+	type rights struct {
+		mode              uint32
+		owner, group, acl string
+	}
+	return maphash.Comparable(rightsSeed, rights{s.Mode, s.Owner, s.Group, string(s.Xattr[dfs.ACLXattr])}) | 1
 }
 
 // asOwner is the cluster as the owner of the file s sees it.
 //
 // It is used for one thing only, which lendsLess has checked: nobody may be given more by it.
 func (f *fileSystem) asOwner(s *dfs.FileStatus) *client.Client {
-	return f.o.views.get(f.c, dfs.Identity{User: s.Owner, Groups: []string{s.Group}})
+	return f.o.views.get(f.c, dfs.Identity{User: s.Owner, Groups: []string{s.Group}, Gateway: f.c.Identity().User})
 }
 
 // lendsLess tells whether a changes nothing of the file s but to take away bits that lend its owner's and its group's rights. The kernel asks

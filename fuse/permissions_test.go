@@ -1,0 +1,156 @@
+package fuse
+
+import (
+	"errors"
+	"math"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestPermissionsFollowPOSIX: the kernel checks at open and along the path that the caller walked.
+func TestPermissionsFollowPOSIX(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root runs programs as another user")
+	}
+	c, _ := clusterOf(t, 1, 2)
+	point := mount(t, c[0], Options{AllowOther: true})
+	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/team", 0o700))
+	for _, dir := range []string{"/home", "/team/vol"} {
+		ok(t, os.Mkdir(point+dir, 0o755), os.Chown(point+dir, nobody, nobody))
+	}
+	bound := t.TempDir()
+	ok(t, unix.Mount(point+"/team/vol", bound, "", unix.MS_BIND, ""))
+	defer unix.Unmount(bound, unix.MNT_DETACH)
+	rooted := mount(t, c[1], Options{AllowOther: true, Root: "/team/vol"})
+	const work = "mkdir -p d && echo x > d/f && echo y >> d/f && mv d/f g && ls && cat g && rm -r d g"
+	for _, c := range []struct{ dir, line, want string }{
+		{bound, work, "d\ng\nx\ny"},
+		{rooted, work, "d\ng\nx\ny"},
+		{point + "/home", "mkdir -p p/q && cd p/q && chmod 0 .. && " + work, "d\ng\nx\ny"},
+		{point + "/home", "echo one > f && exec 3<f 4>>f && chmod 0 f && echo two >&4 && exec 4>&- && cat <&3", "one\ntwo"},
+		{point + "/home", "echo x > r && chmod 444 r && touch -d @86400 r && stat -c %Y r", "86400"},
+		{point + "/home", "umask 777 && echo x > born && stat -c '%a %s' born", "0 2"},
+	} {
+		if got, err := stranger(t, c.dir, c.line); err != nil || got != c.want {
+			t.Errorf("%s: %q, %v; want %q", c.line, got, err, c.want)
+		}
+	}
+	put(t, point+"/team/vol/secret", "x")
+	put(t, point+"/home/shared", "x")
+	ok(t, os.Chmod(point+"/home/shared", 0o666))
+	if got, err := stranger(t, point, "cat home/shared"); err != nil {
+		t.Fatal(got, err)
+	}
+	ok(t, c[1].SetAttr(t.Context(), "/home/shared", client.Attributes{Mode: new(uint32(0o600))}))
+	for _, line := range []string{"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f", "echo y >> home/r"} {
+		if got, err := stranger(t, point, line); err == nil {
+			t.Errorf("%s is allowed: %q", line, got)
+		}
+	}
+}
+
+// TestMountOfAnOrdinaryUser: the owner's descriptors survive a chmod. Beyond that neither such a
+// mount nor a plain client gains anything.
+func TestMountOfAnOrdinaryUser(t *testing.T) {
+	root := cluster(t)
+	ann := root.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
+	ctx := t.Context()
+	ok(t, root.Mkdir(ctx, "/all", client.WithMode(0o777)), root.Mkdir(ctx, "/private", client.WithMode(0o700)),
+		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)), root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
+	f := unmounted(t, ann.AsGateway())
+	f.tree.root, f.o.Root = "/all", "/all"
+	file := f.create(t, "f", syscall.O_RDWR)
+	ok(t, ann.SetAttr(ctx, "/all/f", client.Attributes{Mode: new(uint32(0))}))
+	answers(t, fuse.OK, f.write(file.Fh, 0, "mine"), f.send(file.Fh))
+	f.sent(t, "f", "mine")
+
+	own, err := root.Stat(ctx, "/all/f")
+	ok(t, err)
+	roots, err := root.Stat(ctx, "/all/roots")
+	ok(t, err)
+	_, search := f.c.Stat(ctx, "/private/f")
+	_, read := f.c.ReadFile(ctx, "/all/roots")
+	_, readOwn := ann.ReadFile(ctx, "/all/f")
+	for what, err := range map[string]error{
+		"a mount searches root's directory": search,
+		"a mount reads root's file":         read,
+		"a mount writes root's file":        f.c.WriteFile(ctx, "/all/roots", nil, client.WithIfVersion(roots.File())),
+		"a client reads despite the mode":   readOwn,
+		"a client writes despite the mode":  ann.WriteFile(ctx, "/all/f", nil, client.WithIfVersion(own.File())),
+		"a client sets root's time":         ann.SetAttr(ctx, "/all/roots", client.Attributes{ModTime: new(time.Now())}),
+	} {
+		if !dfs.IsKind(err, dfs.PermissionDenied) {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+}
+
+// TestDirectoryTimes: every change of a directory's entries moves its times, at once on the mount
+// that made it, and to the same values on another mount.
+func TestDirectoryTimes(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	a, b := mount(t, c[0], Options{})+"/d", mount(t, c[1], Options{valid: 10 * time.Millisecond})+"/d"
+	times := func(path string) [2]int64 {
+		var s unix.Stat_t
+		ok(t, unix.Stat(path, &s))
+		return [2]int64{s.Mtim.Nano(), s.Ctim.Nano()}
+	}
+	ok(t, os.Mkdir(a, 0o755))
+	old := time.Unix(1000, 0)
+	for i, change := range []func() error{
+		func() error { return os.WriteFile(a+"/f", nil, 0o644) },
+		func() error { return os.Link(a+"/f", a+"/g") },
+		func() error { return os.Rename(a+"/g", a+"/h") },
+		func() error { return os.Chtimes(a, old, old) },
+		func() error { return os.Symlink("f", a+"/l") },
+		func() error { return os.Mkdir(a+"/sub", 0o755) },
+		func() error { return os.Rename(a+"/l", a+"/sub/l") },
+		func() error { return os.Remove(a + "/h") },
+	} {
+		before := times(a)
+		ok(t, change())
+		after := times(a)
+		if after[0] == before[0] || after[1] <= before[1] {
+			t.Errorf("change %d took the times from %v to %v", i, before, after)
+		}
+		for deadline := time.Now().Add(10 * time.Second); times(b) != after; time.Sleep(5 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatalf("after change %d the other mount shows %v, not %v", i, times(b), after)
+			}
+		}
+	}
+	before := times(a)
+	put(t, a+"/f", "content")
+	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil || s.ModTime.UnixNano() != before[0] {
+		t.Errorf("writing to a file changed its directory: %+v, %v", s, err)
+	}
+}
+
+// TestTimesAreClamped: times beyond 2262 or before 1677 become the nearest one, and the epoch is a
+// time like any other, whether or not the file has unsent bytes.
+func TestTimesAreClamped(t *testing.T) {
+	c := cluster(t)
+	path := mount(t, c, Options{}) + "/f"
+	for seconds, want := range map[int64]time.Time{0: time.Unix(0, 0), 1 << 36: dfs.MaxTime, -1 << 36: dfs.MinTime, math.MaxInt64: dfs.MaxTime} {
+		for _, dirty := range []bool{false, true} {
+			f, err := os.Create(path)
+			ok(t, err)
+			if _, err = f.WriteString("x"); !dirty {
+				err = errors.Join(err, f.Sync())
+			}
+			ok(t, err, unix.UtimesNano(path, []unix.Timespec{{Sec: seconds}, {Sec: seconds}}), f.Close())
+			if s, err := c.Stat(t.Context(), "/f"); err != nil || !s.ModTime.Equal(want) {
+				t.Errorf("%d seconds, dirty %t: %+v, %v", seconds, dirty, s, err)
+			}
+		}
+	}
+}
