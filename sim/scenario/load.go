@@ -55,6 +55,8 @@ var operations = map[string]func(u *user, ctx context.Context) error{
 	"mirror":    (*user).mirror,
 	"drain":     (*user).drain,
 	"pending":   (*user).pending,
+	"append":    (*user).appendRecord,
+	"dirtimes":  (*user).directoryTimes,
 }
 
 // filesPerDirectory is how the shared files are spread.

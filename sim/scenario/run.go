@@ -42,6 +42,8 @@ type Options struct {
 // Everything here that grows is bounded: violations by the book, trials and samples by their own limits, faults by those
 // that are under way.
 type run struct {
+	appends appendLog
+
 	s       *Scenario
 	w       *world.World
 	cluster *cluster.Cluster

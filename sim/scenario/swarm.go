@@ -108,7 +108,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 }
 
 // longOperations have many steps each. In every seed they would leave the others little of a user's time.
-var longOperations = []string{"browse", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending", "walk"}
+var longOperations = []string{"append", "browse", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending", "walk"}
 
 // swarmPrograms has clients behave as mounts and operators do.
 func (s *Scenario) swarmPrograms(rng *rand.Rand) {

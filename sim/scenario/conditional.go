@@ -1,0 +1,142 @@
+package scenario
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// sharedLogs is how many files all users append to. Few files mean many conflicts.
+const sharedLogs = 2
+
+// appendLog holds, for each shared log, the records whose appends were acknowledged.
+type appendLog [sharedLogs][]string
+
+// appendRecord appends a unique record to a shared log as a FUSE mount does: it reads a version and
+// overwrites exactly that one. Half of the writers take an open write over, so that uploads finish
+// after they were superseded.
+//
+// The oracle: every version that is read holds each record that was acknowledged before, once. Half
+// of the reads compare with the under store first, which finds a late upload that replaced the object.
+func (u *user) appendRecord(ctx context.Context) error {
+	i := u.rng.IntN(sharedLogs)
+	p, acknowledged := dfs.Path(fmt.Sprintf("/logs/%d", i)), u.r.appends[i]
+	var how []client.Option
+	if u.rng.IntN(2) == 0 {
+		how = append(how, client.WithSyncInterval(0))
+	}
+	s, err := u.c.Stat(ctx, p, how...)
+	if dfs.IsKind(err, dfs.NotFound) {
+		if len(acknowledged) > 0 {
+			u.r.book.Violation("acknowledged", "client %d: %s is gone after %d appends", u.id, p, len(acknowledged))
+		}
+		s, err = u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithMode(0o666))
+	}
+	if err != nil {
+		return unlessRaced(err)
+	}
+	text, err := u.readVersion(ctx, s)
+	if err != nil {
+		return unlessRaced(err)
+	}
+	records := strings.Fields(string(text))
+	slices.Sort(records)
+	for _, record := range acknowledged {
+		if _, found := slices.BinarySearch(records, record); !found {
+			u.r.book.Violation("acknowledged", "client %d: version %d of %s lacks the record %s", u.id, s.Version, p, record)
+			break
+		}
+	}
+	if n := len(records); len(slices.Compact(records)) != n {
+		u.r.book.Violation("acknowledged", "client %d: version %d of %s has a record twice", u.id, s.Version, p)
+	}
+
+	u.made++
+	record := fmt.Sprintf("%d-%d", u.id, u.made)
+	how = []client.Option{client.WithIfVersion(s.File()), client.WithWriteType(dfs.WriteCacheThrough)}
+	if u.rng.IntN(2) == 0 {
+		how = append(how, client.WithoutTakeover())
+	}
+	w, err := u.c.Create(ctx, p, how...)
+	if err != nil {
+		return unlessRaced(err)
+	}
+	_, err = w.Write(append(text, record+"\n"...))
+	if err == nil && u.rng.IntN(3) == 0 {
+		err = u.node.Sleep(ctx, time.Duration(u.rng.IntN(1000))*time.Millisecond)
+	}
+	if err = w.CloseWithError(err); err == nil {
+		u.r.appends[i] = append(u.r.appends[i], record)
+	}
+	return unlessRaced(err)
+}
+
+func (u *user) readVersion(ctx context.Context, s *dfs.FileStatus) ([]byte, error) {
+	if s.Length == 0 {
+		return nil, nil
+	}
+	f, err := u.c.OpenStatus(ctx, s, client.WithThisVersion())
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // it was only read
+	return readAt(f, 0, s.Length)
+}
+
+// unlessRaced drops the errors that mean that another writer came first.
+func unlessRaced(err error) error {
+	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.Incomplete) || dfs.IsKind(err, dfs.AlreadyExists) {
+		return nil
+	}
+	return err
+}
+
+// directoryTimes adds, renames and removes an entry in a directory of the user's own.
+//
+// The oracle: each acknowledged step advances the directory's modification and change times at the
+// master, and a cached status catches up with them.
+func (u *user) directoryTimes(ctx context.Context) error {
+	dir := dfs.Path(fmt.Sprintf("/times/%d", u.id))
+	if err := u.c.Mkdir(ctx, dir, client.WithParents()); err != nil {
+		return err
+	}
+	u.made++
+	a, b := dir.Join(fmt.Sprint("a", u.made)), dir.Join(fmt.Sprint("b", u.made))
+	before, err := u.c.Stat(ctx, dir)
+	if err != nil {
+		return err
+	}
+	for i, step := range []func() error{
+		func() error { return u.c.Mkdir(ctx, a) },
+		func() error { return u.c.Rename(ctx, a, b) },
+		func() error { return u.c.Remove(ctx, b, client.RemoveOptions{}) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+		after, err := u.c.Stat(ctx, dir, client.WithSyncInterval(-1)) // an option bypasses the cache
+		if err != nil {
+			return err
+		}
+		// The first time may come from another clock: the under store's, or an earlier leader's.
+		advanced := after.ModTime.After(before.ModTime) || i == 0 && !after.ModTime.Equal(before.ModTime)
+		if !advanced || !after.ChangeTime.After(before.ChangeTime) {
+			u.r.book.Violation("acknowledged", "client %d: step %d took the times of %s from %v and %v to %v and %v",
+				u.id, i, dir, before.ModTime, before.ChangeTime, after.ModTime, after.ChangeTime)
+		}
+		before = after
+	}
+	if err := u.node.Sleep(ctx, time.Second); err != nil {
+		return err
+	}
+	cached, err := u.c.Stat(ctx, dir)
+	if err == nil && cached.ModTime.Before(before.ModTime) {
+		u.r.book.Violation("acknowledged", "client %d: %s still shows %v a second after %v", u.id, dir, cached.ModTime, before.ModTime)
+	}
+	return err
+}
