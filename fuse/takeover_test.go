@@ -20,11 +20,9 @@ func TestTakenOver(t *testing.T) {
 	here, f := mountLending(t, c[0], lendAll(Options{StagingBytes: 8 << 20}))
 	there, _ := mountLending(t, c[1], lendAll(Options{}))
 	for name, test := range map[string]func(l *lending){
-		"cut after a lock":            func(l *lending) { cutNewer(l, "lock", false) },
-		"cut beside a writer":         func(l *lending) { cutNewer(l, "write", true) },
-		"read while it is mapped":     readWhileMapped,
-		"append beside another mount": appendBesideAnother,
-
+		"cut after a lock":           func(l *lending) { cutNewer(l, "lock", false) },
+		"cut beside a writer":        func(l *lending) { cutNewer(l, "write", true) },
+		"read while it is mapped":    readWhileMapped,
 		"former without an heir":     formerWithoutHeir,
 		"cut by its number":          cutByNumber,
 		"cut without room":           cutWithoutRoom,
@@ -100,8 +98,11 @@ func readWhileMapped(l *lending) {
 	l.has(l.there+"/map", bytes.Repeat([]byte("B"), len(want)))
 }
 
-// appendBesideAnother: appends to a passthrough file are merged in place, where its readers see them.
-func appendBesideAnother(l *lending) {
+// TestPassthroughAppendsMerge: appends to a passthrough file are merged in place, where its readers see them.
+func TestPassthroughAppendsMerge(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	here, f := mountLending(t, c[0], lendAll(Options{}))
+	l := &lending{t, f, c[1], here, mount(t, c[1], Options{})}
 	for name, flags := range map[string]int{"log": os.O_WRONLY, "rwlog": os.O_RDWR} {
 		want, reader := l.write(name, "0123456789abcdef")
 		ours, theirs := l.open(name, flags|os.O_APPEND), both(l.T, l.there+"/"+name, os.O_APPEND)
