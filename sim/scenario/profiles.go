@@ -59,7 +59,7 @@ var profiles = []profile{
 	{
 		name:           "store-errors",
 		operations:     []string{"write", "overwrite", "rename", "remove", "read", "mkdir"},
-		moreOperations: []string{"replace", "movedir", "rmtree", "list", "jostle", "persist", "link", "job", "mirror", "race", "chmod"},
+		moreOperations: []string{"replace", "movedir", "rmtree", "list", "jostle", "persist", "link", "job", "mirror", "race", "chmod", "append"},
 		faults:         []string{kindLostReplies},
 		moreFaults:     []string{kindBrownout, kindOutage, kindKillLeader, "restart-worker"},
 		shape: func(s *Scenario, rng *rand.Rand) {
@@ -100,7 +100,8 @@ var profiles = []profile{
 	{
 		name:           "failover",
 		operations:     []string{"write", "rename", "remove", "stat", "mkdir"},
-		moreOperations: []string{"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look", "race", "link", "ttl"},
+		moreOperations: []string{"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look", "race", "link", "ttl",
+			"append", "dirtimes"},
 		faults:         []string{kindKillLeader},
 		moreFaults:     append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
 		shape:          func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
