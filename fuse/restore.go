@@ -3,6 +3,8 @@ package fuse
 import (
 	"context"
 	"os"
+
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // This file makes a mount's memory anew from the ledger. Nobody is answered meanwhile, so that nothing needs a lock.
