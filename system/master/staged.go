@@ -102,7 +102,17 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 			return err
 		}
 	}
-	return l.changeStore(ctx, r, func() error { return at.store.Rename(ctx, staged, at.rel) })
+	return l.changeStore(ctx, r, func() error {
+		err := at.store.Rename(ctx, staged, at.rel)
+		if err == nil {
+			return nil
+		}
+		// The store may have renamed the object and lost its reply. Nothing else takes the object away.
+		if _, statErr := at.store.Stat(ctx, staged); dfs.IsKind(statErr, dfs.NotFound) {
+			return nil
+		}
+		return err
+	})
 }
 
 // withFingerprint returns a copy of op, which belongs to the caller, with the store's fingerprint.
