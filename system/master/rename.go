@@ -102,7 +102,20 @@ func (l *leadership) moveInStore(ctx context.Context, source *inodestore.Inode, 
 			return nil // an earlier try of this rename got so far
 		}
 	}
+	if err != nil && !source.IsDir() && renamedDespite(ctx, src, rel, source) {
+		return nil
+	}
 	return dfs.Wrap(err, "rename in the under store", string(from))
+}
+
+// renamedDespite reports whether a file's rename that returned an error was applied: the source is
+// gone, and the target has its length.
+func renamedDespite(ctx context.Context, src place, target string, source *inodestore.Inode) bool {
+	if _, err := src.store.Stat(ctx, src.rel); !absentInStore(err) {
+		return false
+	}
+	there, err := src.store.Stat(ctx, target)
+	return err == nil && !there.Dir && there.Size == source.Length
 }
 
 // known tells whether the namespace has something at p.
