@@ -31,3 +31,11 @@ func (o *Exclusion) Granted(h *Holding) (release func()) {
 	o.held = append(o.held, h)
 	return func() { o.held = slices.DeleteFunc(o.held, func(x *Holding) bool { return x == h }) }
 }
+
+// Oldest returns the client that has held its lock longest.
+func (o *Exclusion) Oldest() (client int, ok bool) {
+	if len(o.held) == 0 {
+		return 0, false
+	}
+	return o.held[0].Client, true
+}

@@ -126,9 +126,12 @@ func cutClient(r *run, _ Fault, n int) func() {
 	}
 }
 
-// isolateClient cuts one client after the other off from the masters in both directions, so that its
-// session and its leases can expire.
+// isolateClient cuts a client off from the masters in both directions, so that its session and its
+// leases can expire. It picks the client that has held a lock longest, if there is one.
 func isolateClient(r *run, _ Fault, n int) func() {
+	if holder, ok := r.exclusion.Oldest(); ok {
+		n = holder
+	}
 	client := []string{r.users[n%len(r.users)].node.Name()}
 	var masters []string
 	for _, m := range r.cluster.Masters {

@@ -204,19 +204,20 @@ func cloneWorker(r *run, f Fault, n int) func() {
 		return nil
 	}
 	r.noteMoved(f, i, j)
-	original, faults := r.cluster.Worker(i), r.report.Faults+1
-	alone := len(r.s.Paths) == 0 && !lasted(r.earlierFaultsUntil, r.w.Sched.Elapsed()-5*time.Second)
+	original, faults, began := r.cluster.Worker(i), r.report.Faults+1, r.w.Sched.Elapsed()
+	alone := original.Cluster().Known() && !lasted(r.earlierFaultsUntil, began-5*time.Second)
 	node, id := r.cluster.Workers[j], r.disk(j)
 	node.Crash()
 	own := node.SwapDisk(r.cluster.Workers[i].CopyDisk())
 	r.disks[j].id = r.newDisk()
 	r.restart(j)
 	return func() {
-		if alone && r.report.Faults == faults && original.Refused() != nil {
-			r.book.Violation("identity", "%s has lost its ID to a copy: %v", r.cluster.Workers[i].Name(), original.Refused())
-		}
-		if clone := r.cluster.Worker(j); clone != nil && clone.Refused() != nil {
+		clone := r.cluster.Worker(j)
+		refused := clone != nil && clone.Refused() != nil && original.Refused() == nil
+		if refused {
 			stateCloneRefused.Reached(node)
+		} else if alone && r.report.Faults == faults && r.w.Sched.Elapsed()-began > time.Second {
+			r.book.Violation("identity", "a copy of %s was not refused, or has displaced it", r.cluster.Workers[i].Name())
 		}
 		r.destroyDisk(j)
 		node.SwapDisk(own)

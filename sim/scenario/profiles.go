@@ -47,8 +47,8 @@ var profiles = []profile{
 		name:           "locks",
 		operations:     []string{"lock", "post", "look"},
 		moreOperations: []string{"race", "stat"},
-		faults:         []string{kindKillLeader, "isolate-client"},
-		moreFaults:     append([]string{"cut-client", "lossy-network", "kill-all", kindCutZone}, leaderFaults[1:]...),
+		oneOf:          []string{kindKillLeader, "isolate-client"}, // each new leader restarts the leases
+		moreFaults:     append([]string{"cut-client", "isolate-client", "lossy-network", kindCutZone}, leaderFaults...),
 		shape: func(s *Scenario, rng *rand.Rand) {
 			s.Masters, s.Workers, s.Clients = 3, 1+rng.IntN(2), 4+rng.IntN(4)
 			s.Mix["lock"] *= 3
@@ -166,12 +166,12 @@ func (s *Scenario) focus(rng *rand.Rand, p profile, kinds []string) {
 	}
 	for i, kind := range slices.Concat(p.faults, p.moreFaults) {
 		always := i < len(p.faults)
-		if !always && rng.IntN(4) > 0 || !slices.Contains(kinds, kind) {
+		if !always && (rng.IntN(4) > 0 || slices.Contains(p.faults, kind)) || !slices.Contains(kinds, kind) {
 			continue
 		}
 		f := s.swarmFault(rng, kind)
 		if always { // early and repeatedly
-			f.At, f.For = warmUp+f.At/5, min(f.For, 6*time.Second)
+			f.At, f.For = warmUp+f.At/5, min(f.For+time.Second, 6*time.Second)
 			f.Every = f.For + time.Second + time.Duration(rng.Int64N(int64(3*time.Second)))
 		}
 		s.Faults = append(s.Faults, f)
