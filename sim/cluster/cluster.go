@@ -96,15 +96,16 @@ func (c Config) withDefaults() Config {
 // INV-1: masters[i] is nil from CrashMaster until the service has started again; what asks for the leader never
 // sees a dead life's. It is used by tasks and timers of the world, one at a time, and needs no lock.
 type Cluster struct {
-	World   *world.World
-	Store   *store.Store // the under store, mounted at /
-	cfg     Config
-	quorum  *simjournal.Quorum
-	Masters []*world.Node
-	masters []*master.Master
-	stores  inodestore.Heaps
-	pebbles pebbles
-	pin     rpc.ClusterPin // of all clients, unless ClientOn changes it
+	World      *world.World
+	Store      *store.Store // the under store, mounted at /
+	cfg        Config
+	quorum     *simjournal.Quorum
+	Masters    []*world.Node
+	masters    []*master.Master
+	stores     inodestore.Heaps
+	pebbles    pebbles
+	recoveries uint64
+	pin        rpc.ClusterPin // of all clients, unless ClientOn changes it
 	// Misconfigured makes workers that refuse to start retry, instead of ending the run.
 	Misconfigured bool
 	Workers       []*world.Node

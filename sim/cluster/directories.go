@@ -42,3 +42,21 @@ func (c *Cluster) HasLearner() bool { return c.quorum.HasLearner() }
 // Identity returns the cluster that the clients are bound to, or the zero value if none of them has
 // had an answer yet.
 func (c *Cluster) Identity() dfs.Cluster { return c.pin.Cluster() }
+
+// Recover crashes all masters, empties the directories of all but the most advanced one, and starts
+// a new generation of the cluster from it. The caller restarts the masters.
+func (c *Cluster) Recover() {
+	for i := range c.Masters {
+		c.CrashMaster(i)
+	}
+	c.recoveries++
+	survivor := c.quorum.Recover(dfs.Cluster{ID: c.Identity().ID, Generation: 1 + c.recoveries})
+	for i, n := range c.Masters {
+		if n.Name() != survivor {
+			c.SwapMasterDirs(i, MasterDirs{journal: c.quorum.SwapDisk(n.Name(), simjournal.Disk{})})
+		}
+	}
+}
+
+// Recovered reports whether Recover has been called.
+func (c *Cluster) Recovered() bool { return c.recoveries > 0 }

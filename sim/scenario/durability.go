@@ -126,6 +126,8 @@ func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 	f.Layout = oracle.Layout{File: s.File(), Length: f.Size, BlockSize: s.BlockSize}
 	if f.Count.First == 0 {
 		f.Count = oracle.Count{First: s.Version}
+	} else if r.cluster.Recovered() && s.Version > f.Count.First+1000 { // a new generation skips versions
+		f.Count = oracle.Count{First: s.Version - 1, Begun: 1}
 	}
 	if f.Through() {
 		return

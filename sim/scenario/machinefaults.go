@@ -26,6 +26,7 @@ func init() {
 		"failing-disk":   diskFault(world.DiskFaults{ReadErrors: 0.02, WriteErrors: 0.02, SyncErrors: 0.02}),
 		"wipe-master":    wipeMaster,
 		"wipe-majority":  mistake(wipeMajority),
+		"lose-majority":  mistake(loseMajority),
 		"wipe-masters":   mistake(wipeMasters),
 		"swap-workers":   mistake(swapWorkers),
 		"swap-tiers":     mistake(swapTiers),

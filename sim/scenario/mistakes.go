@@ -93,6 +93,13 @@ func wipeMajority(r *run, _ Fault, n int) func() {
 	}
 }
 
+// loseMajority destroys all masters but one, from which the operator recovers the cluster. Workers
+// and clients must follow it into the new generation without losing data.
+func loseMajority(r *run, _ Fault, _ int) func() {
+	r.cluster.Recover()
+	return r.startMasters
+}
+
 // wipeMasters starts all masters on empty directories, so that they found another cluster, which
 // gives the old inode IDs to other files. A new client reads the shared files from it.
 func wipeMasters(r *run, _ Fault, _ int) func() {

@@ -120,7 +120,7 @@ var profiles = []profile{
 		name:           "operator",
 		operations:     []string{"write", "overwrite", "read", "stat"},
 		moreOperations: []string{"rename", "remove", "post", "look", "list", "pin"},
-		oneOf:          []string{"wipe-master", "wipe-majority", "wipe-masters", "swap-workers", "swap-tiers", "clone-worker"},
+		oneOf:          []string{"wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers", "swap-tiers", "clone-worker"},
 		moreFaults:     []string{kindKillLeader, "restart-worker", "wipe-master"},
 		shape: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Rate = 2+rng.IntN(2), s.Rate/2

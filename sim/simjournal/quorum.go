@@ -38,11 +38,13 @@
 package simjournal
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -120,7 +122,8 @@ type store struct {
 	trimmed uint64  // index before the first of log
 	before  uint64  // its term
 
-	learner bool // it started empty and has not caught up or taken part in the founding election
+	recovered dfs.Cluster // the identity that Quorum.Recover gave it; zero: the state has the identity
+	learner   bool        // it started empty and has not caught up or taken part in the founding election
 
 	scanned uint64           // up to where the log was looked through for changes of membership
 	changed []journal.Member // the last of them; nil: none
@@ -227,6 +230,24 @@ func (q *Quorum) SwapDisk(id string, d Disk) Disk {
 	former := Disk{q.stores[id]}
 	q.stores[id] = d.s
 	return former
+}
+
+// Recover models the recovery from a lost majority. All founders must be dead. The one with the most
+// recent log survives, so no committed entry is lost, and continues under the identity c. The others
+// get a copy of its log, as if they had been added again. Recover returns the survivor's ID.
+func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
+	lastTerm := func(s *store) uint64 { term, _ := s.termAt(s.last()); return term }
+	survivor = slices.MaxFunc(q.founded, func(a, b journal.Member) int {
+		x, y := q.stores[a.ID], q.stores[b.ID]
+		return cmp.Or(cmp.Compare(lastTerm(x), lastTerm(y)), cmp.Compare(x.last(), y.last()))
+	}).ID
+	q.stores[survivor].recovered = c
+	for _, m := range q.founded {
+		s := *q.stores[survivor]
+		s.log = slices.Clone(s.log)
+		q.stores[m.ID] = &s
+	}
+	return survivor
 }
 
 // HasLearner reports whether some founder has an empty disk or has not caught up since it had one.
