@@ -83,6 +83,7 @@ func (l *leadership) problems() []string {
 			}
 		}
 	}
+	out = append(out, l.rosterProblems(workers)...)
 	out = append(out, l.m.workers.Refusals(l.m.h.Now())...)
 	for _, w := range l.leaving.tell(l.leaving.all()) {
 		if w.Problem != "" {

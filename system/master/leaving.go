@@ -314,6 +314,13 @@ func (m *Master) setLeaving(all []*proto.LeavingWorker) {
 // Names come back in the order in which they were given. One that is not found refuses all, so that a slip of the pen changes nothing.
 func (m *Master) named(op string, names []string, leaving []*proto.LeavingWorker) (found []*proto.LeavingWorker, err error) {
 	known := m.workers.List()
+	absent, err := m.absentWorkers(known)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range absent {
+		known = append(known, &proto.WorkerInfo{Id: string(e.ID), Address: e.Address})
+	}
 	slices.SortStableFunc(known, func(a, b *proto.WorkerInfo) int { return cmp.Compare(btoi(b.Live), btoi(a.Live)) })
 	for _, name := range names {
 		var one *proto.LeavingWorker

@@ -473,3 +473,20 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 		}
 	}
 }
+
+// TestDeadWorkerOutlivesLeader checks that a new leader reports a worker that died under its predecessor.
+func TestDeadWorkerOutlivesLeader(t *testing.T) {
+	s := newSite(t, 1)
+	cfg := s.masterConfig(0)
+	cfg.Master.Worker.Lost.Timeout = 2 * time.Second
+	m, err := s.tryMaster(cfg)
+	s.must(err)
+	w := s.worker(0)
+	s.awaitWorkers(m, 1)
+	s.stop(w)
+	s.awaitProblem(m, string(w.worker.ID()), "was lost")
+	s.stop(m)
+	m, err = s.tryMaster(cfg)
+	s.must(err)
+	s.awaitProblem(m, string(w.worker.ID()), "has not registered")
+}

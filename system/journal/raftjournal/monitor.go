@@ -140,7 +140,8 @@ func (j *Journal) Problems(ctx context.Context) []string {
 		return append(out, "this master is not a member of the quorum: stop it, or add it with 'forebay admin journal quorum add'")
 	}
 	if leader := j.Leader(); leader != "" && leader != j.config.ID {
-		return out // The leader reports on the members.
+		// The leader reports on the other members, but cannot tell whether its own address is right.
+		members = slices.DeleteFunc(members, func(m journal.Member) bool { return m.ID != leader })
 	}
 	for _, m := range members {
 		if !m.Voter {
@@ -150,6 +151,9 @@ func (j *Journal) Problems(ctx context.Context) []string {
 	for _, p := range j.probeAll(ctx, j.others(members), probeTimeLimit) {
 		var problem string
 		switch {
+		case p.ID == j.Leader() && (p.err != nil || p.Member != p.ID):
+			problem = fmt.Sprintf("leads, but cannot be reached at this address: correct it with 'forebay admin journal "+
+				"quorum add %s ADDRESS'", p.ID)
 		case p.err != nil:
 			problem = fmt.Sprintf("does not answer: start it, or remove it with 'forebay admin journal quorum remove %s' (%v)",
 				p.ID, p.err)

@@ -1,0 +1,108 @@
+package master
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// The worker registry starts empty in each leadership. The roster is its durable outline, from which a
+// new leader learns of workers that died before it took over.
+const (
+	// rosterLifetime is how long a lost worker stays in the roster.
+	rosterLifetime = 24 * time.Hour
+	// rosterBatch bounds the updates in one journal entry.
+	rosterBatch = 1000
+	// rosterRecheck is how often the roster is compared with a registry that has not changed.
+	rosterRecheck = time.Minute
+)
+
+// maintainRoster returns the periodic task that keeps the roster in step with the registry.
+func (l *leadership) maintainRoster() func() {
+	var version uint64
+	var checked time.Time
+	return func() {
+		current, now := l.m.workers.Version(), l.m.h.Now()
+		if current == version && now.Sub(checked).Abs() < rosterRecheck {
+			return
+		}
+		updates, err := l.rosterUpdates(now)
+		switch {
+		case err != nil:
+		case len(updates) == 0:
+			version, checked = current, now
+		default:
+			_ = l.e.UpdateRoster(l.ctx, updates[:min(len(updates), rosterBatch)]) // The next run tries again.
+		}
+	}
+}
+
+// rosterUpdates compares the roster with the registry.
+func (l *leadership) rosterUpdates(now time.Time) (updates []namespace.RosterEntry, err error) {
+	roster, err := l.m.machine.Roster()
+	if err != nil {
+		return nil, err
+	}
+	workers := l.m.workers.List()
+	live, taken := map[dfs.WorkerID]bool{}, map[string]bool{}
+	for _, w := range workers {
+		if w.Live && !w.Leaving {
+			live[dfs.WorkerID(w.Id)], taken[w.Address] = true, true
+		}
+	}
+	listed := map[dfs.WorkerID]namespace.RosterEntry{}
+	for _, e := range roster {
+		listed[e.ID] = e
+		switch {
+		case live[e.ID]:
+		case taken[e.Address] || l.m.workers.IsLeaving(e.ID) || !e.LostAt.IsZero() && now.Sub(e.LostAt) > rosterLifetime:
+			updates = append(updates, namespace.RosterEntry{ID: e.ID})
+		case e.LostAt.IsZero() && l.workersOverdue(now):
+			updates = append(updates, namespace.RosterEntry{ID: e.ID, Address: e.Address, LostAt: now})
+		}
+	}
+	for _, w := range workers {
+		if e := (namespace.RosterEntry{ID: dfs.WorkerID(w.Id), Address: w.Address}); live[e.ID] && listed[e.ID] != e {
+			updates = append(updates, e)
+		}
+	}
+	return updates, nil
+}
+
+// workersOverdue reports whether every live worker should have registered with this leader by now.
+func (l *leadership) workersOverdue(now time.Time) bool {
+	return now.Sub(l.since) > l.m.cfg.WorkerLostAfter
+}
+
+// absentWorkers returns the workers of the roster that are not among registered.
+func (m *Master) absentWorkers(registered []*proto.WorkerInfo) (absent []namespace.RosterEntry, err error) {
+	known := map[dfs.WorkerID]bool{}
+	for _, w := range registered {
+		known[dfs.WorkerID(w.Id)] = true
+	}
+	roster, err := m.machine.Roster()
+	for _, e := range roster {
+		if !known[e.ID] && !m.workers.IsLeaving(e.ID) {
+			absent = append(absent, e)
+		}
+	}
+	return absent, err
+}
+
+// rosterProblems describes the workers that were lost before this leadership began.
+func (l *leadership) rosterProblems(registered []*proto.WorkerInfo) (out []string) {
+	absent, err := l.m.absentWorkers(registered)
+	if err != nil {
+		return []string{"the list of workers cannot be read: " + err.Error()}
+	}
+	for _, e := range absent {
+		if !e.LostAt.IsZero() || l.workersOverdue(l.m.h.Now()) {
+			out = append(out, fmt.Sprintf("worker %s at %s has not registered with this leader: start it again, or run "+
+				"'forebay worker decommission %s' if it was taken away", e.ID, e.Address, e.ID))
+		}
+	}
+	return out
+}
