@@ -15,7 +15,7 @@ func (t provingTransport) SetHeartbeatHandler(func(raft.RPC)) {
 
 // heartbeat handles a heartbeat on the transport's goroutine, without changing any of Raft's state.
 //
-// A heartbeat of the known leader in the current term is acknowledged here, so that it does not wait
+// A follower acknowledges a heartbeat of the current term here, so that it does not wait
 // behind a slow disk write and cost the leader its lease. The acknowledgement only says that this member
 // was still in that term, and Raft publishes a new term before it votes in it. All other heartbeats go
 // through Raft's main loop.
@@ -38,10 +38,9 @@ func (v *vigil) heartbeat(rpc raft.RPC) {
 		Success: true}, nil)
 }
 
-// follows reports whether this member is a follower of the request's sender in the request's term.
+// follows reports whether this member is a follower in the request's term.
 func (v *vigil) follows(request *raft.AppendEntriesRequest) bool {
-	_, leader := v.raft.LeaderWithID()
-	return string(leader) == string(request.ID) && v.raft.State() == raft.Follower && v.raft.CurrentTerm() == request.Term
+	return v.raft.State() == raft.Follower && v.raft.CurrentTerm() == request.Term
 }
 
 // lastContact returns when the leader was last heard, by Raft or by heartbeat.
@@ -53,4 +52,33 @@ func (v *vigil) lastContact() time.Time {
 		return v.beat
 	}
 	return heard
+}
+
+// A candidate and a voter each sync three times for one vote, and answer nothing meanwhile. With a fixed
+// timeout, syncs of 100 ms make every election time out or split. So the election timeout follows the
+// duration of these syncs until a leader is known again.
+const (
+	syncsPerElectionTimeout = 10
+	maxElectionTimeout      = 10 * time.Second
+)
+
+// adaptElectionTimeout sets the election timeout for a disk whose syncs take so long. Zero restores the
+// configured timeout.
+func (j *Journal) adaptElectionTimeout(sync time.Duration) {
+	if !j.running.Load() {
+		return
+	}
+	timeout := max(j.config.Timing.Election, min(syncsPerElectionTimeout*sync, maxElectionTimeout))
+	j.reload(func(rc *raft.ReloadableConfig) { rc.ElectionTimeout = timeout })
+}
+
+// reload changes Raft's configuration.
+func (j *Journal) reload(change func(*raft.ReloadableConfig)) {
+	j.reloadMu.Lock()
+	defer j.reloadMu.Unlock()
+	rc := j.raft.ReloadableConfig()
+	change(&rc)
+	if err := j.raft.ReloadConfig(rc); err != nil {
+		j.logger.Error("cannot change Raft's configuration", "error", err)
+	}
 }

@@ -45,6 +45,7 @@ type Journal struct {
 
 	changing   *host.Mutex   // held while a membership change is checked and committed
 	staleIndex atomic.Uint64 // see staleEntry
+	reloadMu   sync.Mutex    // held by reload
 
 	mu sync.Mutex
 	// Lock order: mu is innermost. It is never held while Raft, the log or the state machine is called.

@@ -32,9 +32,12 @@ func (j *Journal) fault() error {
 }
 
 // stepDownLoop hands leadership to a healthy member while this one has a fault. Without such a member
-// it keeps leading, because it can still answer reads.
+// it keeps leading, because it can still answer reads. The loop also restores the election timeout.
 func (j *Journal) stepDownLoop() {
 	for j.host.Sleep(j.ctx, 2*j.config.Timing.Heartbeat) == nil {
+		if j.Leader() != "" {
+			j.adaptElectionTimeout(0)
+		}
 		if j.raft.State() != raft.Leader {
 			continue
 		}

@@ -212,7 +212,7 @@ func (j *Journal) startRaft() (err error) {
 	rc := j.config.raft()
 	rc.Logger = j.logger
 	rc.NotifyCh = j.notify
-	stable := &stableStore{host: j.host, ctx: j.ctx, meta: j.log.meta, logger: j.logger}
+	stable := &stableStore{host: j.host, ctx: j.ctx, meta: j.log.meta, logger: j.logger, synced: j.adaptElectionTimeout}
 	if err := j.bootstrap(rc, stable); err != nil {
 		return errors.Join(diskError(err, "bootstrap", j.config.Dir), j.transport.Close())
 	}

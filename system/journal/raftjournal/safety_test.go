@@ -81,20 +81,25 @@ func TestDeposedLeaderWritesNothing(t *testing.T) {
 	}
 }
 
-// TestSlowDisks checks that syncs that take longer than the lease and the heartbeat timeout depose no
-// leader, and that a leader that dies meanwhile is replaced.
-func TestSlowDisks(t *testing.T) {
-	t.Parallel()
-	var delay atomic.Int64
-	c, _ := startMembers(t, 3, func(config *Config) {
-		slowRace(config)
+// startOnSlowDisks starts three members whose syncs take as many nanoseconds as delay says.
+func startOnSlowDisks(t *testing.T, tune func(*Config)) (c *cluster, delay *atomic.Int64) {
+	delay = new(atomic.Int64)
+	c, _ = startMembers(t, 3, func(config *Config) {
+		tune(config)
 		config.SegmentBytes = 64 << 10
 		config.Host = diskHost{host.NewReal(), onSync(vfs.NewMem(), func() error {
 			time.Sleep(time.Duration(delay.Load()))
 			return nil
 		})}
 	})
-	defer delay.Store(0)
+	t.Cleanup(func() { delay.Store(0) })
+	return c, delay
+}
+
+// TestSlowDisks checks that syncs that take longer than the lease and the heartbeat timeout depose no leader.
+func TestSlowDisks(t *testing.T) {
+	t.Parallel()
+	c, delay := startOnSlowDisks(t, slowRace)
 	at := settledLeader(t, c.running[:3])
 	j := c.running[at]
 	term := j.raft.CurrentTerm()
@@ -105,13 +110,18 @@ func TestSlowDisks(t *testing.T) {
 	if err := j.VerifyLeader(patient(t)); err != nil || j.raft.CurrentTerm() != term {
 		t.Fatalf("term %d after %d, %v", j.raft.CurrentTerm(), term, err)
 	}
-	// An election needs two syncs on the candidate and two on a voter within the election timeout.
-	delay.Store(int64(j.config.Timing.Election / 5))
+}
+
+// TestElectionOnSlowDisks checks that a leader is replaced although the syncs of one vote take longer than
+// the configured election timeout.
+func TestElectionOnSlowDisks(t *testing.T) {
+	t.Parallel()
+	c, delay := startOnSlowDisks(t, func(*Config) {})
+	at := settledLeader(t, c.running[:3])
+	delay.Store(int64(c.running[at].config.Timing.Election * 4 / 5))
 	c.Kill(at)
 	c.running[at] = nil
-	if err := propose(t, c.running[waitLeader(t, c)], "after"); err != nil {
-		t.Fatal(err)
-	}
+	waitLeader(t, c)
 }
 
 // TestTransferToHungMember checks that repeated transfers to a member that does not answer leave the

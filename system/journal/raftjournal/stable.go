@@ -20,6 +20,7 @@ type stableStore struct {
 	ctx    context.Context // ends with the journal
 	meta   *metaFile
 	logger hclog.Logger
+	synced func(time.Duration) // if not nil, it is told how long each save took
 }
 
 var _ raft.StableStore = (*stableStore)(nil)
@@ -32,8 +33,12 @@ const stableRetryInterval = 200 * time.Millisecond
 func (s *stableStore) Set(key, value []byte) error {
 	for attempt := 0; ; attempt++ {
 		// The log's own lock is not needed for this: a vote can be saved while the log is being reopened.
+		begin := s.host.Now()
 		err := s.meta.SetStable(key, value)
 		if err == nil {
+			if s.synced != nil {
+				s.synced(s.host.Now().Sub(begin))
+			}
 			return nil
 		}
 		if attempt == 0 && s.ctx.Err() == nil {

@@ -77,9 +77,5 @@ func (j *Journal) setTrailing() {
 		trailing = min(trailing, uint64(j.config.TrailingBytes)/average)
 	}
 	// Raft reads this when it trims behind the snapshot that the caller takes next.
-	rc := j.raft.ReloadableConfig()
-	rc.TrailingLogs = trailing
-	if err := j.raft.ReloadConfig(rc); err != nil {
-		j.logger.Error("trailing logs", "error", err)
-	}
+	j.reload(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = trailing })
 }

@@ -28,10 +28,11 @@ type vigil struct {
 	rpcs  chan raft.RPC // to Raft: what the transport receives, and our own
 	nudge chan struct{} // a connection from another member has ended
 
-	mu    sync.Mutex
-	gone  departure
-	awake time.Time // since when this process has had its turns in time
-	beat  time.Time // when heartbeat last acknowledged the leader
+	mu      sync.Mutex
+	gone    departure
+	awake   time.Time // since when this process has had its turns in time
+	beat    time.Time // when heartbeat last acknowledged the leader
+	granted time.Time // when forward last granted a pre-vote
 }
 
 // departure is that the process of a leader was found to be gone.
@@ -74,6 +75,9 @@ func (v *vigil) forward(received <-chan raft.RPC) {
 		select {
 		case rpc := <-received:
 			if ask, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && v.grants(ask) {
+				v.mu.Lock()
+				v.granted = time.Now()
+				v.mu.Unlock()
 				rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: v.header(), Term: ask.Term, Granted: true}, nil)
 				continue
 			}
@@ -189,6 +193,12 @@ func (v *vigil) stand(leader raft.ServerID, term uint64) {
 	for range askAttempts {
 		if now, t, gone := v.givenUp(); !gone || now != leader || t != term {
 			return
+		}
+		v.mu.Lock()
+		granted := v.granted
+		v.mu.Unlock()
+		if place > 0 && time.Since(granted) < v.config.Timing.Election {
+			return // Another member is standing, and its syncs take longer than standApart. Do not depose it.
 		}
 		if v.agreed(others, term) {
 			v.logger.Info("the leader is gone: standing for election", "leader", leader, "term", term)
