@@ -80,6 +80,9 @@ func (f *fileSystem) statusOf(err error) fuse.Status {
 		return fuse.OK
 	}
 	if no, ok := errnos[dfs.KindOf(err)]; ok {
+		if no == syscall.ETIMEDOUT { // The error has the last answer, such as a refusal by another cluster's master.
+			f.o.Log.Warn("a request of the mount timed out", "error", err)
+		}
 		return fuse.Status(no)
 	}
 	if no := syscall.Errno(0); errors.As(err, &no) {

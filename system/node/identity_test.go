@@ -333,6 +333,8 @@ func TestRestoreTwice(t *testing.T) {
 	for chunk, err := stream.Recv(); err == nil; chunk, err = stream.Recv() {
 		backup = append(backup, chunk.Data...)
 	}
+	firstRecord, err := os.ReadFile(s.path("w1/cluster.id"))
+	s.must(err)
 	var discarded []*dfs.FileStatus
 	for _, content := range []string{"once", "more"} {
 		before := m.master.Cluster()
@@ -360,6 +362,15 @@ func TestRestoreTwice(t *testing.T) {
 		s.must(err)
 		discarded = append(discarded, status)
 	}
+
+	// An older copy of the worker's own record must not make it drop the current generation's blocks.
+	s.stop(w)
+	s.must(os.WriteFile(s.path("w1/cluster.id"), firstRecord, 0o600))
+	w = s.worker(0)
+	if got, want := w.worker.Cluster(), m.master.Cluster(); got != want {
+		t.Fatalf("the worker belongs to %v, want %v", got, want)
+	}
+	s.wantContent(c, "/f", "more")
 }
 
 // baseVersion returns the number above which m's generation allocates versions.

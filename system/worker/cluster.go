@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -38,6 +39,27 @@ func (w *Worker) Refused() error {
 	if r := w.refusal.Load(); r != nil {
 		return r.err
 	}
+	return nil
+}
+
+// openStore opens the block store, and makes the worker's directory and its tiers name the same cluster.
+func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err error) {
+	if err := w.loadCluster(); err != nil {
+		return err
+	}
+	recorded := w.Cluster()
+	if w.store, err = blockstore.Open(ctx, w.h, config); err != nil {
+		return err
+	}
+	err = w.c.Pin.Observe(w.Cluster())
+	if err == nil && w.Cluster() != recorded { // A tier knew more.
+		err = tier.Convert(writeRecord(w.h.FS(), w.c.Dir, clusterFile, w.Cluster()), "record the cluster ID", w.c.Dir)
+	}
+	if err != nil {
+		w.store.Close()
+		return err
+	}
+	w.stampTiers()
 	return nil
 }
 

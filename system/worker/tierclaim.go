@@ -80,7 +80,7 @@ func (w *Worker) claimTier(t *tier.Tier) error {
 	case slices.ContainsFunc(w.tiers, func(other *claimedTier) bool { return other.token == owner.Token }):
 		return dfs.Errorf(dfs.Conflict, op, dir, "the directory is another tier of this worker, or a copy of one: "+
 			"correct worker.tiers, or empty the copy")
-	case owner.Cluster.Known() && !ours.Known():
+	case owner.Cluster.Generation > ours.Generation: // The worker's own record is missing, or an older copy.
 		w.cluster.Store(&owner.Cluster)
 	}
 	claim.token = owner.Token

@@ -154,19 +154,10 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	w.log = w.log.With("worker", string(w.id))
 	c.Store.Tiers, c.Store.Logger = c.Tiers, w.log
 	c.Store.Claim, w.probing = w.claimTier, host.NewMutex(h)
-	if err = w.loadCluster(); err == nil {
-		w.store, err = blockstore.Open(ctx, h, c.Store)
-	}
-	if err == nil {
-		if err = c.Pin.Observe(w.Cluster()); err != nil {
-			w.store.Close()
-		}
-	}
-	if err != nil {
+	if err := w.openStore(ctx, c.Store); err != nil {
 		_ = w.releaseDirectories()
 		return nil, err
 	}
-	w.stampTiers()
 	w.held = w.store
 	if c.Inventory != nil {
 		w.held = c.Inventory(w.store)

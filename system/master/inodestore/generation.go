@@ -91,7 +91,7 @@ func (g *generation) release() {
 		err = errors.Join(err, g.store.fs.RemoveAll(g.dir))
 	}
 	if err != nil {
-		g.store.opts.Logger.Error("inode store: closing a database", "path", g.dir, "err", err)
+		g.store.opts.Logger.Error("inode store: closing a database", "path", g.dir, "err", err.Error())
 	}
 	g.closed <- err
 }

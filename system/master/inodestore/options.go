@@ -89,7 +89,7 @@ func (o Options) pebble(fs vfs.FS, cache *pebble.Cache) *pebble.Options {
 	}
 	// Pebble tries again after a background error by itself; what it cannot survive comes to pebbleLogger.Fatalf.
 	po.EventListener = &pebble.EventListener{
-		BackgroundError: func(err error) { o.Logger.Error("inode store: background error", "err", err) },
+		BackgroundError: func(err error) { o.Logger.Error("inode store: background error", "err", err.Error()) },
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			o.Logger.Error("inode store: corrupted table", "path", info.Path, "err", info.Details)
 		},
