@@ -41,6 +41,16 @@ test-posix:
 	  grep -E '^ +[a-z]+_test\.go|^ *--- (SKIP|FAIL)|^(ok|FAIL|panic)' $(BIN)/posix.txt; \
 	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; all of them are in $(BIN)/posix.txt"; exit $$code
 
+## test-minio: the S3 driver and the under-store tests against MinIO, with versioned buckets. Installs MinIO from conda-forge with
+## micromamba, unless FOREBAY_MINIO names a binary
+FOREBAY_MINIO ?= $(BIN)/minio/bin/minio
+.PHONY: test-minio
+test-minio:
+	@test -x $(FOREBAY_MINIO) || command -v micromamba >/dev/null || { \
+	  echo "test-minio: skipped: install micromamba, or set FOREBAY_MINIO to a MinIO server binary"; exit 0; }; \
+	  { test -x $(FOREBAY_MINIO) || micromamba create -q -y -p $(BIN)/minio -c conda-forge minio-server; } && \
+	  FOREBAY_MINIO=$(FOREBAY_MINIO) $(GO) test -count=1 -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
+
 ## test-pjdfstest: a public suite of POSIX on a mount (PJDFSTEST="rename link" for some of it). Installs it with cargo; needs root and /dev/fuse
 .PHONY: test-pjdfstest
 test-pjdfstest: build

@@ -30,6 +30,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/s3"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
@@ -133,7 +134,7 @@ func (b *loading) fill(ctx context.Context) error {
 	}
 	defer store.Close()
 	return b.each(func(s Set, i int) error {
-		w, err := store.Create(ctx, s.name(i), 0o644)
+		w, err := store.Create(ctx, s.name(i), ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			return err
 		}

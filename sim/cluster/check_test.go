@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // checks runs a check, over the death of the leader, and compares what it says.
@@ -78,7 +79,7 @@ func TestCheckJob(t *testing.T) {
 	b.pass(2 * time.Second)
 	for _, err := range []error{
 		b.c.Store.Remove(t.Context(), lost), b.c.Store.Remove(t.Context(), gone), b.c.Store.Put(changed, content.Of("/x", 1), 1000),
-		b.c.Store.Put("data/0001/new", content.Of("/x", 2), 10), b.c.Store.Mkdir(t.Context(), "data/newdir", 0o755),
+		b.c.Store.Put("data/0001/new", content.Of("/x", 2), 10), b.c.Store.Mkdir(t.Context(), "data/newdir", ufs.Attributes{Mode: 0o755}),
 	} {
 		if err != nil {
 			t.Fatal(err)

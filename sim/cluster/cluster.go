@@ -203,7 +203,7 @@ func (c *Cluster) startMaster(i int) error {
 	m, err := master.New(master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
 		OpenStore: func(context.Context, string, map[string]string) (ufs.Store, error) { return c.openStore(n), nil },
-		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI,
+		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, RootSyncInterval: new(dfs.SyncNever),
 		SessionTimeout: c.cfg.SessionTimeout, WorkerLostAfter: c.cfg.WorkerLostAfter,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return c.quorum.Open(n, n.Name(), sm) },
 	})

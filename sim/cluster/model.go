@@ -88,11 +88,11 @@ func (s *localStore) Open(ctx context.Context, path string, offset, length int64
 }
 
 // Create implements ufs.Store.
-func (s *localStore) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (s *localStore) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	if err := s.n.Compute(ctx, time.Duration(s.m.WriteNs)); err != nil {
 		return nil, err
 	}
-	w, err := s.Store.Create(ctx, path, mode)
+	w, err := s.Store.Create(ctx, path, o)
 	if err != nil {
 		return nil, err
 	}

@@ -98,6 +98,19 @@ func (t *tree) canCreate(path string) error {
 	return nil
 }
 
+// checkReplace returns an error if a file created with o may not take the place of what is at path.
+func (t *tree) checkReplace(op, path string, o ufs.CreateOptions) error {
+	switch old := t.get(path); {
+	case old == nil:
+		return nil
+	case o.Exclusive:
+		return ufs.ErrExists(op, path)
+	case old.symlink != "":
+		return ufs.ErrIsSymlink(op, path)
+	}
+	return nil
+}
+
 // remove removes a file or an empty directory.
 func (t *tree) remove(path string) error {
 	n, err := t.lookup("remove", path)
@@ -143,6 +156,9 @@ func (t *tree) rename(from, to string, now time.Time) error {
 	parent, _ := ufs.Split(to)
 	if err := t.mkdir("rename", parent, 0o755, now); err != nil {
 		return err
+	}
+	if target != nil && ufs.IsStaged(from) {
+		n.mode, n.owner, n.group = target.mode&(0o1777|n.mode), target.owner, target.group
 	}
 	t.detach(from)
 	t.set(to, n)

@@ -19,8 +19,8 @@ func TestCallerDies(t *testing.T) {
 		do    func(ctx context.Context, h ufs.Store) error
 		there map[string]bool // afterwards
 	}{
-		{"before it arrives", 40 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e") }, map[string]bool{"d/0": true, "e/0": false}},
-		{"after it has arrived", 60 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e") }, map[string]bool{"d/0": false, "e/0": true}},
+		{"before it arrives", 40 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e", ufs.RenameOptions{}) }, map[string]bool{"d/0": true, "e/0": false}},
+		{"after it has arrived", 60 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e", ufs.RenameOptions{}) }, map[string]bool{"d/0": false, "e/0": true}},
 		{"while it writes", 350 * time.Millisecond, func(ctx context.Context, h ufs.Store) error {
 			return writeFile(ctx, h, "f", make([]byte, 4*pieceBytes))
 		},

@@ -24,7 +24,7 @@ func readRange(ctx context.Context, s ufs.Store, path string, offset, length int
 }
 
 func writeFile(ctx context.Context, s ufs.Store, path string, data []byte) error {
-	w, err := s.Create(ctx, path, 0o640)
+	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o640})
 	if err != nil {
 		return err
 	}
@@ -84,9 +84,9 @@ func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 	case 0, 1, 2:
 		what, do = "remove "+from, func(s ufs.Store) error { return s.Remove(ctx, from) }
 	case 3, 4, 5, 6:
-		what, do = "rename "+from+" to "+to, func(s ufs.Store) error { return s.Rename(ctx, from, to) }
+		what, do = "rename "+from+" to "+to, func(s ufs.Store) error { return s.Rename(ctx, from, to, ufs.RenameOptions{}) }
 	case 7:
-		what, do = "mkdir "+from, func(s ufs.Store) error { return s.Mkdir(ctx, from, 0o750) }
+		what, do = "mkdir "+from, func(s ufs.Store) error { return s.Mkdir(ctx, from, ufs.Attributes{Mode: 0o750}) }
 	default:
 		data := fmt.Appendf(nil, "written %d", r.IntN(1000))
 		what, do = "write "+from, func(s ufs.Store) error { return writeFile(ctx, s, from, data) }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"iter"
@@ -121,6 +122,8 @@ func (h *handle) Open(ctx context.Context, path string, offset, length int64) (i
 			return err
 		case n.dir:
 			return dfs.Errorf(dfs.IsDirectory, "open", path, "only objects can be read")
+		case n.symlink != "":
+			return ufs.ErrIsSymlink("open", path)
 		case offset < 0 || length < 0:
 			return dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0", offset, length)
 		}
@@ -136,11 +139,12 @@ func (h *handle) Open(ctx context.Context, path string, offset, length int64) (i
 
 // Create implements ufs.Store. It looks whether path can be made now; Commit looks again.
 // Nothing is there before Commit, so that a writer who dies leaves nothing.
-func (h *handle) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
-	if err := h.request(ctx, Create, path, func() error { return h.s.files.canCreate(path) }); err != nil {
+func (h *handle) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
+	check := func() error { return cmp.Or(h.s.files.checkReplace("create", path, o), h.s.files.canCreate(path)) }
+	if err := h.request(ctx, Create, path, check); err != nil {
 		return nil, err
 	}
-	return &writer{h: h, ctx: ctx, path: path, mode: mode & 0o7777}, nil
+	return &writer{h: h, ctx: ctx, path: path, o: o}, nil
 }
 
 // Remove implements ufs.Store.
@@ -149,13 +153,45 @@ func (h *handle) Remove(ctx context.Context, path string) error {
 }
 
 // Rename implements ufs.Store.
-func (h *handle) Rename(ctx context.Context, from, to string) error {
-	return h.request(ctx, Rename, from, func() error { return h.s.files.rename(from, to, h.s.clock()) })
+func (h *handle) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	return h.request(ctx, Rename, from, func() error {
+		if target := h.s.files.get(to); target != nil && from != to && h.s.files.get(from) != nil {
+			if o.NoReplace {
+				return ufs.ErrExists("rename", to)
+			}
+			if target.symlink != "" && ufs.IsStaged(from) {
+				return ufs.ErrIsSymlink("rename", to)
+			}
+		}
+		return h.s.files.rename(from, to, h.s.clock())
+	})
 }
 
 // Mkdir implements ufs.Store.
-func (h *handle) Mkdir(ctx context.Context, path string, mode uint32) error {
-	return h.request(ctx, Mkdir, path, func() error { return h.s.files.mkdir("mkdir", path, mode, h.s.clock()) })
+func (h *handle) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
+	return h.request(ctx, Mkdir, path, func() error {
+		existed := h.s.files.get(path) != nil
+		err := h.s.files.mkdir("mkdir", path, a.Mode, h.s.clock())
+		if err == nil && !existed {
+			n := h.s.files.get(path)
+			n.owner, n.group = a.Owner, a.Group
+		}
+		return err
+	})
+}
+
+// Symlink implements ufs.Symlinker.
+func (h *handle) Symlink(ctx context.Context, path, target string, a ufs.Attributes) error {
+	return h.request(ctx, Create, path, func() error {
+		if h.s.files.get(path) != nil {
+			return ufs.ErrExists("symlink", path)
+		}
+		if err := h.s.files.canCreate(path); err != nil {
+			return err
+		}
+		link := &node{symlink: target, mode: 0o777, owner: a.Owner, group: a.Group, modTime: h.s.clock()}
+		return h.s.files.put("symlink", path, link)
+	})
 }
 
 // SetAttr implements ufs.AttrSetter. Nobody checks that owner and group exist anywhere.

@@ -108,7 +108,7 @@ func TestRequestsTakeTheirTime(t *testing.T) {
 		_ = s.Set(Trouble{})
 		for name, patience := range map[string]time.Duration{"early": 40 * time.Millisecond, "late": 60 * time.Millisecond} {
 			short, cancel := n.WithTimeout(ctx, patience)
-			err := h.Mkdir(short, name, 0o755)
+			err := h.Mkdir(short, name, ufs.Attributes{Mode: 0o755})
 			cancel()
 			_, there := s.Look(name)
 			if err == nil || (there == nil) != (name == "late") {
@@ -131,7 +131,7 @@ func TestOutage(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		writing, err := h.Create(ctx, "g", 0o644)
+		writing, err := h.Create(ctx, "g", ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			t.Error(err)
 			return
@@ -177,7 +177,7 @@ func TestRequestsAtATime(t *testing.T) {
 				end := n.NewEvent()
 				for i := range left {
 					n.Go("request", func() {
-						err := h.Mkdir(context.Background(), fmt.Sprintf("%d-%d", round, i), 0o755)
+						err := h.Mkdir(context.Background(), fmt.Sprintf("%d-%d", round, i), ufs.Attributes{Mode: 0o755})
 						if dfs.IsKind(err, dfs.Unavailable) {
 							throttled++
 						}
@@ -263,16 +263,16 @@ func TestCutOff(t *testing.T) {
 		onNode(t, w, s, func(n *world.Node, h ufs.Store) {
 			w.Net.Cut(cut[0], cut[1])
 			began := n.Now()
-			err := h.Mkdir(context.Background(), "d", 0o755)
+			err := h.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755})
 			if took := n.Now().Sub(began); !dfs.IsKind(err, dfs.Unavailable) || took != unreachedAfter {
 				t.Errorf("cut from %s to %s: %v after %v", cut[0], cut[1], err, took)
 			}
 			other := s.On(w.NewNode("other", world.NodeConfig{}))
-			if err := other.Mkdir(context.Background(), "e", 0o755); err != nil {
+			if err := other.Mkdir(context.Background(), "e", ufs.Attributes{Mode: 0o755}); err != nil {
 				t.Errorf("another node: %v", err)
 			}
 			w.Net.Heal(cut[0], cut[1])
-			if err := h.Mkdir(context.Background(), "f", 0o755); err != nil {
+			if err := h.Mkdir(context.Background(), "f", ufs.Attributes{Mode: 0o755}); err != nil {
 				t.Errorf("healed: %v", err)
 			}
 		})
@@ -287,7 +287,7 @@ func TestLostReplies(t *testing.T) {
 	s, w := empty(t, Model{LostReplies: 0.999})
 	onNode(t, w, s, func(_ *world.Node, h ufs.Store) {
 		ctx := context.Background()
-		writing, err := h.Create(ctx, "f", 0o600) // it changes nothing, so that its answer is not lost
+		writing, err := h.Create(ctx, "f", ufs.CreateOptions{Mode: 0o600}) // it changes nothing, so that its answer is not lost
 		if err != nil {
 			t.Error(err)
 			return

@@ -74,7 +74,7 @@ type writer struct {
 	h    *handle
 	ctx  context.Context
 	path string
-	mode uint32
+	o    ufs.CreateOptions
 	sink sink
 	done *node // what Commit made
 	over bool  // aborted
@@ -106,8 +106,14 @@ func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 	}
 	err = w.h.request(ctx, Commit, w.path, func() error {
 		if !lost {
+			if err := w.h.s.files.checkReplace("commit", w.path, w.o); err != nil {
+				return err
+			}
 			n := w.sink.node()
-			n.mode, n.modTime = w.mode, w.h.s.clock()
+			n.mode, n.owner, n.group, n.modTime = w.o.Mode&0o7777, w.o.Owner, w.o.Group, w.h.s.clock()
+			if old := w.h.s.files.get(w.path); old != nil {
+				n.mode, n.owner, n.group = old.mode&(0o1777|n.mode), old.owner, old.group
+			}
 			if err := w.h.s.files.put("commit", w.path, n); err != nil {
 				return err
 			}

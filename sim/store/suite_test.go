@@ -86,7 +86,7 @@ func (r *bridgeReader) Read(p []byte) (n int, err error) {
 
 func (r *bridgeReader) Fingerprint() string { return ufs.FingerprintOf(r.ReadCloser) }
 
-func (b *bridge) Create(ctx context.Context, path string, mode uint32) (w ufs.Writer, err error) {
+func (b *bridge) Create(ctx context.Context, path string, mode ufs.CreateOptions) (w ufs.Writer, err error) {
 	var inner ufs.Writer
 	b.do(ctx, func(context.Context) { inner, err = b.Store.Create(context.Background(), path, mode) })
 	return &bridgeWriter{inner, b}, err
@@ -112,12 +112,12 @@ func (b *bridge) Remove(ctx context.Context, path string) (err error) {
 	return err
 }
 
-func (b *bridge) Rename(ctx context.Context, from, to string) (err error) {
-	b.do(ctx, func(ctx context.Context) { err = b.Store.Rename(ctx, from, to) })
+func (b *bridge) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) (err error) {
+	b.do(ctx, func(ctx context.Context) { err = b.Store.Rename(ctx, from, to, o) })
 	return err
 }
 
-func (b *bridge) Mkdir(ctx context.Context, path string, mode uint32) (err error) {
+func (b *bridge) Mkdir(ctx context.Context, path string, mode ufs.Attributes) (err error) {
 	b.do(ctx, func(ctx context.Context) { err = b.Store.Mkdir(ctx, path, mode) })
 	return err
 }

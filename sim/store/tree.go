@@ -37,6 +37,7 @@ type node struct {
 	owner, group string
 	modTime      time.Time
 	print        uint64
+	symlink      string // the target, if the node is a symbolic link
 }
 
 // before is the time of what was there before the run.
@@ -51,7 +52,7 @@ func key(dir, name string) string { return dir + "\x00" + name }
 // every file.
 func (n *node) entry(name string) ufs.Entry {
 	e := ufs.Entry{Name: name, Dir: n.dir, Size: n.size, ModTime: n.modTime, Mode: n.mode, Owner: n.owner, Group: n.group}
-	if !n.dir {
+	if e.Symlink = n.symlink; !n.dir && n.symlink == "" {
 		e.Fingerprint = n.fingerprint()
 	}
 	return e
@@ -165,7 +166,7 @@ func (t *tree) page(dir, after string, most int) ([]ufs.Entry, error) {
 	}
 	var entries []ufs.Entry
 	t.children(n, dir, after, func(name string, c *node) bool {
-		if ufs.ListableName(name) {
+		if ufs.WhyUnmappable(name) == "" {
 			entries = append(entries, c.entry(name))
 		}
 		return len(entries) < most

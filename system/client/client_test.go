@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // content is n bytes that depend on a seed and on their place.
@@ -252,7 +253,7 @@ func TestStaleUnderStore(t *testing.T) {
 	c.ok(err)
 	defer f.Close()
 	want := content(2, 2000)
-	w, err := c.store.Create(c.ctx, "f", 0o644)
+	w, err := c.store.Create(c.ctx, "f", ufs.CreateOptions{Mode: 0o644})
 	c.ok(err)
 	_, err = w.Write(want)
 	c.ok(err)

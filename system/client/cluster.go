@@ -55,6 +55,31 @@ func (c *Client) ChangeMount(ctx context.Context, path dfs.Path, readOnly bool, 
 	return err
 }
 
+// MountUpdate is a change to the settings of a mount. Nil and empty fields keep their values.
+type MountUpdate struct {
+	SetOptions   map[string]string
+	UnsetOptions []string
+	SyncInterval *time.Duration // as in Mount
+	ReadOnly     *bool
+	Shared       *bool
+	// AcceptStore records the directory that the mount's URI denotes now as the mount's store.
+	AcceptStore bool
+}
+
+// UpdateMount changes the mount at path in place, keeping its metadata and cached data. If the store
+// does not work with the new options, it returns the store's error and changes nothing. Workers
+// switch with their next heartbeat. Only the superuser may call it.
+func (c *Client) UpdateMount(ctx context.Context, path dfs.Path, u MountUpdate) error {
+	update := &pb.MountUpdate{
+		SetOptions: u.SetOptions, UnsetOptions: u.UnsetOptions, SyncInterval: (*int64)(u.SyncInterval),
+		ReadOnly: u.ReadOnly, Shared: u.Shared, AcceptStore: u.AcceptStore,
+	}
+	_, err := c.mutate(ctx, "update mount", string(path), &pb.Operation{Kind: &pb.Operation_ChangeMount{
+		ChangeMount: &pb.ChangeMount{Path: string(path), Update: update},
+	}}, alone)
+	return err
+}
+
 // Mounts lists the mount table, as far as this identity may see it. Secrets among the options are masked.
 // The slice and the options are the caller's own.
 func (c *Client) Mounts(ctx context.Context) ([]Mount, error) {

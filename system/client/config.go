@@ -118,12 +118,18 @@ type options struct {
 	digests     bool
 	expected    dfs.FileVersion
 	noTakeover  bool
+	unmappable  func(dfs.Unmappable)
 }
 
 // Option changes one setting of one call; those that a call has no use for are ignored by it.
 //
 // Of two that set the same the last wins, so that helpers put their own first and callers can change them.
 type Option func(*options)
+
+// WithUnmappable makes List and WalkDir call f for each directory whose under store has entries that
+// no path can name, before the directory's first entry. Listings omit such entries, so a caller that
+// must account for everything in the store needs this option.
+func WithUnmappable(f func(dfs.Unmappable)) Option { return func(o *options) { o.unmappable = f } }
 
 // WithReadType says what reading does to the cache.
 func WithReadType(t dfs.ReadType) Option { return func(o *options) { o.readType = t } }

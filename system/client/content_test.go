@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -358,7 +359,7 @@ func TestConfigDefaults(t *testing.T) {
 			WithMode(0o600), WithOverwrite(), WithParents(), WithTTL(time.Hour, dfs.TTLFree), WithSyncInterval(0), WithLocations()})
 		want := options{readType: dfs.ReadNoCache, writeType: dfs.WriteMustCache, blockSize: 7, replication: 3, minReplicas: 1, maxReplicas: 4,
 			mode: 0o600, overwrite: true, recursive: true, ttl: time.Hour, ttlAction: dfs.TTLFree, locations: true, sync: o.sync}
-		if interval, override := o.syncFields(); o != want || interval != 0 || !override {
+		if interval, override := o.syncFields(); !reflect.DeepEqual(o, want) || interval != 0 || !override {
 			t.Errorf("got %+v, want %+v", o, want)
 		}
 	})

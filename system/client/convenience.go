@@ -70,8 +70,8 @@ type WalkFunc func(path dfs.Path, status *dfs.FileStatus, err error) error
 // WalkDir walks the tree at root in the order of names, parents before their children, at constant memory for each
 // level.
 //
-// It is no snapshot. A directory that is removed between its visit and its listing is visited twice, the second time with
-// the error; whether the walk goes on is visit's to say.
+// It is no snapshot. A directory that disappears between its visit and its listing counts as empty. That is
+// also how a bucket prefix that holds only delete markers looks.
 func (c *Client) WalkDir(ctx context.Context, root dfs.Path, visit WalkFunc, opts ...Option) error {
 	status, err := c.Stat(ctx, root, opts...)
 	if err != nil {
@@ -96,7 +96,9 @@ func (c *Client) walk(ctx context.Context, at *dfs.FileStatus, visit WalkFunc, o
 		return err
 	}
 	for entry, err := range c.List(ctx, at.Path, opts...) {
-		if err != nil {
+		if dfs.IsKind(err, dfs.NotFound) {
+			return nil
+		} else if err != nil {
 			return skipped(visit(at.Path, nil, err))
 		}
 		if err := c.walk(ctx, entry, visit, opts); err != nil {

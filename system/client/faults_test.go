@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // errDying is what a worker's fault answers.
@@ -285,7 +286,7 @@ func TestStaleForManyReaders(t *testing.T) {
 		f, err := c.client.Open(c.ctx, path)
 		c.ok(err)
 		want := content(uint64(round), 2000)
-		w, err := c.store.Create(c.ctx, string(path[1:]), 0o644)
+		w, err := c.store.Create(c.ctx, string(path[1:]), ufs.CreateOptions{Mode: 0o644})
 		c.ok(err)
 		_, err = w.Write(want)
 		c.ok(err)

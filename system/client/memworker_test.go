@@ -157,7 +157,7 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 		if nonce := first.Header.Staged; nonce != 0 {
 			path = ufs.StagedWrite(first.Header.File.Inode, first.Header.File.Version, nonce)
 		}
-		if out, err = w.store.Create(stream.Context(), path, first.Header.Mode); err != nil {
+		if out, err = w.store.Create(stream.Context(), path, ufs.CreateOptions{Mode: first.Header.Mode}); err != nil {
 			return err
 		}
 		defer out.Abort()

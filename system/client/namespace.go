@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -82,6 +83,9 @@ func (c *Client) listPage(ctx context.Context, dir dfs.Path, token string, o *op
 	if err != nil {
 		return nil, "", dfs.Wrap(err, "list", string(dir))
 	}
+	if result.Unmappable != nil && o.unmappable != nil {
+		o.unmappable(rpc.UnmappableFromProto(dir, result.Unmappable))
+	}
 	entries := make([]*dfs.FileStatus, len(result.Entries))
 	for i, e := range result.Entries {
 		entries[i] = rpc.StatusFromProto(e)
@@ -101,13 +105,15 @@ func listedPath(dir dfs.Path, e *pb.FileStatus) dfs.Path {
 	return dir.Join(e.Path)
 }
 
-// Symlink makes a symbolic link at path, to wherever target says. It is for doors that follow links, such as a mount: to this client
-// it is an empty file whose status tells its target. Under stores do not get it.
-func (c *Client) Symlink(ctx context.Context, target string, path dfs.Path) error {
+// Symlink creates a symbolic link at path that points to target. Its status has length 0 and reports
+// the target. The link is also created in the under store if that can hold links and the write type
+// is not MUST_CACHE; otherwise it exists only in the namespace. Options: WithParents, WithWriteType.
+func (c *Client) Symlink(ctx context.Context, target string, path dfs.Path, opts ...Option) error {
 	if target == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "symlink", string(path), "the target is empty")
 	}
-	return c.nameOnly(ctx, path, WithMode(0o777), func(o *options) { o.symlink = target })
+	_, err := c.CreateEmpty(ctx, path, append(slices.Clip(opts), WithMode(0o777), func(o *options) { o.symlink = target })...)
+	return err
 }
 
 // Special makes a pipe, socket or device, described as dfs.FileStatus.Special has it. Like links they are for mounts. Options: WithMode.
@@ -115,12 +121,8 @@ func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts .
 	if what == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "make a special file", string(path), "say which: fifo, socket, char MAJOR:MINOR or block MAJOR:MINOR")
 	}
-	return c.nameOnly(ctx, path, append(opts, func(o *options) { o.special = what })...)
-}
-
-// nameOnly makes a file that never has content.
-func (c *Client) nameOnly(ctx context.Context, path dfs.Path, opts ...Option) error {
-	_, err := c.CreateEmpty(ctx, path, append([]Option{WithWriteType(dfs.WriteMustCache)}, opts...)...)
+	opts = append([]Option{WithWriteType(dfs.WriteMustCache)}, opts...)
+	_, err := c.CreateEmpty(ctx, path, append(opts, func(o *options) { o.special = what })...)
 	return err
 }
 
@@ -212,6 +214,9 @@ type RemoveOptions struct {
 	CacheOnly     bool // leave the under store as it is
 	DirectoryOnly bool // refuse a file, as rmdir does
 	FileOnly      bool // refuse a directory, as unlink does
+	// Force lets a recursive removal also delete what other programs have added to the under store
+	// since its directories were listed. Without it, such an entry makes the removal fail with NotEmpty.
+	Force bool
 	// Only refuses with Stale what is not this content of this file any more; zero: whatever is there goes.
 	Only dfs.FileVersion
 }
@@ -235,7 +240,7 @@ func (c *Client) remove(ctx context.Context, path dfs.Path, o RemoveOptions) (*p
 	}
 	return c.mutate(ctx, "remove", string(path), &pb.Operation{Kind: &pb.Operation_Remove{Remove: &pb.Remove{
 		Path: string(path), Recursive: o.Recursive, CacheOnly: o.CacheOnly, Directory: o.DirectoryOnly, File: o.FileOnly,
-		Inode: uint64(o.Only.Inode), Version: o.Only.Version,
+		Force: o.Force, Inode: uint64(o.Only.Inode), Version: o.Only.Version,
 	}}}, way)
 }
 

@@ -37,6 +37,7 @@ func (w *Writer) newUpload(p *places, toUfs bool) *upload {
 		c: w.c.core, ctx: w.ctx, path: w.status.Path, places: p, replayable: true,
 		header: &pb.WriteHeader{
 			File: w.ref, ToUfs: toUfs, WriteType: uint32(w.o.writeType), Mode: w.status.PlainMode(),
+			Owner: w.status.Owner, Group: w.status.Group, Exclusive: toUfs && w.status.Unpublished && w.status.Version == 1,
 		},
 	}
 	if w.former != nil { // the next worker would miss the same pages: the caller writes again (NeedsAll)

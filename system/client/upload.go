@@ -73,6 +73,7 @@ type upload struct {
 	keptBytes  int64
 	replayable bool
 	finished   bool // the last message is sent
+	sentLast   bool // some worker may have received the last message and committed
 	length     int64
 	unchanged  int64 // of length
 
@@ -317,6 +318,9 @@ func (u *upload) replay(w *Worker) error {
 		u.nonce = u.c.h.Rand().Uint64() | 1
 		header = protobuf.CloneOf(header)
 		header.Staged = u.nonce
+	} else if header.Exclusive && u.sentLast {
+		header = protobuf.CloneOf(header)
+		header.Resent = true
 	}
 	if err := u.message(&pb.WriteRequest{Header: header}); err != nil {
 		return err
@@ -349,7 +353,10 @@ func (u *upload) transmit(piece chunk) error {
 
 // transmitLast sends the message without which the worker drops everything: a stream that ends early is no commit.
 // It has no checksum of the whole: each chunk had its own, and the answer has the length.
-func (u *upload) transmitLast() error { return u.message(&pb.WriteRequest{Last: true}) }
+func (u *upload) transmitLast() error {
+	u.sentLast = true
+	return u.message(&pb.WriteRequest{Last: true})
+}
 
 // message sends one message. Why sending failed is known to the receiving side only: gRPC keeps the reason for it.
 //

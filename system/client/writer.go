@@ -302,6 +302,8 @@ func (w *Writer) end(abandon bool) {
 	abandoned := farewell{w.c, w.status.Path, w.status.File()}
 	if !abandoned.say(ctx) {
 		abandoned.repeat()
+	} else if dfs.IsKind(w.err, dfs.AlreadyExists) {
+		_, _ = w.c.Stat(ctx, w.status.Path, WithSyncInterval(0)) // load the entry that was in the way
 	}
 }
 

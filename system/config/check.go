@@ -52,6 +52,7 @@ func (l *Loaded) check() error {
 		tiers(c.Worker.Tiers),
 		within("client.replication.durable", c.Client.Replication.Durable, 1, maxDurable),
 		oneOf("client.consistency", c.Client.Consistency, "linearizable", "followers", "lease", "stale"),
+		parsed("master.root.sync", second(dfs.ParseSyncInterval(c.Master.Root.Sync))),
 		parsed("client.readtype", second(dfs.ParseReadType(c.Client.ReadType))),
 		parsed("client.writetype", second(dfs.ParseWriteType(c.Client.WriteType))),
 	}

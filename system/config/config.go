@@ -134,7 +134,8 @@ type MetadataCache struct {
 //
 // A cluster that has a mount already is left as it is, so that a changed value does nothing to it.
 type Root struct {
-	URI string `yaml:"uri" doc:"under store of / when the cluster is made; empty: none"`
+	URI  string `yaml:"uri" doc:"under store of / when the cluster is made; empty: none"`
+	Sync string `yaml:"sync" doc:"sync interval of that mount: a duration or never; later changes need 'forebay fs mount update'"`
 }
 
 // Block sizes blocks.
@@ -253,6 +254,7 @@ func Default() *Config {
 			Metadata: Metadata{
 				Dir: "forebay/metadata", Store: "pebble", Cache: MetadataCache{Size: 256 << 20, Blocks: 256 << 20},
 			},
+			Root:    Root{Sync: "1m"},
 			Block:   Block{Size: dfs.DefaultBlockSizeBytes},
 			Session: MasterSession{Timeout: 2 * time.Minute},
 			Worker:  MasterWorker{Lost: Lost{Timeout: 10 * time.Second}},

@@ -22,6 +22,8 @@ func sample(f field) (text, shown string) {
 		return "heap", "heap"
 	case "client.consistency":
 		return "followers", "followers"
+	case "master.root.sync":
+		return "never", "never"
 	case "client.readtype":
 		return "NO_CACHE", "NO_CACHE"
 	case "worker.eviction":

@@ -150,6 +150,7 @@ type FileStatus struct {
 	Located            bool   // CachedBytes was asked for: 0 says that no worker is known to have any
 	HotCopies          int32  // workers that serve it now, since it is read much; 0: as always
 	Links              int    // names that the file has: 1, unless hard links were made; 0 for what is no status of a master's
+	Unpublished        bool   // no version has reached the under store yet
 	Unreadable         bool   // who asked may not read its content or extended attributes, as the master judged it
 }
 
@@ -224,4 +225,52 @@ func (s *FileStatus) Blocks() uint32 {
 		return 0
 	}
 	return uint32((s.Length + s.BlockSize - 1) / s.BlockSize)
+}
+
+// Sync intervals: how long the namespace trusts what it has seen of an under store.
+const (
+	// DefaultSyncInterval is the default for new mounts.
+	DefaultSyncInterval time.Duration = time.Minute
+	// SyncNever loads metadata once and never compares it again. Any negative interval does the same.
+	SyncNever time.Duration = -1
+)
+
+// ParseSyncInterval parses "never" or a duration such as "30s".
+func ParseSyncInterval(text string) (time.Duration, error) {
+	if strings.EqualFold(text, "never") {
+		return SyncNever, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, Errorf(InvalidArgument, "parse sync interval", text, "want a duration such as 30s, 0s for every access, or never")
+	}
+	return d, nil
+}
+
+// Unmappable describes what an under-store directory holds that no path of the namespace can name,
+// such as a key with an empty component or a named pipe.
+type Unmappable struct {
+	Dir     Path
+	Count   int64
+	Entries []UnmappableEntry // the first ones
+}
+
+// UnmappableEntry is one such entry.
+type UnmappableEntry struct {
+	Name   string // the raw name or key relative to the directory; it may contain any bytes
+	Reason string
+}
+
+// Errors returns one error for each of u.Entries, and one more if Count is larger than their number.
+func (u Unmappable) Errors() []error {
+	const op = "map under-store entry"
+	var errs []error
+	for _, e := range u.Entries {
+		errs = append(errs, Errorf(UnsupportedFeature, op, strings.ToValidUTF8(string(u.Dir.Join(e.Name)), "\uFFFD"),
+			"%s: rename or remove it in the under store", e.Reason))
+	}
+	if more := u.Count - int64(len(u.Entries)); more > 0 {
+		errs = append(errs, Errorf(UnsupportedFeature, op, string(u.Dir), "%d more entries of this directory have no path either", more))
+	}
+	return errs
 }

@@ -32,7 +32,7 @@ const (
 	// What people are told of a job lies in its record, and is logged with each of its steps: hence the bounds.
 	MaxPlanned = 50 // things that a dry run tells
 
-	maxProblems     = 20
+	maxProblems     = 100
 	maxProblemBytes = 400
 )
 

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // This file serves files with several names (package namespace has how they are kept). What concerns a file itself goes on at the path where it lies,
@@ -93,7 +94,7 @@ func (l *leadership) link(ctx context.Context, r namespace.Request, op *proto.Li
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(l.know(ctx, from), l.know(ctx, to)); err != nil {
+	if err := errors.Join(l.know(ctx, from), l.discover(ctx, to)); err != nil {
 		return nil, err
 	}
 	return l.finish(ctx, op.Target)(l.e.Link(ctx, r, from, to))
@@ -205,7 +206,7 @@ func (l *leadership) swapInStore(s namespace.Swap) error {
 	}
 	ctx, cancel := l.m.h.WithTimeout(l.ctx, slowLimit)
 	defer cancel()
-	return l.moveInStore(ctx, n, s.From, s.To)
+	return l.moveInStore(ctx, n, s.From, s.To, ufs.RenameOptions{Resume: true})
 }
 
 // resumeSwaps ends what an earlier leader has begun. The claims are taken before anybody asks for anything.

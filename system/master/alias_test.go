@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 func opLink(source, target string) *proto.Operation {
@@ -54,7 +55,7 @@ func TestSwapOfAnEarlierLeader(t *testing.T) {
 				t.Fatal(err)
 			}
 			if moved {
-				if err := r.space.Open(r.h, "a").Rename(ctx, "f", "g"); err != nil {
+				if err := r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -153,7 +154,7 @@ func TestRemovedNameAskedAgain(t *testing.T) {
 // TestFileThatTheStoreLost: its names go, also where it was moved to one of them in the store, and with a directory.
 func TestFileThatTheStoreLost(t *testing.T) {
 	r := linked(t, "/m/f", "/m/g", "/m/h")
-	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g"); err != nil {
+	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	r.must(opListNow("/m"))

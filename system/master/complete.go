@@ -28,10 +28,13 @@ func (l *leadership) completeThrough(ctx context.Context, r namespace.Request, o
 	}
 	defer claim.Release()
 	r.Claim = claim
+	began := l.m.h.Now()
 	entry, err := l.confirmWritten(ctx, r, written, p, op)
 	if err != nil {
 		return nil, err
 	}
+	r.Stored = &entry
+	l.sync.Seen(p, false, began)
 	confirmed := withFingerprint(op, entry.Fingerprint)
 	return l.finish(ctx, string(p))(l.e.Complete(ctx, r, confirmed, l.completed(confirmed)))
 }
@@ -96,6 +99,10 @@ func (l *leadership) confirmWritten(ctx context.Context, r namespace.Request, wr
 	if entry.Dir || !moved && entry.Fingerprint != op.Fingerprint || entry.Size != op.Length {
 		return entry, dfs.Errorf(dfs.Conflict, "complete", string(p), "another writer replaced the object in the under store meanwhile: write again")
 	}
+	// A chmod or chown during the write has not reached the store if the file was not persisted yet.
+	if n, err := l.e.CheckComplete(r, op); err == nil && n.Persist != dfs.Persisted {
+		return at.applyAttributes(ctx, n, entry)
+	}
 	return entry, nil
 }
 
@@ -118,7 +125,10 @@ func (l *leadership) followRename(ctx context.Context, r namespace.Request, at p
 	if err := l.e.CheckLeft(r, written, "complete"); err != nil {
 		return err
 	}
-	if err := at.store.Rename(ctx, rel, at.rel); err != nil && !dfs.IsKind(err, dfs.NotFound) {
+	if err := l.persistAncestors(ctx, r.Claim, at, at.path()); err != nil {
+		return err
+	}
+	if err := at.store.Rename(ctx, rel, at.rel, ufs.RenameOptions{}); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return dfs.Wrap(err, "complete: follow the rename in the under store", string(written))
 	}
 	return nil

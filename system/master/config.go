@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
@@ -25,8 +26,10 @@ type Config struct {
 	Version     string
 	Log         *slog.Logger
 	// RootURI is mounted at / when the cluster is made; empty: nothing is.
-	RootURI        string
-	BlockSizeBytes int64 // of files whose writers do not say; 0: dfs.DefaultBlockSizeBytes
+	RootURI string
+	// RootSyncInterval is the sync interval of that mount; nil means dfs.DefaultSyncInterval.
+	RootSyncInterval *time.Duration
+	BlockSizeBytes   int64 // of files whose writers do not say; 0: dfs.DefaultBlockSizeBytes
 
 	WorkerLostAfter time.Duration // 0: DefaultWorkerLostAfter
 	SessionTimeout  time.Duration // 0: DefaultSessionTimeout
@@ -54,6 +57,9 @@ func withDefaults(cfg Config) Config {
 	}
 	if cfg.SafeStart == 0 {
 		cfg.SafeStart, cfg.awaitWorkers = DefaultSafeStart, cfg.WorkerLostAfter
+	}
+	if cfg.RootSyncInterval == nil {
+		cfg.RootSyncInterval = new(dfs.DefaultSyncInterval)
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)

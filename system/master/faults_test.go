@@ -43,18 +43,18 @@ func (s *refusing) List(ctx context.Context, dir, after string) iter.Seq2[ufs.En
 	return s.Store.List(ctx, dir, after)
 }
 
-func (s *refusing) Mkdir(ctx context.Context, path string, mode uint32) error {
+func (s *refusing) Mkdir(ctx context.Context, path string, mode ufs.Attributes) error {
 	if err := s.refuse("mkdir", path); err != nil {
 		return err
 	}
 	return s.Store.Mkdir(ctx, path, mode)
 }
 
-func (s *refusing) Rename(ctx context.Context, from, to string) error {
+func (s *refusing) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := s.refuse("rename", from); err != nil {
 		return err
 	}
-	return s.Store.Rename(ctx, from, to)
+	return s.Store.Rename(ctx, from, to, o)
 }
 
 func (s *refusing) Remove(ctx context.Context, path string) error {

@@ -26,6 +26,8 @@ func (m *Master) Gauges() map[string]func() float64 {
 		"follower_reads_total":  func() float64 { return float64(m.follower.answered.Load()) },
 		"cluster_version":       func() float64 { return float64(m.machine.Version()) },
 		"sessions":              func() float64 { return float64(m.machine.Sessions()) },
+		"unmappable_entries":    func() float64 { return float64(m.unmappableEntries()) },
+		"unfinished_renames":    func() float64 { all, _ := m.machine.Renames(); return float64(len(all)) },
 		"blocks":                func() float64 { return float64(m.blocks.Len()) },
 		"block_copies":          func() float64 { return float64(m.blocks.Copies()) },
 		"workers":               func() float64 { return float64(len(m.workers.List())) },

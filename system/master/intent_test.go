@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // intents counts what is logged.
@@ -54,7 +55,9 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 		"mkdir": {
 			op: opMkdir("/m/new"), look: []string{"/m/new"}, again: dfs.AlreadyExists,
 			change: func(r *rig) func(context.Context) error {
-				return func(ctx context.Context) error { return r.space.Open(r.h, "a").Mkdir(ctx, "new", 0o700) }
+				return func(ctx context.Context) error {
+					return r.space.Open(r.h, "a").Mkdir(ctx, "new", ufs.Attributes{Mode: 0o700})
+				}
 			},
 			check: func(r *rig) {
 				s := r.must(opStat("/m/new")).Status
@@ -66,7 +69,9 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 		"rename": {
 			op: opRename("/m/d/f", "/m/moved"), look: []string{"/m/d/f", "/m/moved"}, again: dfs.NotFound,
 			change: func(r *rig) func(context.Context) error {
-				return func(ctx context.Context) error { return r.space.Open(r.h, "a").Rename(ctx, "d/f", "moved") }
+				return func(ctx context.Context) error {
+					return r.space.Open(r.h, "a").Rename(ctx, "d/f", "moved", ufs.RenameOptions{})
+				}
 			},
 			check: func(r *rig) { r.must(opStat("/m/moved")) },
 		},
@@ -157,7 +162,9 @@ func TestRenameOvertaken(t *testing.T) {
 		r.mustPut("/m/new", "THROUGH")
 		r.mustPut("/m/f", "THROUGH")
 		const later = "what another client wrote after the rename"
-		change := func(ctx context.Context) error { return r.space.Open(r.h, "a").Rename(ctx, "new", "f") }
+		change := func(ctx context.Context) error {
+			return r.space.Open(r.h, "a").Rename(ctx, "new", "f", ufs.RenameOptions{})
+		}
 		if intended {
 			r.died(change)
 		} else if err := change(t.Context()); err != nil {

@@ -94,7 +94,7 @@ func (j *jobs) probe(ctx context.Context, target dfs.Path) error {
 		return err
 	}
 	name := ufs.Staged(fmt.Sprintf("probe-%x", j.l.m.h.Rand().Uint64()))
-	w, err := at.store.Create(ctx, name, 0o600)
+	w, err := at.store.Create(ctx, name, ufs.CreateOptions{Mode: 0o600})
 	if err != nil {
 		return err
 	}

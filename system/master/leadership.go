@@ -34,6 +34,8 @@ type leadership struct {
 	cancel context.CancelFunc
 	slow   *host.Semaphore // under-store operations and walks of this leader's clients
 
+	outages *outages
+	renames renames
 	persist *persister
 	jobs    *jobs
 
@@ -186,6 +188,7 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 	l.reader = reader{m: m, leading: l}
 	e.OnUnfinished(l.unfinished)
 	l.sync = metasync.New(m.h, m.machine, e, m.stores.get, l.forget)
+	l.outages = newOutages(l)
 	l.persist = newPersister(l)
 	l.jobs = newJobs(l)
 	l.heat.l, l.accesses.l = l, l
@@ -197,6 +200,10 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 		return nil, err
 	}
 	if err := l.resumeSwaps(ctx); err != nil {
+		l.end()
+		return nil, err
+	}
+	if err := l.resumeRenames(ctx); err != nil {
 		l.end()
 		return nil, err
 	}

@@ -121,11 +121,11 @@ func (s *switchable) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	return s.Store.Stat(ctx, path)
 }
 
-func (s *switchable) Rename(ctx context.Context, from, to string) error {
+func (s *switchable) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if s.down.Load() {
 		return dfs.Errorf(dfs.Unavailable, "rename", from, "connection refused")
 	}
-	return s.Store.Rename(ctx, from, to)
+	return s.Store.Rename(ctx, from, to, o)
 }
 
 // until waits for a condition, and fails the test when it does not come true in time.
@@ -315,7 +315,8 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 	case "ln":
 		op = &proto.Operation{Kind: &proto.Operation_LinkFile{LinkFile: &proto.LinkFile{Source: a[0], Target: a[1]}}}
 	case "rm":
-		op = opRemove(a[0], a[1] == "-r")
+		op = opRemove(a[0], a[1] == "-r" || a[1] == "-rf")
+		op.GetRemove().Force = a[1] == "-rf"
 	case "rm-cached":
 		op = opRemove(a[0], true)
 		op.GetRemove().CacheOnly = true
@@ -367,7 +368,7 @@ func (r *rig) put(p, kind string) (string, error) {
 
 func (r *rig) store(path, content string) (string, error) {
 	ctx := context.Background()
-	w, err := r.space.Open(r.h, "a").Create(ctx, path, 0o644)
+	w, err := r.space.Open(r.h, "a").Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
 		return "", err
 	}
@@ -386,7 +387,7 @@ func (r *rig) ufs(a []string) (string, error) {
 		_, err := r.store(a[1], a[1]+a[2])
 		return "", err
 	case "mkdir":
-		return "", s.Mkdir(ctx, a[1], 0o755)
+		return "", s.Mkdir(ctx, a[1], ufs.Attributes{Mode: 0o755})
 	case "rm":
 		return "", s.Remove(ctx, a[1])
 	case "ls":
@@ -415,7 +416,7 @@ type latecomer struct {
 func (l *latecomer) Remove(ctx context.Context, path string) error {
 	if path == "d" && l.late > 0 {
 		l.late--
-		w, err := l.Create(ctx, fmt.Sprintf("d/late%d", l.late), 0o644)
+		w, err := l.Create(ctx, fmt.Sprintf("d/late%d", l.late), ufs.CreateOptions{Mode: 0o644})
 		if err == nil {
 			_, err = w.Commit(ctx)
 		}
@@ -430,7 +431,7 @@ func (l *latecomer) Remove(ctx context.Context, path string) error {
 func TestRemoveTreeCatchesUp(t *testing.T) {
 	h, ctx := host.NewReal(), context.Background()
 	s := &latecomer{Store: mem.New(h), late: 3}
-	if err := s.Mkdir(ctx, "d/e/f", 0o755); err != nil {
+	if err := s.Mkdir(ctx, "d/e/f", ufs.Attributes{Mode: 0o755}); err != nil {
 		t.Fatal(err)
 	}
 	if err := removeTree(ctx, h, s, "d"); err != nil || s.late != 0 {
@@ -442,7 +443,7 @@ func TestRemoveTreeCatchesUp(t *testing.T) {
 	s.late = 1 << 30
 	short, cancel := h.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	if err := s.Mkdir(ctx, "d", 0o755); err != nil {
+	if err := s.Mkdir(ctx, "d", ufs.Attributes{Mode: 0o755}); err != nil {
 		t.Fatal(err)
 	}
 	if err := removeTree(short, h, s, "d"); err == nil {

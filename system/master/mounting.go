@@ -2,11 +2,14 @@ package master
 
 import (
 	"context"
+	"maps"
+	"strconv"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // mount looks at the store's root through a handle of its own, which it closes, and logs the mount under a claim on p.
@@ -19,22 +22,101 @@ func (l *leadership) mount(ctx context.Context, r namespace.Request, p dfs.Path,
 		return nil, dfs.Errorf(dfs.PermissionDenied, "mount", string(p), "only the superuser may mount")
 	}
 	m := mounttable.Mount{Path: p, URI: op.Uri, ReadOnly: op.ReadOnly, Shared: op.Shared, Options: op.Options, SyncInterval: duration(op.SyncInterval)}
-	// Options come from the request, with its secrets; they are logged with the mount, and every report redacts them.
-	store, err := l.m.cfg.OpenStore(ctx, op.Uri, op.Options)
+	root, err := l.inspectStore(ctx, &m)
 	if err != nil {
-		return nil, dfs.Wrap(err, "mount: open the under store", op.Uri)
+		return nil, dfs.Wrap(err, "mount", op.Uri)
 	}
-	root, err := store.Stat(ctx, "")
-	_ = store.Close() // the mount opens its own handle when it is used
-	if err != nil {
-		return nil, dfs.Wrap(err, "mount: look at the under store", op.Uri)
-	}
-	if !root.Dir {
-		return nil, dfs.Errorf(dfs.NotDirectory, "mount", op.Uri, "the under store's root is a file: mount its directory")
-	}
+	r.Stored = &root
 	return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		return l.finish(ctx, string(p))(l.e.Mount(ctx, r, m))
 	}, p)
+}
+
+// inspectStore verifies that m's store can be opened with m's options and returns its root. It sets
+// m.POSIX, and adds the store's identity to m.Options unless they already have one.
+func (l *leadership) inspectStore(ctx context.Context, m *mounttable.Mount) (ufs.Entry, error) {
+	const op = "open the under store"
+	if follows, _ := strconv.ParseBool(m.Options[ufs.OptionFollowSymlinks]); follows && !m.ReadOnly {
+		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, m.URI, "%s needs a read-only mount: add --read-only", ufs.OptionFollowSymlinks)
+	}
+	store, err := l.m.cfg.OpenStore(ctx, m.URI, m.Options)
+	if err != nil {
+		return ufs.Entry{}, dfs.Wrap(err, op, m.URI)
+	}
+	defer func() { _ = store.Close() }() // the mount opens its own handle when it is used
+	root, err := store.Stat(ctx, "")
+	if err != nil {
+		return root, dfs.Wrap(err, op, m.URI)
+	}
+	if !root.Dir {
+		return root, dfs.Errorf(dfs.NotDirectory, op, m.URI, "the under store's root is a file: mount its directory")
+	}
+	_, m.POSIX = ufs.As[ufs.Symlinker](store)
+	if identifier, ok := ufs.As[ufs.Identifier](store); ok && m.Options[ufs.OptionStoreID] == "" {
+		id, err := identifier.ID(ctx)
+		if err != nil {
+			return root, dfs.Wrap(ufs.FinalError(err), op, m.URI)
+		}
+		options := map[string]string{}
+		maps.Copy(options, m.Options)
+		options[ufs.OptionStoreID] = id
+		m.Options = options
+	}
+	return root, nil
+}
+
+// updateMount changes the settings of the mount at p in place, keeping its metadata and cached data.
+// If the update changes how the store is opened, the store must work with the new settings.
+func (l *leadership) updateMount(ctx context.Context, r namespace.Request, p dfs.Path, u *proto.MountUpdate) (*proto.Result, error) {
+	const op = "update mount"
+	if !r.Identity.Superuser(l.m.cfg.Superuser) {
+		return nil, dfs.Errorf(dfs.PermissionDenied, op, string(p), "only the superuser may change a mount")
+	}
+	old := l.m.machine.Mounts().At(p)
+	if old == nil {
+		return nil, dfs.Errorf(dfs.NotFound, op, string(p), "no mount begins here: see 'forebay fs mounts'")
+	}
+	m := *old
+	m.Options = map[string]string{}
+	maps.Copy(m.Options, old.Options)
+	for _, name := range u.UnsetOptions {
+		if _, set := m.Options[name]; !set || name == ufs.OptionStoreID {
+			return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p), "option %q cannot be unset: see 'forebay fs mounts --json'", name)
+		}
+		delete(m.Options, name)
+	}
+	if u.AcceptStore {
+		delete(m.Options, ufs.OptionStoreID)
+	}
+	maps.Copy(m.Options, u.SetOptions)
+	if u.SyncInterval != nil {
+		m.SyncInterval = duration(*u.SyncInterval)
+	}
+	if u.ReadOnly != nil {
+		m.ReadOnly = *u.ReadOnly
+	}
+	if u.Shared != nil {
+		m.Shared = *u.Shared
+	}
+	if !maps.Equal(m.Options, old.Options) || old.ReadOnly && !m.ReadOnly {
+		if _, err := l.inspectStore(ctx, &m); err != nil {
+			return nil, dfs.Errorf(dfs.KindOf(err), op, string(p), "the mount is unchanged: %v", err)
+		}
+	}
+	out, err := l.e.UpdateMount(ctx, r, old, &m)
+	if err == nil {
+		err = out.Ticket.Wait(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	l.sync.Reset()
+	for _, w := range l.m.workers.List() {
+		if w.Live {
+			l.m.workers.Tell(dfs.WorkerID(w.Id), &proto.WorkerCommand{Action: proto.WorkerCommand_REFRESH_MOUNTS})
+		}
+	}
+	return plainAnswer(out.Ticket)
 }
 
 // unmount refuses while files below p wait to be persisted: the only copy of their content would go with the metadata.
@@ -62,6 +144,9 @@ func (l *leadership) unmountClaimed(ctx context.Context, r namespace.Request, p 
 // changeMount refuses to swap mounts while files below one of them wait to be persisted: workers were told where to write them. Those of a mount
 // that becomes read-only are persisted all the same.
 func (l *leadership) changeMount(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.ChangeMount) (*proto.Result, error) {
+	if op.Update != nil {
+		return l.updateMount(ctx, r, p, op.Update)
+	}
 	change := func(swap dfs.Path, paths ...dfs.Path) (*proto.Result, error) {
 		return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 			if swap != "" {

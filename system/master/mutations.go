@@ -24,7 +24,7 @@ type answering func(*namespace.Ticket) (*proto.Result, error)
 // here may be overtaken by a mount that is being made; the evaluation looks again at what matters.
 // The rule is that anything which could change a store, or must ask one whether a path exists, goes to runSlow: a fast
 // mutation that turned out to need the store would hold up its whole batch. A create is fast in a mount too when its
-// directory is loaded, since the content reaches the store later.
+// directory is loaded and planCreate needs nothing from the store.
 //
 // It fills in the master's block size where the client names none, here and not in the evaluator, since the default is
 // configuration and an entry must mean the same on every replica.
@@ -36,7 +36,7 @@ func (l *leadership) fast(op *proto.Operation) evaluated {
 		if k.CreateFile.BlockSize == 0 {
 			k.CreateFile.BlockSize = l.m.cfg.BlockSizeBytes
 		}
-		if l.inMemory(k.CreateFile.Path) {
+		if l.inMemory(k.CreateFile.Path) && l.planCreate(k.CreateFile) == (createPlan{}) {
 			return l.createFast(k.CreateFile)
 		}
 	case *proto.Operation_CompleteFile:
@@ -79,11 +79,12 @@ func (l *leadership) fastTree(op *proto.Operation) evaluated {
 			}, l)
 		}
 	case *proto.Operation_Rename:
-		if outside := l.outside(k.Rename.Source) && l.outside(k.Rename.Target); outside || l.inMemory(k.Rename.Source) && l.inMemory(k.Rename.Target) {
+		if outside := l.outside(k.Rename.Source) && l.outside(k.Rename.Target); outside || l.inMemory(k.Rename.Source) && l.inMemory(k.Rename.Target) &&
+			!(k.Rename.NoReplace && l.mayHideEntry(k.Rename.Target)) {
 			return l.renameFast(k.Rename, !outside)
 		}
 	case *proto.Operation_LinkFile:
-		if l.inMemory(k.LinkFile.Source) && l.inMemory(k.LinkFile.Target) {
+		if l.inMemory(k.LinkFile.Source) && l.inMemory(k.LinkFile.Target) && !l.mayHideEntry(k.LinkFile.Target) {
 			return l.linkFast(k.LinkFile)
 		}
 	case *proto.Operation_SetXattr:

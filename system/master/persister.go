@@ -156,6 +156,7 @@ func (p *persister) tell(file namespace.ToPersist) bool {
 	p.l.m.workers.Tell(worker, &proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version, MountId: uint64(mount.ID),
 		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize, Mode: dfs.ACLIn(file.Inode.Xattr, dfs.ACLXattr).Plain(file.Inode.Mode),
+		Owner: file.Inode.Owner, Group: file.Inode.Group,
 		Staged: ufs.Staged(fmt.Sprintf("%x-%x-%x-%x", p.nonce, uint64(file.Inode.ID), file.Inode.Version, p.tries)),
 	})
 	return true

@@ -2,9 +2,12 @@ package master
 
 import (
 	"context"
+	"errors"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
@@ -96,29 +99,61 @@ func (p *persister) publish(res *proto.PersistResult) error {
 	if err != nil {
 		return err
 	}
-	l.e.Publishing(n.ID)
-	fingerprint, err := p.place(at, res.Staged, n.Length)
-	if err != nil {
+	entry, err := p.place(claim, at, res.Staged, n)
+	if dfs.IsKind(err, dfs.AlreadyExists) {
+		return errors.Join(p.conflict(claim, at, n), removeLeft(l.ctx, at.store, res.Staged))
+	} else if err != nil {
 		return err
 	}
-	if err := l.e.SetPersisted(l.ctx, claim, path, dfs.InodeID(res.Inode), res.Version, fingerprint); err != nil {
+	if err := l.e.SetPersisted(l.ctx, claim, path, dfs.InodeID(res.Inode), res.Version, entry); err != nil {
 		return err
 	}
 	l.tell(n, res.Version, persistedCommand(res))
 	return nil
 }
 
-// place renames a staged object to where it belongs. Some stores copy, so that the fingerprint is what comes of it.
-// NotFound says that an earlier try has renamed it, or that it is gone: the file is written anew.
-func (p *persister) place(at place, staged string, length int64) (fingerprint string, err error) {
-	if err := at.store.Rename(p.l.ctx, staged, at.rel); err != nil {
-		return "", dfs.Wrap(err, "publish", at.rel)
+// place renames a staged object to the path of n and returns its entry there. It returns
+// AlreadyExists instead of replacing what another program put at the path of an unpublished file.
+func (p *persister) place(claim *namespace.Claim, at place, staged string, n *inodestore.Inode) (ufs.Entry, error) {
+	const op = "publish"
+	l, ctx := p.l, p.l.ctx
+	before, err := at.store.Stat(ctx, at.rel)
+	switch {
+	case err == nil && n.Unpublished:
+		return before, ufs.ErrExists(op, at.rel)
+	case err != nil && !absentInStore(err):
+		return before, dfs.Wrap(err, op, at.rel)
 	}
-	e, err := at.store.Stat(p.l.ctx, at.rel)
-	if err == nil && e.Size >= 0 && e.Size != length {
-		err = dfs.Errorf(dfs.Unavailable, "publish", at.rel, "the store has %d bytes of %d: it is written anew", e.Size, length)
+	if err := l.renameStaged(ctx, claim, at, staged, n, before.Fingerprint); err != nil {
+		return before, dfs.Wrap(err, op, at.rel)
 	}
-	return e.Fingerprint, dfs.Wrap(err, "publish", at.rel)
+	e, err := at.store.Stat(ctx, at.rel)
+	if err != nil {
+		return e, dfs.Wrap(err, op, at.rel)
+	}
+	if e.Size >= 0 && e.Size != n.Length {
+		return e, dfs.Errorf(dfs.Unavailable, op, at.rel, "the store has %d bytes of %d: it will be written again", e.Size, n.Length)
+	}
+	return at.applyAttributes(ctx, n, e)
+}
+
+// conflict handles an unpublished file whose path another program has taken in the under store. An
+// empty file gives way to the store's entry, which loses no data. Any other file stays in the queue,
+// and the returned error reaches the operator.
+func (p *persister) conflict(claim *namespace.Claim, at place, n *inodestore.Inode) error {
+	l, path := p.l, at.path()
+	if n.Length > 0 || n.Writing {
+		return dfs.Errorf(dfs.AlreadyExists, "persist", string(path), "another program created this path in the under store: "+
+			"keep both by renaming this file with 'forebay fs mv', or discard it with 'forebay fs rm'")
+	}
+	entry, err := at.store.Stat(l.ctx, at.rel)
+	if err == nil {
+		err = l.e.SetPersisted(l.ctx, claim, path, n.ID, n.Version, ufs.Entry{})
+	}
+	if err == nil {
+		_, err = l.e.SyncChildren(l.ctx, claim, path.Parent(), []namespace.SyncEntry{{Entry: entry}}, false, l.forget)
+	}
+	return err
 }
 
 func persistedCommand(res *proto.PersistResult) *proto.WorkerCommand {

@@ -18,7 +18,7 @@ type roomless struct {
 	begun *[]string
 }
 
-func (s roomless) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (s roomless) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	*s.begun = append(*s.begun, path)
 	w, err := s.Store.Create(ctx, path, mode)
 	if s.kind != dfs.Unknown {

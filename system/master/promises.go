@@ -136,7 +136,7 @@ func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Pat
 	}
 	rest := maxPromised
 	if mount, _ := l.m.machine.Mounts().Resolve(p); mount != nil {
-		rest = min(rest, l.sync.Rest(p, mount.SyncInterval))
+		rest = min(rest, l.sync.Rest(p, false, mount.SyncInterval))
 	}
 	if rest <= 0 {
 		return 0
@@ -166,15 +166,18 @@ const (
 const maxFiltered = 4096
 
 // promiseNames adds the filter of the directory in which p is not to an answer, if the watch can be promised that. It is called as promise is. Only who may list
-// a directory gets it, and only where no under store is asked for names that are not known.
+// a directory gets it, and only until the directory is due to be compared with its under store.
 func (l *leadership) promiseNames(r inodestore.Reader, req *namespace.Request, op *proto.GetStatus, p dfs.Path, res *proto.Result) {
 	parent := p.Parent()
 	dir, _, err := l.m.machine.Status(r, req, parent)
 	if err != nil || !dir.IsDir() || !namespace.MayRead(req, dir) || op.SyncOverride || op.Path != string(p) {
 		return
 	}
-	if mount, _ := l.m.machine.Mounts().Resolve(p); mount != nil && (mount.SyncInterval >= 0 || !dir.Loaded) {
-		return
+	rest := maxPromised
+	if mount, _ := l.m.machine.Mounts().Resolve(p); mount != nil {
+		if rest = min(rest, l.sync.Rest(parent, true, mount.SyncInterval)); rest <= 0 || !dir.Loaded {
+			return
+		}
 	}
 	names, count := new(dfs.NameFilter), 0
 	err = r.List(dir.ID, "", func(n *inodestore.Inode) bool {
@@ -187,7 +190,7 @@ func (l *leadership) promiseNames(r inodestore.Reader, req *namespace.Request, o
 	}
 	way, err := namespace.Way(r, parent)
 	if err == nil && l.promises.Promise(op.Watch, parent, way, true) && l.promises.PromiseNames(op.Watch, op.Filter, dir.ID, names) {
-		res.Names, res.PromisedNs = names[:], int64(maxPromised)
+		res.Names, res.PromisedNs = names[:], int64(rest)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // watcher is a client that keeps statuses, by its stream alone.
@@ -433,7 +434,7 @@ func TestPromisedUntil(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		for i, interval := range []time.Duration{-1, 0, time.Minute} {
 			uri := fmt.Sprint("mem://", i)
-			if w, err := r.space.Open(r.h, fmt.Sprint(i)).Create(context.Background(), "f", 0o644); err != nil {
+			if w, err := r.space.Open(r.h, fmt.Sprint(i)).Create(context.Background(), "f", ufs.CreateOptions{Mode: 0o644}); err != nil {
 				t.Fatal(err)
 			} else if _, err := w.Commit(context.Background()); err != nil {
 				t.Fatal(err)

@@ -122,7 +122,7 @@ func (rd *reader) list(r inodestore.Reader, req *namespace.Request, op *proto.Li
 	every := interval(op.SyncOverride, op.SyncInterval)
 	dir, at, err := rd.m.machine.Status(r, req, p)
 	sync := rd.mustSync(at, dir, err, every, true) && op.StartAfter == ""
-	if err != nil || sync && !dir.Loaded {
+	if err != nil || sync && dir.IsDir() && !dir.Loaded {
 		return &proto.Result{}, sync, err
 	}
 	index, key := rd.m.machine.AppliedIndex(), keyOf(req, op)
@@ -137,7 +137,11 @@ func (rd *reader) list(r inodestore.Reader, req *namespace.Request, op *proto.Li
 	}
 	s := statusFor(r, req, dir, at, rd.m.machine.Mounts())
 	s.Path = string(p)
-	return &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}, sync, nil
+	res := &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}
+	if dir.IsDir() && s.MountId != 0 && op.StartAfter == "" {
+		res.Unmappable, err = namespace.UnmappableIn(r, dir.ID)
+	}
+	return res, sync, err
 }
 
 // page is what list answers of the entries of dir, which is at p.

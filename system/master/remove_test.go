@@ -53,12 +53,12 @@ func someTree(t *testing.T, h host.Host) *mem.Store {
 	t.Helper()
 	s := mem.New(h)
 	for _, p := range []string{"t", "t/a", "t/a/deep", "t/a/deep/er", "t/b", "tt", "s"} {
-		if err := s.Mkdir(context.Background(), p, 0o755); err != nil {
+		if err := s.Mkdir(context.Background(), p, ufs.Attributes{Mode: 0o755}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, p := range []string{"t/1", "t/a/2", "t/a/deep/er/3", "tt/4", "z"} {
-		w, err := s.Create(context.Background(), p, 0o644)
+		w, err := s.Create(context.Background(), p, ufs.CreateOptions{Mode: 0o644})
 		if err == nil {
 			_, err = w.Commit(context.Background())
 		}
@@ -67,6 +67,11 @@ func someTree(t *testing.T, h host.Host) *mem.Store {
 		}
 	}
 	return s
+}
+
+// removeTree removes a tree that the namespace knows nothing of.
+func removeTree(ctx context.Context, h host.Host, s ufs.Store, dir string) error {
+	return (&treeRemoval{l: &leadership{m: &Master{h: h}}, store: s}).remove(ctx, dir, nil)
 }
 
 // there tells whether a store has something at a path.
@@ -130,7 +135,7 @@ func TestRemoveTreePace(t *testing.T) {
 		v := hosttest.NewVirtual(1)
 		err := v.Run(func() {
 			s := &refusing{Store: mem.New(v), op: "remove", path: "d", kind: dfs.NotEmpty}
-			if err := s.Mkdir(context.Background(), "d", 0o755); err != nil {
+			if err := s.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755}); err != nil {
 				t.Error(err)
 			}
 			ctx, cancel := v.WithTimeout(context.Background(), c.limit)

@@ -26,6 +26,14 @@ func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op 
 		return nil, err
 	}
 	onlyVersion(&r, op.Inode, op.Version)
+	if err := l.e.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	if !r.Intended { // otherwise the entry at the target may be this rename's own
+		if err := l.discover(ctx, to); err != nil {
+			return nil, err
+		}
+	}
 	return l.withoutFirstNames(ctx, "", func() (*proto.Result, error) {
 		return l.knownUnderClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) { return l.renameClaimed(ctx, r, from, to, op) }, from, to)
 	}, from, to)
@@ -45,16 +53,33 @@ func (l *leadership) renameClaimed(ctx context.Context, r namespace.Request, fro
 	if r.Intended && dfs.IsKind(err, dfs.NotFound) && l.known(to) { // a sync saw what the first try did to the store
 		return l.finish(ctx, string(to))(l.e.Acknowledge(ctx, r, to))
 	}
+	if r.Intended && dfs.IsKind(err, dfs.AlreadyExists) && l.goneFromStore(ctx, from) { // a sync saw only the target
+		return l.finish(ctx, string(to))(l.e.Remove(ctx, r, from, &proto.Remove{}, l.forget))
+	}
+	if mount, _ := l.m.machine.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() && mount != nil && !mount.POSIX {
+		return l.renameDirectory(ctx, r, source, namespace.Rename{From: from, To: to, NoReplace: op.NoReplace})
+	}
 	if err == nil && source != nil {
 		if r.Intended && l.overtaken(ctx, source, from, to) {
 			return l.finish(ctx, string(to))(l.e.Remove(ctx, r, from, &proto.Remove{}, l.forget))
 		}
-		err = l.renameInStore(ctx, &r, source, from, to)
+		err = l.renameInStore(ctx, &r, source, from, to, op.NoReplace)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return l.finish(ctx, string(to))(l.e.Rename(ctx, r, from, to, op, l.forget))
+}
+
+// goneFromStore reports whether p is persisted according to the namespace but absent from its store.
+func (l *leadership) goneFromStore(ctx context.Context, p dfs.Path) bool {
+	n, _, _, _ := l.m.machine.Peek(p)
+	at, err := l.placeOf(ctx, p)
+	if err != nil || at.store == nil || n == nil || n.IsDir() || n.Persist != dfs.Persisted || n.Writing {
+		return false
+	}
+	_, err = at.store.Stat(ctx, at.rel)
+	return absentInStore(err)
 }
 
 // overtaken tells whether the store has no source any more, and another content than the source's at the target. A claim ends when the store fails without saying what it did, so
@@ -79,43 +104,62 @@ func (l *leadership) overtaken(ctx context.Context, source *inodestore.Inode, fr
 // here.
 // It is safe to run again after any failure: the store's rename either happened or did not, and both are recognised.
 // Both paths lie in one mount, which CheckRename has made sure of, so one store does it in one step.
-func (l *leadership) renameInStore(ctx context.Context, r *namespace.Request, source *inodestore.Inode, from, to dfs.Path) error {
-	if src, err := l.placeOf(ctx, from); err != nil || src.store == nil {
+func (l *leadership) renameInStore(ctx context.Context, r *namespace.Request, source *inodestore.Inode, from, to dfs.Path, noReplace bool) error {
+	at, err := l.placeOf(ctx, to)
+	if err != nil || at.store == nil {
 		return err
 	}
-	return l.changeStore(ctx, r, func() error { return l.moveInStore(ctx, source, from, to) })
+	o := ufs.RenameOptions{NoReplace: noReplace, Resume: r.Intended}
+	return l.changeStore(ctx, r, func() error {
+		if source.Persist == dfs.Persisted {
+			if err := l.persistAncestors(ctx, r.Claim, at, to); err != nil {
+				return err
+			}
+		}
+		return l.moveInStore(ctx, source, from, to, o)
+	})
 }
 
-// moveInStore moves what the store has of a file or directory.
-func (l *leadership) moveInStore(ctx context.Context, source *inodestore.Inode, from, to dfs.Path) error {
+// moveInStore renames the under store's counterpart of source.
+func (l *leadership) moveInStore(ctx context.Context, source *inodestore.Inode, from, to dfs.Path, o ufs.RenameOptions) error {
 	src, err := l.placeOf(ctx, from)
 	if err != nil || src.store == nil {
 		return err
 	}
 	_, rel := l.m.machine.Mounts().Resolve(to)
 	if source.Persist != dfs.Persisted {
-		return l.renameUnpersisted(ctx, src, source, from, to, rel)
+		return l.renameUnpersisted(ctx, src, source, from, to, rel, o)
 	}
-	err = src.store.Rename(ctx, src.rel, rel)
-	if dfs.IsKind(err, dfs.NotFound) {
-		if there, failed := src.store.Stat(ctx, rel); failed == nil && (source.IsDir() || there.Size == source.Length) {
-			return nil // an earlier try of this rename got so far
-		}
+	if target, _, _, _ := l.m.machine.Peek(to); target != nil && target.Fingerprint != source.Fingerprint {
+		o.Replaces = target.Fingerprint
 	}
-	if err != nil && !source.IsDir() && renamedDespite(ctx, src, rel, source) {
+	err = src.store.Rename(ctx, src.rel, rel, o)
+	if err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
 		return nil
 	}
 	return dfs.Wrap(err, "rename in the under store", string(from))
 }
 
-// renamedDespite reports whether a file's rename that returned an error was applied: the source is
-// gone, and the target has its length.
-func renamedDespite(ctx context.Context, src place, target string, source *inodestore.Inode) bool {
-	if _, err := src.store.Stat(ctx, src.rel); !absentInStore(err) {
-		return false
+// renamedDespite reports whether a rename that returned err was applied, by this attempt or an earlier
+// one: the source is gone and the target has its content. A directory, or a copy in an object store,
+// has no fingerprint in common with the source. A changed target of the right type and size counts
+// for those, but only if some attempt had an unknown outcome.
+func renamedDespite(ctx context.Context, err error, src place, target string, source *inodestore.Inode, o ufs.RenameOptions) bool {
+	if !dfs.IsKind(err, dfs.NotFound) {
+		if source.IsDir() || dfs.IsKind(err, dfs.AlreadyExists) {
+			return false
+		}
+		if _, err := src.store.Stat(ctx, src.rel); !absentInStore(err) {
+			return false
+		}
+		o.Resume = true
 	}
 	there, err := src.store.Stat(ctx, target)
-	return err == nil && !there.Dir && there.Size == source.Length
+	if err != nil || there.Dir != source.IsDir() || there.Size != source.Length {
+		return false
+	}
+	return there.Fingerprint != "" && there.Fingerprint == source.Fingerprint ||
+		o.Resume && (o.Replaces == "" || there.Fingerprint != o.Replaces)
 }
 
 // known tells whether the namespace has something at p.
@@ -130,19 +174,23 @@ func (l *leadership) known(p dfs.Path) bool {
 // A directory's target is cleared first, since a store may refuse to rename onto it. A file's target
 // is cleared last, so that a rename that fails leaves it in place. If the leader crashes after that
 // step, the next leader finishes the rename.
-func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *inodestore.Inode, from, to dfs.Path, rel string) error {
+func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *inodestore.Inode, from, to dfs.Path, rel string, o ufs.RenameOptions) error {
 	if !source.IsDir() && mayBeInStore(source) {
 		if err := removeLeft(ctx, src.store, src.rel); err != nil {
 			return dfs.Wrap(err, "rename: clear the source in the under store", string(from))
 		}
 	}
-	if err := l.removeReplaced(ctx, src.store, rel); err != nil {
-		return dfs.Wrap(err, "rename: remove the replaced target from the under store", string(to))
+	if !o.NoReplace {
+		err := l.removeReplaced(ctx, src.store, rel)
+		filled := o.Resume && source.IsDir() && dfs.IsKind(err, dfs.NotEmpty) // by the earlier attempt
+		if err != nil && !filled {
+			return dfs.Wrap(err, "rename: remove the replaced target from the under store", string(to))
+		}
 	}
 	if !source.IsDir() {
 		return nil
 	}
-	err := src.store.Rename(ctx, src.rel, rel) // with what a persisted file's driver made in it
+	err := src.store.Rename(ctx, src.rel, rel, o) // with what a persisted file's driver made in it
 	if absentInStore(err) {
 		return nil
 	}
@@ -189,5 +237,5 @@ func removeLeft(ctx context.Context, store ufs.Store, rel string) error {
 // mayBeInStore tells whether a store may have something at an inode's path: its content, that of an earlier version, what
 // a worker has persisted and not reported yet, or a directory that a driver made for one of these.
 func mayBeInStore(n *inodestore.Inode) bool {
-	return n.IsDir() || n.Persist != dfs.NotPersisted || n.LastVersion > 1
+	return n.IsDir() || !n.Unpublished && (n.Persist != dfs.NotPersisted || n.LastVersion > 1)
 }

@@ -2,7 +2,6 @@ package master
 
 import (
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/metasync"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -13,7 +12,7 @@ import (
 // second finds the table filled when its barrier is passed.
 func (l *leadership) mountRoot() {
 	for l.ctx.Err() == nil && len(l.m.machine.Mounts().All()) == 0 {
-		_, err := l.mount(l.ctx, l.own(), dfs.Root, &proto.MountUfs{Path: "/", Uri: l.m.cfg.RootURI, SyncInterval: int64(metasync.Never)})
+		_, err := l.mount(l.ctx, l.own(), dfs.Root, &proto.MountUfs{Path: "/", Uri: l.m.cfg.RootURI, SyncInterval: int64(*l.m.cfg.RootSyncInterval)})
 		if err == nil || dfs.IsKind(err, dfs.NotEmpty) {
 			return
 		}

@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -72,13 +73,19 @@ func (l *leadership) setOne(ctx context.Context, r namespace.Request, name dfs.P
 	})
 }
 
-// seeChanges takes over what others have made of a persisted file in its store, before a time is set there that would hide it: stores tell by it whether
-// a file has changed.
+// seeChanges syncs a persisted entry before its attributes change in the under store. Setting a time
+// would hide another program's change of the content, and the permission check must be about the
+// entry that the store has now.
 func (l *leadership) seeChanges(ctx context.Context, p dfs.Path, op *proto.SetAttribute) error {
-	if n, _, _, err := l.m.machine.Peek(p); op.ModTime == nil || err != nil || n == nil || n.IsDir() || n.Persist != dfs.Persisted {
-		return nil // it is not there, or the evaluation says what is wrong
+	n, _, _, err := l.m.machine.Peek(p)
+	mount, _ := l.m.machine.Mounts().Resolve(p)
+	if err != nil || n == nil || mount == nil || n.Persist != dfs.Persisted {
+		return nil // the evaluation reports what is wrong
 	}
-	return l.sync.Fresh(ctx, p, false)
+	if op.ModTime != nil && !n.IsDir() || mount.POSIX && !mount.ReadOnly && (op.Mode != nil || op.Owner != nil || op.Group != nil) {
+		return l.sync.Fresh(ctx, p, false)
+	}
+	return nil
 }
 
 // setItself is setOne of a path at which the file itself lies.
@@ -89,9 +96,11 @@ func (l *leadership) setItself(ctx context.Context, r namespace.Request, p dfs.P
 			return nil, err
 		}
 		if n.Persist == dfs.Persisted && (op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil) {
-			fingerprint, err := l.setInStore(ctx, p, n, op, dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(namespace.ModeAfter(&r, n, op)))
-			if err == nil && fingerprint != n.Fingerprint {
-				err = l.e.SetPersisted(ctx, r.Claim, p, n.ID, n.Version, fingerprint)
+			stored, err := l.setInStore(ctx, p, n, op, dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(namespace.ModeAfter(&r, n, op)))
+			// A new modification time changes the fingerprint, but not the content.
+			if r.Stored = stored; stored != nil && op.ModTime != nil && stored.Fingerprint != n.Fingerprint &&
+				stored.Size == n.Length && stored.ModTime.Equal(*timeOf(op.ModTime)) {
+				err = l.e.SetPersisted(ctx, r.Claim, p, n.ID, n.Version, ufs.Entry{Fingerprint: stored.Fingerprint})
 			}
 			if err != nil {
 				return nil, err
@@ -101,37 +110,33 @@ func (l *leadership) setItself(ctx context.Context, r namespace.Request, p dfs.P
 	}, p)
 }
 
-// setInStore changes attributes in the store. Stores that keep none, read-only mounts and a mount's root are passed
-// over, and a file that is gone there is for the next sync to tell: the namespace is changed all the same.
-// Only what op has present is passed on. An error other than those two keeps the namespace unchanged: mode and owner
-// would differ between the trees, and an operator who reads the store directly would be surprised. after is the mode
-// that the namespace will have; the store is told it only when op has one.
-//
-// It gives the fingerprint that the content has afterwards. Where that tells of the time of modification, the file would pass for a changed one,
-// and be fetched anew.
-func (l *leadership) setInStore(ctx context.Context, p dfs.Path, n *inodestore.Inode, op *proto.SetAttribute, after uint32) (fingerprint string, err error) {
+// setInStore applies the mode, owner, group and time of op to n's entry in the under store. after is
+// the mode that n will have. It returns the entry afterwards, or nil if that is unknown or the store
+// was not changed because it is read-only, keeps no attributes or has lost the entry.
+func (l *leadership) setInStore(ctx context.Context, p dfs.Path, n *inodestore.Inode, op *proto.SetAttribute, after uint32) (*ufs.Entry, error) {
 	at, err := l.placeOf(ctx, p)
-	if err != nil || at.store == nil || at.mount.ReadOnly || at.rel == "" {
-		return n.Fingerprint, err
+	if err != nil || at.store == nil || at.mount.ReadOnly {
+		return nil, err
 	}
 	setter, ok := ufs.As[ufs.AttrSetter](at.store)
 	if !ok {
-		return n.Fingerprint, nil
+		return nil, nil
 	}
 	var mode *uint32
+	owner, group := op.Owner, op.Group
 	if op.Mode != nil {
 		mode = &after
+		trueOwner, trueGroup := setIDPrincipals(n, after, namespace.StoredAttributes(n))
+		owner, group = cmp.Or(owner, trueOwner), cmp.Or(group, trueGroup)
 	}
-	when := timeOf(op.ModTime)
-	err = setter.SetAttr(ctx, at.rel, mode, op.Owner, op.Group, when)
+	err = setter.SetAttr(ctx, at.rel, mode, owner, group, timeOf(op.ModTime))
 	if dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.NotFound) {
-		return n.Fingerprint, nil
+		return nil, nil
+	} else if err != nil {
+		return nil, dfs.Wrap(err, "set attribute in the under store", string(p))
 	}
-	if err != nil || when == nil || n.IsDir() {
-		return n.Fingerprint, dfs.Wrap(err, "set attribute in the under store", string(p))
+	if now, err := at.store.Stat(ctx, at.rel); err == nil {
+		return &now, nil
 	}
-	if now, err := at.store.Stat(ctx, at.rel); err == nil && now.Size == n.Length && now.ModTime.Equal(*when) {
-		return now.Fingerprint, nil
-	}
-	return n.Fingerprint, nil
+	return nil, nil
 }

@@ -66,7 +66,7 @@ func TestWhatReachesTheStore(t *testing.T) {
 		"mode and pinned":  {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Pinned: ptr(true)}, []string{"f"}},
 		"a directory":      {"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{"d"}},
 		"here alone":       {"/m/cached", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
-		"the mount's root": {"/m", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, nil},
+		"the mount's root": {"/m", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{""}},
 		"no mount":         {"/", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, nil},
 		"read-only":        {"/ro/f", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
 		"children first":   {"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700), Recursive: true}, []string{"d/a", "d/b", "d"}},

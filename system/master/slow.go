@@ -119,7 +119,9 @@ func (l *leadership) start(ctx context.Context, r namespace.Request, op *proto.O
 
 // outlives tells whether op changes a store before the namespace. The others can be cut off anywhere.
 func outlives(op *proto.Operation) bool {
-	switch op.Kind.(type) {
+	switch k := op.Kind.(type) {
+	case *proto.Operation_CreateFile:
+		return k.CreateFile.Symlink != ""
 	case *proto.Operation_CompleteFile, *proto.Operation_MakeDirectory, *proto.Operation_Rename, *proto.Operation_Remove,
 		*proto.Operation_Mount, *proto.Operation_Unmount, *proto.Operation_ChangeMount:
 		return true

@@ -35,8 +35,8 @@ func (s *stopping) hold() {
 	}
 }
 
-func (s *stopping) Rename(ctx context.Context, a, b string) error {
-	err := s.Store.Rename(ctx, a, b)
+func (s *stopping) Rename(ctx context.Context, a, b string, o ufs.RenameOptions) error {
+	err := s.Store.Rename(ctx, a, b, o)
 	s.hold()
 	return err
 }

@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -25,7 +26,8 @@ func (l *leadership) completeStaged(ctx context.Context, r namespace.Request, op
 	}
 	staged := ufs.StagedWrite(op.Inode, op.Version, op.Staged)
 	res, err := l.publishStaged(ctx, r, written, staged, op)
-	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict) || dfs.IsKind(err, dfs.ReadOnly) {
+	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict) || dfs.IsKind(err, dfs.ReadOnly) ||
+		dfs.IsKind(err, dfs.AlreadyExists) {
 		// A deposed leader could refuse a write that its successor is about to publish.
 		if at, failed := l.placeOf(ctx, written); failed == nil && at.store != nil && l.settle(ctx) == nil {
 			_ = removeLeft(ctx, ufs.Writable(at.store), staged) // a leftover is hidden from listings
@@ -63,6 +65,7 @@ func (l *leadership) publishStaged(ctx context.Context, r namespace.Request, wri
 	if err := l.moveStaged(ctx, &r, at, staged, n, op); err != nil {
 		return nil, dfs.Wrap(err, "complete", string(p))
 	}
+	began := l.m.h.Now()
 	entry, err := at.store.Stat(ctx, at.rel)
 	if err != nil {
 		return nil, dfs.Wrap(err, "complete: confirm in the under store", string(p))
@@ -70,6 +73,13 @@ func (l *leadership) publishStaged(ctx context.Context, r namespace.Request, wri
 	if entry.Dir || entry.Size != op.Length {
 		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p), "another writer replaced the object in the under store: write again")
 	}
+	if n.Persist != dfs.Persisted { // a chmod or chown has not reached the store
+		if entry, err = at.applyAttributes(ctx, n, entry); err != nil {
+			return nil, err
+		}
+	}
+	r.Stored = &entry
+	l.sync.Seen(p, false, began)
 	confirmed := withFingerprint(op, entry.Fingerprint)
 	return l.finish(ctx, string(p))(l.e.Complete(ctx, r, confirmed, l.completed(confirmed)))
 }
@@ -80,39 +90,66 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 	entry, err := at.store.Stat(ctx, staged)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound) && r.Intended:
-		return nil // the intent was logged after the object had been seen
+		return confirmReplaced(ctx, at, n.Fingerprint, op.Fingerprint) // the intent was logged after the object had been seen
 	case dfs.IsKind(err, dfs.NotFound), err == nil && (entry.Size != op.Length || entry.Fingerprint != op.Fingerprint):
 		return dfs.Errorf(dfs.Conflict, "find the staged object", staged, "the under store does not have what was written: write again")
 	case err != nil:
 		return err
 	}
-	if op.Conditional && !r.Intended && n.Persist == dfs.Persisted {
-		now, err := at.store.Stat(ctx, at.rel)
-		if err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
-			return err
-		}
-		if err != nil || now.Size >= 0 && (now.Fingerprint != n.Fingerprint || now.Size != n.Length) {
-			return dfs.Errorf(dfs.Stale, "compare with the under store", at.rel, "another program has changed or removed the object")
-		}
+	before, err := at.store.Stat(ctx, at.rel)
+	if err != nil && !absentInStore(err) {
+		return err
 	}
-	// The object was created with the mode that the file had when the write began.
-	mode := dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(n.Mode) & 0o777
-	if setter, ok := ufs.As[ufs.AttrSetter](at.store); ok && entry.Mode != 0 && entry.Mode&0o777 != mode {
-		if err := setter.SetAttr(ctx, staged, &mode, nil, nil, nil); err != nil && !dfs.IsKind(err, dfs.UnsupportedFeature) {
-			return err
-		}
+	exists := err == nil
+	if op.Conditional && !r.Intended && n.Persist == dfs.Persisted &&
+		(!exists || before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length)) {
+		return dfs.Errorf(dfs.Stale, "compare with the under store", at.rel, "another program has changed or removed the object")
+	}
+	if exists && n.Unpublished {
+		return ufs.ErrExists("publish", at.rel)
 	}
 	return l.changeStore(ctx, r, func() error {
-		err := at.store.Rename(ctx, staged, at.rel)
-		if err == nil {
-			return nil
+		err := l.renameStaged(ctx, r.Claim, at, staged, n, before.Fingerprint)
+		if err == nil || dfs.IsKind(err, dfs.AlreadyExists) {
+			return err
 		}
-		// The store may have renamed the object and lost its reply. Nothing else takes the object away.
+		// The store may have renamed the object and lost its reply.
 		if _, statErr := at.store.Stat(ctx, staged); dfs.IsKind(statErr, dfs.NotFound) {
-			return nil
+			return confirmReplaced(ctx, at, before.Fingerprint, op.Fingerprint)
 		}
 		return err
 	})
+}
+
+// confirmReplaced checks, for a staged object that has disappeared, that it went to its target: the
+// target must have the object's fingerprint, or at least no longer have the old one.
+func confirmReplaced(ctx context.Context, at place, old, staged string) error {
+	now, err := at.store.Stat(ctx, at.rel)
+	if absentInStore(err) || err == nil && now.Fingerprint == old && old != staged {
+		return dfs.Errorf(dfs.Conflict, "publish", at.rel, "the under store has lost what was written: write again")
+	}
+	return err
+}
+
+// renameStaged moves a staged object to the path of n, where the store had an object with the
+// fingerprint replaces, or nothing. The caller has seen nothing there if n is unpublished, and gets
+// AlreadyExists if another program has created something since.
+func (l *leadership) renameStaged(ctx context.Context, claim *namespace.Claim, at place, staged string, n *inodestore.Inode, replaces string) error {
+	if err := l.persistAncestors(ctx, claim, at, at.path()); err != nil {
+		return err
+	}
+	// From here on an object at the path may be this file's, even if the rename's reply is lost.
+	l.e.Publishing(n.ID)
+	if n.Unpublished {
+		if err := l.e.SetUnpublished(ctx, claim, at.path(), n.ID, false); err != nil {
+			return err
+		}
+	}
+	err := at.store.Rename(ctx, staged, at.rel, ufs.RenameOptions{NoReplace: n.Unpublished, Replaces: replaces})
+	if n.Unpublished && dfs.IsKind(err, dfs.AlreadyExists) {
+		return cmp.Or(l.e.SetUnpublished(ctx, claim, at.path(), n.ID, true), err)
+	}
+	return err
 }
 
 // withFingerprint returns a copy of op, which belongs to the caller, with the store's fingerprint.

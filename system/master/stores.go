@@ -2,6 +2,7 @@ package master
 
 import (
 	"context"
+	"maps"
 	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -15,41 +16,53 @@ import (
 // gives is closed by whoever asked: the handle of a mount when the mount is gone, or when the master stops.
 type OpenStore func(ctx context.Context, uri string, options map[string]string) (ufs.Store, error)
 
-// stores keeps one open handle for each mount.
-// A mount's options never change, so a handle is good for as long as its mount: another mount at the same path has
-// another id. mu is held for a lookup only; lock is the one that is held while waiting, and one for all mounts, since
-// opening is rare.
+// stores keeps one open handle for each mount, and replaces it when the mount's options change.
 type stores struct {
+	h    host.Host
 	open OpenStore
-	lock *host.Mutex // held while a store is opened, so that it is opened once
 
-	mu   sync.Mutex
-	byID map[dfs.MountID]ufs.Store
+	mu   sync.Mutex // never held while waiting
+	byID map[dfs.MountID]*storeHandle
+}
+
+// storeHandle is the handle of one mount. stores.mu guards store and options.
+type storeHandle struct {
+	opening *host.Mutex // held while the store is opened, which may wait for its server
+	store   ufs.Store   // nil until the first successful open
+	options map[string]string
 }
 
 // newStores opens nothing: a mount whose store is away must not keep a leader from starting.
 func newStores(h host.Host, open OpenStore) *stores {
-	return &stores{open: open, lock: host.NewMutex(h), byID: map[dfs.MountID]ufs.Store{}}
+	return &stores{h: h, open: open, byID: map[dfs.MountID]*storeHandle{}}
 }
 
-// known gives the handle of a mount; nil when it was not opened yet.
-func (s *stores) known(id dfs.MountID) ufs.Store {
+// lookup returns m's handle, and its store if that was opened with m's options.
+func (s *stores) lookup(m *mounttable.Mount) (*storeHandle, ufs.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.byID[id]
+	handle := s.byID[m.ID]
+	if handle == nil {
+		handle = &storeHandle{opening: host.NewMutex(s.h)}
+		s.byID[m.ID] = handle
+	}
+	if !maps.Equal(handle.options, m.Options) {
+		return handle, nil
+	}
+	return handle, handle.store
 }
 
-// get gives a mount's store, opening it at first use. Opening may wait for a server, so it is done under a lock that can be
-// waited for with a deadline; a handle that fails to open is tried again by the next caller, and never remembered.
+// get returns a mount's store, opening it if necessary. A failure to open is not cached.
 func (s *stores) get(ctx context.Context, m *mounttable.Mount) (ufs.Store, error) {
-	if store := s.known(m.ID); store != nil {
+	handle, store := s.lookup(m)
+	if store != nil {
 		return store, nil
 	}
-	if err := s.lock.Lock(ctx); err != nil {
+	if err := handle.opening.Lock(ctx); err != nil {
 		return nil, err
 	}
-	defer s.lock.Unlock()
-	if store := s.known(m.ID); store != nil {
+	defer handle.opening.Unlock()
+	if _, store := s.lookup(m); store != nil {
 		return store, nil
 	}
 	store, err := s.open(ctx, m.URI, m.Options)
@@ -57,8 +70,12 @@ func (s *stores) get(ctx context.Context, m *mounttable.Mount) (ufs.Store, error
 		return nil, dfs.Wrap(err, "open the under store of mount", string(m.Path))
 	}
 	s.mu.Lock()
-	s.byID[m.ID] = store
+	old := handle.store
+	handle.store, handle.options = store, m.Options
 	s.mu.Unlock()
+	if old != nil {
+		_ = old.Close() // running operations continue; Close releases only idle resources
+	}
 	return store, nil
 }
 
@@ -67,9 +84,11 @@ func (s *stores) get(ctx context.Context, m *mounttable.Mount) (ufs.Store, error
 func (s *stores) retain(t *mounttable.Table) {
 	s.mu.Lock()
 	var gone []ufs.Store
-	for id, store := range s.byID {
+	for id, handle := range s.byID {
 		if t.ByID(id) == nil {
-			gone = append(gone, store)
+			if handle.store != nil {
+				gone = append(gone, handle.store)
+			}
 			delete(s.byID, id)
 		}
 	}

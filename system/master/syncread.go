@@ -12,31 +12,56 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// readSynced compares with the under store and reads again. When the store cannot be asked and the answer is known, the
-// known answer is given: the mount stays readable while its store is away.
-// It takes one of the leader's slow places, since it waits for a store; a caller whose ctx ends while it waits for one
-// gets ctx's error and has cost nothing. The second reading needs a proof of leadership of its own: the first one is
-// older than what the sync has just logged. It is answered whatever its own sync flag says, or a path that changes
-// without pause would never be answered.
+// readSynced compares the path of a read with its under store and then answers the read again.
+//
+// If the store fails or hangs and the namespace has an answer, that answer is returned, so that a
+// mount stays readable during an outage. A request that itself asks for interval 0 gets the store's
+// error instead, because its caller is about to act on what the store has now.
 func (l *leadership) readSynced(ctx context.Context, req namespace.Request, op *proto.Operation, known *proto.Result) *proto.Result {
-	if err := l.slow.Acquire(ctx, 1); err != nil {
-		return errorResult(dfs.Wrap(err, "wait for the under store", ""))
-	}
-	defer l.slow.Release(1)
-	var err error
+	var text string
+	var override *time.Duration
 	switch k := op.Kind.(type) {
 	case *proto.Operation_GetStatus:
-		err = l.syncNow(ctx, k.GetStatus.Path, false, interval(k.GetStatus.SyncOverride, k.GetStatus.SyncInterval))
+		text, override = k.GetStatus.Path, interval(k.GetStatus.SyncOverride, k.GetStatus.SyncInterval)
 	case *proto.Operation_ListStatus:
-		err = l.syncNow(ctx, k.ListStatus.Path, true, interval(k.ListStatus.SyncOverride, k.ListStatus.SyncInterval))
+		text, override = k.ListStatus.Path, interval(k.ListStatus.SyncOverride, k.ListStatus.SyncInterval)
 	}
+	p, err := dfs.ParsePath(text)
 	if err != nil {
-		if known.Error == nil && known.Status != nil {
-			l.m.log.Warn("answering from the namespace, the under store cannot be asked", "error", err)
-			return known
-		}
 		return errorResult(err)
 	}
+	own := l.own()
+	p, _ = l.m.machine.FileAt(&own, p)
+	mount, _ := l.m.machine.Mounts().Resolve(p)
+	every := metasync.Never
+	if override != nil {
+		every = *override
+	} else if mount != nil {
+		every = mount.SyncInterval
+	}
+	sync := func(ctx context.Context) error { return l.syncNow(ctx, p, op.GetListStatus() != nil, every) }
+
+	if mount != nil && (override == nil || every != 0) && l.mayServeStale(p, known, every) {
+		limit := staleReadLimit
+		if every == 0 {
+			limit = 0
+		}
+		if err := l.outages.bound(ctx, mount, limit, sync); err != nil && ctx.Err() == nil {
+			l.outages.logStale(mount, err)
+			return known
+		} else if err != nil {
+			return errorResult(err)
+		}
+	} else {
+		if err := l.slow.Acquire(ctx, 1); err != nil {
+			return errorResult(dfs.Wrap(err, "wait for the under store", text))
+		}
+		err := sync(ctx)
+		if l.slow.Release(1); err != nil {
+			return errorResult(err)
+		}
+	}
+	// The first proof of leadership is older than what the sync has logged.
 	if err := l.reads.Wait(ctx); err != nil {
 		return errorResult(err)
 	}
@@ -53,23 +78,24 @@ func (l *leadership) readSynced(ctx context.Context, req namespace.Request, op *
 	return res
 }
 
-// syncNow compares a path for a read. With an interval of 0 the read sees what the store has no earlier than now. A
-// path that is not known and whose children are wanted is first looked for by itself.
-// Interval 0 is the only one that must not share a look which is under way (metasync's Fresh): that look may have
-// passed the change already that this reader knows of.
-func (l *leadership) syncNow(ctx context.Context, text string, children bool, override *time.Duration) error {
-	p, err := dfs.ParsePath(text)
-	if err != nil {
+// mayServeStale reports whether known, the namespace's answer to a read of p, may be returned
+// without the under store's confirmation.
+func (l *leadership) mayServeStale(p dfs.Path, known *proto.Result, every time.Duration) bool {
+	switch dfs.Kind(known.GetError().GetKind()) {
+	case dfs.PermissionDenied:
+		return true
+	case dfs.NotFound:
+		_, deepest, _, err := l.m.machine.Peek(p)
+		return every != 0 && err == nil && deepest.Loaded
+	}
+	return known.Error == nil && known.Status != nil
+}
+
+// syncNow compares p, or its children, with the under store. With interval 0 it does not share a
+// comparison that is already running, which may have missed a change that the reader knows about.
+func (l *leadership) syncNow(ctx context.Context, p dfs.Path, children bool, every time.Duration) error {
+	if err := l.sync.Ancestors(ctx, p, children, every); err != nil {
 		return err
-	}
-	own := l.own()
-	p, _ = l.m.machine.FileAt(&own, p)
-	every := metasync.Never
-	if mount, _ := l.m.machine.Mounts().Resolve(p); mount != nil {
-		every = mount.SyncInterval
-	}
-	if override != nil {
-		every = *override
 	}
 	if n, _, _, _ := l.m.machine.Peek(p); every == 0 && (n != nil || !children) {
 		return l.sync.Fresh(ctx, p, children && n.IsDir())
@@ -121,16 +147,19 @@ func interval(override bool, ns int64) *time.Duration {
 // ago. It is called inside View, so it asks memory alone. n is nil when err says why. What only Forebay has is never
 // compared, and a mount's root always exists here.
 // It errs on the side of asking when the namespace does not know, and on the side of not asking for what the store
-// cannot know better: files that are not persisted, the root of a mount, paths outside of mounts. A denied path is not
-// compared either, or a user could make the master look at what he may not see.
+// cannot know better: files that are not persisted, the root of a bucket, paths outside of mounts. A denied path is
+// compared only in a POSIX store, whose owner may have changed a directory's mode.
 func (rd *reader) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *time.Duration, children bool) bool {
 	mount, rel := rd.m.machine.Mounts().Resolve(p)
-	if mount == nil || err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
+	if mount == nil {
 		return false
 	}
 	every := mount.SyncInterval
 	if override != nil {
 		every = *override
+	}
+	if err != nil && !absentInStore(err) {
+		return dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX && rd.due(p, false, every)
 	}
 	if dfs.IsKind(err, dfs.NotDirectory) { // the file on the way may be a directory by now
 		return rel != "" && rd.due(p, false, every)
@@ -144,7 +173,7 @@ func (rd *reader) mustSync(p dfs.Path, n *inodestore.Inode, err error, override 
 	if n.Persist != dfs.Persisted {
 		return false
 	}
-	return (rel != "" || children) && rd.due(p, children, every)
+	return (rel != "" || children || mount.POSIX) && rd.due(p, children, every)
 }
 
 // due is metasync's Due. A follower does not know when the leader has looked, so to it every interval is over.

@@ -90,25 +90,22 @@ func (l *leadership) changeStore(ctx context.Context, r *namespace.Request, chan
 	return err
 }
 
-// createThrough creates a file whose path must be looked for in the store first, or a new file would hide the store's.
-// The content comes later, by a worker; so nothing in the store changes here and no claim is needed.
-// Between the look and the evaluation somebody else may make the file, here or in the store; here the evaluator sees
-// it, in the store the last writer wins, as between any two that do not know of each other.
-func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.CreateFile) (*proto.Result, error) {
-	if err := l.know(ctx, p); err != nil {
-		return nil, err
-	}
-	return l.finish(ctx, op.Path)(l.e.Create(ctx, r, p, op))
-}
-
-// makeDirectoryThrough makes a directory in the store and then here. A directory that is here already is not made
-// there again, and with MustCache it is made here alone.
-// Stores make missing directories above as well, so one call serves recursive requests. A directory that the store has
-// already is no error there: an earlier try, or a file below it, made it.
+// makeDirectoryThrough creates a directory in the under store and then in the namespace. With
+// MustCache it creates it only in the namespace.
 func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.MakeDirectory) (*proto.Result, error) {
 	at, err := l.placeOf(ctx, p)
 	if err != nil {
 		return nil, err
+	}
+	if r.Claim == nil && !op.MustCache { // with a claim, this resumes a run that has done the following
+		if err := l.discover(ctx, p); err != nil {
+			return nil, err
+		}
+		if op.Recursive && at.mount != nil && at.mount.POSIX {
+			if err := l.makeMissingParents(ctx, r, p); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return l.knownUnderClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		if err := l.e.FindIntent(&r); err != nil {
@@ -123,21 +120,18 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 		}
 		persist := at.store != nil && !op.MustCache
 		if persist && !exists {
-			err := l.changeStore(ctx, &r, func() error { return at.store.Mkdir(ctx, at.rel, l.modeInStore(p, op.Mode)) })
+			err := l.changeStore(ctx, &r, func() error {
+				if err := l.persistAncestors(ctx, r.Claim, at, p); err != nil {
+					return err
+				}
+				return at.store.Mkdir(ctx, at.rel, l.newAttributes(&r, p, op.Mode))
+			})
 			if err != nil {
 				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))
 			}
+			r.Stored = at.storedEntry(ctx)
+			l.sync.Seen(p, true, l.m.h.Now())
 		}
 		return l.finish(ctx, string(p))(l.e.MakeDirectory(ctx, r, p, op, persist))
 	}, p)
-}
-
-// modeInStore gives nobody more of a new directory than the list that it inherits.
-func (l *leadership) modeInStore(p dfs.Path, mode uint32) uint32 {
-	if _, above, _, err := l.m.machine.Peek(p); err == nil {
-		if a := dfs.ACLIn(above.Xattr, dfs.DefaultACLXattr); a != nil {
-			return a.Plain(a.Limit(mode))
-		}
-	}
-	return mode
 }

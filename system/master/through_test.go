@@ -231,7 +231,7 @@ func (r *rig) tree(p dfs.Path) string {
 func TestRenameGoesOn(t *testing.T) {
 	r := mounted(t)
 	r.mustPut("/m/f", "THROUGH")
-	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g"); err != nil {
+	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	r.must(opRename("/m/f", "/m/g"))
@@ -369,8 +369,8 @@ func TestStoresAreOpenedOnce(t *testing.T) {
 	go func() { _, err := s.get(context.Background(), m); first <- err }()
 	gone, cancel := context.WithCancel(context.Background())
 	cancel()
-	for s.lock.TryLock() { // until the first caller is opening
-		s.lock.Unlock()
+	for handle, _ := s.lookup(m); handle.opening.TryLock(); { // until the first caller is opening
+		handle.opening.Unlock()
 		time.Sleep(time.Microsecond)
 	}
 	if _, err := s.get(gone, m); err == nil {
@@ -399,7 +399,7 @@ func TestStoresAreOpenedOnce(t *testing.T) {
 		t.Error("a handle in use was closed")
 	}
 	s.retain(mounttable.New(nil))
-	if closed.Load() != 1 || s.known(7) != nil {
+	if closed.Load() != 1 || s.byID[7] != nil {
 		t.Errorf("closed %d times after the unmount", closed.Load())
 	}
 }
@@ -521,7 +521,7 @@ func TestRetryOfEveryMutation(t *testing.T) {
 func TestRemoveTreeGivesUp(t *testing.T) {
 	h, ctx := host.NewReal(), context.Background()
 	s := &refusing{Store: mem.New(h), op: "remove", path: "d", kind: dfs.NotEmpty}
-	w, err := s.Create(ctx, "d/f", 0o644)
+	w, err := s.Create(ctx, "d/f", ufs.CreateOptions{Mode: 0o644})
 	if err == nil {
 		_, _ = io.WriteString(w, "x")
 		_, err = w.Commit(ctx)

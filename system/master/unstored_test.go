@@ -17,9 +17,9 @@ type forgetful struct {
 	lose    *bool
 }
 
-func (s *forgetful) Rename(ctx context.Context, from, to string) error {
+func (s *forgetful) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	*s.changes++
-	err := s.Store.Rename(ctx, from, to)
+	err := s.Store.Rename(ctx, from, to, o)
 	if *s.lose {
 		*s.lose = false
 		return dfs.Errorf(dfs.Unavailable, "rename", from, "the connection was lost")
@@ -58,15 +58,11 @@ func TestNewFilesNeedNoStore(t *testing.T) {
 			lose = true
 			r.persist("w1", lease)
 		}, true},
-		"perhaps there, for all that a new leader knows": {func(r *rig, _ uint64) {
-			r.mustStore("f", "data") // as a leader leaves it that dies before the entry
+		"perhaps there, for all that a new leader knows": {func(r *rig, lease uint64) {
+			lose = true
+			r.persist("w1", lease)
 			r.lead()
 			r.until("the master leads", r.m.Serving)
-		}, true},
-		"of a second version": {func(r *rig, _ uint64) {
-			over := opCreate("/m/f", dfs.WriteAsyncThrough)
-			over.GetCreateFile().Overwrite = true
-			r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 4, "", "w1"))
 		}, true},
 	} {
 		for _, op := range []*proto.Operation{opRename("/m/f", "/m/g"), opRename("/m/new", "/m/f"), opRemove("/m/f", false)} {

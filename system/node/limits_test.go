@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // TestLimitsOfMounts: max_requests and max_rate pace a store whose driver has no options; a second's worth goes at once.
@@ -31,7 +32,7 @@ func TestLimitsOfMounts(t *testing.T) {
 			defer s.Close()
 			begun := v.Now()
 			for range 40 {
-				w, err := s.Create(ctx, "f", 0o644)
+				w, err := s.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
 				if err == nil {
 					_, err = w.Write(make([]byte, 128<<10))
 					w.Abort()

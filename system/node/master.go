@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/user"
 	"strings"
+	"time"
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
@@ -169,7 +170,7 @@ func openMaster(h host.Host, c *config.Master, address string, peers []journal.M
 	m, err := master.New(master.Config{
 		Host: h, ID: c.ID, Address: address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
 		Version: Version, Log: log, WorkerLostAfter: c.Worker.Lost.Timeout, SessionTimeout: c.Session.Timeout,
-		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
+		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), RootSyncInterval: rootSyncInterval(c), JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			return raftjournal.Open(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
 				AdvertiseAddr: advertised, Peers: peers, ForceBootstrap: c.Bootstrap.Force, Health: diskHealth(h, c, store),
@@ -251,4 +252,12 @@ func exportMaster(reg *metrics.Registry, m *master.Master) {
 	for name, read := range m.Gauges() {
 		reg.GaugeFunc(name, "see docs/operate.md", read)
 	}
+}
+
+// rootSyncInterval returns the configured interval, or nil for the default if there is none.
+func rootSyncInterval(c *config.Master) *time.Duration {
+	if d, err := dfs.ParseSyncInterval(c.Root.Sync); err == nil { // package config has rejected bad values
+		return &d
+	}
+	return nil
 }

@@ -293,6 +293,94 @@ func (x *ReportResponse) GetCluster() *Cluster {
 	return nil
 }
 
+type CheckStoresRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckStoresRequest) Reset() {
+	*x = CheckStoresRequest{}
+	mi := &file_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckStoresRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckStoresRequest) ProtoMessage() {}
+
+func (x *CheckStoresRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckStoresRequest.ProtoReflect.Descriptor instead.
+func (*CheckStoresRequest) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{2}
+}
+
+type CheckStoresResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Problems      []string               `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
+	HealthyMounts []uint64               `protobuf:"varint,2,rep,packed,name=healthy_mounts,json=healthyMounts,proto3" json:"healthy_mounts,omitempty"` // IDs of the mounts whose stores answered the leader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckStoresResponse) Reset() {
+	*x = CheckStoresResponse{}
+	mi := &file_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckStoresResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckStoresResponse) ProtoMessage() {}
+
+func (x *CheckStoresResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckStoresResponse.ProtoReflect.Descriptor instead.
+func (*CheckStoresResponse) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CheckStoresResponse) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *CheckStoresResponse) GetHealthyMounts() []uint64 {
+	if x != nil {
+		return x.HealthyMounts
+	}
+	return nil
+}
+
 type UpgradeRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	LatestVersions map[string]uint32      `protobuf:"bytes,1,rep,name=latest_versions,json=latestVersions,proto3" json:"latest_versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member id, as their reports have just said
@@ -302,7 +390,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_admin_proto_msgTypes[2]
+	mi := &file_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -314,7 +402,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[2]
+	mi := &file_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -327,7 +415,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{2}
+	return file_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UpgradeRequest) GetLatestVersions() map[string]uint32 {
@@ -347,7 +435,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_admin_proto_msgTypes[3]
+	mi := &file_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +447,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[3]
+	mi := &file_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +460,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{3}
+	return file_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -397,7 +485,7 @@ type QuorumRequest struct {
 
 func (x *QuorumRequest) Reset() {
 	*x = QuorumRequest{}
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -409,7 +497,7 @@ func (x *QuorumRequest) String() string {
 func (*QuorumRequest) ProtoMessage() {}
 
 func (x *QuorumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -422,7 +510,7 @@ func (x *QuorumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumRequest.ProtoReflect.Descriptor instead.
 func (*QuorumRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{4}
+	return file_admin_proto_rawDescGZIP(), []int{6}
 }
 
 type QuorumMember struct {
@@ -437,7 +525,7 @@ type QuorumMember struct {
 
 func (x *QuorumMember) Reset() {
 	*x = QuorumMember{}
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +537,7 @@ func (x *QuorumMember) String() string {
 func (*QuorumMember) ProtoMessage() {}
 
 func (x *QuorumMember) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +550,7 @@ func (x *QuorumMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumMember.ProtoReflect.Descriptor instead.
 func (*QuorumMember) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{5}
+	return file_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *QuorumMember) GetId() string {
@@ -504,7 +592,7 @@ type QuorumResponse struct {
 
 func (x *QuorumResponse) Reset() {
 	*x = QuorumResponse{}
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +604,7 @@ func (x *QuorumResponse) String() string {
 func (*QuorumResponse) ProtoMessage() {}
 
 func (x *QuorumResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +617,7 @@ func (x *QuorumResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumResponse.ProtoReflect.Descriptor instead.
 func (*QuorumResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{6}
+	return file_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *QuorumResponse) GetMembers() []*QuorumMember {
@@ -567,7 +655,7 @@ type ChangeQuorumRequest struct {
 
 func (x *ChangeQuorumRequest) Reset() {
 	*x = ChangeQuorumRequest{}
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -579,7 +667,7 @@ func (x *ChangeQuorumRequest) String() string {
 func (*ChangeQuorumRequest) ProtoMessage() {}
 
 func (x *ChangeQuorumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -592,7 +680,7 @@ func (x *ChangeQuorumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeQuorumRequest.ProtoReflect.Descriptor instead.
 func (*ChangeQuorumRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{7}
+	return file_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ChangeQuorumRequest) GetChange() isChangeQuorumRequest_Change {
@@ -659,7 +747,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -671,7 +759,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -684,7 +772,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{8}
+	return file_admin_proto_rawDescGZIP(), []int{10}
 }
 
 type CheckpointResponse struct {
@@ -696,7 +784,7 @@ type CheckpointResponse struct {
 
 func (x *CheckpointResponse) Reset() {
 	*x = CheckpointResponse{}
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -708,7 +796,7 @@ func (x *CheckpointResponse) String() string {
 func (*CheckpointResponse) ProtoMessage() {}
 
 func (x *CheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -721,7 +809,7 @@ func (x *CheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointResponse.ProtoReflect.Descriptor instead.
 func (*CheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{9}
+	return file_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CheckpointResponse) GetIndex() uint64 {
@@ -740,7 +828,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -752,7 +840,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -765,7 +853,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{10}
+	return file_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BackupRequest) GetAny() bool {
@@ -786,7 +874,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +886,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +899,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{11}
+	return file_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BackupChunk) GetIndex() uint64 {
@@ -872,7 +960,11 @@ const file_admin_proto_rawDesc = "" +
 	"\bproblems\x18\x15 \x03(\tR\bproblems\x12'\n" +
 	"\x0fcluster_version\x18\x16 \x01(\rR\x0eclusterVersion\x12%\n" +
 	"\x0elatest_version\x18\x17 \x01(\rR\rlatestVersion\x12-\n" +
-	"\acluster\x18( \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xac\x01\n" +
+	"\acluster\x18( \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\x14\n" +
+	"\x12CheckStoresRequest\"X\n" +
+	"\x13CheckStoresResponse\x12\x1a\n" +
+	"\bproblems\x18\x01 \x03(\tR\bproblems\x12%\n" +
+	"\x0ehealthy_mounts\x18\x02 \x03(\x04R\rhealthyMounts\"\xac\x01\n" +
 	"\x0eUpgradeRequest\x12W\n" +
 	"\x0flatest_versions\x18\x01 \x03(\v2..forebay.v1.UpgradeRequest.LatestVersionsEntryR\x0elatestVersions\x1aA\n" +
 	"\x13LatestVersionsEntry\x12\x10\n" +
@@ -905,9 +997,10 @@ const file_admin_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
 	"totalBytes\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data2\xa7\x03\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data2\xf7\x03\n" +
 	"\x05Admin\x12?\n" +
-	"\x06Report\x12\x19.forebay.v1.ReportRequest\x1a\x1a.forebay.v1.ReportResponse\x12?\n" +
+	"\x06Report\x12\x19.forebay.v1.ReportRequest\x1a\x1a.forebay.v1.ReportResponse\x12N\n" +
+	"\vCheckStores\x12\x1e.forebay.v1.CheckStoresRequest\x1a\x1f.forebay.v1.CheckStoresResponse\x12?\n" +
 	"\x06Quorum\x12\x19.forebay.v1.QuorumRequest\x1a\x1a.forebay.v1.QuorumResponse\x12K\n" +
 	"\fChangeQuorum\x12\x1f.forebay.v1.ChangeQuorumRequest\x1a\x1a.forebay.v1.QuorumResponse\x12K\n" +
 	"\n" +
@@ -927,46 +1020,50 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_admin_proto_goTypes = []any{
 	(*ReportRequest)(nil),       // 0: forebay.v1.ReportRequest
 	(*ReportResponse)(nil),      // 1: forebay.v1.ReportResponse
-	(*UpgradeRequest)(nil),      // 2: forebay.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),     // 3: forebay.v1.UpgradeResponse
-	(*QuorumRequest)(nil),       // 4: forebay.v1.QuorumRequest
-	(*QuorumMember)(nil),        // 5: forebay.v1.QuorumMember
-	(*QuorumResponse)(nil),      // 6: forebay.v1.QuorumResponse
-	(*ChangeQuorumRequest)(nil), // 7: forebay.v1.ChangeQuorumRequest
-	(*CheckpointRequest)(nil),   // 8: forebay.v1.CheckpointRequest
-	(*CheckpointResponse)(nil),  // 9: forebay.v1.CheckpointResponse
-	(*BackupRequest)(nil),       // 10: forebay.v1.BackupRequest
-	(*BackupChunk)(nil),         // 11: forebay.v1.BackupChunk
-	nil,                         // 12: forebay.v1.UpgradeRequest.LatestVersionsEntry
-	(*WorkerInfo)(nil),          // 13: forebay.v1.WorkerInfo
-	(*Mount)(nil),               // 14: forebay.v1.Mount
-	(*Cluster)(nil),             // 15: forebay.v1.Cluster
+	(*CheckStoresRequest)(nil),  // 2: forebay.v1.CheckStoresRequest
+	(*CheckStoresResponse)(nil), // 3: forebay.v1.CheckStoresResponse
+	(*UpgradeRequest)(nil),      // 4: forebay.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),     // 5: forebay.v1.UpgradeResponse
+	(*QuorumRequest)(nil),       // 6: forebay.v1.QuorumRequest
+	(*QuorumMember)(nil),        // 7: forebay.v1.QuorumMember
+	(*QuorumResponse)(nil),      // 8: forebay.v1.QuorumResponse
+	(*ChangeQuorumRequest)(nil), // 9: forebay.v1.ChangeQuorumRequest
+	(*CheckpointRequest)(nil),   // 10: forebay.v1.CheckpointRequest
+	(*CheckpointResponse)(nil),  // 11: forebay.v1.CheckpointResponse
+	(*BackupRequest)(nil),       // 12: forebay.v1.BackupRequest
+	(*BackupChunk)(nil),         // 13: forebay.v1.BackupChunk
+	nil,                         // 14: forebay.v1.UpgradeRequest.LatestVersionsEntry
+	(*WorkerInfo)(nil),          // 15: forebay.v1.WorkerInfo
+	(*Mount)(nil),               // 16: forebay.v1.Mount
+	(*Cluster)(nil),             // 17: forebay.v1.Cluster
 }
 var file_admin_proto_depIdxs = []int32{
-	13, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
-	14, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
-	15, // 2: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
-	12, // 3: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
-	5,  // 4: forebay.v1.QuorumResponse.members:type_name -> forebay.v1.QuorumMember
-	5,  // 5: forebay.v1.ChangeQuorumRequest.add:type_name -> forebay.v1.QuorumMember
+	15, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
+	16, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
+	17, // 2: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
+	14, // 3: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
+	7,  // 4: forebay.v1.QuorumResponse.members:type_name -> forebay.v1.QuorumMember
+	7,  // 5: forebay.v1.ChangeQuorumRequest.add:type_name -> forebay.v1.QuorumMember
 	0,  // 6: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
-	4,  // 7: forebay.v1.Admin.Quorum:input_type -> forebay.v1.QuorumRequest
-	7,  // 8: forebay.v1.Admin.ChangeQuorum:input_type -> forebay.v1.ChangeQuorumRequest
-	8,  // 9: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
-	10, // 10: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
-	2,  // 11: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
-	1,  // 12: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
-	6,  // 13: forebay.v1.Admin.Quorum:output_type -> forebay.v1.QuorumResponse
-	6,  // 14: forebay.v1.Admin.ChangeQuorum:output_type -> forebay.v1.QuorumResponse
-	9,  // 15: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
-	11, // 16: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
-	3,  // 17: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
-	12, // [12:18] is the sub-list for method output_type
-	6,  // [6:12] is the sub-list for method input_type
+	2,  // 7: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
+	6,  // 8: forebay.v1.Admin.Quorum:input_type -> forebay.v1.QuorumRequest
+	9,  // 9: forebay.v1.Admin.ChangeQuorum:input_type -> forebay.v1.ChangeQuorumRequest
+	10, // 10: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
+	12, // 11: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
+	4,  // 12: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
+	1,  // 13: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
+	3,  // 14: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
+	8,  // 15: forebay.v1.Admin.Quorum:output_type -> forebay.v1.QuorumResponse
+	8,  // 16: forebay.v1.Admin.ChangeQuorum:output_type -> forebay.v1.QuorumResponse
+	11, // 17: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
+	13, // 18: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
+	5,  // 19: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
+	13, // [13:20] is the sub-list for method output_type
+	6,  // [6:13] is the sub-list for method input_type
 	6,  // [6:6] is the sub-list for extension type_name
 	6,  // [6:6] is the sub-list for extension extendee
 	0,  // [0:6] is the sub-list for field type_name
@@ -978,7 +1075,7 @@ func file_admin_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_admin_proto_msgTypes[7].OneofWrappers = []any{
+	file_admin_proto_msgTypes[9].OneofWrappers = []any{
 		(*ChangeQuorumRequest_Add)(nil),
 		(*ChangeQuorumRequest_Remove)(nil),
 		(*ChangeQuorumRequest_Transfer)(nil),
@@ -989,7 +1086,7 @@ func file_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -20,6 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Admin_Report_FullMethodName       = "/forebay.v1.Admin/Report"
+	Admin_CheckStores_FullMethodName  = "/forebay.v1.Admin/CheckStores"
 	Admin_Quorum_FullMethodName       = "/forebay.v1.Admin/Quorum"
 	Admin_ChangeQuorum_FullMethodName = "/forebay.v1.Admin/ChangeQuorum"
 	Admin_Checkpoint_FullMethodName   = "/forebay.v1.Admin/Checkpoint"
@@ -34,6 +35,8 @@ const (
 // Admin is what operators ask of a master.
 type AdminClient interface {
 	Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*ReportResponse, error)
+	// CheckStores probes every under store and looks for lost files. Only the leader answers.
+	CheckStores(ctx context.Context, in *CheckStoresRequest, opts ...grpc.CallOption) (*CheckStoresResponse, error)
 	Quorum(ctx context.Context, in *QuorumRequest, opts ...grpc.CallOption) (*QuorumResponse, error)
 	ChangeQuorum(ctx context.Context, in *ChangeQuorumRequest, opts ...grpc.CallOption) (*QuorumResponse, error)
 	Checkpoint(ctx context.Context, in *CheckpointRequest, opts ...grpc.CallOption) (*CheckpointResponse, error)
@@ -56,6 +59,16 @@ func (c *adminClient) Report(ctx context.Context, in *ReportRequest, opts ...grp
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReportResponse)
 	err := c.cc.Invoke(ctx, Admin_Report_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) CheckStores(ctx context.Context, in *CheckStoresRequest, opts ...grpc.CallOption) (*CheckStoresResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckStoresResponse)
+	err := c.cc.Invoke(ctx, Admin_CheckStores_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -128,6 +141,8 @@ func (c *adminClient) Upgrade(ctx context.Context, in *UpgradeRequest, opts ...g
 // Admin is what operators ask of a master.
 type AdminServer interface {
 	Report(context.Context, *ReportRequest) (*ReportResponse, error)
+	// CheckStores probes every under store and looks for lost files. Only the leader answers.
+	CheckStores(context.Context, *CheckStoresRequest) (*CheckStoresResponse, error)
 	Quorum(context.Context, *QuorumRequest) (*QuorumResponse, error)
 	ChangeQuorum(context.Context, *ChangeQuorumRequest) (*QuorumResponse, error)
 	Checkpoint(context.Context, *CheckpointRequest) (*CheckpointResponse, error)
@@ -148,6 +163,9 @@ type UnimplementedAdminServer struct{}
 
 func (UnimplementedAdminServer) Report(context.Context, *ReportRequest) (*ReportResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Report not implemented")
+}
+func (UnimplementedAdminServer) CheckStores(context.Context, *CheckStoresRequest) (*CheckStoresResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckStores not implemented")
 }
 func (UnimplementedAdminServer) Quorum(context.Context, *QuorumRequest) (*QuorumResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Quorum not implemented")
@@ -199,6 +217,24 @@ func _Admin_Report_Handler(srv interface{}, ctx context.Context, dec func(interf
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).Report(ctx, req.(*ReportRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_CheckStores_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckStoresRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CheckStores(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CheckStores_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CheckStores(ctx, req.(*CheckStoresRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -296,6 +332,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Report",
 			Handler:    _Admin_Report_Handler,
+		},
+		{
+			MethodName: "CheckStores",
+			Handler:    _Admin_CheckStores_Handler,
 		},
 		{
 			MethodName: "Quorum",

@@ -24,34 +24,37 @@ const (
 type WorkerCommand_Action int32
 
 const (
-	WorkerCommand_NONE          WorkerCommand_Action = 0
-	WorkerCommand_FREE          WorkerCommand_Action = 1 // drop every page of this file version (0: all versions)
-	WorkerCommand_PERSIST       WorkerCommand_Action = 2 // write it to the under store and report
-	WorkerCommand_PIN           WorkerCommand_Action = 3
-	WorkerCommand_UNPIN         WorkerCommand_Action = 4
-	WorkerCommand_SET_PERSISTED WorkerCommand_Action = 5 // the under store has it now: may be evicted
-	WorkerCommand_DROP          WorkerCommand_Action = 6 // drop some blocks, if the under store has the file
+	WorkerCommand_NONE           WorkerCommand_Action = 0
+	WorkerCommand_FREE           WorkerCommand_Action = 1 // drop every page of this file version (0: all versions)
+	WorkerCommand_PERSIST        WorkerCommand_Action = 2 // write it to the under store and report
+	WorkerCommand_PIN            WorkerCommand_Action = 3
+	WorkerCommand_UNPIN          WorkerCommand_Action = 4
+	WorkerCommand_SET_PERSISTED  WorkerCommand_Action = 5  // the under store has it now: may be evicted
+	WorkerCommand_DROP           WorkerCommand_Action = 6  // drop some blocks, if the under store has the file
+	WorkerCommand_REFRESH_MOUNTS WorkerCommand_Action = 10 // a mount's settings changed: fetch the mount table now
 )
 
 // Enum value maps for WorkerCommand_Action.
 var (
 	WorkerCommand_Action_name = map[int32]string{
-		0: "NONE",
-		1: "FREE",
-		2: "PERSIST",
-		3: "PIN",
-		4: "UNPIN",
-		5: "SET_PERSISTED",
-		6: "DROP",
+		0:  "NONE",
+		1:  "FREE",
+		2:  "PERSIST",
+		3:  "PIN",
+		4:  "UNPIN",
+		5:  "SET_PERSISTED",
+		6:  "DROP",
+		10: "REFRESH_MOUNTS",
 	}
 	WorkerCommand_Action_value = map[string]int32{
-		"NONE":          0,
-		"FREE":          1,
-		"PERSIST":       2,
-		"PIN":           3,
-		"UNPIN":         4,
-		"SET_PERSISTED": 5,
-		"DROP":          6,
+		"NONE":           0,
+		"FREE":           1,
+		"PERSIST":        2,
+		"PIN":            3,
+		"UNPIN":          4,
+		"SET_PERSISTED":  5,
+		"DROP":           6,
+		"REFRESH_MOUNTS": 10,
 	}
 )
 
@@ -789,6 +792,8 @@ type WorkerCommand struct {
 	Mode          uint32                 `protobuf:"varint,8,opt,name=mode,proto3" json:"mode,omitempty"`
 	Staged        string                 `protobuf:"bytes,9,opt,name=staged,proto3" json:"staged,omitempty"`          // where to write it: the leader renames it to ufs_path, or removes it
 	Blocks        []uint32               `protobuf:"varint,10,rep,packed,name=blocks,proto3" json:"blocks,omitempty"` // with DROP
+	Owner         string                 `protobuf:"bytes,20,opt,name=owner,proto3" json:"owner,omitempty"`           // with PERSIST
+	Group         string                 `protobuf:"bytes,21,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -891,6 +896,20 @@ func (x *WorkerCommand) GetBlocks() []uint32 {
 		return x.Blocks
 	}
 	return nil
+}
+
+func (x *WorkerCommand) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *WorkerCommand) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
 }
 
 type PersistResult struct {
@@ -1127,7 +1146,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x06answer\x18\x04 \x01(\x04R\x06answer\x12\x18\n" +
 	"\aleaving\x18\x05 \x01(\bR\aleaving\x12%\n" +
 	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\x127\n" +
-	"\bposition\x18\a \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x86\x03\n" +
+	"\bposition\x18\a \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\xc6\x03\n" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -1140,7 +1159,9 @@ const file_blocks_proto_rawDesc = "" +
 	"\x04mode\x18\b \x01(\rR\x04mode\x12\x16\n" +
 	"\x06staged\x18\t \x01(\tR\x06staged\x12\x16\n" +
 	"\x06blocks\x18\n" +
-	" \x03(\rR\x06blocks\"Z\n" +
+	" \x03(\rR\x06blocks\x12\x14\n" +
+	"\x05owner\x18\x14 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05group\x18\x15 \x01(\tR\x05group\"n\n" +
 	"\x06Action\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04FREE\x10\x01\x12\v\n" +
@@ -1148,7 +1169,9 @@ const file_blocks_proto_rawDesc = "" +
 	"\x03PIN\x10\x03\x12\t\n" +
 	"\x05UNPIN\x10\x04\x12\x11\n" +
 	"\rSET_PERSISTED\x10\x05\x12\b\n" +
-	"\x04DROP\x10\x06\"\xbc\x01\n" +
+	"\x04DROP\x10\x06\x12\x12\n" +
+	"\x0eREFRESH_MOUNTS\x10\n" +
+	"\"\xbc\x01\n" +
 	"\rPersistResult\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x19\n" +

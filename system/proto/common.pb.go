@@ -190,6 +190,7 @@ type FileStatus struct {
 	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"` // Unix nanoseconds: what counts as its last reading; 0: not asked for
 	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                             // names that the file has, if more than one (hard links); else 0
 	ChangeTime         int64                  `protobuf:"varint,40,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"` // see dfs.FileStatus; 0: none
+	Unpublished        bool                   `protobuf:"varint,41,opt,name=unpublished,proto3" json:"unpublished,omitempty"`                 // no version has reached the under store, so a write must not replace anything there
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -427,6 +428,118 @@ func (x *FileStatus) GetChangeTime() int64 {
 	return 0
 }
 
+func (x *FileStatus) GetUnpublished() bool {
+	if x != nil {
+		return x.Unpublished
+	}
+	return false
+}
+
+// Unmappable describes what an under-store directory holds that no path of the namespace can name.
+type Unmappable struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Entries       []*UnmappableEntry     `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"` // the first ones
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Unmappable) Reset() {
+	*x = Unmappable{}
+	mi := &file_common_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unmappable) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unmappable) ProtoMessage() {}
+
+func (x *Unmappable) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unmappable.ProtoReflect.Descriptor instead.
+func (*Unmappable) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Unmappable) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Unmappable) GetEntries() []*UnmappableEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+type UnmappableEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // the raw name or key, relative to the directory
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnmappableEntry) Reset() {
+	*x = UnmappableEntry{}
+	mi := &file_common_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnmappableEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnmappableEntry) ProtoMessage() {}
+
+func (x *UnmappableEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnmappableEntry.ProtoReflect.Descriptor instead.
+func (*UnmappableEntry) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UnmappableEntry) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *UnmappableEntry) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // FileAccess tells that a file is being read. The under store's path leads to its name, since few files are found by their ids.
 type FileAccess struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -439,7 +552,7 @@ type FileAccess struct {
 
 func (x *FileAccess) Reset() {
 	*x = FileAccess{}
-	mi := &file_common_proto_msgTypes[3]
+	mi := &file_common_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +564,7 @@ func (x *FileAccess) String() string {
 func (*FileAccess) ProtoMessage() {}
 
 func (x *FileAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[3]
+	mi := &file_common_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +577,7 @@ func (x *FileAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileAccess.ProtoReflect.Descriptor instead.
 func (*FileAccess) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{3}
+	return file_common_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *FileAccess) GetInode() uint64 {
@@ -503,7 +616,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_common_proto_msgTypes[4]
+	mi := &file_common_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -515,7 +628,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[4]
+	mi := &file_common_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -528,7 +641,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{4}
+	return file_common_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Mount) GetId() uint64 {
@@ -599,7 +712,7 @@ type WorkerInfo struct {
 
 func (x *WorkerInfo) Reset() {
 	*x = WorkerInfo{}
-	mi := &file_common_proto_msgTypes[5]
+	mi := &file_common_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +724,7 @@ func (x *WorkerInfo) String() string {
 func (*WorkerInfo) ProtoMessage() {}
 
 func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[5]
+	mi := &file_common_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +737,7 @@ func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
 func (*WorkerInfo) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{5}
+	return file_common_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WorkerInfo) GetId() string {
@@ -709,7 +822,7 @@ type TierInfo struct {
 
 func (x *TierInfo) Reset() {
 	*x = TierInfo{}
-	mi := &file_common_proto_msgTypes[6]
+	mi := &file_common_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +834,7 @@ func (x *TierInfo) String() string {
 func (*TierInfo) ProtoMessage() {}
 
 func (x *TierInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[6]
+	mi := &file_common_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +847,7 @@ func (x *TierInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierInfo.ProtoReflect.Descriptor instead.
 func (*TierInfo) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{6}
+	return file_common_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TierInfo) GetName() string {
@@ -776,7 +889,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_common_proto_msgTypes[7]
+	mi := &file_common_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -788,7 +901,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[7]
+	mi := &file_common_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -801,7 +914,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{7}
+	return file_common_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Cluster) GetId() uint64 {
@@ -833,7 +946,7 @@ const file_common_proto_rawDesc = "" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
-	"\agateway\x18\x03 \x01(\tR\agateway\"\x9a\a\n" +
+	"\agateway\x18\x03 \x01(\tR\agateway\"\xbc\a\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -873,11 +986,19 @@ const file_common_proto_rawDesc = "" +
 	"accessTime\x12\x14\n" +
 	"\x05links\x18\x1c \x01(\rR\x05links\x12\x1f\n" +
 	"\vchange_time\x18( \x01(\x03R\n" +
-	"changeTime\x1a8\n" +
+	"changeTime\x12 \n" +
+	"\vunpublished\x18) \x01(\bR\vunpublished\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"X\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"Y\n" +
+	"\n" +
+	"Unmappable\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x03R\x05count\x125\n" +
+	"\aentries\x18\x02 \x03(\v2\x1b.forebay.v1.UnmappableEntryR\aentries\"=\n" +
+	"\x0fUnmappableEntry\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"X\n" +
 	"\n" +
 	"FileAccess\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
@@ -933,28 +1054,31 @@ func file_common_proto_rawDescGZIP() []byte {
 	return file_common_proto_rawDescData
 }
 
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_common_proto_goTypes = []any{
-	(*Error)(nil),      // 0: forebay.v1.Error
-	(*Identity)(nil),   // 1: forebay.v1.Identity
-	(*FileStatus)(nil), // 2: forebay.v1.FileStatus
-	(*FileAccess)(nil), // 3: forebay.v1.FileAccess
-	(*Mount)(nil),      // 4: forebay.v1.Mount
-	(*WorkerInfo)(nil), // 5: forebay.v1.WorkerInfo
-	(*TierInfo)(nil),   // 6: forebay.v1.TierInfo
-	(*Cluster)(nil),    // 7: forebay.v1.Cluster
-	nil,                // 8: forebay.v1.FileStatus.XattrEntry
-	nil,                // 9: forebay.v1.Mount.OptionsEntry
+	(*Error)(nil),           // 0: forebay.v1.Error
+	(*Identity)(nil),        // 1: forebay.v1.Identity
+	(*FileStatus)(nil),      // 2: forebay.v1.FileStatus
+	(*Unmappable)(nil),      // 3: forebay.v1.Unmappable
+	(*UnmappableEntry)(nil), // 4: forebay.v1.UnmappableEntry
+	(*FileAccess)(nil),      // 5: forebay.v1.FileAccess
+	(*Mount)(nil),           // 6: forebay.v1.Mount
+	(*WorkerInfo)(nil),      // 7: forebay.v1.WorkerInfo
+	(*TierInfo)(nil),        // 8: forebay.v1.TierInfo
+	(*Cluster)(nil),         // 9: forebay.v1.Cluster
+	nil,                     // 10: forebay.v1.FileStatus.XattrEntry
+	nil,                     // 11: forebay.v1.Mount.OptionsEntry
 }
 var file_common_proto_depIdxs = []int32{
-	8, // 0: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
-	9, // 1: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
-	6, // 2: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	10, // 0: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	4,  // 1: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
+	11, // 2: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	8,  // 3: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
+	4,  // [4:4] is the sub-list for method output_type
+	4,  // [4:4] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -968,7 +1092,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -541,6 +541,10 @@ type WriteHeader struct {
 	FormerVersion uint32                 `protobuf:"varint,5,opt,name=former_version,json=formerVersion,proto3" json:"former_version,omitempty"` // of Rewrite: of the same inode, with the same block size
 	FormerLength  int64                  `protobuf:"varint,6,opt,name=former_length,json=formerLength,proto3" json:"former_length,omitempty"`
 	Staged        uint64                 `protobuf:"fixed64,30,opt,name=staged,proto3" json:"staged,omitempty"` // not 0, with to_ufs: write to ufs.StagedWrite with this nonce instead of the file's path
+	Owner         string                 `protobuf:"bytes,20,opt,name=owner,proto3" json:"owner,omitempty"`
+	Group         string                 `protobuf:"bytes,21,opt,name=group,proto3" json:"group,omitempty"`
+	Exclusive     bool                   `protobuf:"varint,22,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // with to_ufs: fail if the under store has anything at the path
+	Resent        bool                   `protobuf:"varint,23,opt,name=resent,proto3" json:"resent,omitempty"`       // with exclusive: an earlier stream may have committed the same content
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -622,6 +626,34 @@ func (x *WriteHeader) GetStaged() uint64 {
 		return x.Staged
 	}
 	return 0
+}
+
+func (x *WriteHeader) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *WriteHeader) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *WriteHeader) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+func (x *WriteHeader) GetResent() bool {
+	if x != nil {
+		return x.Resent
+	}
+	return false
 }
 
 type WriteResponse struct {
@@ -1289,6 +1321,7 @@ type StoreEntry struct {
 	Directory     bool                   `protobuf:"varint,2,opt,name=directory,proto3" json:"directory,omitempty"`
 	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"` // below 0: the store does not know
 	Fingerprint   string                 `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Symlink       []byte                 `protobuf:"bytes,5,opt,name=symlink,proto3" json:"symlink,omitempty"` // the target, if the entry is a symbolic link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1351,6 +1384,13 @@ func (x *StoreEntry) GetFingerprint() string {
 	return ""
 }
 
+func (x *StoreEntry) GetSymlink() []byte {
+	if x != nil {
+		return x.Symlink
+	}
+	return nil
+}
+
 var File_data_proto protoreflect.FileDescriptor
 
 const file_data_proto_rawDesc = "" +
@@ -1398,7 +1438,7 @@ const file_data_proto_rawDesc = "" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12\x1c\n" +
 	"\tunchanged\x18\x06 \x01(\bR\tunchanged\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xe4\x01\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xc6\x02\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x12\x1d\n" +
@@ -1407,7 +1447,11 @@ const file_data_proto_rawDesc = "" +
 	"\x04mode\x18\x04 \x01(\rR\x04mode\x12%\n" +
 	"\x0eformer_version\x18\x05 \x01(\rR\rformerVersion\x12#\n" +
 	"\rformer_length\x18\x06 \x01(\x03R\fformerLength\x12\x16\n" +
-	"\x06staged\x18\x1e \x01(\x06R\x06staged\"a\n" +
+	"\x06staged\x18\x1e \x01(\x06R\x06staged\x12\x14\n" +
+	"\x05owner\x18\x14 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05group\x18\x15 \x01(\tR\x05group\x12\x1c\n" +
+	"\texclusive\x18\x16 \x01(\bR\texclusive\x12\x16\n" +
+	"\x06resent\x18\x17 \x01(\bR\x06resent\"a\n" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\tR\vfingerprint\x12\x16\n" +
@@ -1458,13 +1502,14 @@ const file_data_proto_rawDesc = "" +
 	"\x05after\x18\x04 \x01(\tR\x05after\"T\n" +
 	"\fLookResponse\x120\n" +
 	"\aentries\x18\x01 \x03(\v2\x16.forebay.v1.StoreEntryR\aentries\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"t\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\x8e\x01\n" +
 	"\n" +
 	"StoreEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\bR\tdirectory\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12 \n" +
-	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint2\xf5\x03\n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x18\n" +
+	"\asymlink\x18\x05 \x01(\fR\asymlink2\xf5\x03\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12@\n" +

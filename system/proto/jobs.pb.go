@@ -1157,24 +1157,25 @@ func (x *PoliciesResponse) GetSet() *PolicySet {
 
 // JobSpec is what a user asks for.
 type JobSpec struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                      // load, free, persist, replicate, balance, copy, move, check
-	Paths         []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                    // files, directories with all below them, or patterns
-	Target        string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                  // copy, move: where the source is afterwards
-	Replicas      int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // load, replicate, balance: workers that are to have each block; 0: the file's own minimum, or one
-	MetadataOnly  bool                   `protobuf:"varint,5,opt,name=metadata_only,json=metadataOnly,proto3" json:"metadata_only,omitempty"` // load
-	DryRun        bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                   // copy, move: compare and count, change nothing
-	Force         bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // free: pinned files too
-	Delete        bool                   `protobuf:"varint,8,opt,name=delete,proto3" json:"delete,omitempty"`                                 // copy: remove in the end what the target has and the source has not
-	Priority      int32                  `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`                            // -1: behind the owner's other jobs, 1: before them
-	After         uint64                 `protobuf:"varint,11,opt,name=after,proto3" json:"after,omitempty"`                                  // a job that has to be done before this one begins; 0: none
-	MaxRate       int64                  `protobuf:"varint,12,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`               // bytes a second that it may move, over all executors; 0: no limit
-	MaxRequests   int32                  `protobuf:"varint,13,opt,name=max_requests,json=maxRequests,proto3" json:"max_requests,omitempty"`   // requests a second that it may ask of under stores; 0: no limit
-	Repair        bool                   `protobuf:"varint,14,opt,name=repair,proto3" json:"repair,omitempty"`                                // check: mend what can be mended without a loss
-	Data          bool                   `protobuf:"varint,15,opt,name=data,proto3" json:"data,omitempty"`                                    // check: compare the bytes that workers have, too
-	Verify        bool                   `protobuf:"varint,9,opt,name=verify,proto3" json:"verify,omitempty"`                                 // copy, move: compare the checksums of both sides, also of what was there before
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Kind           string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                             // load, free, persist, replicate, balance, copy, move, check
+	Paths          []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                           // files, directories with all below them, or patterns
+	Target         string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                         // copy, move: where the source is afterwards
+	Replicas       int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                                    // load, replicate, balance: workers that are to have each block; 0: the file's own minimum, or one
+	MetadataOnly   bool                   `protobuf:"varint,5,opt,name=metadata_only,json=metadataOnly,proto3" json:"metadata_only,omitempty"`        // load
+	DryRun         bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                          // copy, move: compare and count, change nothing
+	Force          bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                          // free: pinned files too
+	Delete         bool                   `protobuf:"varint,8,opt,name=delete,proto3" json:"delete,omitempty"`                                        // copy: remove in the end what the target has and the source has not
+	Priority       int32                  `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`                                   // -1: behind the owner's other jobs, 1: before them
+	After          uint64                 `protobuf:"varint,11,opt,name=after,proto3" json:"after,omitempty"`                                         // a job that has to be done before this one begins; 0: none
+	MaxRate        int64                  `protobuf:"varint,12,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`                      // bytes a second that it may move, over all executors; 0: no limit
+	MaxRequests    int32                  `protobuf:"varint,13,opt,name=max_requests,json=maxRequests,proto3" json:"max_requests,omitempty"`          // requests a second that it may ask of under stores; 0: no limit
+	Repair         bool                   `protobuf:"varint,14,opt,name=repair,proto3" json:"repair,omitempty"`                                       // check: mend what can be mended without a loss
+	Data           bool                   `protobuf:"varint,15,opt,name=data,proto3" json:"data,omitempty"`                                           // check: compare the bytes that workers have, too
+	Verify         bool                   `protobuf:"varint,9,opt,name=verify,proto3" json:"verify,omitempty"`                                        // copy, move: compare the checksums of both sides, also of what was there before
+	SkipUnmappable bool                   `protobuf:"varint,16,opt,name=skip_unmappable,json=skipUnmappable,proto3" json:"skip_unmappable,omitempty"` // entries of an under store that no path can name are warnings instead of failures
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
@@ -1308,6 +1309,13 @@ func (x *JobSpec) GetData() bool {
 func (x *JobSpec) GetVerify() bool {
 	if x != nil {
 		return x.Verify
+	}
+	return false
+}
+
+func (x *JobSpec) GetSkipUnmappable() bool {
+	if x != nil {
+		return x.SkipUnmappable
 	}
 	return false
 }
@@ -2566,7 +2574,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06remove\x18\x04 \x01(\tR\x06remove\x12\x10\n" +
 	"\x03run\x18\x05 \x01(\bR\x03run\";\n" +
 	"\x10PoliciesResponse\x12'\n" +
-	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\x87\x03\n" +
+	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\xb0\x03\n" +
 	"\aJobSpec\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\tR\x05paths\x12\x16\n" +
@@ -2583,7 +2591,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\fmax_requests\x18\r \x01(\x05R\vmaxRequests\x12\x16\n" +
 	"\x06repair\x18\x0e \x01(\bR\x06repair\x12\x12\n" +
 	"\x04data\x18\x0f \x01(\bR\x04data\x12\x16\n" +
-	"\x06verify\x18\t \x01(\bR\x06verify\"7\n" +
+	"\x06verify\x18\t \x01(\bR\x06verify\x12'\n" +
+	"\x0fskip_unmappable\x18\x10 \x01(\bR\x0eskipUnmappable\"7\n" +
 	"\aJobRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\"\xee\x01\n" +

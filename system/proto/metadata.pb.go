@@ -1017,6 +1017,7 @@ type Result struct {
 	Locks          []*HeldLock      `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
 	Position       uint64           `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"`                                  // of a mutation in the journal: its entry's index << 16, plus its place in the entry; 0: not told
 	Names          []byte           `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`                                         // with NotFound: a dfs.NameFilter of the directory, promised for promised_ns
+	Unmappable     *Unmappable      `protobuf:"bytes,31,opt,name=unmappable,proto3" json:"unmappable,omitempty"`                               // with the first page of a listing
 	DirectoryTimes []*DirectoryTime `protobuf:"bytes,30,rep,name=directory_times,json=directoryTimes,proto3" json:"directory_times,omitempty"` // of the directories whose entries a mutation changed
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1160,6 +1161,13 @@ func (x *Result) GetPosition() uint64 {
 func (x *Result) GetNames() []byte {
 	if x != nil {
 		return x.Names
+	}
+	return nil
+}
+
+func (x *Result) GetUnmappable() *Unmappable {
+	if x != nil {
+		return x.Unmappable
 	}
 	return nil
 }
@@ -2514,6 +2522,7 @@ type Remove struct {
 	File          bool                   `protobuf:"varint,5,opt,name=file,proto3" json:"file,omitempty"`                            // refuse a directory (unlink)
 	Inode         uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // refuse with STALE what is not this file in this version; 0: whatever is there
 	Version       uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
+	Force         bool                   `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"` // with recursive: also remove what other programs added since the directories were listed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2595,6 +2604,13 @@ func (x *Remove) GetVersion() uint32 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *Remove) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 // SetAttribute changes what is present.
@@ -2948,7 +2964,8 @@ type ChangeMount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	ReadOnly      bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	Swap          string                 `protobuf:"bytes,3,opt,name=swap,proto3" json:"swap,omitempty"` // empty: both stay where they are
+	Swap          string                 `protobuf:"bytes,3,opt,name=swap,proto3" json:"swap,omitempty"`     // empty: both stay where they are
+	Update        *MountUpdate           `protobuf:"bytes,4,opt,name=update,proto3" json:"update,omitempty"` // if set, read_only and swap are ignored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3004,6 +3021,98 @@ func (x *ChangeMount) GetSwap() string {
 	return ""
 }
 
+func (x *ChangeMount) GetUpdate() *MountUpdate {
+	if x != nil {
+		return x.Update
+	}
+	return nil
+}
+
+// MountUpdate changes the settings that are present and keeps the others.
+type MountUpdate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SetOptions    map[string]string      `protobuf:"bytes,1,rep,name=set_options,json=setOptions,proto3" json:"set_options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	UnsetOptions  []string               `protobuf:"bytes,2,rep,name=unset_options,json=unsetOptions,proto3" json:"unset_options,omitempty"`
+	SyncInterval  *int64                 `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3,oneof" json:"sync_interval,omitempty"`
+	ReadOnly      *bool                  `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3,oneof" json:"read_only,omitempty"`
+	Shared        *bool                  `protobuf:"varint,5,opt,name=shared,proto3,oneof" json:"shared,omitempty"`
+	AcceptStore   bool                   `protobuf:"varint,6,opt,name=accept_store,json=acceptStore,proto3" json:"accept_store,omitempty"` // record the identity of whatever storage the URI denotes now
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MountUpdate) Reset() {
+	*x = MountUpdate{}
+	mi := &file_metadata_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MountUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MountUpdate) ProtoMessage() {}
+
+func (x *MountUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
+func (*MountUpdate) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *MountUpdate) GetSetOptions() map[string]string {
+	if x != nil {
+		return x.SetOptions
+	}
+	return nil
+}
+
+func (x *MountUpdate) GetUnsetOptions() []string {
+	if x != nil {
+		return x.UnsetOptions
+	}
+	return nil
+}
+
+func (x *MountUpdate) GetSyncInterval() int64 {
+	if x != nil && x.SyncInterval != nil {
+		return *x.SyncInterval
+	}
+	return 0
+}
+
+func (x *MountUpdate) GetReadOnly() bool {
+	if x != nil && x.ReadOnly != nil {
+		return *x.ReadOnly
+	}
+	return false
+}
+
+func (x *MountUpdate) GetShared() bool {
+	if x != nil && x.Shared != nil {
+		return *x.Shared
+	}
+	return false
+}
+
+func (x *MountUpdate) GetAcceptStore() bool {
+	if x != nil {
+		return x.AcceptStore
+	}
+	return false
+}
+
 type Free struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -3015,7 +3124,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3027,7 +3136,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3040,7 +3149,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Free) GetPath() string {
@@ -3074,7 +3183,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3086,7 +3195,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3099,7 +3208,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Persist) GetPath() string {
@@ -3127,7 +3236,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3139,7 +3248,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3152,7 +3261,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Load) GetPath() string {
@@ -3184,7 +3293,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3196,7 +3305,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3209,7 +3318,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LockFile) GetPath() string {
@@ -3261,7 +3370,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3273,7 +3382,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3286,7 +3395,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -3340,7 +3449,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3352,7 +3461,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3365,7 +3474,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -3386,7 +3495,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3507,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3520,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -3518,7 +3627,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\fchange_mount\x18+ \x01(\v2\x17.forebay.v1.ChangeMountH\x00R\vchangeMount\x123\n" +
 	"\tlock_file\x18, \x01(\v2\x14.forebay.v1.LockFileH\x00R\blockFile\x123\n" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFileB\x06\n" +
-	"\x04kind\"\xa6\x05\n" +
+	"\x04kind\"\xde\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -3538,7 +3647,10 @@ const file_metadata_proto_rawDesc = "" +
 	"promisedNs\x12*\n" +
 	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
 	"\bposition\x18\x0f \x01(\x04R\bposition\x12\x14\n" +
-	"\x05names\x18\x10 \x01(\fR\x05names\x12B\n" +
+	"\x05names\x18\x10 \x01(\fR\x05names\x126\n" +
+	"\n" +
+	"unmappable\x18\x1f \x01(\v2\x16.forebay.v1.UnmappableR\n" +
+	"unmappable\x12B\n" +
 	"\x0fdirectory_times\x18\x1e \x03(\v2\x19.forebay.v1.DirectoryTimeR\x0edirectoryTimes\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
@@ -3653,7 +3765,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\rR\aversion\":\n" +
 	"\bLinkFile\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"\xbb\x01\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\"\xd1\x01\n" +
 	"\x06Remove\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1d\n" +
@@ -3662,7 +3774,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\tdirectory\x18\x04 \x01(\bR\tdirectory\x12\x12\n" +
 	"\x04file\x18\x05 \x01(\bR\x04file\x12\x14\n" +
 	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\a \x01(\rR\aversion\"\xf2\x03\n" +
+	"\aversion\x18\a \x01(\rR\aversion\x12\x14\n" +
+	"\x05force\x18\b \x01(\bR\x05force\"\xf2\x03\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +
@@ -3706,11 +3819,27 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\" \n" +
 	"\n" +
 	"UnmountUfs\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path\"R\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\"\x83\x01\n" +
 	"\vChangeMount\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x12\n" +
-	"\x04swap\x18\x03 \x01(\tR\x04swap\"N\n" +
+	"\x04swap\x18\x03 \x01(\tR\x04swap\x12/\n" +
+	"\x06update\x18\x04 \x01(\v2\x17.forebay.v1.MountUpdateR\x06update\"\xf2\x02\n" +
+	"\vMountUpdate\x12H\n" +
+	"\vset_options\x18\x01 \x03(\v2'.forebay.v1.MountUpdate.SetOptionsEntryR\n" +
+	"setOptions\x12#\n" +
+	"\runset_options\x18\x02 \x03(\tR\funsetOptions\x12(\n" +
+	"\rsync_interval\x18\x03 \x01(\x03H\x00R\fsyncInterval\x88\x01\x01\x12 \n" +
+	"\tread_only\x18\x04 \x01(\bH\x01R\breadOnly\x88\x01\x01\x12\x1b\n" +
+	"\x06shared\x18\x05 \x01(\bH\x02R\x06shared\x88\x01\x01\x12!\n" +
+	"\faccept_store\x18\x06 \x01(\bR\vacceptStore\x1a=\n" +
+	"\x0fSetOptionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
+	"\x0e_sync_intervalB\f\n" +
+	"\n" +
+	"_read_onlyB\t\n" +
+	"\a_shared\"N\n" +
 	"\x04Free\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x14\n" +
@@ -3766,7 +3895,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(*ReadIndexRequest)(nil),  // 1: forebay.v1.ReadIndexRequest
@@ -3802,38 +3931,41 @@ var file_metadata_proto_goTypes = []any{
 	(*MountUfs)(nil),          // 31: forebay.v1.MountUfs
 	(*UnmountUfs)(nil),        // 32: forebay.v1.UnmountUfs
 	(*ChangeMount)(nil),       // 33: forebay.v1.ChangeMount
-	(*Free)(nil),              // 34: forebay.v1.Free
-	(*Persist)(nil),           // 35: forebay.v1.Persist
-	(*Load)(nil),              // 36: forebay.v1.Load
-	(*LockFile)(nil),          // 37: forebay.v1.LockFile
-	(*FileLock)(nil),          // 38: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 39: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 40: forebay.v1.HeldLock
-	nil,                       // 41: forebay.v1.MountUfs.OptionsEntry
-	(*Error)(nil),             // 42: forebay.v1.Error
-	(*Identity)(nil),          // 43: forebay.v1.Identity
-	(*Cluster)(nil),           // 44: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 45: forebay.v1.FileStatus
-	(*Mount)(nil),             // 46: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 47: forebay.v1.WorkerInfo
-	(*FileAccess)(nil),        // 48: forebay.v1.FileAccess
+	(*MountUpdate)(nil),       // 34: forebay.v1.MountUpdate
+	(*Free)(nil),              // 35: forebay.v1.Free
+	(*Persist)(nil),           // 36: forebay.v1.Persist
+	(*Load)(nil),              // 37: forebay.v1.Load
+	(*LockFile)(nil),          // 38: forebay.v1.LockFile
+	(*FileLock)(nil),          // 39: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 40: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 41: forebay.v1.HeldLock
+	nil,                       // 42: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 43: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 44: forebay.v1.Error
+	(*Identity)(nil),          // 45: forebay.v1.Identity
+	(*Cluster)(nil),           // 46: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 47: forebay.v1.FileStatus
+	(*Mount)(nil),             // 48: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 49: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 50: forebay.v1.Unmappable
+	(*FileAccess)(nil),        // 51: forebay.v1.FileAccess
 }
 var file_metadata_proto_depIdxs = []int32{
-	42, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
-	43, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	44, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
+	45, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	7,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	44, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	46, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	8,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	42, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	44, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	44, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	46, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
 	11, // 8: forebay.v1.Operation.foretold:type_name -> forebay.v1.Foretold
 	10, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
 	12, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
 	14, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
 	16, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
 	17, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	39, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	40, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
 	13, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
 	20, // 16: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
 	21, // 17: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
@@ -3846,42 +3978,45 @@ var file_metadata_proto_depIdxs = []int32{
 	30, // 24: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
 	31, // 25: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
 	32, // 26: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	34, // 27: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	35, // 28: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	36, // 29: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	35, // 27: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	36, // 28: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	37, // 29: forebay.v1.Operation.load:type_name -> forebay.v1.Load
 	24, // 30: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
 	33, // 31: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	37, // 32: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	38, // 32: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
 	27, // 33: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	42, // 34: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	45, // 35: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	45, // 36: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	44, // 34: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	47, // 35: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	47, // 36: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
 	15, // 37: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	46, // 38: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	47, // 39: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	40, // 40: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	9,  // 41: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	48, // 42: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	19, // 43: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	15, // 44: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	41, // 45: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	38, // 46: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	38, // 47: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	5,  // 48: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	5,  // 49: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 50: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,  // 51: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
-	3,  // 52: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
-	6,  // 53: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	6,  // 54: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 55: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,  // 56: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
-	4,  // 57: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
-	53, // [53:58] is the sub-list for method output_type
-	48, // [48:53] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	48, // 38: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	49, // 39: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	41, // 40: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	50, // 41: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	9,  // 42: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	51, // 43: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	19, // 44: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	15, // 45: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	42, // 46: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	34, // 47: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	43, // 48: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	39, // 49: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	39, // 50: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	5,  // 51: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	5,  // 52: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	1,  // 53: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,  // 54: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
+	3,  // 55: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
+	6,  // 56: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	6,  // 57: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	2,  // 58: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,  // 59: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
+	4,  // 60: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
+	56, // [56:61] is the sub-list for method output_type
+	51, // [51:56] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -3919,13 +4054,14 @@ func file_metadata_proto_init() {
 	}
 	file_metadata_proto_msgTypes[22].OneofWrappers = []any{}
 	file_metadata_proto_msgTypes[28].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -41,7 +41,7 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		MountPoint: m.MountPoint, UfsPath: m.UfsPath, Pinned: m.Pinned, ReplicationMin: m.ReplicationMin,
 		ReplicationMax: m.ReplicationMax, ReplicationDurable: m.ReplicationDurable, TTL: time.Duration(m.Ttl),
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
-		Unreadable: m.Unreadable, HotCopies: m.HotCopies, Links: max(int(m.Links), 1),
+		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotCopies: m.HotCopies, Links: max(int(m.Links), 1),
 	}
 	if m.ChangeTime != 0 {
 		s.ChangeTime = time.Unix(0, m.ChangeTime).UTC()
@@ -79,4 +79,13 @@ func timeToNanos(t time.Time) int64 {
 		return 0
 	}
 	return dfs.UnixNanos(t)
+}
+
+// UnmappableFromProto converts the unmappable entries of the directory dir.
+func UnmappableFromProto(dir dfs.Path, m *pb.Unmappable) dfs.Unmappable {
+	u := dfs.Unmappable{Dir: dir, Count: m.GetCount()}
+	for _, e := range m.GetEntries() {
+		u.Entries = append(u.Entries, dfs.UnmappableEntry{Name: string(e.Name), Reason: e.Reason})
+	}
+	return u
 }

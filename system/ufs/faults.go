@@ -143,8 +143,8 @@ func (r *faultyReader) Read(p []byte) (int, error) {
 func (r *faultyReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
 // Create aborts the writer that a lost reply leaves behind, as a server does by itself when its client is gone.
-func (f *faults) Create(ctx context.Context, path string, mode uint32) (w Writer, err error) {
-	err = f.around(ctx, "create", path, func() error { w, err = f.Store.Create(ctx, path, mode); return err })
+func (f *faults) Create(ctx context.Context, path string, o CreateOptions) (w Writer, err error) {
+	err = f.around(ctx, "create", path, func() error { w, err = f.Store.Create(ctx, path, o); return err })
 	if err != nil {
 		if w != nil {
 			w.Abort()
@@ -192,10 +192,10 @@ func (f *faults) Remove(ctx context.Context, path string) error {
 	return f.around(ctx, "remove", path, func() error { return f.Store.Remove(ctx, path) })
 }
 
-func (f *faults) Rename(ctx context.Context, from, to string) error {
-	return f.around(ctx, "rename", from, func() error { return f.Store.Rename(ctx, from, to) })
+func (f *faults) Rename(ctx context.Context, from, to string, o RenameOptions) error {
+	return f.around(ctx, "rename", from, func() error { return f.Store.Rename(ctx, from, to, o) })
 }
 
-func (f *faults) Mkdir(ctx context.Context, path string, mode uint32) error {
-	return f.around(ctx, "mkdir", path, func() error { return f.Store.Mkdir(ctx, path, mode) })
+func (f *faults) Mkdir(ctx context.Context, path string, a Attributes) error {
+	return f.around(ctx, "mkdir", path, func() error { return f.Store.Mkdir(ctx, path, a) })
 }

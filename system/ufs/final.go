@@ -59,8 +59,8 @@ func (f final) Open(ctx context.Context, path string, offset, length int64) (io.
 }
 
 // Create gives errors of the opening and of everything after it their final form.
-func (f final) Create(ctx context.Context, path string, mode uint32) (Writer, error) {
-	w, err := f.Store.Create(ctx, path, mode)
+func (f final) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
+	w, err := f.Store.Create(ctx, path, o)
 	if err != nil {
 		return nil, FinalError(err)
 	}
@@ -71,12 +71,12 @@ func (f final) Remove(ctx context.Context, path string) error {
 	return FinalError(f.Store.Remove(ctx, path))
 }
 
-func (f final) Rename(ctx context.Context, from, to string) error {
-	return FinalError(f.Store.Rename(ctx, from, to))
+func (f final) Rename(ctx context.Context, from, to string, o RenameOptions) error {
+	return FinalError(f.Store.Rename(ctx, from, to, o))
 }
 
-func (f final) Mkdir(ctx context.Context, path string, mode uint32) error {
-	return FinalError(f.Store.Mkdir(ctx, path, mode))
+func (f final) Mkdir(ctx context.Context, path string, a Attributes) error {
+	return FinalError(f.Store.Mkdir(ctx, path, a))
 }
 
 // SetAttr implements AttrSetter when the store inside does.

@@ -20,10 +20,10 @@ func TestFinalKinds(t *testing.T) {
 	for name, call := range map[string]func() error{
 		"stat":   func() error { _, err := broken.Stat(ctx, ""); return err },
 		"remove": func() error { return broken.Remove(ctx, "x") },
-		"rename": func() error { return broken.Rename(ctx, "x", "y") },
-		"mkdir":  func() error { return broken.Mkdir(ctx, "x", 0o755) },
+		"rename": func() error { return broken.Rename(ctx, "x", "y", ufs.RenameOptions{}) },
+		"mkdir":  func() error { return broken.Mkdir(ctx, "x", ufs.Attributes{Mode: 0o755}) },
 		"open":   func() error { _, err := broken.Open(ctx, "x", 0, 1); return err },
-		"create": func() error { _, err := broken.Create(ctx, "x", 0o644); return err },
+		"create": func() error { _, err := broken.Create(ctx, "x", ufs.CreateOptions{Mode: 0o644}); return err },
 		"list": func() error {
 			for _, err := range broken.List(ctx, "", "") {
 				if err != nil {
@@ -41,7 +41,7 @@ func TestFinalKinds(t *testing.T) {
 	if _, err := sound.Stat(ctx, "missing"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("another kind: %v", err)
 	}
-	w, err := sound.Create(ctx, "f", 0o644)
+	w, err := sound.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
 		t.Fatal(err)
 	}

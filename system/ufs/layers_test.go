@@ -41,7 +41,7 @@ var operations = []struct {
 		return errors.Join(err, r.Close())
 	}},
 	{"write", true, func(ctx context.Context, s ufs.Store) error {
-		w, err := s.Create(ctx, "new/o", 0o644)
+		w, err := s.Create(ctx, "new/o", ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			return err
 		}
@@ -52,8 +52,8 @@ var operations = []struct {
 		return err
 	}},
 	{"remove", true, func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }},
-	{"rename", true, func(ctx context.Context, s ufs.Store) error { return s.Rename(ctx, "o", "p") }},
-	{"mkdir", true, func(ctx context.Context, s ufs.Store) error { return s.Mkdir(ctx, "m/n", 0o755) }},
+	{"rename", true, func(ctx context.Context, s ufs.Store) error { return s.Rename(ctx, "o", "p", ufs.RenameOptions{}) }},
+	{"mkdir", true, func(ctx context.Context, s ufs.Store) error { return s.Mkdir(ctx, "m/n", ufs.Attributes{Mode: 0o755}) }},
 	{"set attributes", true, func(ctx context.Context, s ufs.Store) error {
 		setter, ok := ufs.As[ufs.AttrSetter](s)
 		if !ok {
@@ -94,7 +94,7 @@ func TestReadOnlyTable(t *testing.T) {
 		before := names(t, inner, "")
 		for _, op := range operations {
 			err := op.call(context.Background(), s)
-			if op.changes && (!dfs.IsKind(err, dfs.ReadOnly) || !strings.Contains(err.Error(), "mount it again")) || !op.changes && err != nil {
+			if op.changes && (!dfs.IsKind(err, dfs.ReadOnly) || !strings.Contains(err.Error(), "mount update")) || !op.changes && err != nil {
 				t.Errorf("%s: %v", op.name, err)
 			}
 		}
@@ -229,8 +229,8 @@ func TestUsualOrder(t *testing.T) {
 		if _, ok := ufs.As[ufs.AttrSetter](s); !ok {
 			t.Error("no AttrSetter in all of that")
 		}
-		if _, ok := ufs.As[ufs.SkipCounter](s); ok {
-			t.Error("mem counts nothing")
+		if _, ok := ufs.As[ufs.Identifier](s); ok {
+			t.Error("mem has no identity")
 		}
 	})
 }
@@ -253,7 +253,7 @@ func (f flaky) next(op string) error {
 	return dfs.Errorf(kind, op, "o", "as the test says")
 }
 
-func (f flaky) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (f flaky) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	w, err := f.Store.Create(ctx, path, mode)
 	return flakyWriter{w, f}, err
 }
@@ -310,7 +310,7 @@ func TestRetryWriter(t *testing.T) {
 			virtual(t, func(v *hosttest.Virtual) {
 				inner, kinds := mem.New(v), test.kinds
 				s := ufs.Retry(v, flaky{inner, &kinds}, ufs.RetryOptions{Attempts: 3})
-				w, err := s.Create(context.Background(), "o", 0o644)
+				w, err := s.Create(context.Background(), "o", ufs.CreateOptions{Mode: 0o644})
 				if err != nil {
 					t.Error(err)
 					return
@@ -398,7 +398,7 @@ func TestMetricsStreams(t *testing.T) {
 			var c ufs.Counters
 			kinds := test.kinds
 			s := ufs.Metrics(v, flaky{mem.New(v), &kinds}, &c)
-			w, err := s.Create(context.Background(), "o", 0)
+			w, err := s.Create(context.Background(), "o", ufs.CreateOptions{Mode: 0})
 			if err != nil {
 				t.Error(err)
 				return

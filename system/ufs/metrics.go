@@ -98,9 +98,9 @@ func (r *meteredReader) Close() error {
 }
 
 // As with Open, what succeeds counts when its stream ends.
-func (m *metered) Create(ctx context.Context, path string, mode uint32) (Writer, error) {
+func (m *metered) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
 	start := m.h.Now()
-	w, err := m.Store.Create(ctx, path, mode)
+	w, err := m.Store.Create(ctx, path, o)
 	if err != nil {
 		m.c.count(OpWrite, m.h.Now().Sub(start), err)
 		return nil, err
@@ -157,10 +157,10 @@ func (m *metered) Remove(ctx context.Context, path string) error {
 	return m.time(OpRemove, func() error { return m.Store.Remove(ctx, path) })
 }
 
-func (m *metered) Rename(ctx context.Context, from, to string) error {
-	return m.time(OpRename, func() error { return m.Store.Rename(ctx, from, to) })
+func (m *metered) Rename(ctx context.Context, from, to string, o RenameOptions) error {
+	return m.time(OpRename, func() error { return m.Store.Rename(ctx, from, to, o) })
 }
 
-func (m *metered) Mkdir(ctx context.Context, path string, mode uint32) error {
-	return m.time(OpMkdir, func() error { return m.Store.Mkdir(ctx, path, mode) })
+func (m *metered) Mkdir(ctx context.Context, path string, a Attributes) error {
+	return m.time(OpMkdir, func() error { return m.Store.Mkdir(ctx, path, a) })
 }

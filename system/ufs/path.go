@@ -1,6 +1,8 @@
 package ufs
 
 import (
+	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -41,10 +43,42 @@ func CheckPath(op, path string) error {
 	return nil
 }
 
-// ListableName tells whether a name found in a store can be shown: valid in the namespace and not a temporary one.
-// A listing leaves out, and counts, what this is false for.
-func ListableName(name string) bool {
-	return dfs.CheckName(name) == nil && !strings.HasPrefix(name, TempPrefix)
+// temporaryName matches the names that Forebay gives to its own temporary objects.
+var temporaryName = regexp.MustCompile(`^` + regexp.QuoteMeta(TempPrefix) + `(staged-.+|rename|\d+-\d+-[0-9a-f]{8})$`)
+
+// IsTemporary reports whether name belongs to one of Forebay's temporary objects, which listings
+// omit. Another program's name that merely starts with TempPrefix is not temporary.
+func IsTemporary(name string) bool {
+	return strings.HasPrefix(name, TempPrefix) && temporaryName.MatchString(name)
+}
+
+// WhyUnmappable returns the reason why a name found in a store cannot be a path component, or "" if
+// it can.
+func WhyUnmappable(name string) string {
+	switch {
+	case name == "":
+		return "the key has an empty path component"
+	case name == "." || name == "..":
+		return `the key has a "." or ".." path component`
+	case len(name) > dfs.MaxNameBytes:
+		return fmt.Sprintf("a name is longer than %d bytes", dfs.MaxNameBytes)
+	case dfs.CheckName(name) != nil:
+		return "a name contains NUL or is not valid UTF-8"
+	case strings.HasPrefix(name, TempPrefix):
+		return "names that start with " + TempPrefix + " are reserved"
+	}
+	return ""
+}
+
+// ErrExists returns the error for an exclusive operation that found path occupied.
+func ErrExists(op, path string) error {
+	return dfs.Errorf(dfs.AlreadyExists, op, path, "the under store already has an entry with this name")
+}
+
+// ErrIsSymlink returns the error for an attempt to read or write the content of a symbolic link.
+func ErrIsSymlink(op, path string) error {
+	return dfs.Errorf(dfs.Conflict, op, path, "the under store has a symbolic link at this path: "+
+		"list the directory again with --sync 0s, then use the link's target or remove the link")
 }
 
 // Join appends name to dir.

@@ -30,7 +30,7 @@ func FuzzStorePath(f *testing.F) {
 			if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "\x00/") {
 				t.Fatalf("%q is taken, with the name %q", path, name)
 			}
-			if !ufs.ListableName(name) && !ufs.IsStaged(path) {
+			if ufs.WhyUnmappable(name) != "" && !ufs.IsStaged(path) {
 				t.Fatalf("%q is taken, and a listing would not show %q", path, name)
 			}
 			again = ufs.Join(again, name)
@@ -68,7 +68,7 @@ func TestPathParts(t *testing.T) {
 func TestNamesThatAreShown(t *testing.T) {
 	for name, shown := range map[string]bool{"a": true, ".hidden": true, ".forebay": true, ".forebay-tmp-": false, ".forebay-tmp-staged-1": false, "x.forebay-tmp-": true,
 		"": false, ".": false, "..": false, "a/b": false, "\xff": false, "a\nb": true, strings.Repeat("x", 256): false} {
-		if ufs.ListableName(name) != shown {
+		if (ufs.WhyUnmappable(name) == "") != shown {
 			t.Errorf("%.20q: shown %v, want %v", name, !shown, shown)
 		}
 	}

@@ -31,7 +31,7 @@ func (r readOnly) Unwrap() Store { return r.s }
 
 // refuse answers without asking the store, whether path exists or not.
 func refuse(op, path string) error {
-	return dfs.Errorf(dfs.ReadOnly, op, path, "the mount is read-only: mount it again without read-only to change it")
+	return dfs.Errorf(dfs.ReadOnly, op, path, "the mount is read-only: make it writable with 'forebay fs mount update --read-only=false'")
 }
 
 func (r readOnly) Stat(ctx context.Context, path string) (Entry, error) { return r.s.Stat(ctx, path) }
@@ -44,15 +44,19 @@ func (r readOnly) Open(ctx context.Context, path string, offset, length int64) (
 	return r.s.Open(ctx, path, offset, length)
 }
 
-func (r readOnly) Create(_ context.Context, path string, _ uint32) (Writer, error) {
+func (r readOnly) Create(_ context.Context, path string, _ CreateOptions) (Writer, error) {
 	return nil, refuse("create", path)
 }
 
 func (r readOnly) Remove(_ context.Context, path string) error { return refuse("remove", path) }
 
-func (r readOnly) Rename(_ context.Context, from, _ string) error { return refuse("rename", from) }
+func (r readOnly) Rename(_ context.Context, from, _ string, _ RenameOptions) error {
+	return refuse("rename", from)
+}
 
-func (r readOnly) Mkdir(_ context.Context, path string, _ uint32) error { return refuse("mkdir", path) }
+func (r readOnly) Mkdir(_ context.Context, path string, _ Attributes) error {
+	return refuse("mkdir", path)
+}
 
 // SetAttr implements AttrSetter, so that As finds the refusal before the driver.
 func (r readOnly) SetAttr(_ context.Context, path string, _ *uint32, _, _ *string, _ *time.Time) error {

@@ -119,7 +119,9 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 				if err != nil {
 					return err
 				}
-				last, attempt = e.Name, 0 // it made progress: the next failure is a first one
+				if e.Unmappable == "" {
+					last, attempt = e.Name, 0 // it made progress: the next failure is a first one
+				}
 				if !yield(e, nil) {
 					stopped = true
 					return nil
@@ -144,8 +146,8 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 
 // Create may leave a writer behind when its reply is lost: drivers make nothing in Create that must be given back,
 // except a temporary file that listings remove later and parents that are empty.
-func (r *retry) Create(ctx context.Context, path string, mode uint32) (w Writer, err error) {
-	_, err = r.do(ctx, func() error { w, err = r.Store.Create(ctx, path, mode); return err })
+func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Writer, err error) {
+	_, err = r.do(ctx, func() error { w, err = r.Store.Create(ctx, path, o); return err })
 	if err != nil {
 		return nil, err
 	}
@@ -161,13 +163,16 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 	return err
 }
 
-// Rename takes NotFound after a first attempt for success only if the target is there: the source may never have
-// existed. A target that was there before cannot be told from one that arrived: then, too, the source is gone, which is
-// all that can be known.
-func (r *retry) Rename(ctx context.Context, from, to string) error {
-	attempts, err := r.do(ctx, func() error { return r.Store.Rename(ctx, from, to) })
+// Rename treats NotFound after a failed attempt as success only if the target exists and is not the
+// object that was there before.
+func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) error {
+	attempts, err := r.do(ctx, func() error {
+		err := r.Store.Rename(ctx, from, to, o)
+		o.Resume = true
+		return err
+	})
 	if attempts > 1 && dfs.IsKind(err, dfs.NotFound) {
-		if _, statErr := r.Stat(ctx, to); statErr == nil {
+		if e, statErr := r.Stat(ctx, to); statErr == nil && (o.Replaces == "" || e.Fingerprint != o.Replaces) {
 			return nil
 		}
 	}
@@ -175,8 +180,8 @@ func (r *retry) Rename(ctx context.Context, from, to string) error {
 }
 
 // Making a directory that is there is no error, so a repetition needs no settling.
-func (r *retry) Mkdir(ctx context.Context, path string, mode uint32) error {
-	_, err := r.do(ctx, func() error { return r.Store.Mkdir(ctx, path, mode) })
+func (r *retry) Mkdir(ctx context.Context, path string, a Attributes) error {
+	_, err := r.do(ctx, func() error { return r.Store.Mkdir(ctx, path, a) })
 	return err
 }
 

@@ -217,7 +217,7 @@ func TestFinalStreams(t *testing.T) {
 		}
 		for _, kinds := range [][]dfs.Kind{{dfs.Unavailable}, {0, dfs.Unavailable}, {dfs.NoSpace}, {0, dfs.NoSpace}} {
 			left := kinds
-			w, err := ufs.Final(flaky{mem.New(v), &left}).Create(ctx, "o", 0)
+			w, err := ufs.Final(flaky{mem.New(v), &left}).Create(ctx, "o", ufs.CreateOptions{Mode: 0})
 			if err != nil {
 				t.Error(err)
 				return
@@ -288,7 +288,7 @@ func TestThrottledListing(t *testing.T) {
 		virtual(t, func(v *hosttest.Virtual) {
 			inner := mem.New(v)
 			for i := range test.entries {
-				if err := inner.Mkdir(context.Background(), fmt.Sprintf("%05d", i), 0); err != nil {
+				if err := inner.Mkdir(context.Background(), fmt.Sprintf("%05d", i), ufs.Attributes{Mode: 0}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -320,7 +320,7 @@ type aborts struct {
 	n int
 }
 
-func (a *aborts) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (a *aborts) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	w, err := a.Store.Create(ctx, path, mode)
 	return abortedWriter{w, a}, err
 }
@@ -341,7 +341,7 @@ func TestLostStreamsAreGivenBack(t *testing.T) {
 		a := &aborts{Store: filled(v, t)}
 		b := &breaking{Store: a, broken: func() error { return nil }}
 		s := ufs.Faults(v, b, ufs.FaultOptions{LostReplyRate: 1})
-		if w, err := s.Create(context.Background(), "n", 0); w != nil || !dfs.IsKind(err, dfs.Unavailable) || a.n != 1 {
+		if w, err := s.Create(context.Background(), "n", ufs.CreateOptions{Mode: 0}); w != nil || !dfs.IsKind(err, dfs.Unavailable) || a.n != 1 {
 			t.Errorf("create: %v, %v, %d aborted", w, err, a.n)
 		}
 		if r, err := s.Open(context.Background(), "o", 0, 7); r != nil || !dfs.IsKind(err, dfs.Unavailable) || b.opens != 1 || b.alive != 0 {

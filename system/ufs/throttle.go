@@ -123,11 +123,11 @@ func (r *throttledReader) Close() error {
 func (r *throttledReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
 // Create takes its turn before the store hears of it. The bytes take theirs as they are written.
-func (t *throttle) Create(ctx context.Context, path string, mode uint32) (Writer, error) {
+func (t *throttle) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
 	if err := t.requests.take(ctx, "create", path, 1); err != nil {
 		return nil, err
 	}
-	w, err := t.Store.Create(ctx, path, mode)
+	w, err := t.Store.Create(ctx, path, o)
 	if err != nil {
 		return nil, err
 	}
@@ -158,16 +158,16 @@ func (t *throttle) Remove(ctx context.Context, path string) error {
 	return t.Store.Remove(ctx, path)
 }
 
-func (t *throttle) Rename(ctx context.Context, from, to string) error {
+func (t *throttle) Rename(ctx context.Context, from, to string, o RenameOptions) error {
 	if err := t.requests.take(ctx, "rename", from, 1); err != nil {
 		return err
 	}
-	return t.Store.Rename(ctx, from, to)
+	return t.Store.Rename(ctx, from, to, o)
 }
 
-func (t *throttle) Mkdir(ctx context.Context, path string, mode uint32) error {
+func (t *throttle) Mkdir(ctx context.Context, path string, a Attributes) error {
 	if err := t.requests.take(ctx, "mkdir", path, 1); err != nil {
 		return err
 	}
-	return t.Store.Mkdir(ctx, path, mode)
+	return t.Store.Mkdir(ctx, path, a)
 }

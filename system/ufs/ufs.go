@@ -38,6 +38,7 @@ package ufs
 
 import (
 	"context"
+	"errors"
 	"io"
 	"iter"
 	"time"
@@ -54,11 +55,60 @@ type Entry struct {
 	Group   string
 	// Fingerprint changes whenever the content may have changed (etag, or size, mtime and inode). Directories have none.
 	Fingerprint string
+	// Symlink is the target of a symbolic link, and empty for every other entry. A link has no size
+	// and no fingerprint.
+	Symlink string
+	// Unmappable is set, by List only, for something that the store holds but that no path of the
+	// namespace can name. It gives the reason. Name is then the raw name or key relative to the
+	// listed directory, and the other fields are unset.
+	Unmappable string
 }
+
+// Attributes are the permission bits and ownership of a new directory or symbolic link. Stores
+// without ownership ignore them. If the process may not assign Owner or Group, or the host does not
+// know them, the entry keeps the ones that the store gives it.
+type Attributes struct {
+	Mode         uint32
+	Owner, Group string
+}
+
+// CreateOptions configure Store.Create.
+type CreateOptions struct {
+	// Mode, Owner and Group apply to a new file as Attributes do. A file that replaces another keeps
+	// that file's owner, mode and extended attributes. In both cases the setuid and setgid bits are
+	// stored only if Mode has them and the file really belongs to Owner and Group.
+	Mode         uint32
+	Owner, Group string
+	// Exclusive makes Create or Commit fail with AlreadyExists if the store has anything at the path.
+	Exclusive bool
+}
+
+// RenameOptions configure Store.Rename.
+type RenameOptions struct {
+	// NoReplace makes the rename fail with AlreadyExists if the store has anything at the target.
+	NoReplace bool
+	// Resume reports that an earlier call with the same paths had an unknown outcome, so the target
+	// may already hold this rename's own copy.
+	Resume bool
+	// Replaces is the fingerprint that the target had before the rename, if the caller knows one.
+	// A target that still has it is no evidence that an earlier attempt succeeded.
+	Replaces string
+}
+
+// Errors that a store without atomic renames wraps when a directory rename fails. Any other error
+// from a rename means that the source is intact and that no copies remain at the target.
+var (
+	// ErrRenameUnfinished means that the store holds a partial rename. The caller must call Rename
+	// again with the same paths until it returns nil or another error.
+	ErrRenameUnfinished = errors.New("the directory rename is unfinished")
+	// ErrSourceRemains means that the target is complete, but that the store refused to delete some
+	// of the source objects.
+	ErrSourceRemains = errors.New("objects remain at the source of the rename")
+)
 
 // Store is one under store, rooted where it was opened. Paths are relative to that root, separated by "/", without a
 // leading or trailing slash; "" is the root itself. Names are passed as they are: a driver must never let a path leave
-// its root.
+// its root. No operation follows a symbolic link: a link in a non-final component is NotDirectory.
 //
 // Errors are dfs.Errors: NotFound, AlreadyExists, NotDirectory, IsDirectory, NotEmpty, PermissionDenied, ReadOnly,
 // NoSpace, Unavailable (worth a retry), UnsupportedFeature, UnderStore for the rest. Every method may be called
@@ -68,21 +118,22 @@ type Store interface {
 	Stat(ctx context.Context, path string) (Entry, error)
 	// List yields the direct children of dir whose name is greater than after, in ascending byte order of their names,
 	// at constant memory where the store allows. It ends at the first error. A missing directory yields NotFound.
-	// Names that Forebay cannot hold (not UTF-8) and special files are left out and counted (SkipCounter).
+	// Entries with Unmappable set come between the others and are exempt from the ordering.
 	List(ctx context.Context, dir, after string) iter.Seq2[Entry, error]
 	// Open reads length bytes from offset; a range past the end is cut short. ctx covers the reader's whole life.
 	Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error)
 	// Create starts a new object, making parents as needed. Nothing is visible before Commit, which replaces what was
 	// there. ctx covers the writer's life up to Commit.
-	Create(ctx context.Context, path string, mode uint32) (Writer, error)
-	// Remove removes an object or an empty directory.
+	Create(ctx context.Context, path string, o CreateOptions) (Writer, error)
+	// Remove removes an object, a symbolic link or an empty directory.
 	Remove(ctx context.Context, path string) error
 	// Rename moves an object or a whole directory, replacing a target object; a target directory must be empty. Parents
 	// of the target are made as needed. A store without renames copies and deletes in steps: a rename that was cut off
-	// goes on when it is called again with the same paths.
-	Rename(ctx context.Context, from, to string) error
-	// Mkdir makes a directory and its parents; one that exists is no error.
-	Mkdir(ctx context.Context, path string, mode uint32) error
+	// goes on when it is called again with the same paths. A staged object that replaces a file keeps that
+	// file's attributes as in CreateOptions, and never replaces a symbolic link.
+	Rename(ctx context.Context, from, to string, o RenameOptions) error
+	// Mkdir makes a directory and its parents; one that exists is no error, and keeps its attributes.
+	Mkdir(ctx context.Context, path string, a Attributes) error
 	// Close releases the store's resources.
 	Close() error
 }
@@ -100,15 +151,37 @@ type Writer interface {
 }
 
 // AttrSetter is implemented by stores that keep mode and owner. Find it with As, since stores come wrapped.
+// A file gets the setuid bit only if the same call sets its owner, and the setgid bit only if the
+// same call sets its group.
 type AttrSetter interface {
 	SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error
 }
 
-// SkipCounter is implemented by stores that leave entries out of listings. Find it with As.
-type SkipCounter interface {
-	// Skipped is how many entries were left out since the store was opened.
-	Skipped() int64
+// Symlinker is implemented by stores that are POSIX file systems. Such stores also keep owners and
+// modes, and rename directories atomically. Find it with As.
+type Symlinker interface {
+	// Symlink creates a symbolic link and any missing parents. It returns AlreadyExists if the store
+	// has anything at path.
+	Symlink(ctx context.Context, path, target string, a Attributes) error
 }
+
+// Identifier is implemented by stores whose URI can come to denote different storage, such as a
+// directory on which a share may or may not be mounted. Find it with As.
+type Identifier interface {
+	// ID identifies the storage that the URI denotes now. A store opened with that value as
+	// OptionStoreID fails with Unavailable whenever the URI denotes anything else.
+	ID(ctx context.Context) (string, error)
+}
+
+// Mount options that both the master and the directory driver interpret.
+const (
+	// OptionStoreID holds the expected result of Identifier.ID, or AnyStoreID.
+	OptionStoreID = "store_id"
+	// AnyStoreID disables the identity check.
+	AnyStoreID = "any"
+	// OptionFollowSymlinks presents symbolic links as their targets. It requires a read-only mount.
+	OptionFollowSymlinks = "follow_symlinks"
+)
 
 // Fingerprinted is implemented by readers of stores that know which content they read: a reader of pages compares it
 // with the one that it expects, at no further request.

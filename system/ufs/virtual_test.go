@@ -50,7 +50,7 @@ func (d *down) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	return d.Store.Stat(ctx, path)
 }
 
-func (d *down) Mkdir(ctx context.Context, path string, mode uint32) error {
+func (d *down) Mkdir(ctx context.Context, path string, mode ufs.Attributes) error {
 	if err := d.fails(); err != nil {
 		return err
 	}
@@ -67,8 +67,8 @@ func (d *down) Remove(ctx context.Context, path string) error {
 }
 
 // Rename does it and then loses the reply.
-func (d *down) Rename(ctx context.Context, from, to string) error {
-	err := d.Store.Rename(ctx, from, to)
+func (d *down) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	err := d.Store.Rename(ctx, from, to, o)
 	if lost := d.fails(); lost != nil {
 		return lost
 	}
@@ -171,18 +171,18 @@ func TestLostReplies(t *testing.T) {
 			t.Errorf("remove: %v", err)
 		}
 		d.left = 1
-		if err := s.Rename(ctx, "b", "c"); err != nil {
+		if err := s.Rename(ctx, "b", "c", ufs.RenameOptions{}); err != nil {
 			t.Errorf("rename: %v", err)
 		}
 		d.left = 0
 		if err := s.Remove(ctx, "a"); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("removing what is not there: %v", err)
 		}
-		if err := s.Rename(ctx, "b", "x"); !dfs.IsKind(err, dfs.NotFound) {
+		if err := s.Rename(ctx, "b", "x", ufs.RenameOptions{}); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("renaming what is not there: %v", err)
 		}
 		d.left = 1
-		if err := s.Rename(ctx, "b", "x"); !dfs.IsKind(err, dfs.NotFound) {
+		if err := s.Rename(ctx, "b", "x", ufs.RenameOptions{}); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("renaming what is not there, to nothing: %v", err)
 		}
 		d.left = 2
@@ -277,10 +277,10 @@ func TestFaultsAreSeeded(t *testing.T) {
 			ctx := context.Background()
 			for i := range 60 {
 				path := fmt.Sprint(i % 7)
-				err := s.Mkdir(ctx, path, 0o755)
+				err := s.Mkdir(ctx, path, ufs.Attributes{Mode: 0o755})
 				_, statErr := s.Stat(ctx, path)
 				fmt.Fprintln(&out, err, statErr, s.Remove(ctx, path), v.Now().UnixNano())
-				if w, err := s.Create(ctx, "o", 0); err == nil {
+				if w, err := s.Create(ctx, "o", ufs.CreateOptions{Mode: 0}); err == nil {
 					n, writeErr := w.Write([]byte("content"))
 					e, commitErr := w.Commit(ctx)
 					again, againErr := w.Commit(ctx)

@@ -123,7 +123,7 @@ func TestThrottle(t *testing.T) {
 		t.Errorf("120 requests took %v, %d refused", took, refused)
 	}
 	s = ufs.Throttle(h, mem.New(h), ufs.ThrottleOptions{BytesPerSecond: 1000, MaxWait: time.Millisecond})
-	w, err := s.Create(t.Context(), "o", 0o644)
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,14 +159,14 @@ func TestReadOnly(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("x"))
 	s := ufs.ReadOnly(ufs.Metrics(h, inner, &ufs.Counters{}))
-	_, createErr := s.Create(t.Context(), "n", 0o644)
+	_, createErr := s.Create(t.Context(), "n", ufs.CreateOptions{Mode: 0o644})
 	setter, ok := ufs.As[ufs.AttrSetter](s)
 	if !ok {
 		t.Fatal("no AttrSetter")
 	}
 	for what, err := range map[string]error{
-		"create": createErr, "remove": s.Remove(t.Context(), "o"), "rename": s.Rename(t.Context(), "o", "p"),
-		"mkdir": s.Mkdir(t.Context(), "d", 0o755), "set": setter.SetAttr(t.Context(), "o", nil, nil, nil, nil),
+		"create": createErr, "remove": s.Remove(t.Context(), "o"), "rename": s.Rename(t.Context(), "o", "p", ufs.RenameOptions{}),
+		"mkdir": s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o755}), "set": setter.SetAttr(t.Context(), "o", nil, nil, nil, nil),
 	} {
 		if !errors.Is(err, &dfs.Error{Kind: dfs.ReadOnly}) {
 			t.Errorf("%s: %v", what, err)

@@ -40,6 +40,8 @@ func (w *Worker) do(c *proto.WorkerCommand) error {
 		return w.store.SetPersisted(w.ctx, inode, c.Version)
 	case proto.WorkerCommand_PERSIST:
 		w.persist.begin(c)
+	case proto.WorkerCommand_REFRESH_MOUNTS:
+		return w.tasks.Go(w.ctx, "refresh-mounts", func() error { w.refreshMounts(); return nil })
 	default:
 		return dfs.Errorf(dfs.UnsupportedFeature, "do command", c.Action.String(), "the master is newer than this worker: upgrade it")
 	}

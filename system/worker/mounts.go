@@ -149,25 +149,30 @@ func (c *mountCache) close() {
 func (w *Worker) mountLoop() {
 	wait := time.Duration(w.h.Rand().Int64N(int64(w.c.MountRefresh)) + 1)
 	for ; w.h.Sleep(w.ctx, wait) == nil; wait = w.c.MountRefresh {
-		w.mounts.mu.Lock()
-		idle := len(w.mounts.stores) == 0
-		w.mounts.mu.Unlock()
-		if idle {
-			continue
-		}
-		mounts, err := w.masters.mounts(w.ctx, 0)
-		if err != nil {
-			continue // the heartbeat says that no master answers
-		}
-		if dropped := w.mounts.refresh(mounts); len(dropped) > 0 {
-			// A group without a limit always takes a task, and Stop waits for it.
-			_ = w.tasks.Go(w.ctx, "close-stores", func() error {
-				_ = w.h.Sleep(w.ctx, closeGrace) // or the worker stops
-				for _, s := range dropped {
-					_ = s.Close()
-				}
-				return nil
-			})
-		}
+		w.refreshMounts()
+	}
+}
+
+// refreshMounts closes the open stores whose mounts were removed or changed.
+func (w *Worker) refreshMounts() {
+	w.mounts.mu.Lock()
+	idle := len(w.mounts.stores) == 0
+	w.mounts.mu.Unlock()
+	if idle {
+		return
+	}
+	mounts, err := w.masters.mounts(w.ctx, 0)
+	if err != nil {
+		return // the heartbeat says that no master answers
+	}
+	if dropped := w.mounts.refresh(mounts); len(dropped) > 0 {
+		// A group without a limit always takes a task, and Stop waits for it.
+		_ = w.tasks.Go(w.ctx, "close-stores", func() error {
+			_ = w.h.Sleep(w.ctx, closeGrace) // or the worker stops
+			for _, s := range dropped {
+				_ = s.Close()
+			}
+			return nil
+		})
 	}
 }

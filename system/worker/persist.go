@@ -131,7 +131,7 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error 
 	if err != nil {
 		return err
 	}
-	out, err := ufs.Writable(store).Create(ctx, c.Staged, c.Mode)
+	out, err := ufs.Writable(store).Create(ctx, c.Staged, ufs.CreateOptions{Mode: c.Mode, Owner: c.Owner, Group: c.Group})
 	if err != nil {
 		return dfs.Wrap(err, "persist", c.UfsPath)
 	}

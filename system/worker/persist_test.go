@@ -30,7 +30,7 @@ type broken struct {
 	step string
 }
 
-func (b broken) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (b broken) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	if b.step == "create" {
 		return nil, dfs.Errorf(dfs.PermissionDenied, "create", path, "read the manual")
 	}
@@ -193,7 +193,7 @@ type waiting struct {
 	begun, goOn chan struct{}
 }
 
-func (w waiting) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (w waiting) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	w.begun <- struct{}{}
 	<-w.goOn
 	return w.Store.Create(ctx, path, mode)

@@ -240,6 +240,7 @@ func (a *app) doctorCommand() *cobra.Command {
 			}
 			problems := diagnose(answers)
 			problems = append(problems, a.diagnoseNodes(cmd.Context(), answers)...)
+			problems = append(problems, a.diagnoseStores(cmd.Context(), answers)...)
 			if a.asJSON() {
 				if err := a.printJSON(map[string][]string{"problems": problems}); err != nil {
 					return err

@@ -329,3 +329,7 @@ func TestUpgradeWithAnOldMaster(t *testing.T) {
 		t.Errorf("code %d, %s", code, errs)
 	}
 }
+
+func (f *fakeMaster) CheckStores(context.Context, *pb.CheckStoresRequest) (*pb.CheckStoresResponse, error) {
+	return &pb.CheckStoresResponse{}, nil
+}

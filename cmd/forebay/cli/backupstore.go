@@ -48,7 +48,7 @@ func (a *app) backupToStore(ctx context.Context, uri string, options []string, a
 		} else if !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
-		w, err := s.Create(ctx, name, 0o600) // it has the mounts' credentials
+		w, err := s.Create(ctx, name, ufs.CreateOptions{Mode: 0o600}) // it has the mounts' credentials
 		if err != nil {
 			return err
 		}

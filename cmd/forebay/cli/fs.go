@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -39,14 +41,15 @@ func (a *app) lsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ls PATH...", Short: "List directories", Args: cobra.MinimumNArgs(1),
 		Long: "List directories: mode, owner, group, length, where it is (persistence and share cached), modification\n" +
-			"time and path of each entry.",
+			"time and path of each entry.\n\n" +
+			"An under store can hold entries that no path can name, such as the key a//b. Each is reported as an error.",
 		Example: "  forebay fs ls /dataset\n  forebay fs ls -R --json / | jq -r '.[].path'\n  forebay fs ls --sync 0s /bucket   # compare with the under store first",
 	}
 	f := cmd.Flags()
 	f.BoolVarP(&recursive, "recursive", "R", false, "list everything below")
 	f.BoolVarP(&human, "human", "H", false, "lengths with units")
 	f.BoolVarP(&directory, "directory", "d", false, "the directory itself instead of its entries")
-	f.DurationVar(&sync, "sync", 0, "compare with the under store what was not compared for this `time`; negative: never")
+	f.Var((*syncFlag)(&sync), "sync", syncUsage+" (default: the mount's)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		opts := []client.Option{client.WithLocations()}
 		if cmd.Flags().Changed("sync") {
@@ -58,10 +61,22 @@ func (a *app) lsCommand() *cobra.Command {
 			return out.add(describe(s), func(w io.Writer) { printLong(w, s, human) })
 		}
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			return list(ctx, c, path, recursive, directory, opts, show)
+			var unmappable failures
+			report := reportUnmappable(func(err error) { unmappable.add(a, err) })
+			return cmp.Or(list(ctx, c, path, recursive, directory, append(slices.Clip(opts), report), show), unmappable.result())
 		})(cmd, args)
 	}
 	return cmd
+}
+
+// reportUnmappable returns the option that passes to fail an error for each under-store entry that a
+// listing omits, so that a command that skips such entries names them and does not exit with 0.
+func reportUnmappable(fail func(error)) client.Option {
+	return client.WithUnmappable(func(u dfs.Unmappable) {
+		for _, err := range u.Errors() {
+			fail(err)
+		}
+	})
 }
 
 // list shows path's entries, everything below it, or itself. Unlike du it stops at the first directory that cannot be
@@ -216,11 +231,13 @@ func (a *app) usageCommand(opts []client.Option, line func(usage, io.Writer)) fu
 		out := &listing{a: a}
 		defer out.end()
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			u, err := measure(ctx, c, path, opts...)
+			var unmappable failures
+			report := reportUnmappable(func(err error) { unmappable.add(a, err) })
+			u, err := measure(ctx, c, path, append(slices.Clip(opts), report)...)
 			if err != nil {
 				return err
 			}
-			return out.add(u, func(w io.Writer) { line(u, w) })
+			return cmp.Or(out.add(u, func(w io.Writer) { line(u, w) }), unmappable.result())
 		})(cmd, args)
 	}
 }

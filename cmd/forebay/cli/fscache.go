@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"sync/atomic"
@@ -74,14 +75,16 @@ func (a *app) loadCommand() *cobra.Command {
 			return err
 		}
 		if metadataOnly {
-			return a.tell(affected{Path: string(path), Files: found}, "known")
+			var unmappable failures
+			_, err := measure(ctx, c, path, client.WithoutSync(), reportUnmappable(func(err error) { unmappable.add(a, err) }))
+			return cmp.Or(err, a.tell(affected{Path: string(path), Files: found}, "known"), unmappable.result())
 		}
 		var files, bytes atomic.Int64
 		t := a.newTransfer(ctx, "load", parallel)
 		t.fail(c.WalkDir(ctx, path, func(_ dfs.Path, s *dfs.FileStatus, err error) error {
 			// A file that is written for the first time has nothing yet that could be cached; fail passes over no
 			// error.
-			if err != nil || s.IsDir() || !s.Completed {
+			if err != nil || s.IsDir() || !s.Completed || s.Symlink() != "" && !s.Moved() {
 				t.fail(err)
 				return nil
 			}
@@ -94,7 +97,7 @@ func (a *app) loadCommand() *cobra.Command {
 				}
 				return err
 			})
-		}))
+		}, reportUnmappable(t.fail)))
 		if err := t.wait(); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -17,10 +18,13 @@ import (
 // It is a place of the namespace, so that both stores are looked at and copied like any others.
 const migrationSuffix = ".migration"
 
+const skipUnmappableUsage = "only warn about under-store entries that no path can name, such as the key a//b, instead of failing"
+
 // migrateCommand moves a mount's files to another store under the eyes of its readers.
 func (a *app) migrateCommand() *cobra.Command {
 	var options []string
-	var verify, readOnly bool
+	var readOnly bool
+	spec := &pb.JobSpec{Kind: job.Copy, Delete: true}
 	cmd := &cobra.Command{
 		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is being read", Args: cobra.ExactArgs(2),
 		Long: "Move a mount to another under store while it is being read. Its files are copied to URI, which must be empty; then the new store\n" +
@@ -32,7 +36,8 @@ func (a *app) migrateCommand() *cobra.Command {
 			"  forebay fs unmount /data" + migrationSuffix,
 	}
 	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "`key=value` for the new under store; may be repeated")
-	cmd.Flags().BoolVar(&verify, "verify", false, "compare the checksums of both stores before the new one takes over")
+	cmd.Flags().BoolVar(&spec.Verify, "verify", false, "compare the checksums of both stores before the new one takes over")
+	cmd.Flags().BoolVar(&spec.SkipUnmappable, "skip-unmappable", false, skipUnmappableUsage)
 	cmd.Flags().BoolVar(&readOnly, "read-only", false, "refuse every change below PATH afterwards (default: as it is now)")
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
 		path, err := dfs.ParsePath(args[0])
@@ -47,7 +52,7 @@ func (a *app) migrateCommand() *cobra.Command {
 		if cmd.Flags().Changed("read-only") {
 			after = &readOnly
 		}
-		return a.migrate(ctx, c, path, next, verify, after)
+		return a.migrate(ctx, c, path, next, spec, after)
 	})
 	return cmd
 }
@@ -64,7 +69,7 @@ func (a *app) migrateCommand() *cobra.Command {
 //
 // After an error in the last two the mount is made as writable as it was. A process that is killed there cannot do that, and the next run
 // cannot know how the mount was: it has to be told by after, which is nil when nothing was said.
-func (a *app) migrate(ctx context.Context, c *client.Client, path dfs.Path, next client.Mount, verify bool, after *bool) error {
+func (a *app) migrate(ctx context.Context, c *client.Client, path dfs.Path, next client.Mount, spec *pb.JobSpec, after *bool) error {
 	const what = "migrate"
 	mounts, err := c.Mounts(ctx)
 	if err != nil {
@@ -109,13 +114,16 @@ func (a *app) migrate(ctx context.Context, c *client.Client, path dfs.Path, next
 			return err
 		}
 	}
-	if err := a.copyMount(ctx, c, path, next.Path, false); err != nil {
+	spec.Paths, spec.Target = []string{string(path)}, string(next.Path)
+	first := protobuf.CloneOf(spec)
+	first.Verify = false // the last copy verifies everything
+	if err := a.copyMount(ctx, c, first); err != nil {
 		return err
 	}
 	if err := a.changeMount(ctx, c, path, true, ""); err != nil {
 		return err
 	}
-	err = a.copyMount(ctx, c, path, next.Path, verify)
+	err = a.copyMount(ctx, c, spec)
 	if err == nil {
 		err = a.changeMount(ctx, c, next.Path, *after, path)
 	}
@@ -133,23 +141,29 @@ func (a *app) migrate(ctx context.Context, c *client.Client, path dfs.Path, next
 // emptyStore makes a store writable that has nothing in it: what else is there would be removed by the last copy.
 // What is not empty is unmounted again, so that a refused migration leaves nothing behind.
 func (a *app) emptyStore(ctx context.Context, c *client.Client, next client.Mount) error {
-	for s, err := range c.List(ctx, next.Path) {
+	var found []string
+	unmappable := client.WithUnmappable(func(u dfs.Unmappable) { found = append(found, u.Entries[0].Name) })
+	for s, err := range c.List(ctx, next.Path, unmappable) {
 		if err != nil {
 			return err
 		}
-		if err := c.Unmount(ctx, next.Path); err != nil {
-			return err
-		}
-		return dfs.Errorf(dfs.NotEmpty, "migrate", next.URI, "it has %q: choose an empty directory or prefix", s.Name)
+		found = append(found, s.Name)
+		break
 	}
-	return c.ChangeMount(ctx, next.Path, false, "")
+	if len(found) == 0 {
+		return c.ChangeMount(ctx, next.Path, false, "")
+	}
+	if err := c.Unmount(ctx, next.Path); err != nil {
+		return err
+	}
+	return dfs.Errorf(dfs.NotEmpty, "migrate", next.URI, "it has %q: choose an empty directory or prefix", found[0])
 }
 
-// copyMount makes the target what the source is, by a job that this command waits for. last: with checksums.
+// copyMount makes the target what the source is, by a job that this command waits for.
 // The job goes on when this command is interrupted. The next run submits another one, which finds what the first has
 // copied.
-func (a *app) copyMount(ctx context.Context, c *client.Client, from, to dfs.Path, verify bool) error {
-	j, err := c.SubmitJob(ctx, &pb.JobSpec{Kind: job.Copy, Paths: []string{string(from)}, Target: string(to), Delete: true, Verify: verify})
+func (a *app) copyMount(ctx context.Context, c *client.Client, spec *pb.JobSpec) error {
+	j, err := c.SubmitJob(ctx, spec)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -18,7 +19,10 @@ func (a *app) mountCommand() *cobra.Command {
 	var options []string
 	cmd := &cobra.Command{
 		Use: "mount PATH URI", Short: "Add an under store to the namespace", Args: cobra.ExactArgs(2),
+		Long: "Add an under store to the namespace: a directory that every master and worker sees at the same path, or an S3 bucket.\n" +
+			"Changes that other programs make in the store appear within the sync interval.",
 		Example: "  forebay fs mount /nfs file:///mnt/nfs\n" +
+			"  forebay fs mount --read-only --sync never -O follow_symlinks=true /imagenet /data/imagenet   # immutable, made of links\n" +
 			"  forebay fs mount -O max_requests=500 -O max_rate=100MiB /gentle /mnt/busy   # a second, of each master and worker\n" +
 			"  forebay fs mount --read-only -O endpoint=http://127.0.0.1:9000 -O access_key=K -O secret_key=S /bucket s3://bucket/prefix",
 	}
@@ -26,7 +30,9 @@ func (a *app) mountCommand() *cobra.Command {
 	f.BoolVar(&m.ReadOnly, "read-only", false, "refuse every change below it")
 	f.BoolVar(&m.Shared, "shared", false, "every user may see the mount")
 	f.StringArrayVarP(&options, "option", "O", nil, "`key=value` for the under store; may be repeated")
-	f.DurationVar(&m.SyncInterval, "sync", -1, "compare metadata older than this `time` with the under store; negative: never, 0s: at every access")
+	m.SyncInterval = dfs.DefaultSyncInterval
+	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
+	cmd.AddCommand(a.mountUpdateCommand())
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
 			return err
@@ -36,6 +42,67 @@ func (a *app) mountCommand() *cobra.Command {
 			return err
 		}
 		return c.Mount(ctx, m)
+	})
+	return cmd
+}
+
+const syncUsage = "compare metadata with the under store when it is older than this `interval`: a duration, 0s for every access, or never"
+
+// syncFlag is a sync interval as a flag value.
+type syncFlag time.Duration
+
+func (f *syncFlag) String() string { return syncText(time.Duration(*f)) }
+func (f *syncFlag) Type() string   { return "interval" }
+
+func (f *syncFlag) Set(text string) error {
+	d, err := dfs.ParseSyncInterval(text)
+	if err != nil {
+		return errors.New(dfs.DetailOf(err))
+	}
+	*f = syncFlag(d)
+	return nil
+}
+
+func (a *app) mountUpdateCommand() *cobra.Command {
+	var u client.MountUpdate
+	var options []string
+	var sync time.Duration
+	cmd := &cobra.Command{
+		Use: "update PATH", Short: "Change a mount's credentials, options or sync interval", Args: cobra.ExactArgs(1),
+		Long: "Change the settings of an under-store mount in place. Its metadata and cached data stay, and settings that are not given\n" +
+			"keep their values. New options are tried on the store first: if they do not work, nothing changes.",
+		Example: "  forebay fs mount update -O access_key=K2 -O secret_key=S2 /bucket   # rotate credentials\n" +
+			"  forebay fs mount update --sync never /imagenet\n" +
+			"  forebay fs mount update --accept-store /nfs   # the share was replaced on purpose",
+	}
+	f := cmd.Flags()
+	f.StringArrayVarP(&options, "option", "O", nil, "set the under store's option `key=value`; may be repeated")
+	f.StringArrayVar(&u.UnsetOptions, "unset", nil, "remove the option `key`; may be repeated")
+	f.Var((*syncFlag)(&sync), "sync", syncUsage)
+	readOnly := f.Bool("read-only", false, "refuse every change below it; --read-only=false makes it writable")
+	shared := f.Bool("shared", false, "every user may see the mount; --shared=false hides it")
+	f.BoolVar(&u.AcceptStore, "accept-store", false,
+		"accept the directory that is at the mount's URI now; files that it lacks leave the namespace at the next sync")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if f.Changed("sync") {
+			u.SyncInterval = &sync
+		}
+		if f.Changed("read-only") {
+			u.ReadOnly = readOnly
+		}
+		if f.Changed("shared") {
+			u.Shared = shared
+		}
+		if len(options)+len(u.UnsetOptions) == 0 && u.SyncInterval == nil && u.ReadOnly == nil && u.Shared == nil && !u.AcceptStore {
+			return dfs.Errorf(dfs.InvalidArgument, "update mount", "", "give at least one setting to change: see --help")
+		}
+		return nil
+	}
+	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) (err error) {
+		if u.SetOptions, err = storeOptions(path, options); err != nil {
+			return err
+		}
+		return c.UpdateMount(ctx, path, u)
 	})
 	return cmd
 }
@@ -103,7 +170,6 @@ func (a *app) mountsCommand() *cobra.Command {
 }
 
 // syncText is the interval as the flag --sync takes it; all negative ones mean never.
-// Only "never" is not what the flag takes: there any negative time says it.
 func syncText(d time.Duration) string {
 	if d < 0 {
 		return "never"

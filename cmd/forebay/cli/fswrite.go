@@ -92,7 +92,7 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 			}
 			return copyOne(t, c, s, at, opts)
 		})
-	})
+	}, reportUnmappable(t.fail))
 }
 
 // copyLink makes a link. One cannot be written over a file, as a file can: it is made beside it, and renamed over it. What an interrupted
@@ -191,18 +191,20 @@ func (a *app) lnCommand() *cobra.Command {
 // it by its session and gives the first answer.
 func (a *app) rmCommand() *cobra.Command {
 	var o client.RemoveOptions
-	var force bool
 	cmd := &cobra.Command{
 		Use: "rm PATH...", Short: "Remove", Args: cobra.MinimumNArgs(1),
+		Long: "Remove files and directories, from the under store too. Symbolic links are removed, never followed.\n\n" +
+			"With -r, nothing is removed if another program has added something to a directory of the tree since Forebay listed it,\n" +
+			"unless you give --force.",
 		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17\n  forebay fs rm --cache-only -r /bucket/prefix   # the under store keeps it",
 	}
 	f := cmd.Flags()
 	f.BoolVarP(&o.Recursive, "recursive", "r", false, "directories with everything below them")
-	f.BoolVarP(&force, "force", "f", false, "no error when there is nothing")
+	f.BoolVarP(&o.Force, "force", "f", false, "ignore missing paths; with -r, also remove entries that Forebay has not seen")
 	f.BoolVar(&o.CacheOnly, "cache-only", false, "leave the under store as it is")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		err := c.Remove(ctx, path, o)
-		if force && dfs.IsKind(err, dfs.NotFound) {
+		if o.Force && dfs.IsKind(err, dfs.NotFound) {
 			return nil
 		}
 		return err

@@ -88,7 +88,7 @@ func (g *getter) get(source dfs.Path, target string, inside bool) error {
 			err = dfs.Errorf(dfs.NotDirectory, "get", at, "a link is in the place of a directory: remove it, or choose another target")
 		}
 		return g.t.directory(localError("get", at, err))
-	})
+	}, reportUnmappable(g.t.fail))
 }
 
 // file copies one file when its turn comes.

@@ -175,6 +175,9 @@ func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 		f.BoolVar(&spec.Repair, "repair", false, "mend what can be mended without a loss")
 		f.BoolVar(&spec.Data, "data", false, "read all that workers have cached, and compare it with the under store's bytes")
 	}
+	if k.Moves || k.Name == job.Load || k.Name == job.Consistency {
+		f.BoolVar(&spec.SkipUnmappable, "skip-unmappable", false, skipUnmappableUsage)
+	}
 	if k.Name == job.Copy {
 		f.BoolVar(&spec.Delete, "delete", false, "remove from TARGET what SOURCE has not, once everything is copied")
 	}

@@ -121,7 +121,7 @@ func free(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 
 // persist puts a file on the master's queue. That its bytes are there is seen later, for all files of the task together.
 func persist(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	if s.Persist == dfs.Persisted || !s.Completed {
+	if s.Persist == dfs.Persisted || !s.Completed || s.Symlink() != "" || s.Special() != "" {
 		return outcome{unchanged: true}, nil
 	}
 	if err := t.budget.take(ctx, s.Length, requestsFor(s.Length)+1); err != nil {

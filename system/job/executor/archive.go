@@ -111,7 +111,7 @@ func beside(target dfs.Path, id dfs.InodeID) dfs.Path {
 
 // prepareLink makes the link that is to take a file's place, and has the content name it.
 func (t *try) prepareLink(ctx context.Context, s *dfs.FileStatus, link, target dfs.Path) error {
-	if err := t.c.Symlink(ctx, string(target), link); err != nil && !dfs.IsKind(err, dfs.AlreadyExists) {
+	if err := t.c.Symlink(ctx, string(target), link, client.WithWriteType(dfs.WriteMustCache)); err != nil && !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
 	made, err := t.c.Stat(ctx, link)

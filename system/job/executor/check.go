@@ -82,7 +82,7 @@ func (t *try) tell(f *findings) {
 // certain tells whether the under store must have a file as the namespace has it. What is being written, or waits to be persisted, it may
 // have otherwise or not at all.
 func certain(s *dfs.FileStatus) bool {
-	return !s.MountPoint && s.MountID != 0 && s.Persist == dfs.Persisted && (s.IsDir() || s.Completed && s.Symlink() == "")
+	return !s.MountPoint && s.MountID != 0 && s.Persist == dfs.Persisted && (s.IsDir() || s.Completed)
 }
 
 // suspect is a path of which the two sides seem to say different things; nil: nothing.
@@ -112,6 +112,8 @@ func differs(known *dfs.FileStatus, there *proto.StoreEntry) string {
 		return "the under store has a file where the namespace has a directory"
 	case there.Directory:
 		return "the under store has a directory where the namespace has a file"
+	case known.Symlink() != string(there.Symlink):
+		return fmt.Sprintf("its link target is %q in the under store and %q in the namespace", there.Symlink, known.Symlink())
 	case there.Size >= 0 && there.Size != known.Length:
 		return fmt.Sprintf("the under store has %d bytes, the namespace %d", there.Size, known.Length)
 	case there.Size >= 0 && there.Fingerprint != known.Fingerprint:

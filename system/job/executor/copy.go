@@ -253,7 +253,19 @@ func (t *try) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Path, 
 			return err
 		}
 	}
-	return t.c.Symlink(ctx, s.Symlink(), target)
+	// The link's directory is copied concurrently and may not exist yet.
+	if err := t.c.Symlink(ctx, s.Symlink(), target, client.WithParents(), client.WithWriteType(dfs.WriteThrough)); err != nil {
+		return err
+	}
+	made, err := t.c.Stat(ctx, target)
+	if err != nil {
+		return err
+	}
+	if s.Persist == dfs.Persisted && made.Persist != dfs.Persisted {
+		t.warn(string(target) + " is a symbolic link, which its under store cannot hold: it exists only in Forebay's namespace")
+	}
+	_, err = t.giveAway(ctx, s, made)
+	return err
 }
 
 // copyContent copies a file into the target's under store, with its mode and time. It appears when it is whole. The mark comes

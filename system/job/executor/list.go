@@ -70,6 +70,13 @@ func (t *try) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.Fil
 	}
 	w.asks = func() error { return t.budget.take(ctx, 0, 1) }
 	w.closed = func(dir dfs.Path, err error) { t.note(&dfs.FileStatus{Path: dir}, outcome{}, err) }
+	if kind.Moves || kind.Name == job.Load || kind.Name == job.Consistency {
+		w.unmappable = func(u dfs.Unmappable) {
+			if job.Takes(root, u.Dir) {
+				t.noteUnmappable(u)
+			}
+		}
+	}
 	w.visit = func(s *dfs.FileStatus) error {
 		named := string(s.Path) == root.Path
 		switch met = true; {
@@ -93,6 +100,19 @@ func (t *try) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.Fil
 		t.warn("nothing matches " + root.Pattern)
 	}
 	return err
+}
+
+// noteUnmappable reports entries that the job cannot reach. They count as failed unless the job's
+// owner has chosen to skip them.
+func (t *try) noteUnmappable(u dfs.Unmappable) {
+	for _, err := range u.Errors() {
+		t.warn(err.Error())
+	}
+	if !t.job.Spec.SkipUnmappable {
+		t.mu.Lock()
+		t.counts.Failed += u.Count
+		t.mu.Unlock()
+	}
 }
 
 // seeTarget has the target of s compared with its store, a directory with all its entries: a copy that the store has lost must not pass for done.

@@ -20,9 +20,9 @@ const (
 	fileTries  = 3 // before the task reports a file as failed; the task is tried again later
 	checkTries = 8 // of a check, of which another try of the task finds nothing done
 	filePause  = 100 * time.Millisecond
-	// Each text goes into the job's record if it has room: a task of a thousand files that all fail says so twenty
+	// Each text goes into the job's record if it has room: a task of a thousand files that all fail says so a hundred
 	// times.
-	maxTryProblems = 20
+	maxTryProblems = 100
 )
 
 // try is one try of a task. Its files are done by several goroutines; mu guards what they report.

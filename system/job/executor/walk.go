@@ -27,8 +27,10 @@ type walk struct {
 	visit func(*dfs.FileStatus) error
 	// closed is told of directories that the job's owner may not list; the walk goes on behind them. nil: nobody wants to know.
 	closed func(dir dfs.Path, err error)
-	asks   func() error // before each page of entries that an under store is asked for; nil: it is not asked
-	ahead  *ahead
+	// unmappable is told of the under-store entries that the walk cannot visit; it may be nil.
+	unmappable func(dfs.Unmappable)
+	asks       func() error // before each page of entries that an under store is asked for; nil: it is not asked
+	ahead      *ahead
 }
 
 // listPageEntries is how many entries an under store lists in one request.
@@ -85,7 +87,7 @@ func (w *walk) below(dir, after dfs.Path) error {
 	if w.ahead.take(w.ctx, dir) {
 		opts = asKnown
 	}
-	for s, err := range w.ahead.through(w, w.c.List(w.ctx, dir, append([]client.Option{client.WithStartAfter(start)}, opts...)...)) {
+	for s, err := range w.ahead.through(w, w.c.List(w.ctx, dir, append([]client.Option{client.WithStartAfter(start), client.WithUnmappable(w.unmappable)}, opts...)...)) {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			return nil
 		}

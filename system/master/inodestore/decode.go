@@ -205,4 +205,6 @@ func (d *decoder) fields(n *Inode) {
 	n.TTLAction = dfs.TTLAction(d.uint(hasTTLAction, 0, math.MaxUint8))
 	n.Xattr = d.xattr()
 	n.ChangeTime = d.time(hasChangeTime, hasChangeNanos)
+	n.Unpublished = d.mask&hasUnpublished != 0
+	n.StoredAttributes = d.principal(hasStoredAttributes, "")
 }

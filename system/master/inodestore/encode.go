@@ -16,32 +16,34 @@ import (
 // The bits are persistent: append only. A reader that meets a bit it does not know refuses the record, since it cannot
 // tell where the unknown field ends.
 const (
-	hasDirectory      = 1 << iota // no field of its own
-	hasLength                     // uvarint
-	hasModTime                    // varint, seconds after epochSeconds
-	hasModNanos                   // uvarint, nanoseconds of the second
-	hasMode                       // uvarint
-	hasOwner                      // string
-	hasGroup                      // string; above here the mask takes one byte
-	hasVersion                    // uvarint
-	hasLastVersion                // uvarint
-	hasPersist                    // uvarint
-	hasBlockSize                  // varint
-	hasFingerprint                // string
-	hasMountID                    // uvarint
-	hasPinned                     // no field of its own
-	hasLoaded                     // no field of its own
-	hasWriting                    // no field of its own
-	hasReplicaMin                 // varint
-	hasReplicaMax                 // varint
-	hasReplicaDurable             // varint
-	hasTTL                        // varint, nanoseconds
-	hasTTLAction                  // uvarint
-	hasXattr                      // count, then name and value of each, names ascending
-	hasNegativeLength             // no field of its own: Length is the complement of what is stored
-	hasChangeTime                 // as hasModTime
-	hasChangeNanos                // as hasModNanos
-	knownBits         = 1<<iota - 1
+	hasDirectory        = 1 << iota // no field of its own
+	hasLength                       // uvarint
+	hasModTime                      // varint, seconds after epochSeconds
+	hasModNanos                     // uvarint, nanoseconds of the second
+	hasMode                         // uvarint
+	hasOwner                        // string
+	hasGroup                        // string; above here the mask takes one byte
+	hasVersion                      // uvarint
+	hasLastVersion                  // uvarint
+	hasPersist                      // uvarint
+	hasBlockSize                    // varint
+	hasFingerprint                  // string
+	hasMountID                      // uvarint
+	hasPinned                       // no field of its own
+	hasLoaded                       // no field of its own
+	hasWriting                      // no field of its own
+	hasReplicaMin                   // varint
+	hasReplicaMax                   // varint
+	hasReplicaDurable               // varint
+	hasTTL                          // varint, nanoseconds
+	hasTTLAction                    // uvarint
+	hasXattr                        // count, then name and value of each, names ascending
+	hasNegativeLength               // no field of its own: Length is the complement of what is stored
+	hasChangeTime                   // as hasModTime
+	hasChangeNanos                  // as hasModNanos
+	hasUnpublished                  // no field of its own
+	hasStoredAttributes             // string
+	knownBits           = 1<<iota - 1
 )
 
 // Defaults: fields that are equal to these take no space.
@@ -107,6 +109,8 @@ func maskOf(n *Inode) uint64 {
 	set(hasReplicaDurable, n.ReplicationDurable != 0)
 	set(hasTTL, n.TTL != 0)
 	set(hasTTLAction, n.TTLAction != 0)
+	set(hasUnpublished, n.Unpublished)
+	set(hasStoredAttributes, n.StoredAttributes != "")
 	set(hasXattr, len(n.Xattr) > 0)
 	set(hasChangeTime, !n.ChangeTime.IsZero())
 	set(hasChangeNanos, n.ChangeTime.Nanosecond() != 0)
@@ -173,6 +177,7 @@ func appendInode(dst []byte, n *Inode) []byte {
 	e.uint(hasTTLAction, uint64(n.TTLAction))
 	e.xattr(n.Xattr)
 	e.time(hasChangeTime, hasChangeNanos, n.ChangeTime)
+	e.string(hasStoredAttributes, n.StoredAttributes)
 	return e.buf
 }
 

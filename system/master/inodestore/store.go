@@ -67,6 +67,12 @@ type Inode struct {
 	MountID     dfs.MountID // of the mount that begins at this directory; 0 otherwise
 	Pinned      bool
 	Loaded      bool // a directory whose under store children were all loaded once
+	// Unpublished is set while no version of the file can have reached the under store. Whatever the
+	// store has at the file's path then belongs to another program.
+	Unpublished bool
+	// StoredAttributes encodes the mode, owner and group last seen in the under store, if they differ
+	// from the inode's own. Package namespace defines the encoding.
+	StoredAttributes string
 
 	ReplicationMin     int32
 	ReplicationMax     int32
@@ -87,23 +93,25 @@ type Table byte
 
 // The tables.
 const (
-	TableMeta      Table = 'm' // applied index and journal position, id counters, cluster id
-	TableLocation  Table = 'l' // inode id -> parent id, name: every directory; files that are unpersisted, pinned, or have a TTL or a least number of copies
-	TableSession   Table = 's' // session id [first sequence] -> session, answers
-	TableMount     Table = 'M' // mount id -> mount
-	TableTTL       Table = 't' // expiry ‖ inode id -> nothing
-	TablePersist   Table = 'p' // inode id -> what is to be persisted
-	TableOpenWrite Table = 'w' // inode id -> version, session, write type, parent id, name
-	TableIntent    Table = 'I' // session id ‖ sequence -> its plan, or nothing: a mutation that may have changed an under store
-	TableGarbage   Table = 'g' // inode id of a removed directory -> what is left to remove below it
-	TableReplicas  Table = 'r' // inode id of a file with a least number of copies -> nothing
-	TableJob       Table = 'j' // job id -> job; job id ‖ task id -> task that is not done; 0 -> last job id given out
-	TableDirs      Table = 'd' // id of a directory -> how many directories are in it; directories of former versions have none
-	TableDirTimes  Table = 'T' // id of a directory -> when its entries last changed
-	TableAlias     Table = 'h' // id of a file with several names ‖ inode id of one after the first -> nothing
-	TableSwap      Table = 'x' // id of a file that moves to another of its names in its under store -> that name's inode id
-	TableLock      Table = 'k' // inode id -> who has locks of the file, and which
-	TableAccess    Table = 'a' // inode id, mount id or 0 -> hours since 1970: when that file, all files of that mount or all files were last read, or may have been
+	TableMeta       Table = 'm' // applied index and journal position, id counters, cluster id
+	TableLocation   Table = 'l' // inode id -> parent id, name: every directory; files that are unpersisted, pinned, or have a TTL or a least number of copies
+	TableSession    Table = 's' // session id [first sequence] -> session, answers
+	TableMount      Table = 'M' // mount id -> mount
+	TableTTL        Table = 't' // expiry ‖ inode id -> nothing
+	TablePersist    Table = 'p' // inode id -> what is to be persisted
+	TableOpenWrite  Table = 'w' // inode id -> version, session, write type, parent id, name
+	TableIntent     Table = 'I' // session id ‖ sequence -> its plan, or nothing: a mutation that may have changed an under store
+	TableGarbage    Table = 'g' // inode id of a removed directory -> what is left to remove below it
+	TableReplicas   Table = 'r' // inode id of a file with a least number of copies -> nothing
+	TableJob        Table = 'j' // job id -> job; job id ‖ task id -> task that is not done; 0 -> last job id given out
+	TableDirs       Table = 'd' // id of a directory -> how many directories are in it; directories of former versions have none
+	TableDirTimes   Table = 'T' // id of a directory -> when its entries last changed
+	TableAlias      Table = 'h' // id of a file with several names ‖ inode id of one after the first -> nothing
+	TableSwap       Table = 'x' // id of a file that moves to another of its names in its under store -> that name's inode id
+	TableLock       Table = 'k' // inode id -> who has locks of the file, and which
+	TableAccess     Table = 'a' // inode id, mount id or 0 -> hours since 1970: when that file, all files of that mount or all files were last read, or may have been
+	TableUnmappable Table = 'u' // directory ID -> proto.Unmappable: what its under store has that no path can name
+	TableRename     Table = 'R' // directory ID -> its unfinished rename in an object store
 )
 
 // Reader reads the applied state. Methods are safe for concurrent use with each other and with Apply, but a sequence of

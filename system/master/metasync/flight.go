@@ -2,6 +2,8 @@ package metasync
 
 import (
 	"context"
+	"maps"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -53,21 +55,41 @@ func (s *Syncer) once(ctx context.Context, t target, fresh bool, work func(conte
 // A failure is not remembered as a look: the next caller asks the store again. The memory of looks is bounded by
 // forgetting all of them at once, which costs a look more for each path.
 func (s *Syncer) lead(ctx context.Context, t target, work func(context.Context, dfs.Path) error) error {
-	at := s.h.Now()
-	err := s.slots.Acquire(ctx, 1)
+	at, slots := s.h.Now(), s.slotsFor(t.path)
+	err := slots.Acquire(ctx, 1)
 	if err == nil {
 		at = s.h.Now()
 		err = work(ctx, t.path)
-		s.slots.Release(1)
+		slots.Release(1)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.flights, t)
 	if err == nil {
-		if len(s.synced) >= maxRememberedN {
-			clear(s.synced)
-		}
-		s.synced[t] = at
+		s.remember(t, at)
 	}
 	return err
+}
+
+// remember records the time of a comparison. The caller holds s.mu.
+func (s *Syncer) remember(t target, at time.Time) {
+	if len(s.synced) >= maxRememberedN {
+		clear(s.synced)
+	}
+	s.synced[t] = at
+}
+
+// slotsFor returns the semaphore that limits concurrent syncs in the mount that contains p.
+func (s *Syncer) slotsFor(p dfs.Path) *host.Semaphore {
+	mounts, id := s.m.Mounts(), dfs.MountID(0)
+	if mount, _ := mounts.Resolve(p); mount != nil {
+		id = mount.ID
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.slots[id] == nil {
+		maps.DeleteFunc(s.slots, func(id dfs.MountID, _ *host.Semaphore) bool { return mounts.ByID(id) == nil })
+		s.slots[id] = host.NewSemaphore(s.h, maxConcurrent)
+	}
+	return s.slots[id]
 }

@@ -2,6 +2,7 @@ package metasync
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -46,14 +47,23 @@ type merge struct {
 	after   string
 	drained bool
 	batch   []namespace.SyncEntry
+
+	unmappable namespace.UnmappableList
 }
 
 // add takes the next entry of the store's listing, after calling gone what the namespace has before it (INV-2).
 // What is emptied below a directory is logged at once, and before the batch that drops the directory itself: a crash
 // between leaves an empty directory, which the next sync takes.
 func (m *merge) add(entry ufs.Entry) error {
-	if dfs.CheckName(entry.Name) != nil {
-		return nil // a name that no path can carry
+	if entry.Unmappable == "" {
+		entry.Unmappable = ufs.WhyUnmappable(entry.Name)
+	}
+	if entry.Unmappable == "" && len(m.dir.Join(entry.Name)) > dfs.MaxPathBytes {
+		entry.Unmappable = fmt.Sprintf("the path is longer than %d bytes", dfs.MaxPathBytes)
+	}
+	if entry.Unmappable != "" {
+		m.unmappable.Add(entry)
+		return nil
 	}
 	if err := m.goneBefore(entry.Name, true); err != nil {
 		return err
@@ -127,6 +137,10 @@ func (m *merge) flush(loaded bool) error {
 // directory is loaded.
 func (m *merge) finish() error {
 	if err := m.goneBefore("", false); err != nil {
+		return err
+	}
+	// The list must be logged before the directory counts as loaded, or a listing could omit both.
+	if err := m.s.e.SetUnmappable(m.ctx, m.claim, m.dir, &m.unmappable); err != nil {
 		return err
 	}
 	return m.flush(true)

@@ -15,6 +15,7 @@ package metasync
 
 import (
 	"context"
+	"errors"
 	"math"
 	"sync"
 	"time"
@@ -29,12 +30,12 @@ import (
 // Bounds.
 const (
 	batchEntries   = 1000    // children compared in one journal entry
-	maxConcurrent  = 16      // syncs under way
+	maxConcurrent  = 16      // syncs under way in one mount
 	maxRememberedN = 500_000 // paths whose last sync is remembered; forgotten ones are due again
 )
 
 // Never, as an interval, means: load once and do not look again.
-const Never time.Duration = -1
+const Never = dfs.SyncNever
 
 // Syncer serves one leadership.
 //
@@ -53,17 +54,17 @@ type Syncer struct {
 	e         *namespace.Evaluator
 	open      func(context.Context, *mounttable.Mount) (ufs.Store, error)
 	onRemoved namespace.Removed
-	slots     *host.Semaphore
 
 	mu      sync.Mutex
 	synced  map[target]time.Time
 	flights map[target]*flight
+	slots   map[dfs.MountID]*host.Semaphore // per mount, so that a store that hangs delays no other
 }
 
 // New makes a syncer. open gives the store of a mount; onRemoved is told of files that vanished.
 func New(h host.Host, m *namespace.Machine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
-	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: host.NewSemaphore(h, maxConcurrent),
+	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
 		synced: map[target]time.Time{}, flights: map[target]*flight{}}
 }
 
@@ -75,28 +76,45 @@ func (s *Syncer) Due(p dfs.Path, children bool, interval time.Duration) bool {
 	if interval == 0 {
 		return true
 	}
-	s.mu.Lock()
-	at, ok := s.synced[target{p, children}]
-	if !ok && !children { // listing the parent looked at p too
-		at, ok = s.synced[target{p.Parent(), true}]
-	}
-	s.mu.Unlock()
+	at := s.lastSync(p, children)
 	since := s.h.Now().Sub(at)
-	return !ok || since >= interval || since < 0 // a clock that was set back must not put the next look off for long
+	return at.IsZero() || since >= interval || since < 0 // a clock that was set back must not put the next look off for long
 }
 
-// Rest is for how long p need not be compared again; 0: it is due, or not known.
-func (s *Syncer) Rest(p dfs.Path, interval time.Duration) time.Duration {
+// lastSync returns when p or its children were last compared, or the zero time. Listing a directory
+// also compares each of its children, except for mount points.
+func (s *Syncer) lastSync(p dfs.Path, children bool) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at := s.synced[target{p, children}]
+	if !children && s.m.Mounts().At(p) == nil {
+		if listed := s.synced[target{p.Parent(), true}]; listed.After(at) {
+			return listed
+		}
+	}
+	return at
+}
+
+// Seen records that p, or its children, were equal in the namespace and the store at time at.
+func (s *Syncer) Seen(p dfs.Path, children bool, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.remember(target{p, children}, at)
+}
+
+// Reset makes every path due.
+func (s *Syncer) Reset() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.synced)
+}
+
+// Rest returns how long p, or its children, need not be compared again; 0 means that it is due.
+func (s *Syncer) Rest(p dfs.Path, children bool, interval time.Duration) time.Duration {
 	if interval < 0 {
 		return math.MaxInt64
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at := s.synced[target{p, false}]
-	if listed := s.synced[target{p.Parent(), true}]; at.IsZero() { // as in Due
-		at = listed
-	}
-	return min(max(interval-s.h.Now().Sub(at), 0), interval)
+	return min(max(interval-s.h.Now().Sub(s.lastSync(p, children)), 0), interval)
 }
 
 // Path loads or compares one path. A path that its store does not have is no error. An unknown directory on the way is
@@ -126,12 +144,15 @@ func (s *Syncer) Fresh(ctx context.Context, p dfs.Path, children bool) error {
 // would stand in each other's way.
 func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
 	mount, rel := s.m.Mounts().Resolve(p)
-	if mount == nil || rel == "" || ufs.IsStaged(rel) {
+	if mount == nil || rel == "" && !mount.POSIX || ufs.IsStaged(rel) {
 		return nil
 	}
 	store, err := s.open(ctx, mount)
 	if err != nil {
 		return err
+	}
+	if rel == "" {
+		return s.syncMountPoint(ctx, store, p)
 	}
 	claim, err := s.e.Claim(ctx, p)
 	if err != nil {
@@ -139,6 +160,15 @@ func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
 	}
 	known, err := s.syncClaimed(ctx, claim, store, p, rel)
 	claim.Release()
+	if errors.Is(err, errParentUnknown) {
+		if err := s.syncPath(ctx, p.Parent()); err != nil {
+			return err
+		}
+		if n, _, _, err := s.m.Peek(p.Parent()); err != nil || n == nil {
+			return nil // the parent has just disappeared from the store, or is not a directory
+		}
+		return s.syncPath(ctx, p)
+	}
 	if err != nil || known {
 		return err
 	}
@@ -151,6 +181,10 @@ func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
 	}
 	return nil
 }
+
+// errParentUnknown means that an entry cannot be added before its parent has been loaded with the
+// store's owner and mode.
+var errParentUnknown = errors.New("the parent directory is not loaded")
 
 // blocked tells whether the namespace has a file on the way to p.
 func (s *Syncer) blocked(p dfs.Path) bool {
@@ -181,6 +215,9 @@ func (s *Syncer) syncClaimed(ctx context.Context, claim *namespace.Claim, store 
 	if gone && n == nil {
 		return missing <= 1, nil
 	}
+	if missing > 1 && entry.Owner != "" {
+		return true, errParentUnknown
+	}
 	entry.Name = p.Name()
 	if err := s.emptyGone(ctx, claim, p, n, entry); err != nil {
 		return true, err
@@ -199,6 +236,11 @@ func (s *Syncer) syncChildren(ctx context.Context, dir dfs.Path) error {
 	store, err := s.open(ctx, mount)
 	if err != nil {
 		return err
+	}
+	if n, _, _, _ := s.m.Peek(dir); n == nil && mount.POSIX { // load its owner and mode first
+		if err := s.syncPath(ctx, dir); err != nil {
+			return err
+		}
 	}
 	if s.isFile(dir) { // a file here or on the way: first see what is there now
 		if err := s.syncPath(ctx, dir); err != nil || s.isFile(dir) {

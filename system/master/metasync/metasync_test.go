@@ -94,7 +94,7 @@ func (r *rig) must(err error) {
 
 func (r *rig) put(path, content string) {
 	r.t.Helper()
-	w, err := r.store.Create(ctx, path, 0o644)
+	w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
 	r.must(err)
 	_, err = io.WriteString(w, content)
 	r.must(err)
@@ -212,20 +212,20 @@ func (r *rig) meddle(rng *rand.Rand) {
 	path := randomName(rng)
 	switch rng.IntN(5) {
 	case 0, 1:
-		if w, err := r.store.Create(ctx, path, 0o644); err == nil {
+		if w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644}); err == nil {
 			_, _ = io.WriteString(w, strings.Repeat("x", rng.IntN(9)))
 			_, _ = w.Commit(ctx) // refused when the path is a directory
 			w.Abort()
 		}
 	case 2:
-		_ = r.store.Mkdir(ctx, path, 0o755)
+		_ = r.store.Mkdir(ctx, path, ufs.Attributes{Mode: 0o755})
 	case 3:
 		r.removeTree(path)
 	case 4:
 		r.removeTree(path)
 		if rng.IntN(2) == 0 {
-			_ = r.store.Mkdir(ctx, ufs.Join(path, "t"), 0o755)
-		} else if w, err := r.store.Create(ctx, path, 0o644); err == nil {
+			_ = r.store.Mkdir(ctx, ufs.Join(path, "t"), ufs.Attributes{Mode: 0o755})
+		} else if w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644}); err == nil {
 			_, _ = w.Commit(ctx)
 			w.Abort()
 		}

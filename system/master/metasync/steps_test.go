@@ -103,8 +103,8 @@ func TestFailsAtEachCall(t *testing.T) {
 			if len(r.s.flights) != 0 {
 				t.Errorf("call %d: %d flights are left", n, len(r.s.flights))
 			}
-			r.must(r.s.slots.Acquire(ctx, maxConcurrent))
-			r.s.slots.Release(maxConcurrent)
+			r.must(r.s.slotsFor("/m").Acquire(ctx, maxConcurrent))
+			r.s.slotsFor("/m").Release(maxConcurrent)
 			s.n = -1
 			r.must(r.syncAll("/m"))
 			if got := r.knownTree(); !slices.Equal(got, want) {

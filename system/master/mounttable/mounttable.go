@@ -22,6 +22,9 @@ type Mount struct {
 	Shared       bool              // other users may see it in listings of mounts
 	Options      map[string]string `json:",omitempty"` // with secrets: Redacted is for people
 	SyncInterval time.Duration     // negative: never after the first load; 0: at every access
+	// POSIX is set if the store keeps owners, modes and symbolic links, and renames directories
+	// atomically. It is determined when the store is mounted.
+	POSIX bool `json:",omitempty"`
 }
 
 // Encode is the record's value.

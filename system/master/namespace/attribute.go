@@ -176,6 +176,8 @@ func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string
 		if err := edit(t, &n); err != nil {
 			return err
 		}
+		e.keepStored(p, f.inode, &n)
+		recordStored(&n, r.Stored)
 		t.putInode(&n)
 		t.reindex(f.inode, &n)
 		if err := t.inUse(&n, f.inode.ModTime); err != nil {

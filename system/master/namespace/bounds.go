@@ -27,8 +27,10 @@ func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 		return dfs.Errorf(dfs.NameTooLong, what, string(p), "the link's target has %d bytes: want fewer than %d", len(op.Symlink), dfs.MaxLinkBytes)
 	case len(op.Special) > maxSpecialBytes || op.Special != "" && op.Symlink != "":
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a special file is described in at most %d bytes, and is no link", maxSpecialBytes)
-	case op.Symlink+op.Special != "" && (op.Overwrite || op.WriteType != uint32(dfs.WriteMustCache)):
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link or special file replaces nothing, and lives in the namespace alone (MUST_CACHE)")
+	case op.Symlink+op.Special != "" && op.Overwrite:
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link or special file cannot replace anything")
+	case op.WriteType != uint32(dfs.WriteMustCache) && (op.Special != "" || op.Symlink != "" && !op.Empty):
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link has no content, and a special file exists only in the namespace (MUST_CACHE)")
 	case op.Empty && op.Overwrite:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "an empty file that is complete at once replaces nothing: truncate the one that is there")
 	case op.ReplicationDurable < 0:

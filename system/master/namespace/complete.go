@@ -33,6 +33,10 @@ func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteF
 		}
 		n.Fingerprint, n.Writing = op.Fingerprint, false
 		n.Persist = persistAfter(open.writeType)
+		if n.Persist == dfs.Persisted {
+			n.Unpublished = false
+			recordOverwritten(before, &n, r.Stored)
+		}
 		t.publish(before, &n)
 		if err := t.inUse(&n, e.now()); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -75,6 +76,31 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 	return out, err
 }
 
+// CheckCreate returns the error that Create would return for the path and the permissions, without
+// changing anything.
+func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) error {
+	const what = "create"
+	if err := cmp.Or(checkCreate(op, p), e.checkWritable(what, p, dfs.WriteType(op.WriteType))); err != nil {
+		return err
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	f, err := lookup(e.view, &r, p)
+	switch {
+	case err != nil:
+		return dfs.Wrap(err, what, string(p))
+	case f.inode != nil && f.inode.IsDir():
+		return dfs.Errorf(dfs.IsDirectory, what, string(p), "a directory has this name")
+	case f.inode != nil && !op.Overwrite:
+		return dfs.Errorf(dfs.AlreadyExists, what, string(p), "ask for overwrite to replace it")
+	case f.inode != nil:
+		return demand(&r, f.inode, permWrite, what, p)
+	case f.missing > 1 && !op.Recursive:
+		return f.mustExist(what, p)
+	}
+	return demand(&r, f.deepest, permWrite|permExecute, what, p)
+}
+
 // checkWritable refuses writes to read-only mounts, and under-store writes where no store is mounted.
 // The applied table is asked. A mount that comes between create and complete is met by Complete's caller, who confirms
 // the content where the file is then.
@@ -130,13 +156,17 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 		n.Xattr = map[string][]byte{dfs.SpecialXattr: []byte(op.Special)}
 	}
 	inherit(n, parent)
+	n.Unpublished = !op.Overwrite
 	if !op.Empty {
 		t.putInode(n)
 		t.beginWrite(r, n, dfs.WriteType(op.WriteType))
 		return n
 	}
 	n.Version, n.Writing = n.LastVersion, false
-	if op.WriteType != uint32(dfs.WriteMustCache) {
+	if r.Stored != nil { // a symbolic link that the caller has made in the under store
+		n.Persist, n.Unpublished = dfs.Persisted, false
+		recordStored(n, r.Stored)
+	} else if op.WriteType != uint32(dfs.WriteMustCache) && !isLink(n) {
 		n.Persist = dfs.ToBePersisted
 	}
 	t.putInode(n)
@@ -198,6 +228,7 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 		t.unfinished(f.inode)
 	}
 	n := *f.inode
+	n.Unpublished = n.Unpublished && n.Version > 0 // the writer of a first version commits straight to the path
 	n.LastVersion, n.Writing = t.e.nextVersion(n.LastVersion), true
 	if !r.super() && !flush { // a mount has cleared the bits at the time of the write
 		n.Mode = withoutSetID(r, &n) // who may write to it must not do so with its owner's rights, as in write(2)

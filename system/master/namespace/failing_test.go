@@ -147,10 +147,12 @@ func TestBrokenDisk(t *testing.T) {
 			_, err := l.e.Abandon(background, asRoot, &proto.AbandonFile{Inode: complete.Inode, Version: 1})
 			return err
 		},
-		"mount":     func() error { _, err := l.e.Mount(background, asRoot, mounttable.Mount{Path: "/d"}); return err },
-		"unmount":   func() error { _, err := l.e.Unmount(background, asRoot, "/m"); return err },
-		"persist":   func() error { _, err := l.e.RequestPersist(background, asRoot, "/m/waits"); return err },
-		"persisted": func() error { return l.e.SetPersisted(background, nil, "/m/waits", waits.ID, 1, "f") },
+		"mount":   func() error { _, err := l.e.Mount(background, asRoot, mounttable.Mount{Path: "/d"}); return err },
+		"unmount": func() error { _, err := l.e.Unmount(background, asRoot, "/m"); return err },
+		"persist": func() error { _, err := l.e.RequestPersist(background, asRoot, "/m/waits"); return err },
+		"persisted": func() error {
+			return l.e.SetPersisted(background, nil, "/m/waits", waits.ID, 1, ufs.Entry{Fingerprint: "f"})
+		},
 		"sync": func() error {
 			_, err := l.e.SyncChildren(background, nil, "/m", []SyncEntry{{Entry: ufs.Entry{Name: "n"}}}, true, nil)
 			return err

@@ -166,6 +166,7 @@ func (e *Evaluator) AdoptDirectory(ctx context.Context, r Request, p dfs.Path, o
 		after := *f.inode
 		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User, groupOf(&r, f.parent), dfs.Persisted
 		inherit(&after, f.parent)
+		e.keepStored(p, f.inode, &after)
 		t.putInode(&after)
 		out.Inode, t.answer.inode = &after, after.ID
 		return nil

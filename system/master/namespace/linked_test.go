@@ -89,7 +89,7 @@ func TestNamesAndTheirMount(t *testing.T) {
 			l.mkdir(t, "/m/d")
 			for _, names := range [][]dfs.Path{{"/m/f", "/m/g", "/m/d/h"}, {"/n/x", "/n/y"}} {
 				f := l.end(t, asRoot, l.begin(t, asRoot, names[0], dfs.WriteAsyncThrough))
-				if err := l.e.SetPersisted(background, nil, names[0], f.ID, 1, "0"); err != nil {
+				if err := l.e.SetPersisted(background, nil, names[0], f.ID, 1, ufs.Entry{Fingerprint: "0"}); err != nil {
 					t.Fatal(err)
 				}
 				for _, p := range names[1:] {

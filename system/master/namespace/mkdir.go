@@ -37,7 +37,8 @@ func (e *Evaluator) MakeDirectory(ctx context.Context, r Request, p dfs.Path, op
 			return err
 		}
 		out.Inode = t.newDirectory(&r, parent, p.Name(), op.Mode, state, true)
-		if persisted { // from the deepest that existed: persistParents does not see what this very mutation makes
+		recordStored(out.Inode, r.Stored) // nothing shares the new inode before the commit
+		if persisted {                    // from the deepest that existed: persistParents does not see what this very mutation makes
 			err = t.persistUp(f.deepest)
 		}
 		t.answer.inode = out.Inode.ID

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // lossy is a journal whose leader dies: after spare entries, one may still be applied with its answer lost, and the rest
@@ -487,7 +488,7 @@ func (tr *trial) persistOne() {
 		return
 	}
 	f := queue[tr.rng.IntN(len(queue))]
-	err = tr.e.SetPersisted(background, nil, f.Path, f.Inode.ID, f.Inode.Version, "f")
+	err = tr.e.SetPersisted(background, nil, f.Path, f.Inode.ID, f.Inode.Version, ufs.Entry{Fingerprint: "f"})
 	if err != nil && !dfs.IsKind(err, dfs.Stale) && !dfs.IsKind(err, dfs.NotLeader) {
 		tr.fatalf("set persisted %s: %v", f.Path, err)
 	}

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"bytes"
 	"context"
 	"errors"
 
@@ -50,6 +51,9 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		point := *dir
 		m.ID = dfs.MountID(t.newID())
 		point.MountID, point.Loaded, point.Persist = m.ID, false, dfs.Persisted
+		if r.Stored != nil {
+			adoptAttributes(&point, *r.Stored)
+		}
 		t.putInode(&point)
 		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
 		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now())) // who read its files before is not known
@@ -150,6 +154,27 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 		}
 		t.putRecord(inodestore.TableMount, idKey(uint64(changed.ID)), changed.Encode())
 		t.answer.count = int64(changed.ID)
+		return nil
+	})
+	return out, err
+}
+
+// UpdateMount replaces the mount old with updated, which has the same ID and path. It returns Conflict
+// if the mount changed since the caller read old. It waits for no claim, because the holder of one
+// may be waiting for the credentials that this update brings.
+func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mounttable.Mount) (Outcome, error) {
+	var out Outcome
+	var err error
+	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
+		current, err := e.view.record(inodestore.TableMount, idKey(uint64(old.ID)))
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(current, old.Encode()) {
+			return dfs.Errorf(dfs.Conflict, "update mount", string(old.Path), "it was changed or removed at the same time: try again")
+		}
+		t.putRecord(inodestore.TableMount, idKey(uint64(old.ID)), updated.Encode())
+		t.answer.count = int64(old.ID)
 		return nil
 	})
 	return out, err

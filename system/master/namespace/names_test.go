@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // threeNames are those of the file of a namedBed, the first of which is where it lies. Nobody asks by the last one.
@@ -90,7 +91,7 @@ var fileStates = []fileState{
 	}},
 	{name: "to be persisted", create: &proto.CreateFile{WriteType: uint32(dfs.WriteAsyncThrough)}},
 	{name: "persisted", after: func(b *namedBed, p dfs.Path, id uint64) {
-		if err := b.e.SetPersisted(background, nil, p, dfs.InodeID(id), 1, "print"); err != nil {
+		if err := b.e.SetPersisted(background, nil, p, dfs.InodeID(id), 1, ufs.Entry{Fingerprint: "print"}); err != nil {
 			b.t.Error(err)
 		}
 	}},

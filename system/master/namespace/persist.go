@@ -2,9 +2,11 @@ package namespace
 
 import (
 	"context"
+	"errors"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // ToPersist is a file that waits for its bytes to reach the under store.
@@ -53,7 +55,7 @@ func (m *Machine) filesOf(table inodestore.Table, from dfs.InodeID, limit int) (
 }
 
 // RequestPersist puts a completed file that only workers have on the queue. What is persisted or waits already is no
-// error and changes nothing, and so is a symbolic link, which under stores do not get: there it would be an empty file. Incomplete for a
+// error and changes nothing, and so is a symbolic link, which the persister cannot write. Incomplete for a
 // file without content.
 func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
 	return e.change(ctx, r, p, "persist", func(_ *txn, n *inodestore.Inode) error {
@@ -100,14 +102,15 @@ func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint32) (*ino
 // so that nothing renames the file between the store and this entry.
 // It may be repeated: a file that is Persisted with the same version is set again to the same. NotPersisted
 // directories above are marked with it, since the store's driver has made them.
-func (e *Evaluator) SetPersisted(ctx context.Context, claim *Claim, p dfs.Path, id dfs.InodeID, version uint32, fingerprint string) error {
+func (e *Evaluator) SetPersisted(ctx context.Context, claim *Claim, p dfs.Path, id dfs.InodeID, version uint32, stored ufs.Entry) error {
 	t, err := e.do(ctx, Request{Superuser: "", Claim: claim, Identity: dfs.Identity{User: "root"}}, []dfs.Path{p}, func(t *txn) error {
 		n, err := e.persisting(p, id, version)
 		if err != nil {
 			return err
 		}
 		after := *n
-		after.Persist, after.Fingerprint = dfs.Persisted, fingerprint
+		after.Persist, after.Fingerprint, after.Unpublished = dfs.Persisted, stored.Fingerprint, false
+		recordStored(&after, &stored)
 		t.putInode(&after)
 		t.reindex(n, &after)
 		if err = t.persistParents(&after); err == nil {
@@ -119,4 +122,31 @@ func (e *Evaluator) SetPersisted(ctx context.Context, claim *Claim, p dfs.Path, 
 		return err
 	}
 	return t.Wait(ctx)
+}
+
+// Unpersisted examines up to limit location records, starting at inode ID from, and returns the files
+// among them whose content only workers have. next is where to continue, or 0 at the end.
+func (m *Machine) Unpersisted(from dfs.InodeID, limit int) (files []ToPersist, next dfs.InodeID, err error) {
+	err = m.View(func(r inodestore.Reader) error {
+		var fault error
+		err := r.Records(inodestore.TableLocation, nil, idKey(uint64(from)), func(key, _ []byte) bool {
+			id := dfs.InodeID(keyID(key))
+			if limit--; limit < 0 {
+				next = id
+				return false
+			}
+			var n *inodestore.Inode
+			if n, fault = located(r, r.Record, id); n == nil || n.IsDir() || n.Persist == dfs.Persisted || n.Length == 0 {
+				return fault == nil
+			}
+			if p, err := pathOf(r, r.Record, n); err == nil {
+				files = append(files, ToPersist{p, n})
+			} else if !dfs.IsKind(err, dfs.NotFound) {
+				fault = err
+			}
+			return fault == nil
+		})
+		return errors.Join(err, fault)
+	})
+	return files, next, err
 }

@@ -163,6 +163,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 		t.putRecord(inodestore.TableGarbage, key, []byte{})
 		t.deleteRecord(inodestore.TableDirs, key)
 		t.deleteRecord(inodestore.TableDirTimes, key)
+		t.deleteRecord(inodestore.TableUnmappable, key)
 		t.subdirs(n.Parent, -1)
 		t.e.view.absent.drop(n.ID)
 		return

@@ -52,11 +52,13 @@ func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op
 		}
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
+		moved.Unpublished = moved.Unpublished && op.NoReplace // otherwise the caller asked to replace the target
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
 		if moved.IsDir() {
 			t.subdirs(plan.source.Parent, -1)
 			t.subdirs(moved.Parent, 1)
+			t.deleteRecord(inodestore.TableRename, idKey(uint64(moved.ID)))
 		}
 		if err := t.relocate(&moved); err != nil {
 			return err

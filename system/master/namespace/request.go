@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 var pathSmallBatch = host.NewPath("an entry of the journal is closed early")
@@ -23,6 +24,8 @@ type Request struct {
 	Unstored   bool        // only what no under store has is renamed or removed; else the answer is ErrNeedsStore
 	File       dfs.InodeID // the file that the path has to lead to, else the answer is ErrElsewhere; 0: any
 	Leaving    dfs.Path    // a directory that is about to go: a file that is removed there moves to a name elsewhere, if it has one
+	// Stored is the under store's entry for the inode after this mutation, if the caller has seen it.
+	Stored *ufs.Entry
 	// Operation is what a client has asked for, if it may change an under store: its intent carries it.
 	Operation *proto.Operation
 	// More is how many requests the caller evaluates right after this one. With any, its entry is not proposed for its sake before

@@ -462,7 +462,7 @@ func (s *script) sync(p dfs.Path, args []string, _ map[string]string) (string, e
 }
 
 func (s *script) persisted(p dfs.Path, _ []string, opts map[string]string) (string, error) {
-	err := s.e.SetPersisted(s.ctx(), nil, p, dfs.InodeID(number(opts, "inode")), uint32(number(opts, "version")), opts["fingerprint"])
+	err := s.e.SetPersisted(s.ctx(), nil, p, dfs.InodeID(number(opts, "inode")), uint32(number(opts, "version")), ufs.Entry{Fingerprint: opts["fingerprint"]})
 	return "", err
 }
 

@@ -116,7 +116,8 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		ModTime: unixNanos(n.ModTime), Persist: uint32(n.Persist), MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
 		Ttl: int64(n.TTL), TtlAction: uint32(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
-		ChangeTime: unixNanos(n.ChangeTime),
+		ChangeTime:  unixNanos(n.ChangeTime),
+		Unpublished: n.Unpublished,
 	}
 	if everLinked(n) {
 		s.Links, s.Xattr = uint32(1+aliases(n)), withoutAliases(n.Xattr)

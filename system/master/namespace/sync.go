@@ -69,8 +69,8 @@ func (e *Evaluator) SyncChildren(ctx context.Context, claim *Claim, dir dfs.Path
 	return changed, t.Wait(ctx)
 }
 
-// syncParents makes the directories on the way, which the under store has. They belong to who owns the directory
-// above, since the store's own answer for each comes with its next look.
+// syncParents creates the missing ancestors of an entry from an object store, with the owner of the
+// directory above. For stores that keep owners and modes, package metasync loads each ancestor first.
 func (t *txn) syncParents(f found, dir dfs.Path) *inodestore.Inode {
 	names := dir.Components()
 	up := f.deepest

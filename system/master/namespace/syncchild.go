@@ -30,7 +30,7 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 	case n.IsDir() && !entry.Dir:
 		return t.syncGoneDirectory(parent, n, entry, dir)
 	}
-	if entry.Gone || n.IsDir() != entry.Dir {
+	if entry.Gone || n.IsDir() != entry.Dir || string(n.Xattr[dfs.SymlinkXattr]) != entry.Symlink {
 		t.drop(n)
 		if !n.IsDir() && onRemoved != nil {
 			t.then(func() { onRemoved(n) })
@@ -71,21 +71,20 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 
 // refresh takes over a changed content as a new version (contract C4). A directory that was known here alone, and that the
 // store has by now, counts as not loaded: whoever made it there may have put things in it that were never seen.
-// A store that does not know a size (below 0) tells nothing about the content. Mode, owner and pins stay what they are
-// here. Two contents with one fingerprint and one size are one content to us: how much a fingerprint tells is the
+// A store that does not know a size (below 0) tells nothing about the content. Mode and owner follow the store if they
+// changed there. Two contents with one fingerprint and one size are one content to us: how much a fingerprint tells is the
 // driver's to say.
 func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) (bool, error) {
 	after := *n
-	if n.IsDir() {
-		if n.Persist == dfs.Persisted {
-			return false, nil
-		}
-		after.Persist, after.Loaded = dfs.Persisted, false
-		t.putInode(&after)
-		return true, nil
+	changed := adoptAttributes(&after, entry)
+	if n.IsDir() && n.Persist != dfs.Persisted {
+		after.Persist, after.Loaded, changed = dfs.Persisted, false, true
 	}
-	if n.Fingerprint == entry.Fingerprint && n.Length == entry.Size || entry.Size < 0 {
-		return false, nil
+	if n.IsDir() || n.Fingerprint == entry.Fingerprint && n.Length == entry.Size || entry.Size < 0 {
+		if changed {
+			t.putInode(&after)
+		}
+		return changed, nil
 	}
 	after.LastVersion = t.e.nextVersion(after.LastVersion)
 	after.Version = after.LastVersion
@@ -108,9 +107,12 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	if n.Owner == "" {
 		n.Owner, n.Group = parent.Owner, parent.Group
 	}
+	if n.ModTime.IsZero() { // a prefix in an object store has no time
+		n.ModTime = t.e.now()
+	}
 	if entry.Dir {
 		n.Type = dfs.TypeDirectory
-		if n.Mode == 0 {
+		if n.Mode == 0 && entry.Owner == "" {
 			n.Mode = 0o755
 		}
 		t.putInode(n)
@@ -119,8 +121,11 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 		t.subdirs(parent.ID, 1)
 		return nil
 	}
-	if n.Mode == 0 {
+	if n.Mode == 0 && entry.Owner == "" {
 		n.Mode = 0o644
+	}
+	if entry.Symlink != "" {
+		n.Xattr = map[string][]byte{dfs.SymlinkXattr: []byte(entry.Symlink)}
 	}
 	n.Length, n.Fingerprint, n.BlockSize = max(entry.Size, 0), entry.Fingerprint, dfs.DefaultBlockSizeBytes
 	for n.BlockSize < maxBlockSizeBytes && n.Length/n.BlockSize >= MaxFileBlocks {

@@ -59,11 +59,12 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 	return nil, dfs.Errorf(dfs.InvalidArgument, op, uri, "no driver for %q: use /path, file:///path or s3://bucket/prefix", scheme)
 }
 
-// openLocal takes a plain path as it is, and decodes the path of a URI: a directory with a blank in its name can be
-// given either way. It refuses options, all of them: a typing error is not to become a silent default.
+// openLocal opens a directory store. It uses a plain path as it is and percent-decodes the path of a
+// URI.
 func openLocal(h host.Host, uri, path string, isURI bool, options map[string]string) (ufs.Store, error) {
-	for name := range options {
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, uri, "a local store has no options; %q is not one", name)
+	o, err := local.ParseOptions(options)
+	if err != nil {
+		return nil, err
 	}
 	if isURI {
 		decoded, err := url.PathUnescape(strings.TrimPrefix(path, "localhost"))
@@ -72,7 +73,7 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 		}
 		path = decoded
 	}
-	s, err := local.Open(h, path)
+	s, err := local.Open(h, path, o)
 	if err != nil {
 		return nil, err // not a typed nil
 	}

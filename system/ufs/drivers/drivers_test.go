@@ -20,7 +20,7 @@ func TestOpen(t *testing.T) {
 		t.Errorf("missing: %v", err)
 	}
 	parent := open(t, dir[:strings.LastIndex(dir, "/")])
-	if err := parent.Mkdir(t.Context(), "with space", 0o755); err != nil {
+	if err := parent.Mkdir(t.Context(), "with space", ufs.Attributes{Mode: 0o755}); err != nil {
 		t.Fatal(err)
 	}
 	ufstest.Put(t.Context(), t, open(t, dir), "o", []byte("content"))

@@ -2,41 +2,167 @@ package local
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math"
-	"os"
 	"os/user"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// SetAttr implements ufs.AttrSetter. Owner and group are names or numbers.
-// What is not given stays. The three are set one after the other, and an error says nothing of those before it: the
-// caller repeats all. A mode is set as it is, past the umask; with modTime the access time is left.
+// Mode bits that grant the privileges of a file's owner and group.
+const (
+	modeSetUID = 0o4000
+	modeSetGID = 0o2000
+)
+
+// SetAttr implements ufs.AttrSetter. Owner and group are names or numbers. The changes are applied
+// one after the other, so after an error the caller must repeat all of them. A symbolic link is
+// changed itself and ignores mode.
 func (s *Store) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error {
 	const op = "set attributes"
-	if err := begin(ctx, op, path); err != nil {
+	uid, gid, err := lookupIDs(op, path, owner, group)
+	if err != nil {
 		return err
 	}
-	if owner != nil || group != nil {
-		uid, gid, err := lookupIDs(op, path, owner, group)
+	dir, name, err := s.openParent(ctx, op, path, forWriting)
+	if err != nil {
+		return err
+	}
+	defer dir.close()
+	st, err := dir.lstat(name)
+	if err != nil {
+		return convert(err, op, path)
+	}
+	if uid >= 0 && uint32(uid) != st.Uid || gid >= 0 && uint32(gid) != st.Gid {
+		if err := unix.Fchownat(dir.fd, name, uid, gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+			return convert(err, op, path)
+		}
+	}
+	if mode != nil && !isSymlink(st) {
+		if err := dir.chmod(name, *mode, uid, gid); err != nil {
+			return convert(err, op, path)
+		}
+	}
+	if modTime == nil {
+		return nil
+	}
+	mtime, err := unix.TimeToTimespec(*modTime)
+	if err == nil {
+		err = unix.UtimesNanoAt(dir.fd, name, []unix.Timespec{st.Atim, mtime}, unix.AT_SYMLINK_NOFOLLOW)
+	}
+	return convert(err, op, path)
+}
+
+// safeMode returns mode without the setuid bit unless st belongs to uid, and without the setgid bit
+// unless it belongs to gid. Directories keep both bits, which grant no privileges there.
+func safeMode(mode uint32, st *unix.Stat_t, uid, gid int) uint32 {
+	if !isDir(st) && int(st.Uid) != uid {
+		mode &^= modeSetUID
+	}
+	if !isDir(st) && int(st.Gid) != gid {
+		mode &^= modeSetGID
+	}
+	return mode & 0o7777
+}
+
+// fchmodSafely applies safeMode to the open file fd.
+func fchmodSafely(fd int, mode uint32, uid, gid int) error {
+	st, err := fstat(fd)
+	if err != nil {
+		return err
+	}
+	return unix.Fchmod(fd, safeMode(mode, st, uid, gid))
+}
+
+// keepAttributes gives the open file fd the owner, extended attributes and mode of old, the file name
+// in dir that it is about to replace. It keeps a set-ID bit only if mode, which the new content was
+// written with, has it too, and the file belongs to uid or gid, for which it was written.
+func keepAttributes(fd int, dir directory, name string, old *unix.Stat_t, mode uint32, uid, gid int) error {
+	chown := func(uid, gid int) error { return unix.Fchown(fd, uid, gid) }
+	if err := chownIfPermitted(chown, int(old.Uid), int(old.Gid)); err != nil {
+		return err
+	}
+	if err := copyXattrs(dir, name, fd); err != nil {
+		return err
+	}
+	return fchmodSafely(fd, permissions(old)&(0o1777|mode), uid, gid)
+}
+
+// knownIDs is lookupIDs for new entries. It returns -1 for a name that this host does not know.
+func knownIDs(owner, group string) (uid, gid int) {
+	uid, gid = -1, -1
+	if id, _, err := lookupIDs("", "", &owner, nil); err == nil {
+		uid = id
+	}
+	if _, id, err := lookupIDs("", "", nil, &group); err == nil {
+		gid = id
+	}
+	return uid, gid
+}
+
+// chownIfPermitted assigns uid and gid with chown, or as much of them as the process may.
+func chownIfPermitted(chown func(uid, gid int) error, uid, gid int) error {
+	if uid < 0 && gid < 0 {
+		return nil
+	}
+	err := chown(uid, gid)
+	if refused(err) && uid >= 0 && gid >= 0 {
+		err = chown(-1, gid)
+	}
+	if refused(err) {
+		return nil
+	}
+	return err
+}
+
+// refused reports whether err says that the process or the file system cannot make a change, as
+// opposed to an I/O failure.
+func refused(err error) bool {
+	return errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EINVAL) ||
+		errors.Is(err, unix.ENOTSUP) || errors.Is(err, unix.ENOSYS)
+}
+
+// maxXattrBytes is Linux's limit on a list of attribute names and on one value.
+const maxXattrBytes = 64 << 10
+
+// copyXattrs copies the extended attributes of the file name in dir to the open file fd. It skips
+// attributes that the process may not read or set, and those that vouch for the old content.
+func copyXattrs(dir directory, name string, fd int) error {
+	from, err := dir.open(name, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
+	if refused(err) || errors.Is(err, unix.ENOENT) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(from) }()
+	if size, err := unix.Flistxattr(from, nil); refused(err) || err == nil && size == 0 {
+		return nil
+	}
+	buf := make([]byte, maxXattrBytes)
+	size, err := unix.Flistxattr(from, buf)
+	if err != nil {
+		return err
+	}
+	// Reverse order sets "user." attributes before an ACL can revoke write permission.
+	for _, attr := range slices.Backward(slices.Sorted(strings.SplitSeq(string(buf[:size]), "\x00"))) {
+		if attr == "" || attr == "security.capability" || attr == "security.ima" || attr == "security.evm" {
+			continue
+		}
+		size, err := unix.Fgetxattr(from, attr, buf)
 		if err == nil {
-			err = s.root.Chown(native(path), uid, gid)
+			err = unix.Fsetxattr(fd, attr, buf[:size], 0)
 		}
-		if err != nil {
-			return convert(err, op, path)
+		if err != nil && !refused(err) {
+			return fmt.Errorf("keep extended attribute %s: %w", attr, err)
 		}
-	}
-	if mode != nil { // after the owner, whose change takes the set-id bits away
-		if err := s.root.Chmod(native(path), osMode(*mode)); err != nil {
-			return convert(err, op, path)
-		}
-	}
-	if modTime != nil {
-		return convert(s.root.Chtimes(native(path), time.Time{}, *modTime), op, path)
 	}
 	return nil
 }
@@ -85,35 +211,6 @@ func numericID(op, path, text string) (int, error) {
 		return 0, dfs.Errorf(dfs.InvalidArgument, op, path, "%s is no user or group: their numbers end at %d", text, uint32(math.MaxUint32-1))
 	}
 	return int(id), nil
-}
-
-// unixMode and osMode translate between the twelve bits of a Unix mode and Go's, which keeps the upper three elsewhere.
-func unixMode(m os.FileMode) uint32 {
-	mode := uint32(m.Perm())
-	for _, bit := range []struct {
-		os   os.FileMode
-		unix uint32
-	}{{os.ModeSetuid, 0o4000}, {os.ModeSetgid, 0o2000}, {os.ModeSticky, 0o1000}} {
-		if m&bit.os != 0 {
-			mode |= bit.unix
-		}
-	}
-	return mode
-}
-
-// osMode is the inverse of unixMode for all twelve bits; what lies above them is left out.
-func osMode(mode uint32) os.FileMode {
-	m := os.FileMode(mode & 0o777)
-	if mode&0o4000 != 0 {
-		m |= os.ModeSetuid
-	}
-	if mode&0o2000 != 0 {
-		m |= os.ModeSetgid
-	}
-	if mode&0o1000 != 0 {
-		m |= os.ModeSticky
-	}
-	return m
 }
 
 // idNames remembers the names of users and groups, which cost a file read each. A machine has few; idNamesMax bounds

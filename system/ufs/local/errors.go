@@ -3,7 +3,6 @@ package local
 import (
 	"errors"
 	"io/fs"
-	"strings"
 	"syscall"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -20,7 +19,7 @@ var kinds = []struct {
 }{
 	{syscall.ENOENT, dfs.NotFound, ""},
 	{syscall.EEXIST, dfs.AlreadyExists, ""},
-	{syscall.ENOTDIR, dfs.NotDirectory, "a component on the way is a file"},
+	{syscall.ENOTDIR, dfs.NotDirectory, "a path component is a file or a symbolic link"},
 	{syscall.EISDIR, dfs.IsDirectory, "it is a directory"},
 	{syscall.ENOTEMPTY, dfs.NotEmpty, "remove its entries first"},
 	{syscall.EACCES, dfs.PermissionDenied, "let the user that runs this process read and write it"},
@@ -30,7 +29,7 @@ var kinds = []struct {
 	{syscall.EDQUOT, dfs.NoSpace, "the user's disk quota is used up"},
 	{syscall.EFBIG, dfs.NoSpace, "the file system cannot hold a file of this size"},
 	{syscall.ENAMETOOLONG, dfs.NameTooLong, "the file system has a lower limit on names"},
-	{syscall.ELOOP, dfs.PermissionDenied, "symbolic links lead in a circle"},
+	{syscall.ELOOP, dfs.NotDirectory, "a path component is a symbolic link"},
 	{syscall.EXDEV, dfs.CrossMount, "another file system is mounted there: copy instead"},
 	{syscall.ESTALE, dfs.Unavailable, "the NFS server has another file there now"},
 	{syscall.ETIMEDOUT, dfs.Unavailable, "the file server does not answer"},
@@ -65,10 +64,6 @@ func classify(err error) (dfs.Kind, string) {
 		if errors.Is(err, k.errno) {
 			return k.kind, k.remedy
 		}
-	}
-	// os.Root has no exported error for this one.
-	if strings.Contains(err.Error(), "path escapes from parent") {
-		return dfs.PermissionDenied, "a symbolic link leads out of the mount's root; links out of it are not followed"
 	}
 	return dfs.UnderStore, ""
 }

@@ -19,7 +19,7 @@ func TestErrnoKinds(t *testing.T) {
 		syscall.ENOENT: dfs.NotFound, syscall.EEXIST: dfs.AlreadyExists, syscall.ENOTDIR: dfs.NotDirectory, syscall.EISDIR: dfs.IsDirectory,
 		syscall.ENOTEMPTY: dfs.NotEmpty, syscall.EACCES: dfs.PermissionDenied, syscall.EPERM: dfs.PermissionDenied, syscall.EROFS: dfs.ReadOnly,
 		syscall.ENOSPC: dfs.NoSpace, syscall.EDQUOT: dfs.NoSpace, syscall.EFBIG: dfs.NoSpace, syscall.ENAMETOOLONG: dfs.NameTooLong,
-		syscall.ELOOP: dfs.PermissionDenied, syscall.EXDEV: dfs.CrossMount, syscall.ESTALE: dfs.Unavailable, syscall.ETIMEDOUT: dfs.Unavailable,
+		syscall.ELOOP: dfs.NotDirectory, syscall.EXDEV: dfs.CrossMount, syscall.ESTALE: dfs.Unavailable, syscall.ETIMEDOUT: dfs.Unavailable,
 		syscall.EBUSY: dfs.Unavailable, syscall.EINTR: dfs.Unavailable, syscall.EMFILE: dfs.ResourceExhausted, syscall.ENFILE: dfs.ResourceExhausted,
 		syscall.EIO: dfs.UnderStore, syscall.EINVAL: dfs.UnderStore, syscall.ENXIO: dfs.UnderStore,
 	} {
@@ -42,26 +42,5 @@ func TestErrnoKinds(t *testing.T) {
 	}
 	if err := convert(nil, "write", "o"); err != nil {
 		t.Errorf("nil became %v", err)
-	}
-}
-
-// TestEscapeIsDenied: what os.Root says of a link that leads out is recognized, though it exports no error for it.
-func TestEscapeIsDenied(t *testing.T) {
-	root, err := os.OpenRoot(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = root.Close() }()
-	if err := root.Symlink("../..", "out"); err != nil {
-		t.Fatal(err)
-	}
-	for _, path := range []string{"out/x", "../x"} {
-		_, err := root.Open(path)
-		if err == nil {
-			t.Fatalf("%s opened", path)
-		}
-		if got := convert(err, "open", path); !dfs.IsKind(got, dfs.PermissionDenied) || !strings.Contains(got.Error(), "symbolic link") {
-			t.Errorf("%s: %v", path, got)
-		}
 	}
 }

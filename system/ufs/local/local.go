@@ -1,31 +1,31 @@
-// Package local is the under store on a directory of this machine: a disk, or NFS that is mounted. It owns nothing but
-// the temporary files of its writers. The directory is its root, and no path or symbolic link leads out of it (os.Root).
+// Package local implements an under store on a directory of this host: a disk or a mounted share.
+// It owns only the temporary files of its writers.
 //
-// A write goes to a temporary file beside its target, is synced, renamed over it, and its directory is synced: after
-// Commit the object survives a power cut, before it nothing is visible. Temporary files that a crash left are removed
-// by a listing that meets them a day later. Of special files (pipes, devices, sockets) and names that are not UTF-8
-// listings say nothing but a count.
+// # Symbolic links
 //
-// # What is durable when
+// Every path is resolved one component at a time with O_NOFOLLOW, so no operation passes through a
+// symbolic link, even one that another program creates concurrently. Links are listed, renamed and
+// removed as links. With Options.FollowSymlinks the store instead presents each link as its target
+// and refuses every change.
 //
-//	Create   nothing
+// # Identity
+//
+// The store opens its root directory by path for every operation and compares it with Options.ID.
+// While a share is not mounted, or another one is mounted in its place, all operations fail with
+// Unavailable. They succeed again as soon as the original is back.
+//
+// # Durability
+//
+// A write goes to a temporary file beside its target, which is synced and then renamed.
+//
+//	Create   nothing is durable
 //	Commit   the content, its name, and every parent directory that Create made
 //	Mkdir    the directory and its parents
-//	Rename   both directories' entries
-//	Remove   nothing: a crash may bring an object back, which a metadata sync would find again
+//	Symlink  the link and its parents
+//	Rename   the entries of both directories
+//	Remove   nothing: after a crash the entry may reappear, and a metadata sync finds it again
 //
-// # Paths and links
-//
-// Paths are checked by their text before the disk is asked (ufs.CheckPath: no "..", no empty names), and by os.Root
-// when it is: each component is opened from the one before, so that a link which is put there in between leads nowhere
-// else. Links that stay inside the root are followed, for reading too; those that lead out are shown as empty files
-// that nobody may read.
-//
-// # What a crash leaves
-//
-// Temporary files, which no listing shows. A rename in the file system is one step, so there is no half of one to
-// settle. On NFS the server may have done a step of which the client did not hear; Commit looks whether its rename took
-// place before it gives up, and Retry settles Remove and Rename.
+// A crash can leave temporary files. Listings omit them and remove those older than a day.
 package local
 
 import (
@@ -34,160 +34,195 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
+	"strconv"
 	"sync/atomic"
-	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Store is one directory tree.
-// It keeps one descriptor, of its root, and one more for each stream that is open. Nothing of the tree is remembered
-// between calls except the names of users and groups: others may change it at any time, and NFS has caches of its own.
+const opOpenStore = "open under store"
+
+// Options are the mount options of a directory store.
+type Options struct {
+	// ID is the expected result of Store.ID. Empty or ufs.AnyStoreID accepts any directory.
+	ID string
+	// FollowSymlinks presents symbolic links as their targets, including targets outside the root,
+	// and makes the store read-only. Dangling links and links to an ancestor remain links.
+	FollowSymlinks bool
+}
+
+// ParseOptions parses a mount's options. It returns InvalidArgument for an unknown or malformed one.
+func ParseOptions(options map[string]string) (o Options, err error) {
+	for name, value := range options {
+		switch name {
+		case ufs.OptionStoreID:
+			o.ID = value
+		case ufs.OptionFollowSymlinks:
+			if o.FollowSymlinks, err = strconv.ParseBool(value); err != nil {
+				return o, dfs.Errorf(dfs.InvalidArgument, opOpenStore, name, "value %q: want true or false", value)
+			}
+		default:
+			return o, dfs.Errorf(dfs.InvalidArgument, opOpenStore, name, "a directory store has no such option: use %s or %s",
+				ufs.OptionFollowSymlinks, ufs.OptionStoreID)
+		}
+	}
+	return o, nil
+}
+
+// Store is one directory tree. It is safe for concurrent use. Between calls it holds no descriptor
+// and caches only the names of users and groups.
 type Store struct {
-	h       host.Host
-	root    *os.Root
-	dir     string
-	names   idNames
-	skipped atomic.Int64
-	temps   atomic.Uint64 // makes temporary names of this store differ
+	h      host.Host
+	dir    string
+	id     identity // zero if any directory is accepted
+	follow bool
+	names  idNames
+	temps  atomic.Uint64 // numbers the temporary files
 }
 
-// Open opens the store whose root is dir, an absolute path of an existing directory.
-func Open(h host.Host, dir string) (*Store, error) {
-	const op = "open under store"
+// Open opens the store rooted at dir, which must be the absolute path of an existing directory.
+func Open(h host.Host, dir string, o Options) (*Store, error) {
 	if !filepath.IsAbs(dir) {
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, dir, "give an absolute path, or file:///path")
+		return nil, dfs.Errorf(dfs.InvalidArgument, opOpenStore, dir, "give an absolute path, or file:///path")
 	}
-	info, err := os.Stat(dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, dfs.Errorf(dfs.NotFound, op, dir, "no such directory on this machine: make it (on every master and "+
+	id, err := parseIdentity(o.ID)
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{h: h, dir: dir, id: id, follow: o.FollowSymlinks}
+	root, err := s.openRoot(opOpenStore)
+	switch {
+	case dfs.IsKind(err, dfs.NotFound):
+		return nil, dfs.Errorf(dfs.NotFound, opOpenStore, dir, "no such directory on this machine: make it (on every master and "+
 			"worker: a local under store must be one shared directory), or correct the mount's URI")
+	case dfs.IsKind(err, dfs.NotDirectory):
+		return nil, dfs.Errorf(dfs.NotDirectory, opOpenStore, dir, "an under store is a directory: mount the one that holds this file")
+	case err != nil:
+		return nil, err
 	}
-	if err != nil {
-		return nil, convert(err, op, dir)
-	}
-	if !info.IsDir() {
-		return nil, dfs.Errorf(dfs.NotDirectory, op, dir, "an under store is a directory: mount the one that holds this file")
-	}
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return nil, convert(err, op, dir)
-	}
-	return &Store{h: h, root: root, dir: dir}, nil
+	root.close()
+	return s, nil
 }
 
-// Close implements ufs.Store.
-// Streams that are open go on: they have descriptors of their own.
-func (s *Store) Close() error { return convert(s.root.Close(), "close", s.dir) }
+// Close implements ufs.Store. Open readers and writers remain usable.
+func (s *Store) Close() error { return nil }
 
-// Skipped implements ufs.SkipCounter.
-func (s *Store) Skipped() int64 { return s.skipped.Load() }
-
-// native is the path as os.Root takes it.
-// "" would be refused by it; everything else is taken as it stands.
-func native(path string) string {
-	if path == "" {
-		return "."
-	}
-	return path
-}
-
-// begin checks what every operation checks first.
-// It does not touch the disk, so what is wrong with a path is said even while a file server hangs.
-func begin(ctx context.Context, op, path string) error {
-	if err := ufs.CheckPath(op, path); err != nil {
-		return err
-	}
-	return dfs.Wrap(ctx.Err(), op, path)
-}
-
-// Stat implements ufs.Store. It follows symbolic links inside the root.
+// Stat implements ufs.Store.
 func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
-	if err := begin(ctx, "stat", path); err != nil {
+	const op = "stat"
+	dir, name, err := s.openParent(ctx, op, path, forReading)
+	if err != nil {
 		return ufs.Entry{}, err
 	}
-	info, err := s.root.Stat(native(path))
+	defer dir.close()
+	e, err := s.describe(dir, name)
 	if err != nil {
-		return ufs.Entry{}, convert(err, "stat", path)
+		return ufs.Entry{}, convert(err, op, path)
 	}
-	if !info.IsDir() && !info.Mode().IsRegular() {
-		return ufs.Entry{}, special("stat", path)
+	if e.Unmappable != "" {
+		return ufs.Entry{}, special(op, path)
 	}
-	_, name := ufs.Split(path)
-	return s.entry(name, info), nil
+	_, e.Name = ufs.Split(path)
+	return e, nil
 }
 
-// special is for what must not be opened: a pipe would wait for its other end, and a device may act when it is
-// read.
+// special returns the error for a pipe, device or socket. Opening one could block or have effects.
 func special(op, path string) error {
 	return dfs.Errorf(dfs.UnsupportedFeature, op, path, "it is a pipe, device or socket: only files and directories are served")
 }
 
-// entry describes info, a regular file or a directory.
-func (s *Store) entry(name string, info os.FileInfo) ufs.Entry {
-	e := ufs.Entry{Name: name, Dir: info.IsDir(), ModTime: info.ModTime(), Mode: unixMode(info.Mode())}
-	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		e.Owner, e.Group = s.names.user(st.Uid), s.names.group(st.Gid)
+// describe returns the entry for name in dir.
+func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
+	st, err := dir.lstat(name)
+	if err != nil {
+		return ufs.Entry{}, err
 	}
-	if !e.Dir {
-		e.Size = info.Size()
-		e.Fingerprint = fingerprint(info)
+	if isSymlink(st) && s.follow {
+		if target, err := dir.stat(name, 0); err == nil && !dir.hasAncestor(target) {
+			st = target
+		}
+	}
+	if !isDir(st) && !isRegular(st) && !isSymlink(st) {
+		return ufs.Entry{Name: name, Unmappable: "it is a pipe, device or socket"}, nil
+	}
+	e := s.entry(name, st)
+	if isSymlink(st) {
+		e.Symlink, err = dir.readlink(name)
+	}
+	return e, err
+}
+
+// entry converts a stat result, leaving Symlink unset.
+func (s *Store) entry(name string, st *unix.Stat_t) ufs.Entry {
+	e := ufs.Entry{
+		Name: name, Dir: isDir(st), ModTime: time.Unix(st.Mtim.Unix()), Mode: permissions(st),
+		Owner: s.names.user(st.Uid), Group: s.names.group(st.Gid),
+	}
+	if isRegular(st) {
+		e.Size, e.Fingerprint = st.Size, fingerprint(st)
 	}
 	return e
 }
 
-// fingerprint is size, modification time and inode: what tells one content from the next without reading it.
-// Two changes within one tick of the file system's clock that keep the size are not told apart; a file that replaces another usually has another inode.
-//
-// The time of the change of the inode (ctime) is left out, though it would find more: it moves with each chmod and link,
-// and every such change would have workers fetch the content again.
-func fingerprint(info os.FileInfo) string {
-	inode := uint64(0)
-	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		inode = st.Ino
-	}
-	return fmt.Sprintf("%x-%x-%x", info.Size(), info.ModTime().UnixNano(), inode)
+// fingerprint combines size, modification time and inode number. It misses an in-place change that
+// preserves both size and modification time. It omits ctime, which also changes on chmod, link and
+// rename, because each of those would invalidate the cached content.
+func fingerprint(st *unix.Stat_t) string {
+	return fmt.Sprintf("%x-%x-%x", st.Size, st.Mtim.Nano(), st.Ino)
 }
 
-// Remove implements ufs.Store.
-// Remove takes a file, a link (itself, not what it leads to) or a directory that looks empty.
+// Remove implements ufs.Store. It removes a symbolic link itself, never its target.
 func (s *Store) Remove(ctx context.Context, path string) error {
-	if err := begin(ctx, "remove", path); err != nil {
-		return err
-	}
+	const op = "remove"
 	if path == "" {
-		return dfs.Errorf(dfs.InvalidArgument, "remove", path, "the root stays: unmount the store instead")
+		return dfs.Errorf(dfs.InvalidArgument, op, path, "the root stays: unmount the store instead")
 	}
-	err := convert(s.root.Remove(path), "remove", path)
-	if !dfs.IsKind(err, dfs.NotEmpty) || !s.removeTemps(path) {
+	dir, name, err := s.openParent(ctx, op, path, forWriting)
+	if err != nil {
 		return err
 	}
-	return convert(s.root.Remove(path), "remove", path)
+	defer dir.close()
+	st, err := dir.lstat(name)
+	if err != nil {
+		return convert(err, op, path)
+	}
+	if !isDir(st) {
+		return convert(unix.Unlinkat(dir.fd, name, 0), op, path)
+	}
+	err = unix.Unlinkat(dir.fd, name, unix.AT_REMOVEDIR)
+	if errors.Is(err, unix.ENOTEMPTY) && removeTemporaries(dir, name) {
+		err = unix.Unlinkat(dir.fd, name, unix.AT_REMOVEDIR)
+	}
+	return convert(err, op, path)
 }
 
-// removeTemps clears a directory that looks empty, since temporary files are not listed, of what writers have begun in it.
-// Who removes a directory removes these too: a writer that still runs fails at its commit, as if it had come later. It
-// returns false when there is anything else.
-func (s *Store) removeTemps(dir string) bool {
-	f, err := s.root.Open(native(dir))
+// removeTemporaries empties the directory name in parent if it holds only Forebay's temporary files,
+// and reports whether it did. A writer that still uses one of them fails at its commit.
+func removeTemporaries(parent directory, name string) bool {
+	dir, err := parent.child(name, false)
 	if err != nil {
 		return false
 	}
-	names, err := f.Readdirnames(-1)
-	_ = f.Close() // it was only read
+	defer dir.close()
+	names, err := dir.names()
 	if err != nil {
 		return false
 	}
 	for _, name := range names {
-		if !strings.HasPrefix(name, ufs.TempPrefix) {
+		if !ufs.IsTemporary(name) {
 			return false
 		}
 	}
 	for _, name := range names {
-		_ = s.root.Remove(ufs.Join(dir, name)) // the directory's own removal tells
+		_ = unix.Unlinkat(dir.fd, name, 0) // a failure shows when the directory is removed
 	}
 	return true
 }
+
+// notExist reports whether err says that a name does not exist.
+func notExist(err error) bool { return errors.Is(err, os.ErrNotExist) }

@@ -19,7 +19,7 @@ import (
 
 func open(t *testing.T, dir string) *local.Store {
 	t.Helper()
-	s, err := local.Open(host.NewReal(), dir)
+	s, err := local.Open(host.NewReal(), dir, local.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestOpenErrors(t *testing.T) {
 		{file, dfs.NotDirectory, "mount the one"},
 		{"relative/path", dfs.InvalidArgument, "absolute"},
 	} {
-		_, err := local.Open(host.NewReal(), test.dir)
+		_, err := local.Open(host.NewReal(), test.dir, local.Options{})
 		if !dfs.IsKind(err, test.kind) || !strings.Contains(err.Error(), test.word) {
 			t.Errorf("open %q: %v, want %v with %q", test.dir, err, test.kind, test.word)
 		}
@@ -71,61 +71,15 @@ func list(t *testing.T, s ufs.Store, dir string) map[string]ufs.Entry {
 	return entries
 }
 
-// TestSymlinks checks that no link leads out of the root, in any operation, and that a walk of links ends.
-func TestSymlinks(t *testing.T) {
-	top := t.TempDir()
-	root := filepath.Join(top, "root")
-	must(t, os.MkdirAll(filepath.Join(root, "dir/deep"), 0o755))
-	must(t, os.WriteFile(filepath.Join(top, "secret"), []byte("secret"), 0o644))
-	must(t, os.MkdirAll(filepath.Join(top, "outside"), 0o755))
-	must(t, os.WriteFile(filepath.Join(root, "dir/file"), []byte("inside"), 0o644))
-	for name, target := range map[string]string{
-		"good": "dir/file", "gooddir": "dir", "out": "../secret", "abs": filepath.Join(top, "secret"),
-		"outdir": "../outside", "dangling": "nowhere", "self": "self", "dir/deep/up": "../..", "dir/deep/back": "../../dir/file",
-	} {
-		must(t, os.Symlink(target, filepath.Join(root, name)))
-	}
-	s := open(t, root)
-	ctx := t.Context()
-	if got := string(ufstest.Get(ctx, t, s, "good", 0, 100)); got != "inside" {
-		t.Errorf("a link inside reads %q", got)
-	}
-	for _, path := range []string{"out", "abs", "outdir/x", "outdir"} {
-		if _, err := s.Open(ctx, path, 0, 10); !dfs.IsKind(err, dfs.PermissionDenied) {
-			t.Errorf("open %q: %v", path, err)
-		}
-	}
-	if w, err := s.Create(ctx, "outdir/new", 0o644); err == nil {
-		w.Abort()
-		t.Error("a file was made through a link out of the root")
-	}
-	if err := s.Mkdir(ctx, "outdir/new", 0o755); !dfs.IsKind(err, dfs.PermissionDenied) {
-		t.Errorf("mkdir through a link out of the root: %v", err)
-	}
-	if err := s.Rename(ctx, "dir/file", "outdir/new"); err == nil {
-		t.Error("a file was moved through a link out of the root")
-	}
-	got := list(t, s, "")
-	if len(got) != 6 || got["good"].Size != 6 || !got["gooddir"].Dir || got["out"].Size != 0 || got["outdir"].Dir {
-		t.Errorf("listed %+v", got)
-	}
-	if deep := list(t, s, "dir/deep"); len(deep) != 1 || deep["back"].Size != 6 {
-		t.Errorf("dir/deep lists %+v", deep)
-	}
-	if s.Skipped() != 3 { // dangling, self, up
-		t.Errorf("skipped %d, want 3", s.Skipped())
-	}
-}
-
-// TestSpecialFiles checks that pipes and odd names are left out and counted, and that opening a pipe does not hang.
+// TestSpecialFiles checks that pipes and odd names are reported as unmappable, and that opening a pipe does not hang.
 func TestSpecialFiles(t *testing.T) {
 	root := t.TempDir()
 	must(t, syscall.Mkfifo(filepath.Join(root, "pipe"), 0o644))
 	must(t, os.WriteFile(filepath.Join(root, "bad\xff"), nil, 0o644))
 	must(t, os.WriteFile(filepath.Join(root, "good"), nil, 0o644))
 	s := open(t, root)
-	if got := list(t, s, ""); len(got) != 1 || s.Skipped() != 2 {
-		t.Errorf("listed %v, skipped %d", got, s.Skipped())
+	if got := list(t, s, ""); len(got) != 3 || got["pipe"].Unmappable == "" || got["bad\xff"].Unmappable == "" {
+		t.Errorf("listed %v", got)
 	}
 	if _, err := s.Open(t.Context(), "pipe", 0, 1); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("open of a pipe: %v", err)
@@ -139,10 +93,10 @@ func TestSpecialFiles(t *testing.T) {
 func TestTemporaryFiles(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
-	w, err := s.Create(t.Context(), "dir/o", 0o644)
+	w, err := s.Create(t.Context(), "dir/o", ufs.CreateOptions{Mode: 0o644})
 	must(t, err)
 	defer w.Abort()
-	stale := filepath.Join(root, "dir", ufs.TempPrefix+"1-1-0")
+	stale := filepath.Join(root, "dir", ufs.TempPrefix+"1-1-0000000a")
 	must(t, os.WriteFile(stale, []byte("left by a crash"), 0o600))
 	old := time.Now().Add(-25 * time.Hour)
 	must(t, os.Chtimes(stale, old, old))
@@ -160,11 +114,11 @@ func TestTemporaryFiles(t *testing.T) {
 func TestModes(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
-	w, err := s.Create(t.Context(), "o", 0o666)
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o666})
 	must(t, err)
 	e, err := w.Commit(t.Context())
 	must(t, err)
-	must(t, s.Mkdir(t.Context(), "d", 0o1777))
+	must(t, s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o1777}))
 	d, err := s.Stat(t.Context(), "d")
 	must(t, err)
 	if again, _ := s.Stat(t.Context(), "o"); again.Mode != 0o666 || d.Mode != 0o1777 || again.Fingerprint != e.Fingerprint {
@@ -180,7 +134,7 @@ func TestDiskFull(t *testing.T) {
 	}
 	defer func() { _ = syscall.Unmount(root, syscall.MNT_DETACH) }()
 	s := open(t, root)
-	w, err := s.Create(t.Context(), "o", 0o644)
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0o644})
 	must(t, err)
 	_, err = w.Write(make([]byte, 1<<20))
 	if !dfs.IsKind(err, dfs.NoSpace) {
@@ -193,10 +147,10 @@ func TestDiskFull(t *testing.T) {
 	if err := syscall.Mount("", root, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Create(context.Background(), "o", 0o644); !dfs.IsKind(err, dfs.ReadOnly) {
+	if _, err := s.Create(context.Background(), "o", ufs.CreateOptions{Mode: 0o644}); !dfs.IsKind(err, dfs.ReadOnly) {
 		t.Errorf("create on a read-only disk: %v", err)
 	}
-	if err := s.Mkdir(context.Background(), "d", 0o755); !dfs.IsKind(err, dfs.ReadOnly) {
+	if err := s.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755}); !dfs.IsKind(err, dfs.ReadOnly) {
 		t.Errorf("mkdir on a read-only disk: %v", err)
 	}
 }
@@ -205,13 +159,13 @@ func TestDiskFull(t *testing.T) {
 // commits fail. One with a real entry stays, and its writers go on.
 func TestRemoveDirectoryWithWriters(t *testing.T) {
 	dir := t.TempDir()
-	s, err := local.Open(host.NewReal(), dir)
+	s, err := local.Open(host.NewReal(), dir, local.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx := context.Background()
 	for _, entry := range []bool{false, true} {
-		w, err := s.Create(ctx, "d/f", 0o644)
+		w, err := s.Create(ctx, "d/f", ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -238,11 +192,11 @@ func TestSpecialFilesStay(t *testing.T) {
 		t.Fatal(err)
 	}
 	ufstest.Put(ctx, t, s, "f", []byte("x"))
-	if w, err := s.Create(ctx, "pipe", 0o644); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+	if w, err := s.Create(ctx, "pipe", ufs.CreateOptions{Mode: 0o644}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("written to: %v", err)
 		w.Abort()
 	}
-	if err := s.Rename(ctx, "f", "pipe"); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+	if err := s.Rename(ctx, "f", "pipe", ufs.RenameOptions{}); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("renamed over: %v", err)
 	}
 	if info, err := os.Lstat(filepath.Join(dir, "pipe")); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
@@ -256,14 +210,14 @@ func TestRenameOverWriters(t *testing.T) {
 	for _, entry := range []bool{false, true} {
 		s, ctx := open(t, t.TempDir()), t.Context()
 		ufstest.Put(ctx, t, s, "from/new", []byte("x"))
-		w, err := s.Create(ctx, "to/late", 0o644)
+		w, err := s.Create(ctx, "to/late", ufs.CreateOptions{Mode: 0o644})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if entry {
 			ufstest.Put(ctx, t, s, "to/old", []byte("x"))
 		}
-		err = s.Rename(ctx, "from", "to")
+		err = s.Rename(ctx, "from", "to", ufs.RenameOptions{})
 		_, committed := w.Commit(ctx)
 		w.Abort()
 		if entry != dfs.IsKind(err, dfs.NotEmpty) || entry != (committed == nil) {

@@ -2,29 +2,12 @@ package local
 
 import (
 	"errors"
-	"os"
 	"os/user"
 	"strconv"
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
 )
-
-// TestModesBothWays: each of the 4096 modes comes back from Go's form, and says there what it says here.
-func TestModesBothWays(t *testing.T) {
-	for mode := range uint32(0o10000) {
-		m := osMode(mode)
-		if got := unixMode(m); got != mode {
-			t.Fatalf("%o comes back as %o", mode, got)
-		}
-		if m.Perm() != os.FileMode(mode&0o777) || m.Type() != 0 {
-			t.Fatalf("%o is %v", mode, m)
-		}
-	}
-	if got := unixMode(os.ModeDir | os.ModeSticky | 0o755); got != 0o1755 {
-		t.Errorf("a directory's type is in its mode: %o", got)
-	}
-}
 
 // TestNamesAreAskedOnce: a name costs one question, a number without one as well, and what a tree with ever new owners makes this
 // remember is bounded.

@@ -29,16 +29,16 @@ func everyOperation(ctx context.Context, s ufs.Store, path string) map[string]er
 		_, errs["read"] = io.ReadAll(r)
 		_ = r.Close()
 	}
-	w, err := s.Create(ctx, path, 0o644)
+	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
 	if errs["create"] = err; err == nil {
 		_, errs["write"] = w.Write([]byte("x"))
 		_, errs["commit"] = w.Commit(ctx)
 		w.Abort()
 	}
-	errs["mkdir"] = s.Mkdir(ctx, path, 0o755)
+	errs["mkdir"] = s.Mkdir(ctx, path, ufs.Attributes{Mode: 0o755})
 	errs["remove"] = s.Remove(ctx, path)
-	errs["rename from"] = s.Rename(ctx, path, "x")
-	errs["rename to"] = s.Rename(ctx, "x", path)
+	errs["rename from"] = s.Rename(ctx, path, "x", ufs.RenameOptions{})
+	errs["rename to"] = s.Rename(ctx, "x", path, ufs.RenameOptions{})
 	setter, _ := ufs.As[ufs.AttrSetter](s)
 	mode := uint32(0o600)
 	errs["set"] = setter.SetAttr(ctx, path, &mode, nil, nil, nil)
@@ -101,7 +101,7 @@ func TestSwappedLinks(t *testing.T) {
 		}
 	})
 	for i := range 300 {
-		if w, err := s.Create(t.Context(), fmt.Sprintf("d/sub%d/o", i%7), 0o644); err == nil {
+		if w, err := s.Create(t.Context(), fmt.Sprintf("d/sub%d/o", i%7), ufs.CreateOptions{Mode: 0o644}); err == nil {
 			_, _ = w.Write([]byte("x"))
 			_, _ = w.Commit(t.Context())
 			w.Abort()
@@ -122,7 +122,7 @@ func TestCanceledCallers(t *testing.T) {
 	r, err := s.Open(ctx, "x", 0, 7)
 	must(t, err)
 	defer func() { _ = r.Close() }()
-	w, err := s.Create(ctx, "y", 0o644)
+	w, err := s.Create(ctx, "y", ufs.CreateOptions{Mode: 0o644})
 	must(t, err)
 	defer w.Abort()
 	cancel()
@@ -186,7 +186,7 @@ func TestAttributes(t *testing.T) {
 		if got.Owner != me.Username || got.Group != group.Name || got.Mode&0o777 != want.Mode&0o777 || !got.ModTime.Equal(want.ModTime) {
 			t.Errorf("%s: %+v, want %+v", test.name, got, want)
 		}
-		if test.mode != nil && got.Mode != mode {
+		if test.mode != nil && got.Mode&0o1777 != mode&0o1777 { // TestSetIDNeedsTheRealOwner covers the rest
 			t.Errorf("mode %o, want %o", got.Mode, mode)
 		}
 	}
@@ -199,7 +199,7 @@ func TestAttributes(t *testing.T) {
 // replaces what another writer has put there since.
 func TestRepeatedCommit(t *testing.T) {
 	s := open(t, t.TempDir())
-	w, err := s.Create(t.Context(), "d/o", 0o640)
+	w, err := s.Create(t.Context(), "d/o", ufs.CreateOptions{Mode: 0o640})
 	must(t, err)
 	_, err = w.Write([]byte("content"))
 	must(t, err)

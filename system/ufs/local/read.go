@@ -2,69 +2,88 @@ package local
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
-	"syscall"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
-// Open implements ufs.Store.
-// Open takes ctx for the reader's life: Read looks at it before each read. The file that is open stays what it was when
-// another one gets its name meanwhile.
+// Open implements ufs.Store. The reader keeps reading the file that it opened if another file takes
+// its name, and fails with Stale if the file is modified in place.
 func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
-	if err := begin(ctx, "open", path); err != nil {
+	const op = "open"
+	if offset < 0 || length < 0 {
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, path, "range %d+%d: both must be at least 0", offset, length)
+	}
+	dir, name, err := s.openParent(ctx, op, path, forReading)
+	if err != nil {
 		return nil, err
 	}
-	if offset < 0 || length < 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0", offset, length)
+	defer dir.close()
+	flags := unix.O_RDONLY | unix.O_NONBLOCK // opening a pipe must not wait for a writer
+	if !s.follow {
+		flags |= unix.O_NOFOLLOW
 	}
-	// O_NONBLOCK: opening a pipe must not wait for its writer.
-	f, err := s.root.OpenFile(native(path), os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, convert(err, "open", path)
+	fd, err := dir.open(name, flags, 0)
+	if errors.Is(err, unix.ELOOP) {
+		return nil, ufs.ErrIsSymlink(op, path)
+	} else if err != nil {
+		return nil, convert(err, op, path)
 	}
-	info, err := f.Stat()
+	st, err := fstat(fd)
 	switch {
 	case err != nil:
-		err = convert(err, "open", path)
-	case info.IsDir():
-		err = dfs.Errorf(dfs.IsDirectory, "open", path, "only files can be read")
-	case !info.Mode().IsRegular():
-		err = special("open", path)
+		err = convert(err, op, path)
+	case isDir(st):
+		err = dfs.Errorf(dfs.IsDirectory, op, path, "only files can be read")
+	case !isRegular(st):
+		err = special(op, path)
 	}
 	if err != nil {
-		_ = f.Close()
+		_ = unix.Close(fd)
 		return nil, err
 	}
-	return &reader{ctx: ctx, f: f, r: io.NewSectionReader(f, offset, length), path: path, print: fingerprint(info)}, nil
+	f := os.NewFile(uintptr(fd), path)
+	return &reader{ctx: ctx, f: f, fd: fd, r: io.NewSectionReader(f, offset, length), path: path, opened: st}, nil
 }
 
-// reader gives a part of the open file. It has no buffer: its callers read by pages.
+// reader reads a range of an open file, without buffering.
 type reader struct {
-	ctx   context.Context
-	f     *os.File
-	r     *io.SectionReader
-	path  string
-	print string
+	ctx    context.Context
+	f      *os.File
+	fd     int // of f
+	r      *io.SectionReader
+	path   string
+	opened *unix.Stat_t
 }
 
-// Read stops at the context's end; one read from a disk is not interrupted.
+// Read returns data only after it has verified that the file is unchanged since Open. The kernel
+// updates the modification time before it copies a write's data, so the check must follow the read.
 func (r *reader) Read(p []byte) (int, error) {
+	const op = "read"
 	if err := r.ctx.Err(); err != nil {
-		return 0, dfs.Wrap(err, "read", r.path)
+		return 0, dfs.Wrap(err, op, r.path)
 	}
-	n, err := r.r.Read(p)
-	if err != nil && err != io.EOF {
-		err = convert(err, "read", r.path)
+	n, readErr := r.r.Read(p)
+	if readErr != nil && readErr != io.EOF {
+		return 0, convert(readErr, op, r.path)
 	}
-	return n, err
+	now, err := fstat(r.fd)
+	if err != nil {
+		return 0, convert(err, op, r.path)
+	}
+	if now.Size != r.opened.Size || now.Mtim != r.opened.Mtim {
+		return 0, dfs.Errorf(dfs.Stale, op, r.path, "the content changed in the under store while it was read: read it again")
+	}
+	return n, readErr
 }
 
-// Fingerprint implements ufs.Fingerprinted: of the file that is open, even if another has its name by now.
-func (r *reader) Fingerprint() string { return r.print }
+// Fingerprint implements ufs.Fingerprinted.
+func (r *reader) Fingerprint() string { return fingerprint(r.opened) }
 
 // Close implements io.Closer.
-//
-// It must be called once, by whoever called Open: the descriptor is open until then, whatever became of ctx.
 func (r *reader) Close() error { return convert(r.f.Close(), "close", r.path) }

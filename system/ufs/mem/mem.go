@@ -71,6 +71,7 @@ type node struct {
 	owner, group string
 	modTime      time.Time
 	fingerprint  string
+	symlink      string
 }
 
 // New makes an empty store.
@@ -92,7 +93,7 @@ func (s *Store) get(path string) *node {
 func (n *node) entry(path string) ufs.Entry {
 	_, name := ufs.Split(path)
 	return ufs.Entry{Name: name, Dir: n.dir, Size: int64(len(n.data)), ModTime: n.modTime, Mode: n.mode,
-		Owner: n.owner, Group: n.group, Fingerprint: n.fingerprint}
+		Owner: n.owner, Group: n.group, Fingerprint: n.fingerprint, Symlink: n.symlink}
 }
 
 // lookup finds a node, telling a missing path from one that leads through a file. The caller holds mu.
@@ -217,6 +218,9 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	}
 	if n.dir {
 		return nil, dfs.Errorf(dfs.IsDirectory, "open", path, "only objects can be read")
+	}
+	if n.symlink != "" {
+		return nil, ufs.ErrIsSymlink("open", path)
 	}
 	if offset < 0 || length < 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0", offset, length)

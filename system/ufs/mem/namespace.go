@@ -13,13 +13,38 @@ import (
 //
 // Here and in what follows ctx is not looked at: a change of memory waits for nothing, and one that was begun takes
 // effect.
-func (s *Store) Mkdir(ctx context.Context, path string, mode uint32) error {
+func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := ufs.CheckPath("mkdir", path); err != nil {
 		return err
 	}
-	return s.mkdir("mkdir", path, mode)
+	existed := s.get(path) != nil
+	if err := s.mkdir("mkdir", path, a.Mode); err != nil {
+		return err
+	}
+	if n := s.get(path); n != nil && !existed {
+		n.owner, n.group = a.Owner, a.Group
+	}
+	return nil
+}
+
+// Symlink implements ufs.Symlinker.
+func (s *Store) Symlink(_ context.Context, path, target string, a ufs.Attributes) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ufs.CheckPath("symlink", path); err != nil {
+		return err
+	}
+	if path == "" || s.get(path) != nil {
+		return ufs.ErrExists("symlink", path)
+	}
+	parent, _ := ufs.Split(path)
+	if err := s.mkdir("symlink", parent, 0o755); err != nil {
+		return err
+	}
+	s.nodes.Set(key(path), &node{symlink: target, mode: 0o777, owner: a.Owner, group: a.Group, modTime: s.h.Now()})
+	return nil
 }
 
 // mkdir makes path and its parents, all with the same mode. The caller holds mu.
@@ -72,7 +97,7 @@ func (s *Store) hasChildren(path string) bool {
 // It is one step under the lock: nobody sees half of it.
 //
 // The object keeps its fingerprint and its time, since its content is the same. Missing parents of the target are made.
-func (s *Store) Rename(ctx context.Context, from, to string) error {
+func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := ufs.CheckRename(from, to); err != nil {
@@ -86,6 +111,12 @@ func (s *Store) Rename(ctx context.Context, from, to string) error {
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
+	if target != nil && o.NoReplace {
+		return ufs.ErrExists("rename", to)
+	}
+	if target != nil && target.symlink != "" && ufs.IsStaged(from) {
+		return ufs.ErrIsSymlink("rename", to)
+	}
 	if target != nil {
 		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && s.hasChildren(to), to); err != nil {
 			return err
@@ -94,6 +125,9 @@ func (s *Store) Rename(ctx context.Context, from, to string) error {
 	parent, _ := ufs.Split(to)
 	if err := s.mkdir("rename", parent, 0o755); err != nil {
 		return err
+	}
+	if target != nil && ufs.IsStaged(from) {
+		n.mode, n.owner, n.group = target.mode&(0o1777|n.mode), target.owner, target.group
 	}
 	s.move(from, to)
 	return nil

@@ -47,7 +47,7 @@ func TestMoves(t *testing.T) {
 		for _, path := range []string{"a/b/c/x", "a/y", "ab/x"} {
 			ufstest.Put(t.Context(), t, s, path, []byte(path))
 		}
-		if err := s.Rename(t.Context(), test.from, test.to); err != nil {
+		if err := s.Rename(t.Context(), test.from, test.to, ufs.RenameOptions{}); err != nil {
 			t.Errorf("%s to %s: %v", test.from, test.to, err)
 		}
 		if got := paths(t, s, ""); !slices.Equal(got, test.want) {
@@ -71,7 +71,7 @@ func TestRefusedMoves(t *testing.T) {
 		{"o", "d", dfs.IsDirectory}, {"d", "d/o/x", dfs.InvalidArgument}, {"", "x", dfs.InvalidArgument}, {"o", "", dfs.InvalidArgument},
 		{"d", "o/x", dfs.NotDirectory}, {"d", "o/x/y", dfs.NotDirectory}, {"missing", "missing", dfs.NotFound},
 	} {
-		if err := s.Rename(t.Context(), test.from, test.to); !dfs.IsKind(err, test.kind) {
+		if err := s.Rename(t.Context(), test.from, test.to, ufs.RenameOptions{}); !dfs.IsKind(err, test.kind) {
 			t.Errorf("%q to %q: %v, want %v", test.from, test.to, err, test.kind)
 		}
 	}
@@ -85,7 +85,7 @@ func TestRefusedMoves(t *testing.T) {
 func TestWritersMeet(t *testing.T) {
 	s := mem.New(host.NewReal())
 	begin := func(path string) ufs.Writer {
-		w, err := s.Create(t.Context(), path, 0o7_0644)
+		w, err := s.Create(t.Context(), path, ufs.CreateOptions{Mode: 0o7_0644})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,7 +95,7 @@ func TestWritersMeet(t *testing.T) {
 		return w
 	}
 	taken, through := begin("a"), begin("b/c")
-	if err := s.Mkdir(t.Context(), "a", 0); err != nil {
+	if err := s.Mkdir(t.Context(), "a", ufs.Attributes{Mode: 0}); err != nil {
 		t.Fatal(err)
 	}
 	ufstest.Put(t.Context(), t, s, "b", nil)
@@ -159,7 +159,7 @@ func TestPagesOfAListing(t *testing.T) {
 	s := mem.New(host.NewReal())
 	const n = 2500
 	for i := range n {
-		if err := s.Mkdir(t.Context(), fmt.Sprintf("d/%05d", 2*i), 0); err != nil {
+		if err := s.Mkdir(t.Context(), fmt.Sprintf("d/%05d", 2*i), ufs.Attributes{Mode: 0}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -170,7 +170,7 @@ func TestPagesOfAListing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got = append(got, e.Name); i%3 == 0 { // behind, and at the place
-			_ = s.Mkdir(t.Context(), "d/"+e.Name+"-new", 0)
+			_ = s.Mkdir(t.Context(), "d/"+e.Name+"-new", ufs.Attributes{Mode: 0})
 			_ = s.Remove(t.Context(), "d/"+e.Name)
 		}
 		i++

@@ -13,7 +13,7 @@ import (
 // Create looks whether path can be made now; Commit looks again. Nothing of the writer is in the store before that.
 //
 // Two writers of one path do not know of each other: the one that commits last has the object.
-func (s *Store) Create(ctx context.Context, path string, mode uint32) (ufs.Writer, error) {
+func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if path == "" {
@@ -23,10 +23,26 @@ func (s *Store) Create(ctx context.Context, path string, mode uint32) (ufs.Write
 	if err != nil && (!dfs.IsKind(err, dfs.NotFound) || ufs.CheckPath("create", path) != nil) {
 		return nil, err
 	}
-	if n != nil && n.dir {
-		return nil, dfs.Errorf(dfs.IsDirectory, "create", path, "a directory has that name")
+	if err := checkReplace("create", path, n, o); err != nil {
+		return nil, err
 	}
-	return &writer{s: s, path: path, mode: mode}, nil
+	return &writer{s: s, path: path, o: o}, nil
+}
+
+// checkReplace returns an error if a file created with o may not take the place of old, which is nil
+// if the path is free.
+func checkReplace(op, path string, old *node, o ufs.CreateOptions) error {
+	switch {
+	case old == nil:
+		return nil
+	case o.Exclusive:
+		return ufs.ErrExists(op, path)
+	case old.dir:
+		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
+	case old.symlink != "":
+		return ufs.ErrIsSymlink(op, path)
+	}
+	return nil
 }
 
 // writer gathers the content in memory. One task uses it, so only Commit takes the store's lock.
@@ -35,7 +51,7 @@ func (s *Store) Create(ctx context.Context, path string, mode uint32) (ufs.Write
 type writer struct {
 	s    *Store
 	path string
-	mode uint32
+	o    ufs.CreateOptions
 	data bytes.Buffer
 	done bool
 }
@@ -54,8 +70,9 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	if w.done {
 		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path, "the writer was committed or aborted before")
 	}
-	if n := w.s.get(w.path); n != nil && n.dir {
-		return ufs.Entry{}, dfs.Errorf(dfs.IsDirectory, "commit", w.path, "a directory of that name was made meanwhile")
+	old := w.s.get(w.path)
+	if err := checkReplace("commit", w.path, old, w.o); err != nil {
+		return ufs.Entry{}, err
 	}
 	parent, _ := ufs.Split(w.path)
 	if err := w.s.mkdir("commit", parent, 0o755); err != nil {
@@ -63,8 +80,11 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	}
 	w.done = true
 	w.s.version++
-	n := &node{data: w.data.Bytes(), mode: w.mode & 0o7777, modTime: w.s.h.Now(),
+	n := &node{data: w.data.Bytes(), mode: w.o.Mode & 0o7777, owner: w.o.Owner, group: w.o.Group, modTime: w.s.h.Now(),
 		fingerprint: fmt.Sprintf("%d-%d", w.s.version, w.data.Len())}
+	if old != nil {
+		n.mode, n.owner, n.group = old.mode&(0o1777|n.mode), old.owner, old.group
+	}
 	w.s.nodes.Set(key(w.path), n)
 	return n.entry(w.path), nil
 }

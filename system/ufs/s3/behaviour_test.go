@@ -2,6 +2,7 @@ package s3_test
 
 import (
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -53,7 +54,7 @@ func TestWritersEnd(t *testing.T) {
 	s := openFake(t, server, "s3://bucket")
 	for name, size := range map[string]int{"small": 10, "in parts": 6 << 20} {
 		for _, commit := range []bool{false, true} {
-			w, err := s.Create(t.Context(), name, 0)
+			w, err := s.Create(t.Context(), name, ufs.CreateOptions{Mode: 0})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -102,32 +103,54 @@ func names(t *testing.T, s ufs.Store, dir string) string {
 	return strings.Join(all, " ")
 }
 
-// TestForeignKeys: keys that others made and that have no path here are left out, and do not hide those beside them; an object hides a
-// directory of its name; and what only begins with a directory's name does not lie in it.
+// TestForeignKeys checks that every key is either reachable or reported as unmappable, at every page
+// size, and that a directory wins over an object of the same name.
 func TestForeignKeys(t *testing.T) {
-	server := s3fake.Start(t)
-	for _, key := range []string{
-		"p/a", "p/a/below", "p/d/x", "p/d/y/z", "p/dd", "p/./x", "p/../x", "p/" + strings.Repeat("n", 300), "p/" + ufs.TempPrefix + "1", "px", "q/a", "p/m/",
-	} {
-		server.Put(key, "x")
-	}
-	s := openFake(t, server, "s3://bucket/p")
-	for dir, want := range map[string]string{"": "a d/ dd m/", "d": "x y/", "d/y": "z"} {
-		if got := names(t, s, dir); got != want {
-			t.Errorf("%q has %q, want %q", dir, got, want)
+	long := strings.Repeat("n", 300)
+	unmappable := []string{"../x", "./x", ufs.TempPrefix + "1", "/lead", "/lead2/x", "a", "d//e", "m/", long, long + "2/x"}
+	for pageKeys := range 4 {
+		server := s3fake.Start(t)
+		server.MaxKeys = pageKeys
+		for _, key := range append([]string{"a-", "a/below", "d/x", "d/y/z", "dd"}, unmappable...) {
+			server.Put("p/"+key, "x")
 		}
-	}
-	if c, ok := s.(ufs.SkipCounter); !ok || c.Skipped() != 3 {
-		t.Errorf("the three that cannot be shown are not counted: %v", ok)
-	}
-	for path, dir := range map[string]bool{"a": false, "d": true, "d/y": true, "dd": false, "m": true} {
-		if e, err := s.Stat(t.Context(), path); err != nil || e.Dir != dir {
-			t.Errorf("%s: %+v, %v", path, e, err)
+		server.Put("px", "x")
+		s := openFake(t, server, "s3://bucket/p")
+		var files, reported []string
+		var walk func(dir string)
+		walk = func(dir string) {
+			for e, err := range s.List(t.Context(), dir, "") {
+				switch path := ufs.Join(dir, e.Name); {
+				case err != nil:
+					t.Fatal(err)
+				case e.Unmappable != "":
+					reported = append(reported, path)
+				case e.Dir:
+					walk(path)
+				default:
+					files = append(files, path)
+				}
+			}
 		}
-	}
-	for _, path := range []string{"x", "q", "d/", "../q/a", "/a"} {
-		if e, err := s.Stat(t.Context(), path); err == nil {
-			t.Errorf("%q is %+v", path, e)
+		walk("")
+		if slices.Sort(reported); !slices.Equal(reported, slices.Sorted(slices.Values(unmappable))) {
+			t.Errorf("%d keys a page: unmappable %q", pageKeys, reported)
+		}
+		if got := strings.Join(files, " "); got != "a/below a- d/x d/y/z dd" {
+			t.Errorf("%d keys a page: files %s", pageKeys, got)
+		}
+		for path, dir := range map[string]bool{"a": true, "d": true, "d/y": true, "dd": false, "m": true} {
+			if e, err := s.Stat(t.Context(), path); err != nil || e.Dir != dir {
+				t.Errorf("%s: %+v, %v", path, e, err)
+			}
+		}
+		for _, path := range []string{"x", "d/", "../px", "/a"} {
+			if e, err := s.Stat(t.Context(), path); err == nil {
+				t.Errorf("%q is %+v", path, e)
+			}
+		}
+		if err := s.Remove(t.Context(), "m"); !dfs.IsKind(err, dfs.NotEmpty) {
+			t.Errorf("remove of a directory whose marker has content: %v", err)
 		}
 	}
 }
@@ -137,10 +160,10 @@ func TestForeignKeys(t *testing.T) {
 func TestListsOfWhat(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
-	if err := s.Mkdir(t.Context(), "empty", 0); err != nil {
+	if err := s.Mkdir(t.Context(), "empty", ufs.Attributes{Mode: 0}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Mkdir(t.Context(), "empty", 0); err != nil {
+	if err := s.Mkdir(t.Context(), "empty", ufs.Attributes{Mode: 0}); err != nil {
 		t.Errorf("made again: %v", err)
 	}
 	server.Put("o", "x")
@@ -187,7 +210,7 @@ func TestRenames(t *testing.T) {
 		if tt.kind != 0 {
 			tt.keys = strings.Join(server.Keys(), " ")
 		}
-		err := s.Rename(t.Context(), tt.from, tt.to)
+		err := s.Rename(t.Context(), tt.from, tt.to, ufs.RenameOptions{})
 		if tt.kind == 0 && err != nil || tt.kind != 0 && !dfs.IsKind(err, tt.kind) {
 			t.Errorf("%s to %s: %v, want %v", tt.from, tt.to, err, tt.kind)
 		}

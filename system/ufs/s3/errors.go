@@ -23,8 +23,8 @@ var codes = map[string]struct {
 }{
 
 	"NoSuchKey":                    {dfs.NotFound, ""},
-	"NoSuchBucket":                 {dfs.NotFound, "make the bucket, or correct the mount's URI"},
-	"NoSuchUpload":                 {dfs.NotFound, "the upload was aborted, by a lifecycle rule perhaps: write it again"},
+	"NoSuchBucket":                 {dfs.UnderStore, "make the bucket, or correct the mount's URI"}, // an outage, not an empty store
+	"NoSuchUpload":                 {dfs.UnderStore, "the upload was aborted, by a lifecycle rule perhaps: write it again"},
 	"AccessDenied":                 {dfs.PermissionDenied, "let these keys list, read and write the bucket"},
 	"AllAccessDisabled":            {dfs.PermissionDenied, "the bucket's owner has closed it"},
 	"InvalidAccessKeyId":           {dfs.PermissionDenied, "the server does not know access_key: correct the mount's option"},
@@ -44,6 +44,7 @@ var codes = map[string]struct {
 	"XMinioStorageFull":            {dfs.NoSpace, "the server's disks are full"},
 	"InsufficientStorage":          {dfs.NoSpace, "the server's disks are full"},
 	"PreconditionFailed":           {dfs.Conflict, "the object changed meanwhile"},
+	"ConditionalRequestConflict":   {dfs.Unavailable, ""},
 	"OperationAborted":             {dfs.Unavailable, ""},
 	"SlowDown":                     {dfs.Unavailable, "the server limits requests: set the mount's throttle lower"},
 	"ServiceUnavailable":           {dfs.Unavailable, ""},

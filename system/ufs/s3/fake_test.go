@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -61,9 +62,9 @@ func TestKinds(t *testing.T) {
 	operations := map[string]func() error{
 		"stat":   func() error { _, err := s.Stat(t.Context(), "o"); return err },
 		"open":   func() error { _, err := s.Open(t.Context(), "o", 0, 5); return err },
-		"mkdir":  func() error { return s.Mkdir(t.Context(), "new", 0) },
+		"mkdir":  func() error { return s.Mkdir(t.Context(), "new", ufs.Attributes{Mode: 0}) },
 		"remove": func() error { return s.Remove(t.Context(), "o") },
-		"rename": func() error { return s.Rename(t.Context(), "o", "p") },
+		"rename": func() error { return s.Rename(t.Context(), "o", "p", ufs.RenameOptions{}) },
 		"list": func() error {
 			for _, err := range s.List(t.Context(), "d", "") {
 				return err
@@ -71,7 +72,7 @@ func TestKinds(t *testing.T) {
 			return nil
 		},
 		"write": func() error {
-			w, err := s.Create(t.Context(), "n", 0)
+			w, err := s.Create(t.Context(), "n", ufs.CreateOptions{Mode: 0})
 			if err != nil {
 				return err
 			}
@@ -139,8 +140,8 @@ func TestLostReplies(t *testing.T) {
 		"small":              {func(s ufs.Store) error { return put(s, "new", "content") }, []string{"d/a", "d/b", "new", "o"}},
 		"big":                {func(s ufs.Store) error { return put(s, "new", big) }, []string{"d/a", "d/b", "new", "o"}},
 		"remove":             {func(s ufs.Store) error { return s.Remove(context.Background(), "o") }, []string{"d/a", "d/b"}},
-		"rename":             {func(s ufs.Store) error { return s.Rename(context.Background(), "o", "p") }, []string{"d/a", "d/b", "p"}},
-		"rename a directory": {func(s ufs.Store) error { return s.Rename(context.Background(), "d", "e") }, []string{"e/", "e/a", "e/b", "o"}},
+		"rename":             {func(s ufs.Store) error { return s.Rename(context.Background(), "o", "p", ufs.RenameOptions{}) }, []string{"d/a", "d/b", "p"}},
+		"rename a directory": {func(s ufs.Store) error { return s.Rename(context.Background(), "d", "e", ufs.RenameOptions{}) }, []string{"e/", "e/a", "e/b", "o"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for at, lost := 1, true; lost; at++ {
@@ -177,7 +178,7 @@ func TestLostReplies(t *testing.T) {
 }
 
 func put(s ufs.Store, path, content string) error {
-	w, err := s.Create(context.Background(), path, 0)
+	w, err := s.Create(context.Background(), path, ufs.CreateOptions{Mode: 0})
 	if err != nil {
 		return err
 	}
@@ -198,7 +199,7 @@ func TestForgottenUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("o", "an old content")
-	w, err := s.Create(t.Context(), "o", 0)
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +212,7 @@ func TestForgottenUpload(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.NotFound) {
+	if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.UnderStore) {
 		t.Errorf("commit of an upload that is gone: %v", err)
 	}
 	w.Abort()
@@ -226,7 +227,7 @@ func TestAbortEndsTheUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	ctx, cancel := context.WithCancel(t.Context())
-	w, err := s.Create(ctx, "o", 0)
+	w, err := s.Create(ctx, "o", ufs.CreateOptions{Mode: 0})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -252,7 +253,7 @@ func TestAbortEndsTheUpload(t *testing.T) {
 func TestFailedPartIsKept(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
-	w, err := s.Create(t.Context(), "o", 0)
+	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{Mode: 0})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -342,16 +343,16 @@ func cutOffAnywhere(t *testing.T, earlier bool) {
 			server.Put("from/.forebay-tmp-rename", "elsewhere")
 		}
 		s := openFake(t, server, "s3://bucket")
-		n, cut := 0, false
+		var requests atomic.Int64
 		server.Fail(func(*http.Request) *s3fake.Failure {
-			if n++; n >= at {
-				cut = true
+			if requests.Add(1) >= int64(at) {
 				return &s3fake.Failure{Status: 403, Code: "AccessDenied"} // which nothing tries again
 			}
 			return nil
 		})
-		err := s.Rename(t.Context(), "from", "to")
+		err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{})
 		server.Fail(nil)
+		cut := requests.Load() >= int64(at)
 		if (err == nil) == cut {
 			t.Fatalf("request %d: cut %v, %v", at, cut, err)
 		}
@@ -362,7 +363,7 @@ func cutOffAnywhere(t *testing.T, earlier bool) {
 			}
 		}
 		if cut {
-			if err := s.Rename(t.Context(), "from", "to"); err != nil {
+			if err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
 				t.Errorf("request %d: going on: %v, keys %v", at, err, keys)
 			}
 		}

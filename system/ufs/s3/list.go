@@ -1,14 +1,17 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -47,13 +50,82 @@ func (s *Store) page(ctx context.Context, prefix, startAfter, token, delimiter s
 	return result, s.convert(err, "list", strings.TrimPrefix(prefix, s.prefix))
 }
 
-// count is how many keys begin with prefix, up to most.
-// It answers whether a directory exists (most 1), or holds more than its marker (most 2), for one request.
-// An error is page's, converted already.
-// It counts keys and not names: a directory's marker is one of them.
-func (s *Store) count(ctx context.Context, prefix string, most int) (int, error) {
-	result, err := s.page(ctx, prefix, "", "", "", most)
-	return len(result.Contents), err
+// keys yields every object whose key starts with prefix, in key order, requesting pageSize at a time.
+func (s *Store) keys(ctx context.Context, prefix string, pageSize int) iter.Seq2[minio.ObjectInfo, error] {
+	return func(yield func(minio.ObjectInfo, error) bool) {
+		if len(prefix) > maxKeyBytes {
+			return
+		}
+		for token := ""; ; pageSize = pageKeys {
+			page, err := s.page(ctx, prefix, "", token, "", pageSize)
+			if err != nil {
+				yield(minio.ObjectInfo{}, err)
+				return
+			}
+			for _, o := range page.Contents {
+				if !yield(o, nil) {
+					return
+				}
+			}
+			// In a versioned bucket, a page that met only delete markers is empty but not the last.
+			if token = page.NextContinuationToken; !page.IsTruncated || token == "" {
+				return
+			}
+		}
+	}
+}
+
+// firstKeys returns up to most keys that start with prefix.
+func (s *Store) firstKeys(ctx context.Context, prefix string, most int) (keys []string, err error) {
+	for o, err := range s.keys(ctx, prefix, most) {
+		if err != nil {
+			return nil, err
+		}
+		if keys = append(keys, o.Key); len(keys) == most {
+			break
+		}
+	}
+	return keys, nil
+}
+
+// prefixParallelism is the number of prefixes that livePrefixes checks at a time.
+const prefixParallelism = 16
+
+// livePrefixes removes the prefixes that hold only delete markers. MinIO, among others, keeps listing
+// them in a versioned bucket, where a removed directory would otherwise come back at every sync.
+func (s *Store) livePrefixes(ctx context.Context, prefixes []minio.CommonPrefix) ([]minio.CommonPrefix, error) {
+	if len(prefixes) == 0 || !s.isVersioned(ctx) {
+		return prefixes, nil
+	}
+	group := host.NewGroup(s.h, prefixParallelism)
+	var err error
+	for i := 0; i < len(prefixes) && err == nil; i++ {
+		err = group.Go(ctx, "s3-check-prefix", func() error {
+			keys, err := s.firstKeys(ctx, prefixes[i].Prefix, 1)
+			if err == nil && len(keys) == 0 {
+				prefixes[i].Prefix = ""
+			}
+			return err
+		})
+	}
+	if err := cmp.Or(group.Wait(context.WithoutCancel(ctx)), err); err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(prefixes, func(p minio.CommonPrefix) bool { return p.Prefix == "" }), nil
+}
+
+// isVersioned reports whether the bucket has, or once had, versioning enabled. It asks the server
+// once, and returns false if the server does not say.
+func (s *Store) isVersioned(ctx context.Context) bool {
+	if known := s.versioned.Load(); known != nil {
+		return *known
+	}
+	config, err := s.core.GetBucketVersioning(ctx, s.bucket)
+	versioned := err == nil && config.Status != ""
+	if !transient(s.convert(err, "list", "")) {
+		s.versioned.Store(&versioned)
+	}
+	return versioned
 }
 
 // List implements ufs.Store.

@@ -41,7 +41,7 @@ type item struct {
 	entry ufs.Entry
 }
 
-// candidate is a name of which it is known whether it was yielded as a directory (or as an object, which hides one).
+// candidate is a name of which it is known whether it was yielded as a directory.
 type candidate struct {
 	name    string
 	yielded bool
@@ -50,6 +50,9 @@ type candidate struct {
 // run steps through the keys in the server's order, one page after the other, until they end or the caller has enough.
 // It holds two pages of keys at the most, however large the directory.
 func (l *lister) run() error {
+	if len(l.prefix) > maxKeyBytes {
+		return l.checkExists()
+	}
 	for {
 		if len(l.ahead) == 0 {
 			if !l.more {
@@ -94,6 +97,9 @@ func (l *lister) fetch() error {
 		return err
 	}
 	l.more, l.token = page.IsTruncated && page.NextContinuationToken != "", page.NextContinuationToken
+	if page.CommonPrefixes, err = l.s.livePrefixes(l.ctx, page.CommonPrefixes); err != nil {
+		return err
+	}
 	items := make([]item, 0, len(page.Contents)+len(page.CommonPrefixes))
 	for _, o := range page.Contents {
 		key := strings.TrimPrefix(o.Key, l.prefix)
@@ -109,11 +115,15 @@ func (l *lister) fetch() error {
 	return nil
 }
 
-// step yields the candidates of one item, then itself. It returns false when the caller has enough.
-// An object and a directory of one name, which the protocol allows, are shown as one: the first that comes.
+// step yields the candidates of one item and then the item. It returns false if the caller has
+// stopped. Where an object and a directory share a name, the directory gets the name and the object
+// is unmappable.
 func (l *lister) step(it item) (bool, error) {
 	if it.key == "" { // the directory's own marker
-		return true, nil
+		if it.entry.Size == 0 || l.after != "" {
+			return true, nil
+		}
+		return l.yield(ufs.Entry{Unmappable: "the key ends with a slash but has content"}), nil
 	}
 	l.known = slices.DeleteFunc(l.known, func(c candidate) bool { return !strings.HasPrefix(it.key, c.name) })
 	name := it.entry.Name
@@ -126,33 +136,51 @@ func (l *lister) step(it item) (bool, error) {
 			return false, err
 		}
 		l.known = append(l.known, candidate{name[:i], exists})
-		if exists && !l.emit(ufs.Entry{Name: name[:i], Dir: true}) {
-			return false, nil
+		if exists {
+			if ok, err := l.emit(ufs.Entry{Name: name[:i], Dir: true}); !ok {
+				return false, err
+			}
 		}
 	}
-	if it.entry.Dir && l.wasYielded(name) {
-		return true, nil
+	if it.entry.Dir {
+		if l.wasYielded(name) {
+			return true, nil
+		}
+		return l.emit(it.entry)
 	}
-	if !it.entry.Dir {
-		l.known = append(l.known, candidate{name, true})
+	shadowed, err := l.directoryAhead(name)
+	if err != nil {
+		return false, err
 	}
-	return l.emit(it.entry), nil
+	l.known = append(l.known, candidate{name, true})
+	if !shadowed {
+		return l.emit(it.entry)
+	}
+	if !l.yield(ufs.Entry{Name: name, Unmappable: "a directory has the same name as this object"}) {
+		return false, nil
+	}
+	return l.emit(ufs.Entry{Name: name, Dir: true})
 }
 
-// emit yields e unless it lies before the start or cannot be shown.
-// It returns false when the caller has enough; what is skipped is counted and returns true. Temporary names are
-// not counted: they are Forebay's own.
-func (l *lister) emit(e ufs.Entry) bool {
-	if e.Name <= l.after {
-		return true
+// emit yields e, unless it sorts before the start of the listing or is temporary. For a directory
+// with an unmappable name it yields every key below it. It returns false if the caller has stopped.
+func (l *lister) emit(e ufs.Entry) (bool, error) {
+	if l.after != "" && e.Name <= l.after || !e.Dir && ufs.IsTemporary(e.Name) {
+		return true, nil
 	}
-	if !ufs.ListableName(e.Name) {
-		if !strings.HasPrefix(e.Name, ufs.TempPrefix) {
-			l.s.skipped.Add(1)
+	reason := ufs.WhyUnmappable(e.Name)
+	switch {
+	case reason == "":
+		return l.yield(e), nil
+	case !e.Dir:
+		return l.yield(ufs.Entry{Name: e.Name, Unmappable: reason}), nil
+	}
+	for o, err := range l.s.keys(l.ctx, l.prefix+e.Name+"/", pageKeys) {
+		if err != nil || !l.yield(ufs.Entry{Name: strings.TrimPrefix(o.Key, l.prefix), Unmappable: reason}) {
+			return false, err
 		}
-		return true
 	}
-	return l.yield(e)
+	return true, nil
 }
 
 // isKnown tells whether it was looked up whether the directory name exists; wasYielded, whether it was shown.
@@ -176,8 +204,8 @@ func (l *lister) directoryAhead(name string) (bool, error) {
 			return found, nil
 		}
 		if len(l.ahead) > lookAheadKeys-pageKeys {
-			keys, err := l.s.count(l.ctx, l.prefix+key, 1)
-			return keys > 0, err
+			keys, err := l.s.firstKeys(l.ctx, l.prefix+key, 1)
+			return len(keys) > 0, err
 		}
 		if err := l.fetch(); err != nil {
 			return false, err

@@ -24,7 +24,7 @@ func TestListsInTheOrderOfNames(t *testing.T) {
 				for i := range b {
 					b[i] = "aab!-.+~0"[r.IntN(9)]
 				}
-				if ufs.ListableName(string(b)) {
+				if ufs.WhyUnmappable(string(b)) == "" {
 					return string(b)
 				}
 			}

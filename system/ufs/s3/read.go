@@ -2,8 +2,10 @@ package s3
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/minio/minio-go/v7"
 
@@ -35,8 +37,13 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	if offset == 0 && last == 0 { // minio-go takes 0-0 for "the whole object"
 		o.Set("Range", "bytes=0-0")
 	}
-	body, info, _, err := s.core.GetObject(ctx, s.bucket, s.key(path), o)
+	body, info, header, err := s.core.GetObject(ctx, s.bucket, s.key(path), o)
 	if err == nil {
+		if got := header.Get("Content-Range"); offset > 0 && info.Size != 0 && !strings.HasPrefix(got, fmt.Sprintf("bytes %d-", offset)) {
+			_ = body.Close()
+			return nil, dfs.Errorf(dfs.UnderStore, "open", path, "asked for bytes from offset %d and got range %q: "+
+				"the server, or a proxy before it, does not honor ranges", offset, got)
+		}
 		return &reader{s: s, path: path, body: body, left: length, print: fingerprint(info.ETag)}, nil
 	}
 	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {

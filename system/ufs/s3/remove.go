@@ -2,6 +2,7 @@ package s3
 
 import (
 	"context"
+	"slices"
 
 	"github.com/minio/minio-go/v7"
 
@@ -26,28 +27,26 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 	if !e.Dir {
 		return s.delete(ctx, "remove", path, s.key(path))
 	}
-	keys, err := s.count(ctx, s.dirKey(path), 2)
+	marker, staleMark := s.dirKey(path), s.dirKey(path)+renameMark
+	keys, err := s.firstKeys(ctx, marker, 3)
 	if err != nil {
 		return dfs.Wrap(err, "remove", path)
 	}
-	if keys > 1 {
+	if slices.ContainsFunc(keys, func(key string) bool { return key != marker && key != staleMark }) {
 		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove what it holds first")
 	}
-	return s.removeMarker(ctx, path)
-}
-
-// removeMarker removes an empty directory's marker. One key below the prefix may be another object than the marker.
-// It looks at the first key only: count found at most one before.
-// A directory that only keys below it make has no marker; deleting one that is not there succeeds.
-func (s *Store) removeMarker(ctx context.Context, path string) error {
-	result, err := s.page(ctx, s.dirKey(path), "", "", "", 1)
-	if err != nil {
-		return dfs.Wrap(err, "remove", path)
+	for _, key := range slices.Backward(keys) {
+		if key == marker {
+			info, err := s.core.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
+			if err == nil && info.Size > 0 {
+				return dfs.Errorf(dfs.NotEmpty, "remove", path, "the object %q has content: remove it with an S3 tool first", key)
+			}
+		}
+		if err := s.delete(ctx, "remove", path, key); err != nil {
+			return err
+		}
 	}
-	if len(result.Contents) == 1 && result.Contents[0].Key != s.dirKey(path) {
-		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove what it holds first")
-	}
-	return s.delete(ctx, "remove", path, s.dirKey(path))
+	return nil
 }
 
 // delete succeeds for a key that is not there, as the protocol has it: who needs to know asks Stat first.

@@ -2,181 +2,454 @@ package s3
 
 import (
 	"context"
+	"errors"
 	"io"
+	"iter"
+	"slices"
 	"strings"
+	"sync"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// renameMark is an object in the target directory while a rename runs. Its content is the source's path.
-const renameMark = ufs.TempPrefix + "rename"
+const (
+	opRename = "rename"
+	// renameMark names an object in the target directory that exists while a directory rename runs.
+	// It holds the source path, prefixed with deletingPrefix once the copy phase is complete.
+	renameMark     = ufs.TempPrefix + "rename"
+	deletingPrefix = "\x00"
+	// renameParallelism is the number of objects that one rename copies or deletes at a time.
+	renameParallelism = 32
+	// maxRenameObjects bounds a directory rename, which keeps about 20 bytes per object in memory.
+	maxRenameObjects = 10_000_000
+)
 
-// Rename implements ufs.Store. An object is copied on the server and then deleted. A directory is moved key by key, each
-// copied before it is deleted, so that at any moment every object is at its old or its new path (or, for an instant, at
-// both). A mark in the target makes a rename that was cut off go on when it is called again with the same paths; it
-// takes a page of keys in memory at a time.
-// After an error the caller may call it again, with the same paths. An object that was copied and not yet deleted
-// is copied again; nothing is lost. ctx ends it between two requests.
-func (s *Store) Rename(ctx context.Context, from, to string) error {
-	const op = "rename"
+// phase is how far a directory rename has come.
+type phase int
+
+const (
+	notStarted phase = iota
+	copying          // the source is intact
+	deleting         // the target is complete
+)
+
+// Rename implements ufs.Store with server-side copies followed by deletes.
+//
+// A directory rename copies every object before it deletes any. If an object cannot be copied, it
+// removes the copies and leaves the source as it was. If it is interrupted, the error wraps
+// ufs.ErrRenameUnfinished, and a call with the same paths continues it. Objects that another
+// program adds to the source or changes there after they were copied stay at the source.
+func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
 	}
 	for _, path := range []string{from, to} {
-		if err := s.begin(ctx, op, path); err != nil {
+		if err := s.begin(ctx, opRename, path); err != nil {
 			return err
 		}
 	}
 	source, err := s.Stat(ctx, from)
-	if dfs.IsKind(err, dfs.NotFound) {
-		if begun, markErr := s.renameBegun(ctx, from, to); markErr == nil && begun { // it was cut off behind the last key
-			return s.finishRename(ctx, to)
+	switch {
+	case from == to:
+		return dfs.Wrap(err, opRename, from)
+	case err == nil && !source.Dir:
+		return dfs.Wrap(s.renameObject(ctx, source, from, to, o), opRename, from)
+	case err != nil && !dfs.IsKind(err, dfs.NotFound):
+		return unfinishedIf(o.Resume, dfs.Wrap(err, opRename, from))
+	}
+	r := &directoryRename{s: s, from: from, to: to, copied: map[uint64]struct{}{}}
+	if err := r.readMark(ctx); err != nil {
+		return unfinishedIf(o.Resume, err)
+	}
+	if r.phase == notStarted {
+		if err == nil {
+			err = s.checkTarget(ctx, true, to, o)
+		}
+		if err != nil {
+			return dfs.Wrap(err, opRename, from)
 		}
 	}
-	if err != nil || from == to {
-		return dfs.Wrap(err, op, from)
-	}
-	if err := s.checkTarget(ctx, source, from, to); err != nil {
-		return dfs.Wrap(err, op, from)
-	}
-	if source.Dir {
-		return s.moveDirectory(ctx, from, to)
-	}
-	if err := s.copy(ctx, s.key(from), s.key(to), source.Size); err != nil {
-		return s.convert(err, op, from)
-	}
-	return s.delete(ctx, op, from, s.key(from))
+	return r.run(ctx)
 }
 
-// checkTarget holds the target to POSIX's rules, except that a rename which was begun may go on.
-func (s *Store) checkTarget(ctx context.Context, source ufs.Entry, from, to string) error {
-	target, err := s.Stat(ctx, to)
-	if dfs.IsKind(err, dfs.NotFound) {
-		return nil
-	}
-	if err != nil {
+// unfinishedIf marks err with ufs.ErrRenameUnfinished if unfinished is set.
+func unfinishedIf(unfinished bool, err error) error {
+	if !unfinished || err == nil {
 		return err
+	}
+	return withCause(err, ufs.ErrRenameUnfinished)
+}
+
+// withCause returns err, with its kind and text, such that errors.Is also matches cause.
+func withCause(err, cause error) error {
+	var e *dfs.Error
+	if !errors.As(err, &e) {
+		e = &dfs.Error{Kind: dfs.KindOf(err), Op: opRename, Detail: err.Error()}
+	}
+	return &dfs.Error{Kind: e.Kind, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: errors.Join(err, cause)}
+}
+
+// checkTarget applies the rules of rename(2) and o.NoReplace to whatever is at to.
+func (s *Store) checkTarget(ctx context.Context, sourceIsDir bool, to string, o ufs.RenameOptions) error {
+	target, err := s.Stat(ctx, to)
+	switch {
+	case dfs.IsKind(err, dfs.NotFound):
+		return nil
+	case err != nil:
+		return err
+	case o.NoReplace:
+		return ufs.ErrExists(opRename, to)
 	}
 	full := false
-	if target.Dir && source.Dir {
-		begun, err := s.renameBegun(ctx, from, to)
-		if err != nil || begun {
-			return err
-		}
-		result, err := s.page(ctx, s.dirKey(to), s.dirKey(to), "", "", 1)
+	if target.Dir && sourceIsDir {
+		keys, err := s.firstKeys(ctx, s.dirKey(to), 2)
 		if err != nil {
 			return err
 		}
-		full = len(result.Contents) > 0
+		full = slices.ContainsFunc(keys, func(key string) bool { return key != s.dirKey(to) })
 	}
-	return ufs.CheckReplace(source.Dir, target.Dir, full, to)
+	return ufs.CheckReplace(sourceIsDir, target.Dir, full, to)
 }
 
-// renameBegun tells whether to holds the mark of a rename from from.
-// A mark of another source is none: two renames into one target do not go on with each other's keys.
-// The mark is small and read whole, but for one that somebody else has put there.
-//
-// Without the mark a rename that was cut off would meet a target with entries, its own, and be refused for ever.
-func (s *Store) renameBegun(ctx context.Context, from, to string) (bool, error) {
-	body, _, _, err := s.core.GetObject(ctx, s.bucket, s.dirKey(to)+renameMark, minio.GetObjectOptions{})
+// renameObject copies one object and deletes the source, unless the source changed during the copy.
+func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to string, o ufs.RenameOptions) error {
+	err := s.checkTarget(ctx, false, to, o)
+	if err == nil {
+		err = s.copy(ctx, s.key(from), s.key(to), source.Fingerprint, o.NoReplace)
+		o.Resume = true // minio-go may have repeated a request that succeeded
+	}
+	if dfs.IsKind(err, dfs.AlreadyExists) && o.Resume {
+		err = s.verifyCopy(ctx, source, from, to)
+	}
 	if err != nil {
-		err = s.convert(err, "rename", to)
-		if dfs.IsKind(err, dfs.NotFound) {
-			return false, nil
-		}
-		return false, err
-	}
-	defer func() { _ = body.Close() }()
-	content, err := io.ReadAll(io.LimitReader(body, maxKeyBytes+1))
-	return string(content) == from, s.convert(err, "rename", to)
-}
-
-// moveDirectory moves everything below from.
-//
-// INV-1: the mark is in the target from before the first key is moved until after the last one is, so that a rename
-// which was cut off is told from a target that others fill.
-// INV-2: an object is deleted only after its copy was acknowledged.
-//
-// Objects that others make below from meanwhile are moved too, if they come before the last page; a writer that keeps
-// making them keeps the rename busy, and its context ends it.
-func (s *Store) moveDirectory(ctx context.Context, from, to string) error {
-	const op = "rename"
-	mark := s.dirKey(to) + renameMark
-	_, err := s.core.PutObject(ctx, s.bucket, mark, strings.NewReader(from), int64(len(from)), "", "", minio.PutObjectOptions{})
-	if err != nil {
-		return s.convert(err, op, to)
-	}
-	// Always the first page: what was moved is gone from it.
-	for {
-		page, err := s.page(ctx, s.dirKey(from), "", "", "", pageKeys)
-		if err != nil {
-			return dfs.Wrap(err, op, from)
-		}
-		if len(page.Contents) == 0 {
-			break
-		}
-		moved, err := s.movePage(ctx, page.Contents, from, to)
-		if err != nil {
-			return s.convert(err, op, from)
-		}
-		if moved == 0 {
-			return dfs.Errorf(dfs.UnderStore, op, from, "the server keeps %q: remove it there, then rename again", page.Contents[0].Key)
-		}
-	}
-	return s.finishRename(ctx, to)
-}
-
-// finishRename removes the mark. The target's marker comes first: an empty directory stays one.
-func (s *Store) finishRename(ctx context.Context, to string) error {
-	if err := s.putMarker(ctx, "rename", to); err != nil {
 		return err
 	}
-	return s.delete(ctx, "rename", to, s.dirKey(to)+renameMark)
+	if !ufs.IsStaged(from) {
+		now, err := s.core.StatObject(ctx, s.bucket, s.key(from), minio.StatObjectOptions{})
+		if err = s.convert(err, opRename, from); err != nil && !dfs.IsKind(err, dfs.NotFound) {
+			return err
+		}
+		if err != nil || fingerprint(now.ETag) != source.Fingerprint {
+			return nil
+		}
+	}
+	return s.delete(ctx, opRename, from, s.key(from))
 }
 
-// movePage moves the keys of one page, the deepest first, and tells how many are gone from the source. Servers that keep
-// keys as files do not remove a directory's marker while something is below it: such a marker stays for the next page. The mark of
-// an earlier rename into the source, which was cut off and not called again, goes: in the target it would take the place of this one's.
-func (s *Store) movePage(ctx context.Context, objects []minio.ObjectInfo, from, to string) (moved int, err error) {
-	for i := len(objects) - 1; i >= 0; i-- {
-		o := objects[i]
-		target := s.dirKey(to) + strings.TrimPrefix(o.Key, s.dirKey(from))
-		marker := strings.HasSuffix(o.Key, "/") && o.Size == 0
-		if o.Key == s.dirKey(from)+renameMark {
-			err = nil
-		} else if marker {
-			err = s.putMarker(ctx, "rename", strings.TrimSuffix(strings.TrimPrefix(target, s.prefix), "/"))
-		} else {
-			err = s.copy(ctx, o.Key, target, o.Size)
+// verifyCopy returns nil if to has the content of from, and AlreadyExists if it has another.
+func (s *Store) verifyCopy(ctx context.Context, source ufs.Entry, from, to string) error {
+	target, err := s.Stat(ctx, to)
+	switch {
+	case err != nil:
+		return err
+	case target.Dir || target.Size != source.Size:
+		return ufs.ErrExists(opRename, to)
+	case target.Fingerprint == source.Fingerprint:
+		return nil
+	}
+	// A copy of an encrypted or multipart object has its own ETag.
+	w, err := ufs.Compare(ctx, s, to)
+	if err != nil {
+		return err
+	}
+	defer w.Abort()
+	r, err := s.Open(ctx, from, 0, source.Size)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = r.Close() }()
+	if _, err = io.Copy(w, r); err == nil {
+		_, err = w.Commit(ctx)
+	}
+	return err
+}
+
+// directoryRename is one attempt to rename a directory.
+type directoryRename struct {
+	s        *Store
+	from, to string
+	phase    phase
+
+	mu      sync.Mutex
+	copied  map[uint64]struct{} // versionOf each source object that the target has
+	left    int                 // source objects that could not be moved in the deleting phase
+	leftErr error               // the reason for the first of them
+}
+
+func versionOf(o minio.ObjectInfo) uint64 { return xxhash.Sum64String(o.Key + "\x00" + o.ETag) }
+
+func isMarker(o minio.ObjectInfo) bool { return strings.HasSuffix(o.Key, "/") && o.Size == 0 }
+
+// transient reports whether repeating the failed request may succeed.
+func transient(err error) bool {
+	k := dfs.KindOf(err)
+	return k == dfs.Unavailable || k == dfs.Canceled || k == dfs.DeadlineExceeded
+}
+
+func (r *directoryRename) markKey() string { return r.s.dirKey(r.to) + renameMark }
+
+// readMark sets r.phase. A mark that names another source belongs to another rename.
+func (r *directoryRename) readMark(ctx context.Context) error {
+	if len(r.markKey()) > maxKeyBytes {
+		return nil
+	}
+	body, _, _, err := r.s.core.GetObject(ctx, r.s.bucket, r.markKey(), minio.GetObjectOptions{})
+	if err = r.s.convert(err, opRename, r.to); dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = body.Close() }()
+	content, err := io.ReadAll(io.LimitReader(body, 2*maxKeyBytes))
+	switch string(content) {
+	case r.from:
+		r.phase = copying
+	case deletingPrefix + r.from:
+		r.phase = deleting
+	}
+	return r.s.convert(err, opRename, r.to)
+}
+
+func (r *directoryRename) writeMark(ctx context.Context, p phase) error {
+	content := r.from
+	if p == deleting {
+		content = deletingPrefix + content
+	}
+	_, err := r.s.core.PutObject(ctx, r.s.bucket, r.markKey(), strings.NewReader(content), int64(len(content)), "", "",
+		minio.PutObjectOptions{})
+	if err == nil {
+		r.phase = p
+	}
+	return r.s.convert(err, opRename, r.to)
+}
+
+// run takes the rename from r.phase to its end.
+func (r *directoryRename) run(ctx context.Context) error {
+	resumed := r.phase != notStarted
+	if !resumed {
+		if len(r.markKey()) > maxKeyBytes {
+			return dfs.Errorf(dfs.NameTooLong, opRename, r.to, "S3 keys have at most %d bytes: shorten the path", maxKeyBytes)
 		}
+		if err := r.writeMark(ctx, copying); err != nil {
+			return unfinishedIf(transient(err), err)
+		}
+	}
+	err := r.copyAll(ctx, resumed)
+	if err != nil && !transient(err) && r.phase == copying {
+		if failed := r.rollBack(ctx); transient(failed) {
+			return unfinishedIf(true, failed)
+		} else if failed != nil {
+			return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "%v; the source is intact, but the copies at %q could not be removed: %v",
+				err, r.to, failed)
+		}
+		return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "nothing was renamed: %v", err)
+	}
+	if err == nil {
+		err = r.s.putMarker(ctx, opRename, r.to) // an empty directory must survive the rename
+	}
+	if err == nil && r.phase == copying {
+		err = r.writeMark(ctx, deleting)
+	}
+	if err == nil {
+		err = r.deleteAll(ctx, r.from, func(o minio.ObjectInfo) bool {
+			_, copied := r.copied[versionOf(o)]
+			return copied
+		})
+	}
+	if err == nil {
+		if err = r.s.delete(ctx, opRename, r.to, r.markKey()); !transient(err) && r.left > 0 {
+			err = nil // the store allows no deletes; listings hide the mark
+		}
+	}
+	if err != nil {
+		return unfinishedIf(true, err)
+	}
+	if r.left > 0 {
+		return withCause(dfs.Errorf(dfs.UnderStore, opRename, r.from,
+			"the directory was copied to its new name, but %d objects remain at the old one: %v", r.left, r.leftErr), ufs.ErrSourceRemains)
+	}
+	return nil
+}
+
+// leave records a source object that cannot be moved.
+func (r *directoryRename) leave(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.left++; r.leftErr == nil {
+		r.leftErr = err
+	}
+}
+
+// each calls do concurrently for the objects, and returns the first error.
+func (r *directoryRename) each(ctx context.Context, objects iter.Seq2[minio.ObjectInfo, error], do func(minio.ObjectInfo) error) error {
+	// A failure stops new calls but does not cancel running ones: the server could complete a
+	// canceled copy after the rollback.
+	var mu sync.Mutex
+	var first error
+	note := func(err error) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if first == nil {
+			first = err
+		}
+		return first
+	}
+	group := host.NewGroup(r.s.h, renameParallelism)
+	for o, err := range objects {
 		if err == nil {
-			err = s.delete(ctx, "rename", from, o.Key)
-			if marker && dfs.IsKind(err, dfs.NotEmpty) {
-				continue
+			err = group.Go(ctx, "s3-rename", func() error { return note(do(o)) })
+		}
+		if note(err) != nil {
+			break
+		}
+	}
+	_ = group.Wait(context.WithoutCancel(ctx)) // note has the errors
+	return dfs.Wrap(first, opRename, r.from)
+}
+
+// copyAll copies every source object to the target, skipping those that an earlier attempt copied.
+func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
+	source, target := r.s.dirKey(r.from), r.s.dirKey(r.to)
+	remember := func(o minio.ObjectInfo) error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.copied[versionOf(o)] = struct{}{}; len(r.copied) > maxRenameObjects {
+			return dfs.Errorf(dfs.InvalidArgument, opRename, r.from, "it has more than %d objects: use a move job", maxRenameObjects)
+		}
+		return nil
+	}
+	objects := r.s.keys(ctx, source, pageKeys)
+	if resumed {
+		objects = r.notYetCopied(ctx, objects, remember)
+	}
+	return r.each(ctx, objects, func(o minio.ObjectInfo) (err error) {
+		rest := strings.TrimPrefix(o.Key, source)
+		path := strings.TrimPrefix(o.Key, r.s.prefix)
+		switch {
+		case rest == "" && o.Size == 0 || rest == renameMark: // the directory's marker, or a stale mark
+		case len(target+rest) > maxKeyBytes:
+			err = dfs.Errorf(dfs.NameTooLong, "copy", path, "its new key would have more than %d bytes", maxKeyBytes)
+		case slices.ContainsFunc(strings.Split(rest, "/"), func(name string) bool { return name == "." || name == ".." }):
+			// A proxy that normalizes URLs would redirect the request to another object.
+			err = dfs.Errorf(dfs.UnsupportedFeature, "copy", path, `the key has a "." or ".." component: rename it with an S3 tool first`)
+		case isMarker(o):
+			err = r.s.putMarker(ctx, "copy", strings.TrimSuffix(strings.TrimPrefix(target+rest, r.s.prefix), "/"))
+		default:
+			err = r.s.copy(ctx, o.Key, target+rest, fingerprint(o.ETag), false)
+		}
+		switch {
+		case err == nil:
+			return remember(o)
+		case dfs.IsKind(err, dfs.NotFound): // another program removed it
+			return nil
+		case r.phase == deleting && !transient(err):
+			r.leave(err)
+			return nil
+		}
+		return err
+	})
+}
+
+// notYetCopied filters sources by a merge with the target's listing. It passes the objects that the
+// target already has to remember.
+func (r *directoryRename) notYetCopied(ctx context.Context, sources iter.Seq2[minio.ObjectInfo, error], remember func(minio.ObjectInfo) error) iter.Seq2[minio.ObjectInfo, error] {
+	return func(yield func(minio.ObjectInfo, error) bool) {
+		next, stop := iter.Pull2(r.s.keys(ctx, r.s.dirKey(r.to), pageKeys))
+		defer stop()
+		have, listErr, more := next()
+		for o, err := range sources {
+			want := r.s.dirKey(r.to) + strings.TrimPrefix(o.Key, r.s.dirKey(r.from))
+			for err == nil && more && listErr == nil && have.Key < want {
+				have, listErr, more = next()
+			}
+			if err == nil {
+				err = listErr
+			}
+			if err == nil && have.Key == want && isCopyOf(have, o) {
+				if err = remember(o); err == nil {
+					continue
+				}
+			}
+			if !yield(o, err) {
+				return
 			}
 		}
-		if err != nil && !dfs.IsKind(err, dfs.NotFound) { // not found: another task removed it
-			return moved, err
-		}
-		moved++
 	}
-	return moved, nil
 }
 
-// copy copies one object on the server; over the protocol's limit for one request, in parts.
-// The server copies; no byte comes through this process. A copy has another etag than its source when either was
-// uploaded in parts, and with it another fingerprint: workers then fetch anew what they had cached of it.
-func (s *Store) copy(ctx context.Context, from, to string, size int64) error {
-	source := minio.CopySrcOptions{Bucket: s.bucket, Object: from}
-	target := minio.CopyDestOptions{Bucket: s.bucket, Object: to}
-	var err error
-	if size <= copyLimitBytes {
-		_, err = s.core.Client.CopyObject(ctx, target, source)
-	} else {
-		_, err = s.core.ComposeObject(ctx, target, source)
+// isCopyOf reports whether target, which this rename wrote, has the current content of source.
+// Encrypted copies have their own ETags, so their time counts instead. That does not work for a
+// multipart source, whose time is when its upload began.
+func isCopyOf(target, source minio.ObjectInfo) bool {
+	return target.Size == source.Size &&
+		(target.ETag == source.ETag || !strings.Contains(source.ETag, "-") && target.LastModified.After(source.LastModified))
+}
+
+// deleteAll deletes the objects below dir that match. Objects that the store refuses to delete are
+// passed to leave.
+func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(minio.ObjectInfo) bool) error {
+	remove := func(o minio.ObjectInfo) error {
+		err := r.s.delete(ctx, "delete", strings.TrimPrefix(o.Key, r.s.prefix), o.Key)
+		if err == nil || transient(err) {
+			return err
+		}
+		if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotEmpty) {
+			r.leave(err)
+		}
+		return nil
 	}
-	return s.convert(err, "copy", strings.TrimPrefix(from, s.prefix))
+	// Servers that store keys as files remove a marker only once its directory is empty.
+	var markers []minio.ObjectInfo
+	objects := func(yield func(minio.ObjectInfo, error) bool) {
+		for o, err := range r.s.keys(ctx, r.s.dirKey(dir), pageKeys) {
+			switch {
+			case err == nil && !match(o):
+			case err == nil && isMarker(o):
+				markers = append(markers, minio.ObjectInfo{Key: o.Key})
+			case !yield(o, err):
+				return
+			}
+		}
+	}
+	if err := r.each(ctx, objects, remove); err != nil {
+		return err
+	}
+	for _, marker := range slices.Backward(markers) {
+		if err := remove(marker); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rollBack deletes the objects at the target whose originals the source still has, and then the mark.
+func (r *directoryRename) rollBack(ctx context.Context) error {
+	originals := map[uint64]struct{}{}
+	for o, err := range r.s.keys(ctx, r.s.dirKey(r.from), pageKeys) {
+		if err != nil {
+			return err
+		}
+		if len(originals) > 2*maxRenameObjects { // copying stopped before this point
+			break
+		}
+		if rest := strings.TrimPrefix(o.Key, r.s.dirKey(r.from)); rest != "" && rest != renameMark {
+			originals[xxhash.Sum64String(rest)] = struct{}{}
+		}
+	}
+	err := r.deleteAll(ctx, r.to, func(o minio.ObjectInfo) bool {
+		_, found := originals[xxhash.Sum64String(strings.TrimPrefix(o.Key, r.s.dirKey(r.to)))]
+		return found
+	})
+	if err == nil {
+		err = r.leftErr
+	}
+	if err != nil {
+		return err
+	}
+	return r.s.delete(ctx, opRename, r.to, r.markKey())
 }

@@ -29,23 +29,23 @@ func TestRequestsOfEach(t *testing.T) {
 		requests int
 		kind     dfs.Kind
 	}{
-		"stat of an object":   {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, "o"); return err }, 1, 0},
+		"stat of an object":   {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, "o"); return err }, 2, 0},
 		"stat of a directory": {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, "d"); return err }, 2, 0},
 		"stat of nothing":     {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, "n"); return err }, 2, dfs.NotFound},
-		"stat of the root":    {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, ""); return err }, 0, 0},
+		"stat of the root":    {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, ""); return err }, 1, 0},
 		"open":                {read("o", 0), 1, 0},
-		"open past the end":   {read("o", 100), 2, 0},
+		"open past the end":   {read("o", 100), 3, 0},
 		"write":               {func(_ context.Context, s ufs.Store) error { return put(s, "new", "content") }, 1, 0},
 		"write in parts":      {func(_ context.Context, s ufs.Store) error { return put(s, "new", strings.Repeat("x", 11<<20)) }, 2 + 3, 0},
 		"exactly a part":      {func(_ context.Context, s ufs.Store) error { return put(s, "new", strings.Repeat("x", 5<<20)) }, 1, 0},
-		"remove":              {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }, 2, 0},
+		"remove":              {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }, 3, 0},
 		"remove a directory":  {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "empty") }, 5, 0},
-		"rename":              {func(ctx context.Context, s ufs.Store) error { return s.Rename(ctx, "o", "p") }, 5, 0},
+		"rename":              {func(ctx context.Context, s ufs.Store) error { return s.Rename(ctx, "o", "p", ufs.RenameOptions{}) }, 8, 0},
 		"outside of the root": {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "../o") }, 0, dfs.InvalidArgument},
 		"the root":            {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "") }, 0, dfs.InvalidArgument},
 		"a range below 0":     {read("o", -1), 0, dfs.InvalidArgument},
 		"a key that is too long": {func(ctx context.Context, s ufs.Store) error {
-			return s.Mkdir(ctx, strings.Repeat("d/", 511), 0)
+			return s.Mkdir(ctx, strings.Repeat("d/", 511), ufs.Attributes{Mode: 0})
 		}, 0, dfs.InvalidArgument},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -71,13 +71,16 @@ func TestRequestsOfEach(t *testing.T) {
 	}
 }
 
-// TestKeyLimit: the protocol's limit counts the prefix and a directory's slash, and is met without a request.
+// TestKeyLimit: the protocol's limit counts the prefix, and is met without a request.
 func TestKeyLimit(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket/pre")
 	long := strings.TrimSuffix(strings.Repeat(strings.Repeat("n", 99)+"/", 11), "/")
-	at := long[:1024-len("pre/")-1]
+	at := long[:1024-len("pre/")]
 	ufstest.Put(t.Context(), t, s, at, []byte("x"))
+	if _, err := s.Stat(t.Context(), at); err != nil {
+		t.Errorf("at the limit: %v", err)
+	}
 	server.Requests()
 	if _, err := s.Stat(t.Context(), long[:len(at)+1]); !dfs.IsKind(err, dfs.NameTooLong) || len(server.Requests()) > 0 {
 		t.Errorf("a byte over the limit: %v", err)
@@ -104,10 +107,10 @@ func TestMarkersHaveNoBody(t *testing.T) {
 		}
 		return nil
 	})
-	if err := s.Mkdir(t.Context(), "new", 0); err != nil {
+	if err := s.Mkdir(t.Context(), "new", ufs.Attributes{Mode: 0}); err != nil {
 		t.Error(err)
 	}
-	if err := s.Rename(t.Context(), "d", "renamed"); err != nil {
+	if err := s.Rename(t.Context(), "d", "renamed", ufs.RenameOptions{}); err != nil {
 		t.Error(err)
 	}
 	if n := markers.Load(); n < 2 {

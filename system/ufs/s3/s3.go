@@ -1,8 +1,9 @@
 // Package s3 is the under store on a bucket of Amazon S3 or a server that speaks its protocol, by way of minio-go. It owns
 // no data and keeps no state but connections.
 //
-// Directories are what keys imply: "a/b" makes the directory "a". An empty one is a marker object, "a/". Where an object
-// "a" and keys below "a/" are both there, the object is seen and the directory is not. A key's etag is its fingerprint.
+// Directories are what keys imply: "a/b" makes the directory "a". An empty one is a marker object, "a/". If an object
+// "a" and keys below "a/" both exist, the directory gets the name and listings report the object as unmappable.
+// A key's etag is its fingerprint.
 //
 // Requests end with their context and are hardly retried: package ufs has the retries. A rename copies on the server and
 // deletes; see Rename for what a crash in the middle leaves. Uploads that a crash left unfinished cost money until they
@@ -10,12 +11,12 @@
 //
 // # What a request costs
 //
-//	Stat of an object 1 request, of a directory or of nothing 2
-//	Open              1, 2 for a range past the end
-//	List              1 for 1,000 keys, and 1 for a directory that the server's order hides (list.go)
-//	Create to Commit  1 up to a part, else 2 and 1 for each part
-//	Remove            2, of a directory 5
-//	Rename            5 for an object; for a directory 2 for each key below it, and some
+//	Stat              2, sent concurrently
+//	Open              1, and a Stat for a range past the end
+//	List              1 per 1,000 keys, and 1 for a directory that the server's order hides (lister.go)
+//	Create to Commit  1 up to a part, else 2 and 1 per part; an exclusive write adds a Stat
+//	Remove            3, of a directory 5
+//	Rename            8 for an object; for a directory 3 per key below it, and about 12
 //
 // # What is atomic
 //
@@ -26,13 +27,14 @@
 // # Lost replies
 //
 // A request whose reply is lost may have taken effect. A PUT or a copy that is repeated does the same again; a DELETE
-// of what is gone succeeds by the protocol; a completion that is repeated finds no upload, and is taken for done if the
-// object that is there has the size and age of the one that was written.
+// of what is gone succeeds by the protocol; a completion that is repeated finds no upload, and counts as
+// done only if the object has the ETag that the uploaded parts yield.
 package s3
 
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -51,8 +53,8 @@ const (
 	defaultPartBytes = 16 << 20
 	minPartBytes     = 5 << 20 // the protocol's
 	growAfterParts   = 5000
-	maxKeyBytes      = 1024 // the protocol's
-	copyLimitBytes   = 5 << 30
+	maxKeyBytes      = 1024    // the protocol's
+	maxCopyBytes     = 5 << 30 // the protocol's limit for a single request
 
 	// attempts of one request in minio-go: two, since a connection that the server closed while it was idle shows only
 	// when it is used again. Everything else is for ufs.Retry.
@@ -60,8 +62,7 @@ const (
 )
 
 // Store is a bucket, or what lies below a prefix of it.
-// It is safe for concurrent use. Nothing of it changes after Open but the connections and the count of skipped
-// keys.
+// It is safe for concurrent use. Nothing of it changes after Open but the connections and versioned.
 type Store struct {
 	h         host.Host
 	endpoint  string
@@ -71,7 +72,9 @@ type Store struct {
 	bucket    string
 	prefix    string // "" or "a/b/"
 	partBytes int64
-	skipped   atomic.Int64
+	// copyLimitBytes is the size above which an object is copied in parts. Tests lower it.
+	copyLimitBytes int64
+	versioned      atomic.Pointer[bool] // nil until isVersioned has an answer
 }
 
 // Open opens the store at s3://bucket/prefix. It asks the server once, so that wrong keys and a missing bucket are found
@@ -85,11 +88,14 @@ func Open(ctx context.Context, h host.Host, bucket, prefix string, o Options) (*
 	if prefix != "" {
 		prefix += "/"
 	}
-	s := &Store{h: h, bucket: bucket, prefix: prefix, partBytes: o.PartBytes, transport: newTransport()}
+	s := &Store{h: h, bucket: bucket, prefix: prefix, partBytes: o.PartBytes, copyLimitBytes: maxCopyBytes, transport: newTransport()}
 	if err := s.connect(ctx, o); err != nil {
 		return nil, err
 	}
 	if _, err := s.page(ctx, s.prefix, "", "", "/", 1); err != nil {
+		if response := (minio.ErrorResponse{}); errors.As(err, &response) && response.Code == "NoSuchBucket" {
+			err = dfs.Errorf(dfs.NotFound, "list", "", "%s", dfs.DetailOf(err))
+		}
 		return nil, dfs.Wrap(err, "open under store", "s3://"+bucket+"/"+prefix)
 	}
 	return s, nil
@@ -131,16 +137,12 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// Skipped implements ufs.SkipCounter.
-func (s *Store) Skipped() int64 { return s.skipped.Load() }
-
-// begin checks the path and the context before any request. The limit on keys counts the prefix and a directory's
-// slash.
+// begin checks the path and the context before any request. The limit on keys includes the prefix.
 func (s *Store) begin(ctx context.Context, op, path string) error {
 	if err := ufs.CheckPath(op, path); err != nil {
 		return err
 	}
-	if len(s.prefix)+len(path)+1 > maxKeyBytes {
+	if len(s.key(path)) > maxKeyBytes {
 		return dfs.Errorf(dfs.NameTooLong, op, path, "S3 keys have at most %d bytes: shorten the path", maxKeyBytes)
 	}
 	return dfs.Wrap(ctx.Err(), op, path)
@@ -157,33 +159,37 @@ func (s *Store) dirKey(path string) string {
 	return s.prefix + path + "/"
 }
 
-// Stat implements ufs.Store.
-// Stat asks for the object first and for keys below it only if there is none: an object hides a directory of its name.
-// Two writers can come between the two requests; the answer was true at one moment of each.
+// Stat implements ufs.Store. It asks for the object and for keys below its name concurrently, and
+// prefers the directory. For the root it verifies that the bucket can be listed.
 func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
-	if err := s.begin(ctx, "stat", path); err != nil {
+	const op = "stat"
+	if err := s.begin(ctx, op, path); err != nil {
 		return ufs.Entry{}, err
 	}
 	if path == "" {
-		return ufs.Entry{Dir: true}, nil
+		_, err := s.page(ctx, s.prefix, "", "", "/", 1)
+		return ufs.Entry{Dir: true}, dfs.Wrap(err, op, path)
 	}
-	_, name := ufs.Split(path)
+	var below []string
+	var listErr error
+	listed := make(chan struct{})
+	s.h.Go("s3-stat", func() {
+		defer close(listed)
+		below, listErr = s.firstKeys(ctx, s.dirKey(path), 1)
+	})
 	info, err := s.core.StatObject(ctx, s.bucket, s.key(path), minio.StatObjectOptions{})
-	if err == nil {
-		return entryOf(name, info), nil
-	}
-	err = s.convert(err, "stat", path)
-	if !dfs.IsKind(err, dfs.NotFound) {
+	err = s.convert(err, op, path)
+	<-listed
+	_, name := ufs.Split(path)
+	switch {
+	case listErr != nil:
+		return ufs.Entry{}, dfs.Wrap(listErr, op, path)
+	case len(below) > 0:
+		return ufs.Entry{Name: name, Dir: true}, nil
+	case err != nil:
 		return ufs.Entry{}, err
 	}
-	keys, probeErr := s.count(ctx, s.dirKey(path), 1)
-	if probeErr != nil {
-		return ufs.Entry{}, dfs.Wrap(probeErr, "stat", path)
-	}
-	if keys == 0 {
-		return ufs.Entry{}, err
-	}
-	return ufs.Entry{Name: name, Dir: true}, nil
+	return entryOf(name, info), nil
 }
 
 func entryOf(name string, info minio.ObjectInfo) ufs.Entry {
@@ -195,9 +201,12 @@ func fingerprint(etag string) string { return strings.Trim(etag, `"`) }
 
 // Mkdir implements ufs.Store: the marker of path. Those of its parents are implied.
 // It is no error that the directory is there. The mode is not kept.
-func (s *Store) Mkdir(ctx context.Context, path string, _ uint32) error {
+func (s *Store) Mkdir(ctx context.Context, path string, _ ufs.Attributes) error {
 	if err := s.begin(ctx, "mkdir", path); err != nil || path == "" {
 		return err
+	}
+	if len(s.dirKey(path)) > maxKeyBytes {
+		return dfs.Errorf(dfs.NameTooLong, "mkdir", path, "S3 keys have at most %d bytes: shorten the path", maxKeyBytes)
 	}
 	e, err := s.Stat(ctx, path)
 	switch {

@@ -109,7 +109,7 @@ func TestRenameResumes(t *testing.T) {
 	cut, ok := 0, false
 	for wait := time.Millisecond; !ok; wait = wait * 3 / 2 {
 		ctx, cancel := context.WithTimeout(t.Context(), wait)
-		err := s.Rename(ctx, "from", "to")
+		err := s.Rename(ctx, "from", "to", ufs.RenameOptions{})
 		cancel()
 		switch {
 		case err == nil:

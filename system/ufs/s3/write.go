@@ -3,6 +3,12 @@ package s3
 import (
 	"bytes"
 	"context"
+	"crypto/md5"
+	"encoding/hex"
+	"fmt"
+	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -14,15 +20,26 @@ import (
 // abortTimeout bounds the request that drops an unfinished upload; it runs after its caller has gone.
 const abortTimeout = 15 * time.Second
 
-// Create implements ufs.Store. Modes are not kept.
-func (s *Store) Create(ctx context.Context, path string, _ uint32) (ufs.Writer, error) {
-	if err := s.begin(ctx, "create", path); err != nil {
+// Create implements ufs.Store. The store keeps no modes or owners.
+//
+// An exclusive write looks at the path first and then commits with If-None-Match. The first check
+// finds a directory of that name, and covers servers that ignore the header.
+func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
+	const op = "create"
+	if err := s.begin(ctx, op, path); err != nil {
 		return nil, err
 	}
 	if path == "" {
-		return nil, dfs.Errorf(dfs.IsDirectory, "create", path, "give a name below the root")
+		return nil, dfs.Errorf(dfs.IsDirectory, op, path, "give a name below the root")
 	}
-	return &writer{s: s, ctx: ctx, path: path}, nil
+	if o.Exclusive {
+		if _, err := s.Stat(ctx, path); err == nil {
+			return nil, ufs.ErrExists(op, path)
+		} else if !dfs.IsKind(err, dfs.NotFound) {
+			return nil, dfs.Wrap(err, op, path)
+		}
+	}
+	return &writer{s: s, ctx: ctx, path: path, exclusive: o.Exclusive}, nil
 }
 
 // writer holds at most one part in memory.
@@ -40,6 +57,9 @@ type writer struct {
 	parts  []minio.CompletePart
 	size   int64
 	done   bool
+
+	exclusive bool
+	puts      atomic.Int32 // single-request uploads sent so far
 }
 
 // partBytes is the size of the part that is being filled.
@@ -107,8 +127,8 @@ func (w *writer) flush(ctx context.Context) error {
 	return nil
 }
 
-// Commit implements ufs.Writer. A repeated single PUT writes the same again; a repeated completion of an upload that the
-// server no longer knows was done before if the object is the one that was written.
+// Commit implements ufs.Writer. If the server refuses a request that may be a repetition, Commit
+// succeeds only if the object has the ETag that this writer's content yields.
 // ModTime is this host's clock and not the server's: another request would be needed to learn that one, and the
 // fingerprint is what versions are told apart by.
 func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
@@ -124,31 +144,102 @@ func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	return ufs.Entry{Name: name, Size: w.size, ModTime: w.s.h.Now(), Fingerprint: fingerprint(etag)}, nil
 }
 
-// publish is Commit's request, or its last two. An error leaves the parts that are there for a repetition.
+// publish sends the final request and returns the object's ETag. After an error the uploaded parts
+// remain for a repetition.
 func (w *writer) publish(ctx context.Context) (etag string, err error) {
 	key := w.s.key(w.path)
 	if w.upload == "" {
-		info, err := w.s.core.PutObject(ctx, w.s.bucket, key, bytes.NewReader(w.buffer), int64(len(w.buffer)), "", "",
-			minio.PutObjectOptions{})
-		return info.ETag, w.s.convert(err, "commit", w.path)
-	}
-	if len(w.buffer) > 0 {
-		if err := w.flush(ctx); err != nil {
-			return "", err
+		etag, err = w.put(ctx, key)
+	} else {
+		if len(w.buffer) > 0 {
+			if err := w.flush(ctx); err != nil {
+				return "", err
+			}
 		}
+		etag, err = w.s.completeUpload(ctx, key, w.upload, w.parts, w.exclusive)
 	}
-	before := w.s.h.Now()
-	info, err := w.s.core.CompleteMultipartUpload(ctx, w.s.bucket, key, w.upload, w.parts, minio.PutObjectOptions{})
-	if err == nil {
-		return info.ETag, nil
+	if w.exclusive && isPreconditionFailed(err) {
+		return "", ufs.ErrExists("commit", w.path)
 	}
-	if minio.ToErrorResponse(err).Code == "NoSuchUpload" {
-		e, statErr := w.s.Stat(ctx, w.path)
-		if statErr == nil && e.Size == w.size && before.Sub(e.ModTime) < time.Hour {
-			return e.Fingerprint, nil
-		}
+	return etag, w.s.convert(err, "commit", w.path)
+}
+
+// put writes the buffer as a whole object.
+func (w *writer) put(ctx context.Context, key string) (etag string, err error) {
+	err = conditionally(w.exclusive, func(exclusive bool) error {
+		info, err := w.s.core.PutObject(countRequests(ctx, &w.puts), w.s.bucket, key, bytes.NewReader(w.buffer),
+			int64(len(w.buffer)), "", "", putOptions(exclusive))
+		etag = info.ETag
+		return err
+	})
+	if isPreconditionFailed(err) && w.puts.Load() > 1 {
+		return w.s.confirmOwn(ctx, key, fmt.Sprintf("%x", md5.Sum(w.buffer)), err)
 	}
-	return "", w.s.convert(err, "commit", w.path)
+	return etag, err
+}
+
+// countRequests returns a context that adds each HTTP request sent with it to n, including the
+// repetitions that minio-go makes.
+func countRequests(ctx context.Context, n *atomic.Int32) context.Context {
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { n.Add(1) }})
+}
+
+// completeUpload completes a multipart upload and returns the object's ETag.
+func (s *Store) completeUpload(ctx context.Context, key, upload string, parts []minio.CompletePart, exclusive bool) (etag string, err error) {
+	err = conditionally(exclusive, func(exclusive bool) error {
+		info, err := s.core.CompleteMultipartUpload(ctx, s.bucket, key, upload, parts, putOptions(exclusive))
+		etag = info.ETag
+		return err
+	})
+	// Either the upload was aborted, or an earlier request completed it and the reply was lost.
+	if minio.ToErrorResponse(err).Code == "NoSuchUpload" || isPreconditionFailed(err) {
+		return s.confirmOwn(ctx, key, multipartETag(parts), err)
+	}
+	return etag, err
+}
+
+// confirmOwn returns etag if the object at key has it, and otherwise refusal.
+func (s *Store) confirmOwn(ctx context.Context, key, etag string, refusal error) (string, error) {
+	info, err := s.core.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
+	if err == nil && fingerprint(info.ETag) == etag {
+		return etag, nil
+	}
+	if transient(s.convert(err, "commit", "")) {
+		return "", err
+	}
+	return "", refusal
+}
+
+// multipartETag computes the ETag that S3 gives to an object made of parts: the MD5 of the parts'
+// binary ETags, a hyphen, and the number of parts.
+func multipartETag(parts []minio.CompletePart) string {
+	sum := md5.New()
+	for _, part := range parts {
+		digest, _ := hex.DecodeString(fingerprint(part.ETag)) // another format yields an ETag that matches nothing
+		sum.Write(digest)
+	}
+	return fmt.Sprintf("%x-%d", sum.Sum(nil), len(parts))
+}
+
+func putOptions(exclusive bool) (o minio.PutObjectOptions) {
+	if exclusive {
+		o.SetMatchETagExcept("*")
+	}
+	return o
+}
+
+// conditionally calls send, and calls it again without the condition if the server does not
+// implement conditional writes. Callers have already checked that the target does not exist.
+func conditionally(exclusive bool, send func(exclusive bool) error) error {
+	err := send(exclusive)
+	if exclusive && minio.ToErrorResponse(err).Code == "NotImplemented" {
+		return send(false)
+	}
+	return err
+}
+
+func isPreconditionFailed(err error) bool {
+	return minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed
 }
 
 // Abort implements ufs.Writer. The server is told in the background.
@@ -159,12 +250,16 @@ func (w *writer) Abort() {
 		return
 	}
 	w.done, w.buffer = true, nil
-	if w.upload == "" {
-		return
+	if w.upload != "" {
+		w.s.abortUpload(w.ctx, w.s.key(w.path), w.upload)
 	}
-	w.s.h.Go("s3-abort-upload", func() {
-		ctx, cancel := w.s.h.WithTimeout(context.WithoutCancel(w.ctx), abortTimeout)
+}
+
+// abortUpload aborts a multipart upload in the background, even if ctx has ended.
+func (s *Store) abortUpload(ctx context.Context, key, upload string) {
+	s.h.Go("s3-abort-upload", func() {
+		ctx, cancel := s.h.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 		defer cancel()
-		_ = w.s.core.AbortMultipartUpload(ctx, w.s.bucket, w.s.key(w.path), w.upload) // a lifecycle rule takes what stays
+		_ = s.core.AbortMultipartUpload(ctx, s.bucket, key, upload) // a lifecycle rule removes what remains
 	})
 }

@@ -18,7 +18,7 @@ func testList(t *testing.T, f *fixture) {
 	f.put("b", "12345")
 	f.put("a/1", "x")
 	f.put("a/2/3", "x")
-	f.ok("mkdir", f.s.Mkdir(f.ctx, "c", 0o755))
+	f.ok("mkdir", f.s.Mkdir(f.ctx, "c", ufs.Attributes{Mode: 0o755}))
 	f.wantList("", "", "a/", "b", "c/")
 	f.wantList("a", "", "1", "2/")
 	f.wantList("a/2", "", "3")
@@ -73,7 +73,7 @@ func (f *fixture) populate(dir string, names []string) []string {
 		case !strings.HasSuffix(name, "/"):
 			f.put(path, "x")
 		case i%2 == 0:
-			f.ok("mkdir", f.s.Mkdir(f.ctx, path, 0o755))
+			f.ok("mkdir", f.s.Mkdir(f.ctx, path, ufs.Attributes{Mode: 0o755}))
 		default:
 			f.put(path+"/in", "x")
 		}
@@ -125,7 +125,7 @@ func testRemove(t *testing.T, f *fixture) {
 	f.want(dfs.NotEmpty, "remove a full directory", f.s.Remove(f.ctx, "a"))
 	f.ok("remove", f.s.Remove(f.ctx, "a/b"))
 	f.want(dfs.NotFound, "remove again", f.s.Remove(f.ctx, "a/b"))
-	f.ok("mkdir", f.s.Mkdir(f.ctx, "d", 0o755))
+	f.ok("mkdir", f.s.Mkdir(f.ctx, "d", ufs.Attributes{Mode: 0o755}))
 	f.ok("remove an empty directory", f.s.Remove(f.ctx, "d"))
 	if k := f.statKind("d"); k != dfs.NotFound {
 		t.Errorf("stat after remove: %v", k)
@@ -138,20 +138,20 @@ func testRemove(t *testing.T, f *fixture) {
 // a driver that copies and then deletes the source would lose the object.
 func testRenameObject(t *testing.T, f *fixture) {
 	f.put("a", "content")
-	f.ok("rename", f.s.Rename(f.ctx, "a", "new/dir/b"))
+	f.ok("rename", f.s.Rename(f.ctx, "a", "new/dir/b", ufs.RenameOptions{}))
 	if f.get("new/dir/b") != "content" || f.statKind("a") != dfs.NotFound {
 		t.Error("the object did not move")
 	}
 	f.put("c", "other")
-	f.ok("rename over", f.s.Rename(f.ctx, "c", "new/dir/b"))
+	f.ok("rename over", f.s.Rename(f.ctx, "c", "new/dir/b", ufs.RenameOptions{}))
 	if f.get("new/dir/b") != "other" || f.statKind("c") != dfs.NotFound {
 		t.Error("the target was not replaced")
 	}
-	f.ok("rename onto itself", f.s.Rename(f.ctx, "new/dir/b", "new/dir/b"))
+	f.ok("rename onto itself", f.s.Rename(f.ctx, "new/dir/b", "new/dir/b", ufs.RenameOptions{}))
 	if f.get("new/dir/b") != "other" {
 		t.Error("a rename onto itself lost the object")
 	}
-	f.want(dfs.NotFound, "rename a missing object", f.s.Rename(f.ctx, "missing", "x"))
+	f.want(dfs.NotFound, "rename a missing object", f.s.Rename(f.ctx, "missing", "x", ufs.RenameOptions{}))
 }
 
 // testRenameDirectory: all that is below moves, empty directories included, and nothing else does: "from.txt" has the
@@ -161,8 +161,8 @@ func testRenameDirectory(t *testing.T, f *fixture) {
 		f.put(fmt.Sprintf("from/%02d/x", i), fmt.Sprint(i))
 	}
 	f.put("from.txt", "stays")
-	f.ok("mkdir", f.s.Mkdir(f.ctx, "from/empty", 0o755))
-	f.ok("rename", f.s.Rename(f.ctx, "from", "up/to"))
+	f.ok("mkdir", f.s.Mkdir(f.ctx, "from/empty", ufs.Attributes{Mode: 0o755}))
+	f.ok("rename", f.s.Rename(f.ctx, "from", "up/to", ufs.RenameOptions{}))
 	for i := range 25 {
 		if got := f.get(fmt.Sprintf("up/to/%02d/x", i)); got != fmt.Sprint(i) {
 			t.Errorf("object %d: %q", i, got)
@@ -183,25 +183,25 @@ func testRenameErrors(t *testing.T, f *fixture) {
 	f.put("d/x", "x")
 	f.put("e/y", "y")
 	f.put("o", "o")
-	f.want(dfs.InvalidArgument, "a directory into itself", f.s.Rename(f.ctx, "d", "d/below"))
-	f.want(dfs.InvalidArgument, "the root", f.s.Rename(f.ctx, "", "x"))
-	f.want(dfs.NotEmpty, "onto a full directory", f.s.Rename(f.ctx, "d", "e"))
-	f.want(dfs.IsDirectory, "an object onto a directory", f.s.Rename(f.ctx, "o", "d"))
-	f.want(dfs.NotDirectory, "a directory onto an object", f.s.Rename(f.ctx, "d", "o"))
+	f.want(dfs.InvalidArgument, "a directory into itself", f.s.Rename(f.ctx, "d", "d/below", ufs.RenameOptions{}))
+	f.want(dfs.InvalidArgument, "the root", f.s.Rename(f.ctx, "", "x", ufs.RenameOptions{}))
+	f.want(dfs.NotEmpty, "onto a full directory", f.s.Rename(f.ctx, "d", "e", ufs.RenameOptions{}))
+	f.want(dfs.IsDirectory, "an object onto a directory", f.s.Rename(f.ctx, "o", "d", ufs.RenameOptions{}))
+	f.want(dfs.NotDirectory, "a directory onto an object", f.s.Rename(f.ctx, "d", "o", ufs.RenameOptions{}))
 	if f.get("d/x") != "x" || f.get("e/y") != "y" || f.get("o") != "o" {
 		t.Error("a refused rename changed something")
 	}
-	f.ok("mkdir", f.s.Mkdir(f.ctx, "empty", 0o755))
-	f.ok("onto an empty directory", f.s.Rename(f.ctx, "d", "empty"))
+	f.ok("mkdir", f.s.Mkdir(f.ctx, "empty", ufs.Attributes{Mode: 0o755}))
+	f.ok("onto an empty directory", f.s.Rename(f.ctx, "d", "empty", ufs.RenameOptions{}))
 	f.wantList("empty", "", "x")
 }
 
 // testMkdir: a directory that exists is no error, the root included, so that Mkdir can be repeated after a lost
 // answer. It stays while it is empty, also in a store without directories.
 func testMkdir(t *testing.T, f *fixture) {
-	f.ok("mkdir", f.s.Mkdir(f.ctx, "a/b/c", 0o750))
-	f.ok("mkdir again", f.s.Mkdir(f.ctx, "a/b/c", 0o750))
-	f.ok("mkdir of the root", f.s.Mkdir(f.ctx, "", 0o750))
+	f.ok("mkdir", f.s.Mkdir(f.ctx, "a/b/c", ufs.Attributes{Mode: 0o750}))
+	f.ok("mkdir again", f.s.Mkdir(f.ctx, "a/b/c", ufs.Attributes{Mode: 0o750}))
+	f.ok("mkdir of the root", f.s.Mkdir(f.ctx, "", ufs.Attributes{Mode: 0o750}))
 	e, err := f.s.Stat(f.ctx, "a/b/c")
 	f.ok("stat", err)
 	if !e.Dir {
@@ -210,7 +210,7 @@ func testMkdir(t *testing.T, f *fixture) {
 	f.wantList("a/b", "", "c/")
 	f.wantList("a/b/c", "")
 	f.put("o", "x")
-	f.want(dfs.NotDirectory, "mkdir over an object", f.s.Mkdir(f.ctx, "o", 0o755))
+	f.want(dfs.NotDirectory, "mkdir over an object", f.s.Mkdir(f.ctx, "o", ufs.Attributes{Mode: 0o755}))
 }
 
 // testConfinement: no path leads out of the store's root, whichever method it comes by. Paths come from users and from
@@ -224,17 +224,17 @@ func testConfinement(t *testing.T, f *fixture) {
 		f.want(dfs.InvalidArgument, fmt.Sprintf("stat %q", path), err)
 		_, err = f.s.Open(f.ctx, path, 0, 1)
 		f.want(dfs.InvalidArgument, fmt.Sprintf("open %q", path), err)
-		_, err = f.s.Create(f.ctx, path, 0o644)
+		_, err = f.s.Create(f.ctx, path, ufs.CreateOptions{Mode: 0o644})
 		f.want(dfs.InvalidArgument, fmt.Sprintf("create %q", path), err)
-		f.want(dfs.InvalidArgument, fmt.Sprintf("mkdir %q", path), f.s.Mkdir(f.ctx, path, 0o755))
+		f.want(dfs.InvalidArgument, fmt.Sprintf("mkdir %q", path), f.s.Mkdir(f.ctx, path, ufs.Attributes{Mode: 0o755}))
 		f.want(dfs.InvalidArgument, fmt.Sprintf("remove %q", path), f.s.Remove(f.ctx, path))
-		f.want(dfs.InvalidArgument, fmt.Sprintf("rename from %q", path), f.s.Rename(f.ctx, path, "x"))
-		f.want(dfs.InvalidArgument, fmt.Sprintf("rename to %q", path), f.s.Rename(f.ctx, "x", path))
+		f.want(dfs.InvalidArgument, fmt.Sprintf("rename from %q", path), f.s.Rename(f.ctx, path, "x", ufs.RenameOptions{}))
+		f.want(dfs.InvalidArgument, fmt.Sprintf("rename to %q", path), f.s.Rename(f.ctx, "x", path, ufs.RenameOptions{}))
 	}
 	if k := f.statKind(ufs.TempPrefix + "x"); k != dfs.NotFound {
 		t.Errorf("stat of a temporary name: %v", k)
 	}
-	_, err := f.s.Create(f.ctx, "d/"+ufs.TempPrefix+"x", 0o644)
+	_, err := f.s.Create(f.ctx, "d/"+ufs.TempPrefix+"x", ufs.CreateOptions{Mode: 0o644})
 	f.want(dfs.NotFound, "create of a temporary name", err)
 }
 
@@ -246,8 +246,8 @@ func testStaged(t *testing.T, f *fixture) {
 	f.put(ufs.Staged("1"), "new")
 	f.put(ufs.Staged("2"), "late")
 	f.wantList("", "", "d/")
-	f.ok("publish", f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept"))
-	f.ok("publish in a directory that is not there", f.s.Rename(f.ctx, ufs.Staged("2"), "e/new"))
+	f.ok("publish", f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
+	f.ok("publish in a directory that is not there", f.s.Rename(f.ctx, ufs.Staged("2"), "e/new", ufs.RenameOptions{}))
 	if a, b := f.get("d/kept"), f.get("e/new"); a != "new" || b != "late" {
 		t.Errorf("published %q and %q", a, b)
 	}
@@ -258,9 +258,9 @@ func testStaged(t *testing.T, f *fixture) {
 			t.Errorf("staged object %s afterwards: %v", n, k)
 		}
 	}
-	f.want(dfs.NotFound, "publish of nothing", f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept"))
+	f.want(dfs.NotFound, "publish of nothing", f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
 	for _, path := range []string{"d/" + ufs.Staged("1"), ufs.Staged("1/2"), ufs.Staged("../d")} {
-		_, err := f.s.Create(f.ctx, path, 0o644)
+		_, err := f.s.Create(f.ctx, path, ufs.CreateOptions{Mode: 0o644})
 		if err == nil || ufs.IsStaged(path) {
 			t.Errorf("create of %q: %v", path, err)
 		}
@@ -288,7 +288,7 @@ func testNames(t *testing.T, f *fixture) {
 		t.Errorf("listed %q, want %q", got, names)
 	}
 	for _, name := range names {
-		f.ok("rename", f.s.Rename(f.ctx, "dir/"+name, "other/"+name))
+		f.ok("rename", f.s.Rename(f.ctx, "dir/"+name, "other/"+name, ufs.RenameOptions{}))
 		f.ok("remove", f.s.Remove(f.ctx, "other/"+name))
 	}
 }

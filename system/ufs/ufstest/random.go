@@ -25,8 +25,8 @@ func testRandom(t *testing.T, f *fixture) {
 		r := rand.New(rand.NewPCG(seed, 77))
 		top := fmt.Sprint("run", seed)
 		model := f.o.Model()
-		f.ok("mkdir", f.s.Mkdir(f.ctx, top, 0o755))
-		f.ok("mkdir", model.Mkdir(f.ctx, top, 0o755))
+		f.ok("mkdir", f.s.Mkdir(f.ctx, top, ufs.Attributes{Mode: 0o755}))
+		f.ok("mkdir", model.Mkdir(f.ctx, top, ufs.Attributes{Mode: 0o755}))
 		path := func() string {
 			p := top
 			for range 1 + r.IntN(3) {
@@ -75,7 +75,7 @@ func randomStep(f *fixture, operation int, from, to, content string) (what strin
 	switch operation {
 	case 0, 1, 2, 3:
 		return "write " + from, func(s ufs.Store) error {
-			w, err := s.Create(f.ctx, from, 0o644)
+			w, err := s.Create(f.ctx, from, ufs.CreateOptions{Mode: 0o644})
 			if err != nil {
 				return err
 			}
@@ -86,11 +86,11 @@ func randomStep(f *fixture, operation int, from, to, content string) (what strin
 			return err
 		}
 	case 4:
-		return "mkdir " + from, func(s ufs.Store) error { return s.Mkdir(f.ctx, from, 0o755) }
+		return "mkdir " + from, func(s ufs.Store) error { return s.Mkdir(f.ctx, from, ufs.Attributes{Mode: 0o755}) }
 	case 5, 6:
 		return "remove " + from, func(s ufs.Store) error { return s.Remove(f.ctx, from) }
 	case 7:
-		return "rename " + from + " to " + to, func(s ufs.Store) error { return s.Rename(f.ctx, from, to) }
+		return "rename " + from + " to " + to, func(s ufs.Store) error { return s.Rename(f.ctx, from, to, ufs.RenameOptions{}) }
 	}
 	return "stat " + from, func(s ufs.Store) error { _, err := s.Stat(f.ctx, from); return err }
 }

@@ -48,6 +48,7 @@ func Run(t *testing.T, open func(t *testing.T) ufs.Store, options Options) {
 		{"RenameDirectory", testRenameDirectory}, {"RenameErrors", testRenameErrors}, {"Mkdir", testMkdir},
 		{"Confinement", testConfinement}, {"Staged", testStaged}, {"Names", testNames}, {"SetAttr", testSetAttr}, {"Canceled", testCanceled},
 		{"Fingerprint", testFingerprint}, {"Concurrent", testConcurrent}, {"Random", testRandom},
+		{"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks}, {"Compare", testCompare},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -78,7 +79,7 @@ type fixture struct {
 // It calls Abort after Commit, as every caller does by defer: a driver whose Abort undoes a commit fails everywhere.
 func Put(ctx context.Context, t testing.TB, s ufs.Store, path string, content []byte) ufs.Entry {
 	t.Helper()
-	w, err := s.Create(ctx, path, 0o644)
+	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
 		t.Fatalf("create %q: %v", path, err)
 	}
@@ -185,10 +186,10 @@ func testCreateOpen(t *testing.T, f *fixture) {
 	f.want(dfs.NotFound, "open of a missing object", err)
 	_, err = f.s.Open(f.ctx, "d1", 0, 1)
 	f.want(dfs.IsDirectory, "open of a directory", err)
-	_, err = f.s.Create(f.ctx, "", 0o644)
+	_, err = f.s.Create(f.ctx, "", ufs.CreateOptions{Mode: 0o644})
 	f.want(dfs.IsDirectory, "create of the root", err)
 	if !f.o.NoFileAsDirectory {
-		_, err = f.s.Create(f.ctx, "d1", 0o644)
+		_, err = f.s.Create(f.ctx, "d1", ufs.CreateOptions{Mode: 0o644})
 		f.want(dfs.IsDirectory, "create over a directory", err)
 		_, err = f.s.Stat(f.ctx, "d1/d2/object/below")
 		f.want(dfs.NotDirectory, "stat through an object", err)
@@ -224,7 +225,7 @@ func testRanges(t *testing.T, f *fixture) {
 // target at Create loses the object when the writer dies.
 func testReplace(t *testing.T, f *fixture) {
 	f.put("o", "first content")
-	w, err := f.s.Create(f.ctx, "o", 0o644)
+	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
 	f.ok("create", err)
 	_, err = w.Write([]byte("second"))
 	f.ok("write", err)
@@ -242,7 +243,7 @@ func testReplace(t *testing.T, f *fixture) {
 // testAbort: what is being written is in no listing either, or the master would take the temporary file into the
 // namespace. Abort may be called twice, as callers abort on an error and by defer.
 func testAbort(t *testing.T, f *fixture) {
-	w, err := f.s.Create(f.ctx, "o", 0o644)
+	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
 	f.ok("create", err)
 	_, err = w.Write([]byte("never seen"))
 	f.ok("write", err)
@@ -269,7 +270,7 @@ func testBig(t *testing.T, f *fixture) {
 	for i := range content {
 		content[i] = byte(r.Uint32())
 	}
-	w, err := f.s.Create(f.ctx, "big", 0o600)
+	w, err := f.s.Create(f.ctx, "big", ufs.CreateOptions{Mode: 0o600})
 	f.ok("create", err)
 	defer w.Abort()
 	for rest := content; len(rest) > 0; {
@@ -372,7 +373,7 @@ func testConcurrent(t *testing.T, f *fixture) {
 		wg.Go(func() {
 			for j := range 5 {
 				content := bytes.Repeat([]byte{byte(i)}, 10_000)
-				w, err := f.s.Create(f.ctx, "shared", 0o644)
+				w, err := f.s.Create(f.ctx, "shared", ufs.CreateOptions{Mode: 0o644})
 				if err != nil {
 					t.Errorf("create: %v", err)
 					return

@@ -34,6 +34,9 @@ func (s *Server) Look(ctx context.Context, q *proto.LookRequest) (*proto.LookRes
 		if err != nil {
 			return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 		}
+		if e.Unmappable != "" { // the master reports these
+			continue
+		}
 		if answer.More = len(answer.Entries) == lookPage; answer.More {
 			break
 		}
@@ -43,5 +46,5 @@ func (s *Server) Look(ctx context.Context, q *proto.LookRequest) (*proto.LookRes
 }
 
 func entryOf(e ufs.Entry) *proto.StoreEntry {
-	return &proto.StoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint}
+	return &proto.StoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint, Symlink: []byte(e.Symlink)}
 }

@@ -9,12 +9,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // put writes a file into the under store, past the worker.
 func (c *cluster) put(path string, content []byte) {
 	c.Helper()
-	w, err := c.ufs.Create(c.Context(), path, 0o644)
+	w, err := c.ufs.Create(c.Context(), path, ufs.CreateOptions{Mode: 0o644})
 	if err == nil {
 		_, err = w.Write(content)
 	}

@@ -127,7 +127,11 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Wri
 	if header.Staged != 0 {
 		path = ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged)
 	}
-	w, err := store.Create(ctx, path, header.Mode)
+	o := ufs.CreateOptions{Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive}
+	w, err := store.Create(ctx, path, o)
+	if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) { // the object may be this write's own
+		w, err = ufs.Compare(ctx, store, path)
+	}
 	return w, dfs.Wrap(err, "write", header.File.UfsPath)
 }
 

@@ -121,13 +121,22 @@ func (s *Server) ForgetUploads() {
 	clear(s.uploads)
 }
 
-// put stores an object with the ETag that S3 gives: the MD5 of its bytes, or for a multipart upload something with "-"
-// and the number of parts, which is no MD5. s.mu is held.
-func (s *Server) put(key string, data []byte, suffix string) object {
-	sum := md5.Sum(data)
-	o := object{data, hex.EncodeToString(sum[:]) + suffix, time.Now()}
+// put stores an object. An empty etag stands for the MD5 of data. The caller holds s.mu.
+func (s *Server) put(key string, data []byte, etag string) object {
+	if etag == "" {
+		etag = fmt.Sprintf("%x", md5.Sum(data))
+	}
+	o := object{data, etag, time.Now()}
 	s.objects[key] = o
 	return o
+}
+
+// Get returns an object's content, as another client would read it.
+func (s *Server) Get(key string) (content string, found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o, found := s.objects[key]
+	return string(o.data), found
 }
 
 // serve reads the body before it decides, so that a client is never refused in the middle of sending: that would be a
@@ -212,6 +221,8 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, key string, body
 		refuse(w, http.StatusNotFound, "NoSuchBucket")
 	case key == "" && r.Method == http.MethodGet:
 		s.list(w, q)
+	case r.Header.Get("If-None-Match") == "*" && s.objects[key].etag != "":
+		refuse(w, http.StatusPreconditionFailed, "PreconditionFailed")
 	case q.Has("uploads") || q.Has("uploadId"):
 		s.multipart(w, r, key, q, body)
 	case r.Method == http.MethodPut && r.Header.Get("X-Amz-Copy-Source") != "":
@@ -273,11 +284,12 @@ func (s *Server) multipart(w http.ResponseWriter, r *http.Request, key string, q
 		sum := md5.Sum(body)
 		w.Header().Set("ETag", `"`+hex.EncodeToString(sum[:])+`"`)
 	default:
-		var whole []byte
+		var whole, sums []byte
 		for number := 1; number <= len(parts); number++ {
-			whole = append(whole, parts[number]...)
+			sum := md5.Sum(parts[number])
+			whole, sums = append(whole, parts[number]...), append(sums, sum[:]...)
 		}
-		o := s.put(key, whole, fmt.Sprint("-", len(parts)))
+		o := s.put(key, whole, fmt.Sprintf("%x-%d", md5.Sum(sums), len(parts)))
 		delete(s.uploads, id)
 		fmt.Fprintf(w, "<CompleteMultipartUploadResult><Bucket>bucket</Bucket><Key>%s</Key><ETag>%q</ETag></CompleteMultipartUploadResult>", key, o.etag)
 	}

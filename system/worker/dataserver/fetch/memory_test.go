@@ -42,7 +42,7 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stalls)) {
 		s := &stalls{t: t, v: v, tasks: host.NewGroup(v, 0)}
 		under := mem.New(v)
 		for inode := uint64(1); inode <= 8; inode++ {
-			w, err := under.Create(context.Background(), fmt.Sprint("f", inode), 0o644)
+			w, err := under.Create(context.Background(), fmt.Sprint("f", inode), ufs.CreateOptions{Mode: 0o644})
 			if err == nil {
 				_, err = w.Write(content(inode))
 			}

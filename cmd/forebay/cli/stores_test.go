@@ -1,0 +1,379 @@
+package cli
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
+)
+
+// The tests in this file share under stores with another program: the test itself.
+
+func check(t *testing.T, errs ...error) {
+	t.Helper()
+	for _, err := range errs {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// poll waits until done returns true.
+func poll(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(time.Minute); !done(); <-tick.C {
+		if time.Now().After(deadline) {
+			t.Fatalf("after a minute, still waiting until %s", what)
+		}
+	}
+}
+
+// ownCluster starts a cluster for a test that needs doctor's whole output, or restarts.
+func ownCluster(t *testing.T) *shell {
+	s, stop := startShell(t, t.TempDir())
+	t.Cleanup(func() { _ = stop() })
+	return s
+}
+
+func (s *shell) doctor() string {
+	_, out, _ := forebay(s.t, s.environ, "admin", "doctor")
+	return out
+}
+
+// mountDirectory mounts a new directory that holds files below the test's directory in the shared
+// cluster. It returns the mount point and the directory.
+func mountDirectory(t *testing.T, files map[string]string, flags ...string) (s *shell, at, dir string) {
+	s, at = shared(t)
+	at, dir = at+"/m", t.TempDir()
+	local(t, dir, files)
+	s.ok(append([]string{"fs", "mount", at, dir}, flags...)...)
+	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", at) })
+	return s, at, dir
+}
+
+func (s *shell) mountBucket(at, uri string, options map[string]string, flags ...string) {
+	for name, value := range options {
+		flags = append(flags, "-O", name+"="+value)
+	}
+	s.ok(append([]string{"fs", "mount", at, uri}, flags...)...)
+}
+
+func wantFile(t *testing.T, path, want string) {
+	t.Helper()
+	if got, err := os.ReadFile(path); err != nil || string(got) != want {
+		t.Errorf("%s holds %q (%v), want %q", path, got, err, want)
+	}
+}
+
+func TestStoreSymlinks(t *testing.T) {
+	s, at, dir := mountDirectory(t, map[string]string{"releases/v1/model": "precious", "job/log": "log", "copy/stale": "x"})
+	check(t, os.Symlink("../releases/v1", dir+"/job/current"), os.Symlink(dir+"/releases/v1/model", dir+"/job/absolute"),
+		os.Symlink("../releases/v1/model", dir+"/job/relative"), os.Symlink("../releases", dir+"/copy/extra"))
+	s.play(at, dir, []step{
+		{line: "fs ls AT/job", has: "AT/job/current -> ../releases/v1"},
+		{line: "fs cat AT/job/relative", out: "precious"},
+		{line: "fs cat AT/job/absolute", code: exitNotFound, errs: "not found"},
+		{line: "fs put -f - AT/job/current/model", in: "x", code: 8, errs: "not a directory"},
+		{line: "fs chmod -R 700 AT/job"},
+		{line: "job submit copy AT/job AT/copy --delete --verify --watch", has: "0 failed"},
+		{line: "job submit check AT --watch", has: "0 paths differ"},
+		{line: "fs ln -s releases/v1 AT/made"},
+		{line: "fs mv AT/made AT/renamed"},
+		{line: "fs rm -r AT/job"},
+	})
+	wantFile(t, dir+"/releases/v1/model", "precious")
+	if info, err := os.Stat(dir + "/releases/v1"); err != nil || info.Mode().Perm() == 0o700 {
+		t.Errorf("chmod -R went through a link: %v, %v", info, err)
+	}
+	for name, want := range map[string]string{"renamed": "releases/v1", "copy/current": "../releases/v1", "copy/extra": "", "job": ""} {
+		if got, _ := os.Readlink(filepath.Join(dir, name)); got != want {
+			t.Errorf("%s points to %q, want %q", name, got, want)
+		}
+	}
+	check(t, os.Remove(dir+"/renamed"), os.Symlink("elsewhere", dir+"/renamed"))
+	s.play(at, dir, []step{{line: "fs ls --sync 0s AT", has: "AT/renamed -> elsewhere"}})
+}
+
+// TestUnseenEntriesSurvive checks each way of creating a name over an entry that another program made
+// after the directory was listed. A mount that never syncs has only the store's own condition.
+func TestUnseenEntriesSurvive(t *testing.T) {
+	for sync, lines := range map[string][]string{
+		"1m": {"fs put - AT/X", "fs put -w ASYNC_THROUGH - AT/X", "fs cp AT/ours AT/X", "fs mv AT/ours AT/X", "fs mv AT/cached AT/X",
+			"fs ln -s ours AT/X", "fs ln AT/ours AT/X", "fs mkdir AT/X"},
+		"never": {"fs put - AT/X", "fs put -w THROUGH - AT/X", "fs mv AT/ours AT/X", "fs ln -s ours AT/X"},
+	} {
+		s, at, dir := mountDirectory(t, map[string]string{"ours": "ours"}, "--sync", sync)
+		s.play(at, dir, []step{{line: "fs ls AT", has: "ours"}, {line: "fs put -w MUST_CACHE - AT/cached", in: "cached"}})
+		for i, line := range lines {
+			name := fmt.Sprint("theirs", i)
+			local(t, dir, map[string]string{name: "theirs"})
+			s.play(at, dir, []step{{line: strings.ReplaceAll(line, "/X", "/"+name), in: "mine", code: 4, errs: "already exists"}})
+			wantFile(t, filepath.Join(dir, name), "theirs")
+		}
+	}
+}
+
+// TestPersistConflict checks an acknowledged file whose path another program takes before it is persisted.
+func TestPersistConflict(t *testing.T) {
+	s, dir := ownCluster(t), t.TempDir()
+	s.play("/m", dir, []step{
+		{line: "fs mount AT LOCAL"},
+		{line: "fs put -w MUST_CACHE - AT/f", in: "ours"},
+		{line: "fs put -w MUST_CACHE - AT/discarded", in: "ours"},
+	})
+	local(t, dir, map[string]string{"f": "theirs", "discarded": "theirs"})
+	s.ok("fs", "persist", "/m/f", "/m/discarded")
+	poll(t, "doctor reports the conflict", func() bool { return strings.Count(s.doctor(), "another program created") == 2 })
+	s.play("/m", dir, []step{{line: "fs mv AT/f AT/g"}, {line: "fs rm AT/discarded"}})
+	poll(t, "the renamed file is persisted", func() bool { _, err := os.Stat(dir + "/g"); return err == nil })
+	for name, want := range map[string]string{"f": "theirs", "discarded": "theirs", "g": "ours"} {
+		wantFile(t, filepath.Join(dir, name), want)
+	}
+}
+
+func TestRecursiveRemovalSparesUnseenEntries(t *testing.T) {
+	s, at, dir := mountDirectory(t, map[string]string{"t/a": "a", "t/sub/b": "b", "unlisted/c": "c", "odd/d": "d"})
+	s.ok("fs", "ls", "-R", at+"/t")
+	local(t, dir, map[string]string{"t/sub/theirs": "theirs"})
+	check(t, syscall.Mkfifo(dir+"/odd/pipe", 0o644))
+	s.play(at, dir, []step{
+		{line: "fs rm -r AT/t", code: 8, errs: "t/sub/theirs"},
+		{line: "fs rm -r -f AT/odd", code: 8, errs: "odd/pipe"},
+		{line: "fs ls AT/odd", code: 11, has: "AT/odd/d", errs: "AT/odd/pipe"},
+	})
+	wantFile(t, dir+"/t/a", "a")
+	wantFile(t, dir+"/odd/d", "d")
+	s.play(at, dir, []step{{line: "fs rm -r AT/unlisted"}, {line: "fs rm -r -f AT/t"}})
+	if left, _ := os.ReadDir(dir); len(left) != 1 {
+		t.Errorf("left in the store: %v", left)
+	}
+}
+
+func TestStorePermissions(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("chown needs root")
+	}
+	s, at, dir := mountDirectory(t, map[string]string{"private/deep/f": "secret", "later/f": "open", "home/root/f": "x"}, "--sync", "0s")
+	check(t, os.Chmod(dir+"/private", 0o700), os.Chown(dir+"/home", 1234, 1234), os.Mkdir(dir+"/tmp", 0o777), os.Chmod(dir+"/tmp", 0o777))
+	s.play(at, dir, []step{
+		{line: "--user 1234 fs cat AT/private/deep/f", code: 5, errs: "may not search"},
+		{line: "--user 1234 fs cat AT/later/f", out: "open"},
+		{line: "--user 1234 fs rm -r AT/home/root", code: 5, errs: "may not change entries"},
+		{line: "--user 1234 fs mkdir -p --mode 700 AT/home/a/b"},
+		{line: "--user 1234 fs put - AT/home/a/b/f", in: "x"},
+		{line: "--user 1234 fs chmod 4755 AT/home/a/b/f"},
+		// The host has no such user, so the file stays root's in the store.
+		{line: "--user stranger fs put - AT/tmp/f", in: "x"},
+		{line: "--user stranger fs chmod 4755 AT/tmp/f"},
+		{line: "fs ls AT/tmp", has: "stranger"},
+	})
+	for name, want := range map[string]string{"home/a": "1234 755", "home/a/b": "1234 700", "home/a/b/f": "1234 4755", "tmp/f": "0 755"} {
+		var st syscall.Stat_t
+		check(t, syscall.Stat(filepath.Join(dir, name), &st))
+		if got := fmt.Sprintf("%d %o", st.Uid, st.Mode&0o7777); got != want {
+			t.Errorf("%s has owner and mode %s in the store, want %s", name, got, want)
+		}
+	}
+	check(t, os.Chmod(dir+"/later", 0o700), os.Chmod(dir+"/private", 0o755))
+	s.play(at, dir, []step{
+		{line: "--user 1234 fs cat AT/later/f", code: 5, errs: "may not search"},
+		{line: "--user 1234 fs cat AT/private/deep/f", out: "secret"},
+	})
+	check(t, os.Chmod(dir, 0o700))
+	s.play(at, dir, []step{{line: "--user 1234 fs cat AT/private/deep/f", code: 5, errs: "may not search"}})
+}
+
+func TestReplacedDirectoryStore(t *testing.T) {
+	s, dir := ownCluster(t), filepath.Join(t.TempDir(), "share")
+	local(t, dir, map[string]string{"f": "cached"})
+	s.play("/m", dir, []step{{line: "fs mount --sync 0s AT LOCAL"}, {line: "fs ls AT", has: "AT/f"}, {line: "fs cat AT/f", out: "cached"}})
+	check(t, os.Rename(dir, dir+".away"), os.Mkdir(dir, 0o755))
+	s.play("/m", dir, []step{
+		{line: "fs put -f - AT/f", in: "x", code: 10, errs: "not the directory that was mounted"},
+		{line: "fs ls AT", has: "AT/f"},
+		{line: "fs cat AT/f", out: "cached"},
+		{line: "admin doctor", code: 1, has: "--accept-store"},
+	})
+	check(t, os.Remove(dir), os.Rename(dir+".away", dir)) // fails if anything was written into the replacement
+	s.play("/m", dir, []step{{line: "fs put - AT/g", in: "g"}, {line: "admin doctor", has: "no problems"}})
+
+	check(t, os.Rename(dir, dir+".old"), os.Mkdir(dir, 0o755))
+	s.ok("fs", "mount", "update", "--accept-store", "/m")
+	poll(t, "the workers have accepted the new store", func() bool { return strings.Contains(s.doctor(), "no problems") })
+	s.play("/m", dir, []step{{line: "fs put - AT/h", in: "h"}, {line: "fs test AT/f", code: 1}})
+	wantFile(t, dir+"/h", "h")
+}
+
+// TestAwkwardKeys checks that every key of a bucket is either transferred or named, and that the exit
+// code tells which.
+func TestAwkwardKeys(t *testing.T) {
+	long := strings.Repeat("n", 200)
+	reachable := []string{"plain", "sp ace", "trailing ", "per%20cent", "plus+", "q?x=1", "hash#", `back\slash`, "new\nline", "日本語", "...",
+		"tbl/part-0", "-", "a&b<c>", strings.Repeat(long+"/", 5) + strings.Repeat("k", 19)}
+	unmappable := []string{"a//b", "a//c/d", "/lead", "//lead2", "./dot", "x/./y", "../up", "x/../z", long + long, long + long + "d/below",
+		"tbl", "marker/", ".forebay-tmp-theirs", "nul\x00"}
+	for i := range 10 {
+		unmappable = append(unmappable, fmt.Sprint("many//", i))
+	}
+	server := s3fake.Start(t)
+	for _, key := range append(reachable, unmappable...) {
+		server.Put(key, key)
+	}
+	s, target := ownCluster(t), t.TempDir()
+	s.mountBucket("/b", "s3://bucket", server.Options())
+	for line, want := range map[string]int{
+		"fs ls -R /b": 11, "fs load /b": 11, "fs load --metadata-only /b": 11, "fs du /b": 11, "fs get -r /b " + t.TempDir(): 11,
+		"job submit load /b --watch": 1, "job submit check /b --watch": 1, "fs migrate --verify /b " + target: 1,
+	} {
+		out, errs := s.fails(want, strings.Fields(line)...)
+		wantNamed(t, line, out+errs, unmappable)
+		if strings.Contains(out, "1754") {
+			t.Errorf("%s: a directory is dated 1754:\n%s", line, out)
+		}
+	}
+	wantNamed(t, "doctor", s.doctor(), unmappable)
+	wantNamed(t, "migrate --skip-unmappable", s.ok("fs", "migrate", "--verify", "--skip-unmappable", "/b", target), unmappable)
+	for _, key := range reachable {
+		wantFile(t, filepath.Join(target, key), key)
+	}
+}
+
+func wantNamed(t *testing.T, command, output string, keys []string) {
+	t.Helper()
+	for _, key := range keys {
+		if quoted := fmt.Sprintf("%q", "/b/"+key); !strings.Contains(output, quoted[:min(len(quoted), 200)]) {
+			t.Errorf("%s does not name %q", command, key)
+		}
+	}
+}
+
+// TestDirectoryRenameSurvivesRestart interrupts a rename in a bucket, restarts the cluster, and expects
+// the rename to finish without its client.
+func TestDirectoryRenameSurvivesRestart(t *testing.T) {
+	server, state := s3fake.Start(t), t.TempDir()
+	for i := range 100 {
+		server.Put(fmt.Sprintf("from/%02d", i), fmt.Sprint(i))
+	}
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method == http.MethodDelete && strings.HasSuffix(r.URL.Path, "/50") {
+			return &s3fake.Failure{Status: http.StatusServiceUnavailable}
+		}
+		return nil
+	})
+	s, stop := startShell(t, state)
+	s.mountBucket("/b", "s3://bucket", server.Options())
+	s.ok("fs", "ls", "/b/from")
+	s.fails(exitUnavailable, "--timeout", "2s", "fs", "mv", "/b/from", "/b/to")
+	poll(t, "doctor reports the rename", func() bool { return strings.Contains(s.doctor(), "/b/from to /b/to") })
+	check(t, stop())
+
+	server.Fail(nil)
+	s, stop = startShell(t, state)
+	defer func() { _ = stop() }()
+	poll(t, "the rename has finished", func() bool { return !strings.Contains(s.doctor(), "rename") })
+	s.play("/b", "", []step{{line: "fs test AT/from", code: 1}, {line: "fs cat AT/to/50", out: "50"}})
+	if keys := server.Keys(); len(keys) != 101 || keys[0] != "to/" {
+		t.Errorf("the bucket has %v", keys)
+	}
+}
+
+func TestHungStore(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("dir/f", "cached")
+	s := ownCluster(t)
+	s.mountBucket("/b", "s3://bucket", server.Options(), "--sync", "1ms")
+	s.play("/b", "", []step{{line: "fs ls AT/dir", has: "AT/dir/f"}, {line: "fs cat AT/dir/f", out: "cached"}})
+	answers := make(chan struct{})
+	server.Fail(func(*http.Request) *s3fake.Failure {
+		<-answers
+		return nil
+	})
+	s.play("/b", "", []step{
+		{line: "fs cat AT/dir/f", out: "cached"},
+		{line: "fs ls AT/dir", has: "AT/dir/f"},
+		{line: "fs put -w ASYNC_THROUGH - AT/dir/g", in: "g"},
+		{line: "admin doctor", code: 1, has: "does not answer"},
+	})
+	close(answers)
+	server.Put("dir/f", "changed")
+	poll(t, "the change is visible", func() bool { return s.ok("fs", "cat", "/b/dir/f") == "changed" })
+}
+
+func TestMountUpdate(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("f", "f")
+	var accepted atomic.Value
+	accepted.Store("key")
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if !strings.Contains(r.Header.Get("Authorization"), "Credential="+accepted.Load().(string)+"/") {
+			return &s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidAccessKeyId"}
+		}
+		return nil
+	})
+	s := ownCluster(t)
+	s.mountBucket("/b", "s3://bucket", server.Options())
+	s.play("/b", "", []step{{line: "fs mounts", has: "1m0s"}, {line: "fs cat AT/f", out: "f"}})
+	id := s.object("fs", "stat", "/b/f")["id"]
+	accepted.Store("rotated")
+	s.play("/b", "", []step{
+		{line: "admin doctor", code: 1, has: "access_key"},
+		{line: "fs mount update AT", code: exitUsage, errs: "at least one setting"},
+		{line: "fs mount update -O access_key=typo AT", code: 5, errs: "the mount is unchanged"},
+		{line: "fs mount update -O acess_key=rotated AT", code: exitUsage, errs: "no such option"},
+		{line: "--user ann fs mount update --sync 1s AT", code: 5, errs: "superuser"},
+		{line: "fs mount update -O access_key=rotated --sync never AT"},
+		{line: "fs mounts", has: "never"},
+	})
+	poll(t, "the workers use the new key", func() bool { return strings.Contains(s.doctor(), "no problems") })
+	s.play("/b", "", []step{{line: "fs put - AT/g", in: "g"}})
+	if now := s.object("fs", "stat", "/b/f")["id"]; now != id {
+		t.Errorf("the file's ID changed from %v to %v", id, now)
+	}
+}
+
+func TestListFileOnSyncingMount(t *testing.T) {
+	s, at, dir := mountDirectory(t, map[string]string{"f": "x"}, "--sync", "0s")
+	s.play(at, dir, []step{{line: "fs ls AT/f", has: "AT/f"}})
+}
+
+// TestMinIOAsSecondWriter runs the commands against a versioned bucket that another client also changes.
+func TestMinIOAsSecondWriter(t *testing.T) {
+	server := s3server.StartMinIO(t)
+	bucket := server.Bucket(t)
+	put := func(key string) {
+		_, err := server.Client.PutObject(t.Context(), bucket, key, strings.NewReader(key), int64(len(key)), minio.PutObjectOptions{})
+		check(t, err)
+	}
+	for _, key := range []string{"dir/a", "dir/sub/b", "deleted/x", "z"} {
+		put(key)
+	}
+	check(t, server.Client.RemoveObject(t.Context(), bucket, "deleted/x", minio.RemoveObjectOptions{}))
+	s, target := ownCluster(t), t.TempDir()
+	s.mountBucket("/b", "s3://"+bucket, server.Options())
+	if out := s.ok("fs", "ls", "-R", "/b"); strings.Contains(out, "deleted") || !strings.Contains(out, "/b/z") {
+		t.Errorf("listed:\n%s", out)
+	}
+	put("unseen")
+	put("dir/unseen")
+	s.play("/b", target, []step{
+		{line: "fs put - AT/unseen", in: "mine", code: 4, errs: "already exists"},
+		{line: "fs cat AT/unseen", out: "unseen"},
+		{line: "fs rm -r AT/dir", code: 8, errs: "dir/unseen"},
+		{line: "fs mv AT/dir AT/moved"},
+		{line: "fs migrate --verify AT LOCAL", has: "5 of 5"},
+		{line: "fs test AT/dir", code: 1},
+	})
+	wantFile(t, target+"/moved/unseen", "dir/unseen")
+}

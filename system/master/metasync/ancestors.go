@@ -1,0 +1,75 @@
+package metasync
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// Ancestors compares the known directories above p, and with self also p, with a POSIX store, so
+// that permission checks use the store's current owners and modes. It skips directories that were
+// compared within interval, and does nothing in other stores.
+//
+// A claim on a directory waits for everything below it, so Ancestors takes one only after it has
+// seen a difference.
+func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval time.Duration) error {
+	mount, _ := s.m.Mounts().Resolve(p)
+	if mount == nil || !mount.POSIX {
+		return nil
+	}
+	names := p.Components()
+	for dir := mount.Path; dir != p || self; dir = dir.Join(names[dir.Depth()]) {
+		n, _, _, err := s.m.Peek(dir)
+		if err != nil || n == nil || !n.IsDir() {
+			return nil // the sync of p loads the rest
+		}
+		if n.Persist == dfs.Persisted && s.Due(dir, false, interval) {
+			store, err := s.open(ctx, mount)
+			if err != nil {
+				return err
+			}
+			began := s.h.Now()
+			entry, err := store.Stat(ctx, mount.Path.Relative(dir))
+			switch {
+			case err == nil && entry.Dir && !namespace.AttributesChanged(n, entry):
+				s.Seen(dir, false, began)
+			case err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory):
+				return dfs.Wrap(err, "look up in the under store", string(dir))
+			default:
+				if err := s.Fresh(ctx, dir, false); err != nil {
+					return err
+				}
+			}
+		}
+		if dir == p {
+			break
+		}
+	}
+	return nil
+}
+
+// syncMountPoint compares the owner and mode of the mount point p with the root of its store.
+func (s *Syncer) syncMountPoint(ctx context.Context, store ufs.Store, p dfs.Path) error {
+	const op = "look up in the under store"
+	entry, err := store.Stat(ctx, "")
+	if dfs.IsKind(err, dfs.NotFound) {
+		return dfs.Errorf(dfs.UnderStore, op, string(p), "the root of the mount is missing in its store: is its disk mounted?")
+	} else if err != nil {
+		return dfs.Wrap(err, op, string(p))
+	}
+	if n, _, _, err := s.m.Peek(p); err != nil || n == nil || !namespace.AttributesChanged(n, entry) {
+		return err
+	}
+	claim, err := s.e.Claim(ctx, p)
+	if err != nil {
+		return err
+	}
+	defer claim.Release()
+	if entry, err = store.Stat(ctx, ""); err != nil { // a chmod may have held the claim
+		return dfs.Wrap(err, op, string(p))
+	}
+	return s.e.SyncAttributes(ctx, claim, p, entry)
+}

@@ -1,0 +1,90 @@
+package local
+
+import (
+	"context"
+	"errors"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// Rename implements ufs.Store.
+func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	const op = "rename"
+	if err := ufs.CheckRename(from, to); err != nil {
+		return err
+	}
+	fromDir, fromName, err := s.openParent(ctx, op, from, forWriting)
+	if err != nil {
+		return err
+	}
+	defer fromDir.close()
+	source, err := fromDir.lstat(fromName)
+	if err != nil || from == to {
+		return convert(err, op, from)
+	}
+	toDir, toName, err := s.openParent(ctx, op, to, forCreating)
+	if err != nil {
+		return err
+	}
+	defer toDir.close()
+
+	target, err := toDir.lstat(toName)
+	switch {
+	case err != nil && !notExist(err):
+		return convert(err, op, to)
+	case err == nil && o.NoReplace && o.Resume && idOf(source) == idOf(target) && isRegular(source) && source.Nlink > 1:
+		// The earlier attempt stopped between link(2) and unlink(2); see renameNoReplace.
+		err = unix.Unlinkat(fromDir.fd, fromName, 0)
+	case o.NoReplace:
+		if err = fromDir.renameNoReplace(fromName, toDir, toName); errors.Is(err, unix.EEXIST) {
+			return ufs.ErrExists(op, to)
+		}
+	default:
+		if err == nil {
+			if err := prepareReplace(fromDir, from, source, toDir, to, target); err != nil {
+				return err
+			}
+		}
+		if err = unix.Renameat(fromDir.fd, fromName, toDir.fd, toName); errors.Is(err, unix.EEXIST) {
+			err = unix.ENOTEMPTY // POSIX allows either for a non-empty target directory
+		}
+	}
+	if err == nil {
+		err = toDir.sync()
+	}
+	fromParent, _ := ufs.Split(from)
+	if toParent, _ := ufs.Split(to); err == nil && fromParent != toParent && !ufs.IsStaged(from) {
+		err = fromDir.sync()
+	}
+	return convert(err, op, from)
+}
+
+// prepareReplace checks that source may replace the existing target and prepares both for it.
+func prepareReplace(fromDir directory, from string, source *unix.Stat_t, toDir directory, to string, target *unix.Stat_t) error {
+	const op = "rename"
+	_, toName := ufs.Split(to)
+	if err := ufs.CheckReplace(isDir(source), isDir(target), false, to); err != nil {
+		return err
+	}
+	switch {
+	case isDir(target):
+		removeTemporaries(toDir, toName)
+	case !isRegular(target) && !isSymlink(target):
+		return special(op, to)
+	case ufs.IsStaged(from) && isSymlink(target):
+		return ufs.ErrIsSymlink(op, to)
+	case ufs.IsStaged(from):
+		_, fromName := ufs.Split(from)
+		fd, err := fromDir.open(fromName, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+		if refused(err) { // its mode does not let the server read it
+			return nil
+		} else if err != nil {
+			return convert(err, op, from)
+		}
+		defer func() { _ = unix.Close(fd) }()
+		return convert(keepAttributes(fd, toDir, toName, target, permissions(source), int(source.Uid), int(source.Gid)), op, to)
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package local_test
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/local"
+	"github.com/forebay/forebay/system/ufs/ufstest"
+)
+
+// The tests in this file share the directory with another program.
+
+func write(t *testing.T, s ufs.Store, path string, o ufs.CreateOptions) {
+	t.Helper()
+	w, err := s.Create(t.Context(), path, o)
+	must(t, err)
+	defer w.Abort()
+	_, err = w.Commit(t.Context())
+	must(t, err)
+}
+
+func ownerAndMode(t *testing.T, path string) (uid, mode uint32) {
+	t.Helper()
+	var st syscall.Stat_t
+	must(t, syscall.Lstat(path, &st))
+	return st.Uid, uint32(st.Mode) & 0o7777
+}
+
+// TestSetIDNeedsTheRealOwner checks that a file never becomes setuid or setgid to anyone but the
+// user and group that it was written for.
+func TestSetIDNeedsTheRealOwner(t *testing.T) {
+	root := t.TempDir()
+	s := open(t, root)
+	stranger := ufs.CreateOptions{Mode: 0o6755, Owner: "no-such-user", Group: "no-such-group"}
+	write(t, s, "new", stranger)
+	write(t, s, "chmod", stranger)
+	must(t, s.SetAttr(t.Context(), "chmod", new(uint32(0o6755)), nil, nil, nil))
+	must(t, os.WriteFile(filepath.Join(root, "replaced"), nil, 0o755))
+	must(t, syscall.Chmod(filepath.Join(root, "replaced"), 0o6755))
+	write(t, s, "replaced", stranger)
+	for _, name := range []string{"new", "chmod", "replaced"} {
+		if _, mode := ownerAndMode(t, filepath.Join(root, name)); mode != 0o755 {
+			t.Errorf("%s has mode %04o", name, mode)
+		}
+	}
+	e, err := s.Stat(t.Context(), "new")
+	must(t, err)
+	must(t, s.SetAttr(t.Context(), "new", new(uint32(0o4755)), &e.Owner, nil, nil))
+	if _, mode := ownerAndMode(t, filepath.Join(root, "new")); mode != 0o4755 {
+		t.Errorf("setuid for the real owner: mode %04o", mode)
+	}
+}
+
+// TestOwnership checks that new entries belong to their writer and that an overwrite keeps the
+// owner, mode and extended attributes of the file that it replaces.
+func TestOwnership(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("chown needs root")
+	}
+	root := t.TempDir()
+	s, file := open(t, root), filepath.Join(root, "file")
+	write(t, s, "file", ufs.CreateOptions{Mode: 0o640, Owner: "1234", Group: "1234"})
+	must(t, s.Mkdir(t.Context(), "dir", ufs.Attributes{Mode: 0o700, Owner: "1234"}))
+	must(t, s.Symlink(t.Context(), "link", "file", ufs.Attributes{Owner: "1234"}))
+	hasXattrs := unix.Setxattr(file, "user.origin", []byte("camera"), 0) == nil
+
+	write(t, s, "file", ufs.CreateOptions{Mode: 0o666, Owner: "99", Group: "99"})
+	write(t, s, ufs.Staged("1"), ufs.CreateOptions{Mode: 0o666, Owner: "99"})
+	must(t, s.Rename(t.Context(), ufs.Staged("1"), "file", ufs.RenameOptions{}))
+	must(t, s.SetAttr(t.Context(), "link", new(uint32(0o777)), nil, nil, new(time.Unix(1, 0))))
+	for name, want := range map[string]uint32{"file": 0o640, "dir": 0o700, "link": 0o777} {
+		if uid, mode := ownerAndMode(t, filepath.Join(root, name)); uid != 1234 || mode != want {
+			t.Errorf("%s: owner %d, mode %04o", name, uid, mode)
+		}
+	}
+	value := make([]byte, 16)
+	if n, err := unix.Getxattr(file, "user.origin", value); hasXattrs && (err != nil || string(value[:n]) != "camera") {
+		t.Errorf("the extended attribute after two overwrites: %q, %v", value, err)
+	}
+}
+
+// TestIdentity checks that a missing or replaced root is an outage that ends when the original returns.
+func TestIdentity(t *testing.T) {
+	root := filepath.Join(t.TempDir(), "share")
+	must(t, os.Mkdir(root, 0o755))
+	id, err := open(t, root).ID(t.Context())
+	must(t, err)
+	s, err := local.Open(host.NewReal(), root, local.Options{ID: id})
+	must(t, err)
+	ufstest.Put(t.Context(), t, s, "f", []byte("x"))
+	begun, err := s.Create(t.Context(), "begun", ufs.CreateOptions{Mode: 0o644})
+	must(t, err)
+	defer begun.Abort()
+
+	wantOutage := func(when string) {
+		t.Helper()
+		_, statErr := s.Stat(t.Context(), "f")
+		_, createErr := s.Create(t.Context(), "g", ufs.CreateOptions{Mode: 0o644})
+		_, commitErr := begun.Commit(t.Context())
+		errs := []error{statErr, createErr, commitErr, s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o755})}
+		for _, err := range s.List(t.Context(), "", "") {
+			errs = append(errs, err)
+		}
+		for i, err := range errs {
+			if !dfs.IsKind(err, dfs.Unavailable) || len(errs) != 5 {
+				t.Errorf("%s: operation %d of %d: %v", when, i, len(errs), err)
+			}
+		}
+	}
+	must(t, os.Rename(root, root+".away"))
+	wantOutage("missing")
+	must(t, os.Mkdir(root, 0o755))
+	wantOutage("replaced")
+	must(t, os.Remove(root)) // fails if anything was written into the replacement
+	must(t, os.Rename(root+".away", root))
+	_, err = begun.Commit(t.Context())
+	must(t, err)
+	if got := list(t, s, ""); len(got) != 2 {
+		t.Errorf("after the outage: %v", got)
+	}
+}
+
+// TestChangeDuringRead checks that a reader never returns bytes written after it was opened.
+func TestChangeDuringRead(t *testing.T) {
+	root := t.TempDir()
+	s, file := open(t, root), filepath.Join(root, "f")
+	must(t, os.WriteFile(file, []byte("aaaaaaaa"), 0o644))
+	must(t, os.Chtimes(file, time.Time{}, time.Unix(1e9, 0)))
+	r, err := s.Open(t.Context(), "f", 0, 8)
+	must(t, err)
+	defer func() { _ = r.Close() }()
+	half := make([]byte, 4)
+	_, err = io.ReadFull(r, half)
+	must(t, err)
+	must(t, os.WriteFile(file, []byte("bbbbbbbb"), 0o644))
+	if n, err := r.Read(half); n != 0 || !dfs.IsKind(err, dfs.Stale) {
+		t.Errorf("read %q, %v", half[:n], err)
+	}
+}
+
+// TestFollowSymlinks checks the option for datasets made of links: they are readable, cycles end,
+// and nothing can be changed.
+func TestFollowSymlinks(t *testing.T) {
+	root, outside := t.TempDir(), t.TempDir()
+	must(t, os.WriteFile(filepath.Join(outside, "blob"), []byte("data"), 0o644))
+	for name, target := range map[string]string{"file": outside + "/blob", "dir": outside, "dangling": "nowhere"} {
+		must(t, os.Symlink(target, filepath.Join(root, name)))
+	}
+	must(t, os.Symlink(root, filepath.Join(outside, "back")))
+	s, err := local.Open(host.NewReal(), root, local.Options{FollowSymlinks: true})
+	must(t, err)
+	if got := list(t, s, ""); got["file"].Size != 4 || !got["dir"].Dir || got["dangling"].Symlink != "nowhere" {
+		t.Errorf("listed %+v", got)
+	}
+	if got := list(t, s, "dir"); got["back"].Symlink != root {
+		t.Errorf("a link to an ancestor: %+v", got["back"])
+	}
+	for _, path := range []string{"file", "dir/blob"} {
+		if got := string(ufstest.Get(t.Context(), t, s, path, 0, 10)); got != "data" {
+			t.Errorf("%s reads %q", path, got)
+		}
+		if err := s.Remove(t.Context(), path); !dfs.IsKind(err, dfs.ReadOnly) {
+			t.Errorf("remove %s: %v", path, err)
+		}
+	}
+}

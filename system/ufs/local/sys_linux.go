@@ -1,0 +1,38 @@
+package local
+
+import (
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+func renameExclusive(fromDir int, from string, toDir int, to string) error {
+	return unix.Renameat2(fromDir, from, toDir, to, unix.RENAME_NOREPLACE)
+}
+
+// identify returns the identity of the open directory fd.
+func identify(fd int) (identity, error) {
+	var stx unix.Statx_t
+	if unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &stx) != nil || stx.Mask&unix.STATX_BTIME == 0 ||
+		stx.Btime.Sec <= 0 {
+		st, err := fstat(fd)
+		return identity{inode: st.Ino}, err
+	}
+	return identity{stx.Ino, stx.Btime.Sec, stx.Btime.Nsec}, nil
+}
+
+// chmod applies safeMode to name. It checks and changes one inode, even if another program replaces
+// the name concurrently, and needs no permission to read it.
+func (d directory) chmod(name string, mode uint32, uid, gid int) error {
+	fd, err := d.open(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(fd) }()
+	st, err := fstat(fd)
+	if err != nil || isSymlink(st) {
+		return err
+	}
+	// fchmod rejects O_PATH descriptors.
+	return unix.Chmod("/proc/self/fd/"+strconv.Itoa(fd), safeMode(mode, st, uid, gid))
+}

@@ -1,0 +1,24 @@
+//go:build !linux
+
+package local
+
+import "golang.org/x/sys/unix"
+
+func renameExclusive(int, string, int, string) error { return unix.ENOSYS }
+
+// identify returns the identity of the open directory fd.
+func identify(fd int) (identity, error) {
+	st, err := fstat(fd)
+	return identity{inode: st.Ino}, err
+}
+
+// chmod applies safeMode to name. It checks and changes one inode, even if another program replaces
+// the name concurrently.
+func (d directory) chmod(name string, mode uint32, uid, gid int) error {
+	fd, err := d.open(name, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(fd) }()
+	return fchmodSafely(fd, mode, uid, gid)
+}

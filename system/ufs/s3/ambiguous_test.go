@@ -1,0 +1,153 @@
+package s3_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
+)
+
+func isCopy(r *http.Request) bool { return r.Header.Get("X-Amz-Copy-Source") != "" }
+
+// TestAbortedUploadIsNoSuccess checks that an object of equal size does not pass for the result of an
+// upload that the server has forgotten.
+func TestAbortedUploadIsNoSuccess(t *testing.T) {
+	const size = 6 << 20
+	server := s3fake.Start(t)
+	server.Put("o", strings.Repeat("a", size))
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") {
+			server.ForgetUploads()
+		}
+		return nil
+	})
+	if err := put(openFake(t, server, "s3://bucket"), "o", strings.Repeat("b", size)); err == nil {
+		t.Error("the overwrite was acknowledged, but the store has the old content")
+	}
+}
+
+// TestExclusiveWriteWithLostReply checks that an exclusive write recognizes its own object.
+func TestExclusiveWriteWithLostReply(t *testing.T) {
+	for _, size := range []int{10, 6 << 20} {
+		server := s3fake.Start(t)
+		var lost atomic.Bool
+		server.Fail(func(r *http.Request) *s3fake.Failure {
+			if r.Header.Get("If-None-Match") != "" && !lost.Swap(true) {
+				return &s3fake.Failure{Status: http.StatusInternalServerError, After: true}
+			}
+			return nil
+		})
+		w, err := openFake(t, server, "s3://bucket").Create(t.Context(), "o", ufs.CreateOptions{Exclusive: true})
+		if err == nil {
+			_, err = w.Write(make([]byte, size))
+		}
+		if err == nil {
+			_, err = w.Commit(t.Context())
+		}
+		if err != nil || !lost.Load() {
+			t.Errorf("%d bytes: %v; a reply was lost: %v", size, err, lost.Load())
+		}
+	}
+}
+
+// TestRenameFailures checks what a directory rename leaves when one object cannot be copied or deleted.
+func TestRenameFailures(t *testing.T) {
+	keysBelow := func(dir string) (keys []string) {
+		for i := range 50 {
+			keys = append(keys, fmt.Sprintf("%s/%02d", dir, i))
+		}
+		return keys
+	}
+	for name, c := range map[string]struct {
+		fail  func(*http.Request) bool
+		reply s3fake.Failure
+		cause error
+		want  []string
+	}{
+		"archived object": {
+			fail: isCopy, reply: s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidObjectState"}, want: keysBelow("from"),
+		},
+		"error in the body of a 200": {
+			fail: isCopy, reply: s3fake.Failure{Status: http.StatusOK, Code: "InternalError"}, cause: ufs.ErrRenameUnfinished,
+		},
+		"locked object": {
+			fail:  func(r *http.Request) bool { return r.Method == http.MethodDelete },
+			reply: s3fake.Failure{Status: http.StatusForbidden, Code: "AccessDenied"}, cause: ufs.ErrSourceRemains,
+			want: append([]string{"from/25", "to/"}, keysBelow("to")...),
+		},
+	} {
+		server := s3fake.Start(t)
+		for _, key := range keysBelow("from") {
+			server.Put(key, key)
+		}
+		server.Fail(func(r *http.Request) *s3fake.Failure {
+			if c.fail(r) && strings.HasSuffix(r.URL.Path, "/25") {
+				return &c.reply
+			}
+			return nil
+		})
+		err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{})
+		if err == nil || !strings.Contains(err.Error(), "from/25") {
+			t.Errorf("%s: %v", name, err)
+		}
+		for _, cause := range []error{ufs.ErrRenameUnfinished, ufs.ErrSourceRemains} {
+			if errors.Is(err, cause) != (cause == c.cause) {
+				t.Errorf("%s: %v, want cause %v", name, err, c.cause)
+			}
+		}
+		got := server.Keys()
+		if c.want == nil { // unfinished: the source must be intact
+			got, c.want = got[:50], keysBelow("from")
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: the bucket has %v", name, got)
+		}
+	}
+}
+
+// TestRenameSparesConcurrentWrites checks that an object written to the source after its copy is not
+// deleted, and that objects are copied concurrently.
+func TestRenameSparesConcurrentWrites(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("from/a", "old")
+	server.Put("from/b", "b")
+	var bothCopying sync.WaitGroup
+	bothCopying.Add(2)
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if isCopy(r) {
+			bothCopying.Done()
+			bothCopying.Wait()
+		} else if r.Method == http.MethodPut && r.URL.Path == "/bucket/to/" { // between the two phases
+			server.Put("from/a", "new")
+			server.Put("from/late", "late")
+		}
+		return nil
+	})
+	if err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(server.Keys(), " "); got != "from/a from/late to/ to/a to/b" {
+		t.Errorf("the bucket has %s", got)
+	}
+}
+
+// TestIgnoredRange checks that the start of an object is never served in place of a later range.
+func TestIgnoredRange(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("o", "0123456789")
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		r.Header.Del("Range")
+		return nil
+	})
+	if _, err := openFake(t, server, "s3://bucket").Open(t.Context(), "o", 5, 5); !dfs.IsKind(err, dfs.UnderStore) {
+		t.Errorf("open: %v", err)
+	}
+}
