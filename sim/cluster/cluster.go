@@ -18,6 +18,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -66,6 +67,8 @@ type Config struct {
 	Jobs        bool // workers do jobs, too
 	Pebble      bool // masters use the Pebble inode store; the caller must call Close
 	Log         *slog.Logger
+
+	SyncInterval time.Duration // of the root mount; 0: never
 
 	// What a master and its journal have by themselves at 0.
 	SessionTimeout, WorkerLostAfter time.Duration
@@ -203,7 +206,7 @@ func (c *Cluster) startMaster(i int) error {
 	m, err := master.New(master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
 		OpenStore: func(context.Context, string, map[string]string) (ufs.Store, error) { return c.openStore(n), nil },
-		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, RootSyncInterval: new(dfs.SyncNever),
+		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, RootSyncInterval: new(cmp.Or(c.cfg.SyncInterval, dfs.SyncNever)),
 		SessionTimeout: c.cfg.SessionTimeout, WorkerLostAfter: c.cfg.WorkerLostAfter,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return c.quorum.Open(n, n.Name(), sm) },
 	})

@@ -13,6 +13,7 @@
 //	capacity.go      C6      no tier holds more than its capacity
 //	kept.go          C3      pinned pages stay where they are
 //	durability.go    C3      an unpersisted block is lost only if a fault hit every disk that held it
+//	foreign.go       C3      what other programs put into the under store stays intact
 //	permissions.go   C1      nobody does what modes forbid
 //	blockmap.go      C3, C6  the leader knows the blocks that workers hold, and they hold nothing of what is gone
 //	copies.go        C2, C3  what is acknowledged with copies has them; a client that lives keeps its session

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"slices"
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/system/dfs"
@@ -45,6 +46,9 @@ func (r *run) judgeBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 	}
 }
 
+// leaveCachedBlocks are the operations that can leave cached blocks of a removed file to eviction.
+var leaveCachedBlocks = []string{"overwrite", "jostle", "patch", "mount", "job", "link", "mirror", "collide", "symlink", "resync"}
+
 // mustBeGone tells whether a worker may not hold f any more. What is not persisted is never evicted, so that it may not be kept
 // for a file that is gone or has another version, whatever went wrong. The rest is only dropped in time when nothing went wrong;
 // and readers of versions that were overwritten, and writers whose file went, leave some of it to eviction even then. So does a file that goes
@@ -54,7 +58,7 @@ func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	if f.Unpersisted {
 		return !ok || version != beingWritten && version != f.File.Version
 	}
-	return !ok && r.quiet() && r.s.Mix["overwrite"]+r.s.Mix["jostle"]+r.s.Mix["patch"]+r.s.Mix["mount"]+r.s.Mix["job"]+r.s.Mix["link"]+r.s.Mix["mirror"] == 0
+	return !ok && r.quiet() && !slices.ContainsFunc(leaveCachedBlocks, func(name string) bool { return r.s.Mix[name] > 0 })
 }
 
 // held is what workers hold as whole blocks, worker by worker.

@@ -15,9 +15,9 @@ import (
 
 // needsJobs tells whether workers run executors, which cost events in a large cluster also when they have nothing to do.
 func (s *Scenario) needsJobs() bool {
-	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"] + s.Mix["mirror"]
+	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"] + s.Mix["mirror"] + s.Mix["symlink"]
 	for _, g := range s.Groups {
-		n += g.Mix["job"] + g.Mix["drain"] + g.Mix["mirror"]
+		n += g.Mix["job"] + g.Mix["drain"] + g.Mix["mirror"] + g.Mix["symlink"]
 	}
 	return n > 0 || slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == kindRetireWorker })
 }

@@ -168,6 +168,7 @@ func (j *judge) all() {
 		j.bounded(func(ctx context.Context) error { return j.board(ctx, i) })
 	}
 	j.leftovers()
+	j.r.foreign.CheckAll(j.r.foreignIntact)
 	j.copied()
 	j.bounded(j.crowd)
 	j.bounded(j.everything)

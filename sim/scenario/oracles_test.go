@@ -141,7 +141,7 @@ func TestBookkeeping(t *testing.T) {
 			t.Fatalf("after a write: %v", u.tree.Files())
 		}
 		for _, name := range operationNames() {
-			if name == "job" || name == "mirror" { // this cluster does none: see TestStoriesEnd
+			if name == "job" || name == "mirror" || name == "symlink" { // this cluster does none: see TestStoriesEnd
 				continue
 			}
 			for range 6 {

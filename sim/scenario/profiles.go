@@ -98,13 +98,23 @@ var profiles = []profile{
 		},
 	},
 	{
-		name:           "failover",
-		operations:     []string{"write", "rename", "remove", "stat", "mkdir"},
+		name:       "failover",
+		operations: []string{"write", "rename", "remove", "stat", "mkdir"},
 		moreOperations: []string{"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look", "race", "link", "ttl",
 			"append", "dirtimes"},
-		faults:         []string{kindKillLeader},
-		moreFaults:     append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
-		shape:          func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
+		faults:     []string{kindKillLeader},
+		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
+		shape:      func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
+	},
+	{
+		name:           "other-writer",
+		operations:     []string{"collide"},
+		moreOperations: []string{"resync", "symlink"},
+		moreFaults:     []string{kindLostReplies, kindBrownout, kindKillLeader, "restart-worker", "cut-client"},
+		shape: func(s *Scenario, _ *rand.Rand) {
+			s.Mix["resync"]++
+			s.Rate /= 2
+		},
 	},
 	{
 		name:           "programs",

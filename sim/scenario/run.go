@@ -62,6 +62,7 @@ type run struct {
 	races     *oracle.Races
 	kept      *oracle.Kept
 	exclusion oracle.Exclusion
+	foreign   oracle.Foreign
 	durable   oracle.Durability
 	disks     []workerDisk // of each worker
 	lastDisk  oracle.Disk
@@ -77,6 +78,7 @@ type run struct {
 	movedUntil         time.Duration // the latest end of those faults
 	faultsUntil        time.Duration // the latest end of any fault that has begun
 	earlierFaultsUntil time.Duration // faultsUntil before the latest fault began
+	storeTroubleUntil  time.Duration // the latest end of a fault of the under store
 	driftUntil         time.Duration // the same for drift
 	jumpUntil          time.Duration // the same for clock jumps of masters
 	clocksDiffer       time.Duration // the most that drift has moved two clocks apart
@@ -134,13 +136,14 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r := &run{s: s, w: w, report: newReport(s, o.Seed), crowdLeft: map[string]bool{}}
 	r.book = &oracle.Book{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
 	r.boards, r.races, r.kept = oracle.NewBoards(r.book, max(s.Boards, 1)), oracle.NewRaces(r.book), oracle.NewKept(r.book)
-	r.exclusion.Book = r.book
+	r.exclusion.Book, r.foreign.Book = r.book, r.book
 	model, _ := s.Store.model() // Check has looked
 	costs, _ := s.costs()
 	r.cluster = cluster.New(w, cluster.Config{Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
 		SessionTimeout: s.SessionTimeout, WorkerLostAfter: s.WorkerLostAfter, SnapshotEntries: s.SnapshotEntries,
-		Pebble: s.InodeStore == inodeStorePebble,
-		Jobs:   s.needsJobs(), Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
+		Pebble:       s.InodeStore == inodeStorePebble,
+		SyncInterval: s.SyncInterval,
+		Jobs:         s.needsJobs(), Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
 	r.sampler = newSampler(r)
 	r.store = r.cluster.Store
 	r.watchDisks()

@@ -96,7 +96,8 @@ type Scenario struct {
 	KeepStatuses  bool `yaml:"keepStatuses,omitempty"`  // clients do, as mounts have them
 	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads at followers
 
-	InodeStore string `yaml:"inodeStore,omitempty"` // of the masters: heap or pebble; empty: heap
+	SyncInterval time.Duration `yaml:"syncInterval,omitempty"` // of the root mount; 0: never
+	InodeStore   string        `yaml:"inodeStore,omitempty"`   // of the masters: heap or pebble; empty: heap
 
 	Paths []string `yaml:"paths,omitempty"` // rare paths of the code that are taken now and then (package host)
 
@@ -225,6 +226,9 @@ func (s *Scenario) Check() error {
 	}
 	if s.WorkerCache != 0 && s.WorkerCache < dfs.PageSizeBytes {
 		err = errors.Join(err, fmt.Errorf("workerCache is %d: want a page of 1 MiB at least, or 0", s.WorkerCache))
+	}
+	if s.SyncInterval < 0 {
+		err = errors.Join(err, fmt.Errorf("syncInterval is %v: want more than 0, or 0 for never", s.SyncInterval))
 	}
 	if s.InodeStore != "" && s.InodeStore != inodeStoreHeap && s.InodeStore != inodeStorePebble {
 		err = errors.Join(err, fmt.Errorf("inodeStore is %q: want %s or %s", s.InodeStore, inodeStoreHeap, inodeStorePebble))

@@ -108,7 +108,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 }
 
 // longOperations have many steps each. In every seed they would leave the others little of a user's time.
-var longOperations = []string{"append", "browse", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending", "walk"}
+var longOperations = []string{"append", "browse", "collide", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending", "resync", "symlink", "walk"}
 
 // swarmPrograms has clients behave as mounts and operators do.
 func (s *Scenario) swarmPrograms(rng *rand.Rand) {
@@ -162,6 +162,9 @@ func (s *Scenario) swarmPace(rng *rand.Rand) {
 	}
 	if rng.IntN(4) == 0 {
 		s.SessionTimeout = 12 * time.Second
+	}
+	if rng.IntN(2) == 0 {
+		s.SyncInterval = []time.Duration{300 * time.Millisecond, 2 * time.Second, dfs.DefaultSyncInterval}[rng.IntN(3)]
 	}
 }
 

@@ -87,6 +87,7 @@ func (f Fault) checkStore() error {
 
 // troubleStore gives the store a trouble. One at a time: the end of any ends what is there.
 func troubleStore(r *run, f Fault, _ int) func() {
+	r.storeTroubleUntil = max(r.storeTroubleUntil, r.w.Sched.Elapsed()+f.For)
 	_ = r.cluster.Store.Set(f.trouble()) // Check has looked
 	return func() { _ = r.cluster.Store.Set(store.Trouble{}) }
 }

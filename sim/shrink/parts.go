@@ -124,6 +124,7 @@ func (x *search) sizes() {
 		{"store", func(s *scenario.Scenario) { s.Store = scenario.UnderStore{} }},
 		{"sessionTimeout", func(s *scenario.Scenario) { s.SessionTimeout = 0 }},
 		{"workerLostAfter", func(s *scenario.Scenario) { s.WorkerLostAfter = 0 }},
+		{"syncInterval", func(s *scenario.Scenario) { s.SyncInterval = 0 }},
 		{"inodeStore", func(s *scenario.Scenario) { s.InodeStore = "" }},
 		{"snapshotEntries", func(s *scenario.Scenario) { s.SnapshotEntries = 0 }},
 	} {

@@ -1,0 +1,47 @@
+package oracle
+
+import "github.com/forebay/forebay/system/dfs"
+
+// Foreign guards what other programs put into the under store: Forebay never changes, replaces or
+// removes such an entry unless a client asks for exactly that.
+type Foreign struct {
+	Book    *Book
+	entries []*ForeignEntry
+}
+
+// ForeignEntry is a file or symbolic link that another program created.
+type ForeignEntry struct {
+	Paths   []dfs.Path // it must be at one of these
+	Content Content
+	Symlink string // the target, if it is a link
+	Request string // the client's request that came near it, for the report
+
+	protected bool
+}
+
+// Protect records that an entry is in the store, and that no client will ask to change it.
+func (o *Foreign) Protect(e *ForeignEntry) {
+	e.protected = true
+	o.entries = append(o.entries, e)
+}
+
+// Check reports a protected entry, once, if intact is false for all of its paths.
+func (o *Foreign) Check(e *ForeignEntry, intact func(dfs.Path, *ForeignEntry) bool) {
+	if !e.protected {
+		return
+	}
+	for _, p := range e.Paths {
+		if intact(p, e) {
+			return
+		}
+	}
+	e.protected = false
+	o.Book.Violation("foreign", "another program's entry %s was changed, replaced or removed after %s", e.Paths[0], e.Request)
+}
+
+// CheckAll calls Check for every protected entry.
+func (o *Foreign) CheckAll(intact func(dfs.Path, *ForeignEntry) bool) {
+	for _, e := range o.entries {
+		o.Check(e, intact)
+	}
+}
