@@ -206,7 +206,13 @@ func (l *leadership) swapInStore(s namespace.Swap) error {
 	}
 	ctx, cancel := l.m.h.WithTimeout(l.ctx, slowLimit)
 	defer cancel()
-	return l.moveInStore(ctx, n, s.From, s.To, ufs.RenameOptions{Resume: true})
+	// The store has nothing of this file at s.To, so whatever is there belongs to another program.
+	err = l.moveInStore(ctx, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: true})
+	if dfs.IsKind(err, dfs.AlreadyExists) {
+		return dfs.Errorf(dfs.AlreadyExists, "move a file to its other name", string(s.From), "another program created "+
+			"%s in the under store: rename or remove the hard link of that name first", s.To)
+	}
+	return err
 }
 
 // resumeSwaps ends what an earlier leader has begun. The claims are taken before anybody asks for anything.

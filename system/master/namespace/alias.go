@@ -363,6 +363,7 @@ func (e *Evaluator) EndSwap(ctx context.Context, claim *Claim, s Swap) error {
 		}
 		there, here := *file, *alias
 		there.Parent, there.Name, here.Parent, here.Name = alias.Parent, alias.Name, file.Parent, file.Name
+		there.Unpublished = unpublishedAfterMove(file)
 		t.putInode(&there)
 		t.putInode(&here)
 		t.putLocation(&here)

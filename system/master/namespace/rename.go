@@ -52,7 +52,7 @@ func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op
 		}
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
-		moved.Unpublished = moved.Unpublished && op.NoReplace // otherwise the caller asked to replace the target
+		moved.Unpublished = op.NoReplace && unpublishedAfterMove(&moved) // otherwise the caller asked to replace the target
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
 		if moved.IsDir() {
@@ -257,4 +257,11 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 		err = dfs.Errorf(dfs.NotEmpty, what, string(to), "only an empty directory can be replaced")
 	}
 	return err
+}
+
+// unpublishedAfterMove returns the Unpublished flag of an inode that moves to a path without
+// replacing anything. Earlier versions of an unpersisted file do not move with it, so the store has
+// nothing of it at the new path. An open write may still bring its object along.
+func unpublishedAfterMove(n *inodestore.Inode) bool {
+	return n.Unpublished || !n.IsDir() && !n.Writing && n.Persist != dfs.Persisted
 }

@@ -1,0 +1,29 @@
+# forebay-lab run, format 1
+# name: moves-replace-foreign-objects
+# seed: 3
+# note: 'A hard link, and a rename of an unpersisted overwrite, each led Forebay to replace an object of another program.'
+
+description: profile other-writer
+masters: 3
+workers: 4
+clients: 3
+racks: 3
+duration: 20s
+settle: 45s
+rate: 16.79880979792461
+mix:
+    collide: 19
+    resync: 1
+    symlink: 9
+files: 38
+fileSize: 4190B
+largeSize: 100KiB
+blockSize: 3MiB
+replicas: 2
+boards: 3
+writeTypes:
+    ASYNC_THROUGH: 2
+    CACHE_THROUGH: 1
+    MUST_CACHE: 1
+    THROUGH: 2
+keepStatuses: true
