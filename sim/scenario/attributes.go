@@ -245,7 +245,7 @@ func (u *user) pin(ctx context.Context) error {
 	if !s.Pinned {
 		u.r.book.Violation("kept", "client %d: %s was pinned, and its status says that it is not", u.id, c.Name)
 	}
-	err = u.check(ctx, c.Name, &oracle.File{Content: c, WriteType: dfs.WriteThrough})
+	err = u.check(ctx, c.Name, &oracle.File{Content: c, WriteType: dfs.WriteThrough, Layout: oracle.Layout{File: s.File()}})
 	if err == nil {
 		u.pins = append(u.pins, pinned{c.Name, s})
 		u.r.kept.Watch(s)

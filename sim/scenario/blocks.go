@@ -3,6 +3,7 @@ package scenario
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/system/dfs"
@@ -12,6 +13,9 @@ import (
 // mostReports is how many seconds the last changes of workers may take to reach the leader, and its commands to reach them.
 // The wait is of virtual time, and ends as soon as all agree.
 const mostReports = 30
+
+// reportedWithin is how soon a worker reports a block that it has cached, in a run without faults.
+const reportedWithin = 2 * time.Second
 
 // beingWritten stands for the version of a file that may have any.
 const beingWritten = 0
@@ -58,7 +62,8 @@ func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	if f.Unpersisted {
 		return !ok || version != beingWritten && version != f.File.Version
 	}
-	return !ok && r.quiet() && !slices.ContainsFunc(leaveCachedBlocks, func(name string) bool { return r.s.Mix[name] > 0 })
+	_, justRead := r.lastRead[f.File.Inode]
+	return !ok && !justRead && r.quiet() && !slices.ContainsFunc(leaveCachedBlocks, func(name string) bool { return r.s.Mix[name] > 0 })
 }
 
 // held is what workers hold as whole blocks, worker by worker.

@@ -164,6 +164,9 @@ func (u *user) auditCopies() {
 	u.audited = r.w.Sched.Elapsed()
 	for _, p := range u.tree.Files() {
 		f := u.tree.File(p)
+		if id := f.Layout.File.Inode; u.audited-r.lastRead[id] > reportedWithin {
+			delete(r.lastRead, id) // the file has outlived the report of what the read cached
+		}
 		if f.Through() || r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) {
 			continue
 		}

@@ -215,7 +215,7 @@ func (j *judge) file(u *user, p dfs.Path) {
 	j.bounded(func(ctx context.Context) error {
 		s, err := j.c.Stat(ctx, p)
 		if err != nil {
-			return u.readFailed(ctx, p, f, err)
+			return u.readEnded(ctx, p, f, err)
 		}
 		u.tree.Saw(p, s)
 		lost := j.r.lostBlocks(s, f)

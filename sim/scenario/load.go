@@ -283,11 +283,14 @@ func (u *user) check(ctx context.Context, p dfs.Path, want *oracle.File) error {
 	if err == nil {
 		oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got, offset, length)
 	}
-	return u.readFailed(ctx, p, want, err)
+	return u.readEnded(ctx, p, want, err)
 }
 
-// readFailed judges the error, if any, of a read of a file that must exist, and returns it.
-func (u *user) readFailed(ctx context.Context, p dfs.Path, f *oracle.File, err error) error {
+// readEnded records a read of a file that must exist, and judges and returns its error, if any.
+func (u *user) readEnded(ctx context.Context, p dfs.Path, f *oracle.File, err error) error {
+	if u.r.s.Settle > 0 {
+		u.r.lastRead[f.Layout.File.Inode] = u.r.w.Sched.Elapsed()
+	}
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		u.tree.Lost(p, err)

@@ -151,7 +151,7 @@ func (u *user) browse(ctx context.Context) error {
 	want := u.tree.File(p).Content
 	f, err := u.c.Open(ctx, p)
 	if err != nil {
-		return u.readFailed(ctx, p, u.tree.File(p), err)
+		return u.readEnded(ctx, p, u.tree.File(p), err)
 	}
 	defer func() { _ = f.Close() }() // its error is of a wait that cannot end
 	pieces := make([]client.Range, 12)
@@ -171,7 +171,7 @@ func (u *user) browse(ctx context.Context) error {
 	for i := 0; err == nil && i < len(pieces); i++ {
 		oracle.Contents{Book: u.r.book}.Read(u.id, p, want, pieces[i].Data[:pieces[i].N], pieces[i].Offset, length)
 	}
-	return u.readFailed(ctx, p, u.tree.File(p), err)
+	return u.readEnded(ctx, p, u.tree.File(p), err)
 }
 
 // readEach is ReadRanges by pread, or by lseek and read.
@@ -205,14 +205,14 @@ func (u *user) walk(ctx context.Context) error {
 		left--
 		f, err := tree.Open(name)
 		if err != nil {
-			return u.readFailed(ctx, p, want, err)
+			return u.readEnded(ctx, p, want, err)
 		}
 		defer func() { _ = f.Close() }() // it was only read
 		var got bytes.Buffer
 		if _, err = io.Copy(&got, f); err == nil {
 			oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got.Bytes(), 0, want.Size)
 		}
-		return u.readFailed(ctx, p, want, err)
+		return u.readEnded(ctx, p, want, err)
 	})
 }
 

@@ -83,6 +83,8 @@ type run struct {
 	jumpUntil          time.Duration // the same for clock jumps of masters
 	clocksDiffer       time.Duration // the most that drift has moved two clocks apart
 
+	lastRead map[dfs.InodeID]time.Duration // of files whose reader may have left an unreported block
+
 	crowdInDoubt bool            // a change of the crowd's directories may have happened or not
 	crowdLeft    map[string]bool // names of the crowd's files whose writers failed
 }
@@ -133,7 +135,8 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	if o.Log == nil {
 		o.Log = o.Record.Logger(w.Sched.Elapsed)
 	}
-	r := &run{s: s, w: w, report: newReport(s, o.Seed), crowdLeft: map[string]bool{}}
+	r := &run{s: s, w: w, report: newReport(s, o.Seed), crowdLeft: map[string]bool{},
+		lastRead: map[dfs.InodeID]time.Duration{}}
 	r.book = &oracle.Book{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
 	r.boards, r.races, r.kept = oracle.NewBoards(r.book, max(s.Boards, 1)), oracle.NewRaces(r.book), oracle.NewKept(r.book)
 	r.exclusion.Book, r.foreign.Book = r.book, r.book
