@@ -53,13 +53,13 @@ func (r *run) judgeBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 // leaveCachedBlocks are the operations that can leave cached blocks of a removed file to eviction.
 var leaveCachedBlocks = []string{"overwrite", "jostle", "patch", "mount", "job", "link", "mirror", "collide", "symlink", "resync"}
 
-// mustBeGone tells whether a worker may not hold f any more. What is not persisted is never evicted, so that it may not be kept
+// mustBeGone tells whether a worker may not hold f any more. What is pinned or not persisted is never evicted, so that it may not be kept
 // for a file that is gone or has another version, whatever went wrong. The rest is only dropped in time when nothing went wrong;
 // and readers of versions that were overwritten, and writers whose file went, leave some of it to eviction even then. So does a file that goes
 // before the heartbeat that tells who has just read it, as in stories.
 func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
-	if f.Unpersisted {
+	if f.Unpersisted || f.Pinned {
 		return !ok || version != beingWritten && version != f.File.Version
 	}
 	_, justRead := r.lastRead[f.File.Inode]

@@ -99,6 +99,9 @@ func (l *leadership) hold(id dfs.WorkerID, files []*proto.HeldFile) error {
 		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id), "more than 65,535 workers were seen by this leader: move leadership to reset its table")
 	}
 	for _, f := range files {
+		if f.Pinned && l.pinEnded(fileVersion(f)) {
+			l.m.workers.Tell(id, &proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN, Inode: f.Inode, Version: f.Version})
+		}
 		if !f.Unpersisted {
 			continue
 		}
@@ -107,6 +110,16 @@ func (l *leadership) hold(id dfs.WorkerID, files []*proto.HeldFile) error {
 		}
 	}
 	return nil
+}
+
+// pinEnded reports whether a version that a worker keeps pinned has been unpinned, replaced or
+// removed. The worker misses the command if it is away, or has not reported the file yet.
+func (l *leadership) pinEnded(f dfs.FileVersion) bool {
+	_, n, err := l.m.machine.PathOf(f.Inode)
+	if err != nil {
+		return dfs.IsKind(err, dfs.NotFound) // a pinned file has a location record
+	}
+	return !n.Pinned || f.Version != n.Version && !(n.Writing && f.Version == n.LastVersion)
 }
 
 // blockIDs is what a worker's message names, block by block.

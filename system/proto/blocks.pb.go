@@ -297,6 +297,7 @@ type HeldFile struct {
 	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`    // complete block indexes
 	Unpersisted   bool                   `protobuf:"varint,4,opt,name=unpersisted,proto3" json:"unpersisted,omitempty"` // the under store does not have it
+	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`           // the worker keeps it from eviction because of a pin
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -355,6 +356,13 @@ func (x *HeldFile) GetBlocks() []uint32 {
 func (x *HeldFile) GetUnpersisted() bool {
 	if x != nil {
 		return x.Unpersisted
+	}
+	return false
+}
+
+func (x *HeldFile) GetPinned() bool {
+	if x != nil {
+		return x.Pinned
 	}
 	return false
 }
@@ -1105,12 +1113,13 @@ const file_blocks_proto_rawDesc = "" +
 	"\vfirst_inode\x18\x04 \x01(\x04R\n" +
 	"firstInode\x12!\n" +
 	"\fbase_version\x18\x05 \x01(\rR\vbaseVersion\x127\n" +
-	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"t\n" +
+	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x8c\x01\n" +
 	"\bHeldFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12 \n" +
-	"\vunpersisted\x18\x04 \x01(\bR\vunpersisted\"\x81\x01\n" +
+	"\vunpersisted\x18\x04 \x01(\bR\vunpersisted\x12\x16\n" +
+	"\x06pinned\x18\x05 \x01(\bR\x06pinned\"\x81\x01\n" +
 	"\x0fRegisterRequest\x12.\n" +
 	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12*\n" +
 	"\x05files\x18\x02 \x03(\v2\x14.forebay.v1.HeldFileR\x05files\x12\x12\n" +

@@ -227,7 +227,8 @@ func heldFiles(held []blockstore.Held) []*proto.HeldFile {
 	for _, f := range held {
 		for blocks := f.Blocks; len(blocks) > 0; {
 			n := min(len(blocks), batchBlocks)
-			files = append(files, &proto.HeldFile{Inode: uint64(f.File.Inode), Version: f.File.Version, Blocks: blocks[:n], Unpersisted: f.Unpersisted})
+			files = append(files, &proto.HeldFile{Inode: uint64(f.File.Inode), Version: f.File.Version, Blocks: blocks[:n], Unpersisted: f.Unpersisted,
+				Pinned: f.Pinned})
 			blocks = blocks[n:]
 		}
 	}

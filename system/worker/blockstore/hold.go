@@ -27,7 +27,10 @@ func (s *Store) hold(ref *Ref, create bool) *file {
 		s.forgetIfEmpty(f)
 		return nil
 	}
-	f.pinned = f.pinned || ref.Pinned
+	if ref.Pinned && !f.pinned {
+		f.pinned = true
+		s.noteAll(f) // the reference may be out of date, which the master corrects
+	}
 	if ref.Persisted && !f.persisted {
 		f.persisted = true
 		s.noteAll(f)

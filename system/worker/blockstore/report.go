@@ -11,6 +11,7 @@ type Held struct {
 	File        dfs.FileVersion
 	Blocks      []uint32 // complete ones, ascending
 	Unpersisted bool
+	Pinned      bool
 }
 
 // changes are blocks that became complete (true) or stopped being so since the last report.
@@ -65,7 +66,7 @@ func (s *Store) TakeChanges() (added, removed []Held, overflow bool) {
 		}
 		if n := len(*list); n == 0 || (*list)[n-1].File != id.File {
 			f, ok := s.files.get(id.File)
-			*list = append(*list, Held{File: id.File, Unpersisted: ok && !f.persisted})
+			*list = append(*list, Held{File: id.File, Unpersisted: ok && !f.persisted, Pinned: ok && f.pinned})
 		}
 		last := &(*list)[len(*list)-1]
 		last.Blocks = append(last.Blocks, id.Index)
@@ -123,7 +124,7 @@ func (s *Store) HeldBatch(from Cursor, most int) (batch []Held, next Cursor, mor
 			count++
 		}
 		if len(indexes) > 0 {
-			batch = append(batch, Held{File: f.id, Blocks: indexes, Unpersisted: !f.persisted})
+			batch = append(batch, Held{File: f.id, Blocks: indexes, Unpersisted: !f.persisted, Pinned: f.pinned})
 		}
 		return !more
 	})
