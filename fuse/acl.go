@@ -134,7 +134,10 @@ func (f *fileSystem) setACL(header *fuse.InHeader, name string, value []byte) er
 		return err
 	}
 	n, c := f.tree.get(header.NodeId), f.as(header.Caller)
-	path, err := f.nodePath(header.NodeId)
+	path, err := f.nodePath(header)
+	if dfs.IsKind(err, dfs.Stale) {
+		return err
+	}
 	if err != nil {
 		return syscall.ENOTSUP // a file without a name has no attributes; programs go on with chmod
 	}

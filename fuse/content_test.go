@@ -82,7 +82,7 @@ func TestUnmounted(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *fileSystem){
 		"late status": testLateStatus, "late lookup": testLateLookup, "failed create": testFailedCreate, "refused": testRefused, "full staging": testFullStaging,
 		"removed while written": testRemovedWhileWritten, "unsent": testUnsent, "unsent when its lock went": testUnsentWhenItsLockWent, "distrusted": testDistrusted, "concurrent": testConcurrent, "fallocate": testFallocate,
-		"renamed elsewhere": testRenamedElsewhere, "renamed meanwhile": testRenamedMeanwhile,
+		"removed elsewhere": testRemovedElsewhere, "renamed meanwhile": testRenamedMeanwhile,
 		"released late": testReleasedLate, "cut to read": testCutToRead,
 		"rotated": testRotated, "supplanted": testSupplanted,
 		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen, "renewed": testRenewed, "warm": testWarm,
@@ -492,9 +492,9 @@ func testDistrusted(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testRenamedElsewhere: the cluster knows files by their paths. When another mount has moved the directory to another parent in which a file is
+// testRemovedElsewhere: the cluster knows files by their paths. When another mount has removed the directory in which a file is
 // being written, the program hears of it at close, and what it wrote is kept.
-func testRenamedElsewhere(t *testing.T, f *fileSystem) {
+func testRemovedElsewhere(t *testing.T, f *fileSystem) {
 	dir, out := &fuse.EntryOut{}, &fuse.CreateOut{}
 	if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "dir", dir); status != fuse.OK {
 		t.Fatal(status)
@@ -503,7 +503,7 @@ func testRenamedElsewhere(t *testing.T, f *fileSystem) {
 		t.Fatal(status)
 	}
 	f.write(out.Fh, 0, "kept")
-	ok(t, f.c.Mkdir(t.Context(), "/far"), f.c.Rename(t.Context(), "/dir", "/far/moved"))
+	ok(t, f.c.Remove(t.Context(), "/dir", client.RemoveOptions{Recursive: true}))
 	if status := f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}); status != fuse.Status(syscall.ESTALE) {
 		t.Errorf("close: %v", status)
 	}

@@ -168,6 +168,9 @@ func (l *listing) seek(f *fileSystem, n uint64) error {
 		if err != nil {
 			return nil // a removed directory is empty
 		}
+		if f.replaced(l.caller, l.node) { // the kernel checked the permissions of this one
+			return syscall.ESTALE
+		}
 		l.asked = f.tree.now()
 		l.reached = l.before(n)
 		l.seen = l.reached.entries

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
@@ -437,51 +436,49 @@ func (f *fileSystem) settledPath(n *node) dfs.Path {
 	return path
 }
 
-// search finds a file that another client has renamed within its directory, as log rotation does, or
-// whose ancestors were renamed in that way. It returns "" if there is no such file. The master
-// cannot be asked: it finds most files only by their paths.
+// search returns the path of a file that another client has renamed, or "" if it finds none. The
+// leader knows where directories and recently renamed files are. After a failover, a file is still
+// found if it has stayed in its directory, as a rotated log does.
 func (f *fileSystem) search(ctx context.Context, n *node, inode dfs.InodeID) (dfs.Path, error) {
-	path, steps := f.tree.root, f.tree.lastSteps(n)
-	steps[len(steps)-1].inode = inode
-	for _, step := range steps {
-		dir := path
-		if path = dir.Join(spelled(step.name)); f.lies(ctx, path, step.inode) != nil {
-			continue
+	s, err := f.c.StatInode(ctx, inode)
+	if err == nil {
+		return s.Path, nil
+	}
+	dir, last := f.tree.root, f.tree.lastHook(n)
+	if dfs.IsKind(err, dfs.NotFound) && last.parent.id != rootNode {
+		if s, err = f.c.StatInode(ctx, f.tree.inodeOf(last.parent)); err != nil {
+			return "", unlessNotFound(err)
 		}
-		path = ""
-		seen := 0
-		for s, err := range f.c.List(ctx, dir) {
-			if err != nil && !dfs.IsKind(err, dfs.NotFound) {
-				return "", err
-			}
-			if seen++; err != nil || seen > maxSearchedEntries {
-				break
-			}
-			if s.ID == step.inode {
-				path = s.Path
-				break
-			}
+		dir = s.Path
+	}
+	if err := unlessNotFound(err); err != nil {
+		return "", err
+	}
+	if path := dir.Join(spelled(last.name)); f.lies(ctx, path, inode) != nil {
+		return path, nil
+	}
+	seen := 0
+	for s, err := range f.c.List(ctx, dir) {
+		if seen++; err != nil || seen > maxSearchedEntries {
+			return "", unlessNotFound(err)
 		}
-		if path == "" {
-			break
+		if s.ID == inode {
+			return s.Path, nil
 		}
 	}
-	return path, nil
+	return "", nil
 }
 
-// pathStep is one component of a path, with the inode that it led to.
-type pathStep struct {
-	name  string
-	inode dfs.InodeID
+func unlessNotFound(err error) error {
+	if dfs.IsKind(err, dfs.NotFound) {
+		return nil
+	}
+	return err
 }
 
-// lastSteps returns the last known path from the mount's root to n, which must not be the root.
-func (t *tree) lastSteps(n *node) (steps []pathStep) {
+// lastHook returns the name that n has, or had last.
+func (t *tree) lastHook(n *node) hook {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for n = n.now(); n.parent != nil; n = n.parent {
-		steps = append(steps, pathStep{n.name, n.inode})
-	}
-	slices.Reverse(steps)
-	return steps
+	return n.now().hook
 }

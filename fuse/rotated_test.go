@@ -30,7 +30,8 @@ func testRotated(t *testing.T, f *fileSystem) {
 	dir, log := &fuse.EntryOut{}, &fuse.CreateOut{}
 	answers(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "var", dir))
 	answers(t, fuse.OK, f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
-	for i, rename := range [][2]dfs.Path{{"/var/log", "/var/log.1"}, {"/var/log.1", "/var/log.2"}, {"/var", "/var.old"}} {
+	ok(t, f.c.Mkdir(t.Context(), "/archive"))
+	for i, rename := range [][2]dfs.Path{{"/var/log", "/var/log.1"}, {"/var/log.1", "/archive/log"}, {"/archive", "/var/archive"}} {
 		ok(t, f.c.Rename(t.Context(), rename[0], rename[1]))
 		answers(t, fuse.OK, f.write(log.Fh, i, fmt.Sprint(i)), f.send(log.Fh))
 		if s, err := f.c.Stat(t.Context(), rename[0]); !dfs.IsKind(err, dfs.NotFound) {
@@ -38,7 +39,7 @@ func testRotated(t *testing.T, f *fileSystem) {
 		}
 	}
 	f.Release(nil, &fuse.ReleaseIn{Fh: log.Fh})
-	if got, err := f.c.ReadFile(t.Context(), "/var.old/log.2"); err != nil || string(got) != "012" {
+	if got, err := f.c.ReadFile(t.Context(), "/var/archive/log"); err != nil || string(got) != "012" {
 		t.Errorf("the log holds %q: %v", got, err)
 	}
 }

@@ -26,12 +26,21 @@ func chosen(name string) bool {
 
 // A file that was removed while it was open has no attributes any more. A local disk would still have them; nothing was
 // found that asks.
-func (f *fileSystem) nodePath(id uint64) (dfs.Path, error) {
-	n := f.tree.get(id)
+//
+// nodePath returns Stale if another file has the path by now: the kernel's permission check was of this one.
+func (f *fileSystem) nodePath(header *fuse.InHeader) (dfs.Path, error) {
+	n := f.tree.get(header.NodeId)
 	if n == nil {
 		return "", dfs.Errorf(dfs.NotFound, "find", "", "the node is unknown")
 	}
-	return f.tree.path(n)
+	path, err := f.tree.path(n)
+	if err != nil || n.id == rootNode {
+		return path, err
+	}
+	if s, err := f.as(header.Caller).Stat(context.Background(), path); err == nil && !f.tree.is(n, s.ID) {
+		return "", dfs.Errorf(dfs.Stale, "find", string(path), "another client has replaced it")
+	}
+	return path, nil
 }
 
 // attrStatus is statusOf for a request about one attribute, which may be missing while its file is there.
@@ -50,7 +59,7 @@ func (f *fileSystem) GetXAttr(_ <-chan struct{}, header *fuse.InHeader, name str
 	if !chosen(name) {
 		return 0, fuse.ENOATTR
 	}
-	path, err := f.nodePath(header.NodeId)
+	path, err := f.nodePath(header)
 	if err != nil {
 		return 0, f.attrStatus(err)
 	}
@@ -71,7 +80,7 @@ func answer(dest, value []byte) (uint32, fuse.Status) {
 
 // ListXAttr lists the names, each with a zero byte behind it.
 func (f *fileSystem) ListXAttr(_ <-chan struct{}, header *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
-	path, err := f.nodePath(header.NodeId)
+	path, err := f.nodePath(header)
 	if err != nil {
 		return 0, f.statusOf(err)
 	}
@@ -111,7 +120,7 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 	case input.Flags&unix.XATTR_REPLACE != 0:
 		mode = client.XattrReplace
 	}
-	path, err := f.nodePath(input.NodeId)
+	path, err := f.nodePath(&input.InHeader)
 	if err == nil {
 		err = f.as(input.Caller).SetXattr(context.Background(), path, spelled(name), slices.Clone(value), mode)
 	}
@@ -126,7 +135,7 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 
 // RemoveXAttr removes an attribute.
 func (f *fileSystem) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
-	path, err := f.nodePath(header.NodeId)
+	path, err := f.nodePath(header)
 	if err == nil {
 		err = f.as(header.Caller).RemoveXattr(context.Background(), path, cmp.Or(f.aclName(name), spelled(name)))
 		if resent(header) && dfs.IsKind(err, dfs.NotFound) {

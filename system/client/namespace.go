@@ -28,6 +28,18 @@ func (c *Client) Stat(ctx context.Context, path dfs.Path, opts ...Option) (*dfs.
 	return statusOf(result, "stat", path)
 }
 
+// StatInode returns the status, with the current path, of a directory or of a file that was renamed
+// recently. Most other files can be found only by their paths, so NotFound does not prove that the
+// inode is gone.
+func (c *Client) StatInode(ctx context.Context, id dfs.InodeID) (*dfs.FileStatus, error) {
+	get := &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Inode: uint64(id)}}}
+	result, _, err := c.core.execute(ctx, c.reads, get, shared) // only the leader knows of recent renames
+	if err != nil {
+		return nil, dfs.Wrap(err, "stat inode", "")
+	}
+	return statusOf(result, "stat inode", "")
+}
+
 // statusOf is the status that a result must hold.
 func statusOf(result *pb.Result, op string, path dfs.Path) (*dfs.FileStatus, error) {
 	if result.Status == nil {

@@ -47,6 +47,9 @@ func (l *leadership) read(r inodestore.Reader, req *namespace.Request, op *proto
 // View, so it asks nobody.
 // Cached bytes are counted only when they are asked for: it costs a look into the block map for each block.
 func (rd *reader) status(r inodestore.Reader, req *namespace.Request, op *proto.GetStatus) (*proto.Result, bool, error) {
+	if op.Inode != 0 {
+		return rd.statusByID(r, req, dfs.InodeID(op.Inode))
+	}
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return nil, false, err
@@ -81,6 +84,16 @@ func (rd *reader) status(r inodestore.Reader, req *namespace.Request, op *proto.
 	}
 	res.Status = s
 	return res, sync, err
+}
+
+// statusByID answers from the namespace alone, without a look at the under store.
+func (rd *reader) statusByID(r inodestore.Reader, req *namespace.Request, id dfs.InodeID) (*proto.Result, bool, error) {
+	p, err := rd.m.machine.Find(r, req, id)
+	if err != nil {
+		return nil, false, err
+	}
+	res, _, err := rd.status(r, req, &proto.GetStatus{Path: string(p)})
+	return res, false, err
 }
 
 // addAccess adds when a file was last read to its status. Directories have no such time.

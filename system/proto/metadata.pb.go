@@ -1243,6 +1243,7 @@ type GetStatus struct {
 	Ahead         bool                   `protobuf:"varint,7,opt,name=ahead,proto3" json:"ahead,omitempty"`    // nobody wants it yet: where the under store would have to be asked, or promises are scarce, the result is empty
 	Leased        bool                   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`  // watch had a lease when the caller asked: its leader need not prove that it leads
 	Filter        uint64                 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"` // not 0: if nothing is there, promise watch the names of the directory, under this number
+	Inode         uint64                 `protobuf:"varint,30,opt,name=inode,proto3" json:"inode,omitempty"`   // not 0: in place of path; see Client.StatInode
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1336,6 +1337,13 @@ func (x *GetStatus) GetLeased() bool {
 func (x *GetStatus) GetFilter() uint64 {
 	if x != nil {
 		return x.Filter
+	}
+	return 0
+}
+
+func (x *GetStatus) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
 	}
 	return 0
 }
@@ -3654,7 +3662,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fdirectory_times\x18\x1e \x03(\v2\x19.forebay.v1.DirectoryTimeR\x0edirectoryTimes\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\xfb\x01\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\x91\x02\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -3664,7 +3672,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06access\x18\x06 \x01(\bR\x06access\x12\x14\n" +
 	"\x05ahead\x18\a \x01(\bR\x05ahead\x12\x16\n" +
 	"\x06leased\x18\b \x01(\bR\x06leased\x12\x16\n" +
-	"\x06filter\x18\t \x01(\x06R\x06filter\"6\n" +
+	"\x06filter\x18\t \x01(\x06R\x06filter\x12\x14\n" +
+	"\x05inode\x18\x1e \x01(\x04R\x05inode\"6\n" +
 	"\bForetold\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd7\x01\n" +

@@ -1423,6 +1423,13 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Inode != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Inode))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xf0
+	}
 	if m.Filter != 0 {
 		i -= 8
 		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Filter))
@@ -4232,6 +4239,9 @@ func (m *GetStatus) SizeVT() (n int) {
 	}
 	if m.Filter != 0 {
 		n += 9
+	}
+	if m.Inode != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.Inode))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -8145,6 +8155,25 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Filter = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 			iNdEx += 8
+		case 30:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Inode", wireType)
+			}
+			m.Inode = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Inode |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -14,6 +14,8 @@ import (
 // Machine is the replicated state. It implements journal.StateMachine. Its readers see the state of one applied index;
 // what is proposed beyond it is the Evaluator's to know.
 type Machine struct {
+	moves recentMoves // not part of the replicated state
+
 	h     host.Host
 	store inodestore.Store
 

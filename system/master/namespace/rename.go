@@ -49,6 +49,8 @@ func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op
 		moved.Parent, moved.Name = plan.parent.ID, to.Name()
 		if moved.IsDir() {
 			t.attributesChanged(&moved, false)
+		} else {
+			e.m.moves.add(&moved)
 		}
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)

@@ -1,0 +1,61 @@
+package namespace
+
+import (
+	"sync"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+)
+
+// maxRecentMoves bounds each of the two generations of recentMoves.
+const maxRecentMoves = 1 << 15
+
+// recentMoves remembers where this master, as the leader, has lately renamed files to. Most files
+// have no location record, so this is how a client that has one open finds it again. The entries are
+// hints: they are checked against the tree before use, and another leader does not have them.
+type recentMoves struct {
+	mu           sync.Mutex
+	newer, older map[dfs.InodeID]location
+}
+
+func (r *recentMoves) add(n *inodestore.Inode) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.newer == nil || len(r.newer) >= maxRecentMoves {
+		r.newer, r.older = map[dfs.InodeID]location{}, r.newer
+	}
+	r.newer[n.ID] = location{n.Parent, n.Name}
+}
+
+func (r *recentMoves) get(id dfs.InodeID) (location, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	l, found := r.newer[id]
+	if !found {
+		l, found = r.older[id]
+	}
+	return l, found
+}
+
+// Find returns the path of a directory, or of a file that has a location record or was renamed
+// lately. It returns NotFound for other inodes, and for paths that req may not search. Call it
+// inside View.
+func (m *Machine) Find(r inodestore.Reader, req *Request, id dfs.InodeID) (dfs.Path, error) {
+	n, err := located(r, r.Record, id)
+	if l, moved := m.moves.get(id); n == nil && err == nil && moved {
+		n, err = l.find(r, id)
+	}
+	if err != nil {
+		return "", err
+	}
+	if n != nil {
+		p, err := pathOf(r, r.Record, n)
+		if err == nil {
+			_, err = lookup(r, req, p)
+		}
+		if !dfs.IsKind(err, dfs.PermissionDenied) { // that error would reveal the path
+			return p, err
+		}
+	}
+	return "", dfs.Errorf(dfs.NotFound, "find", "", "the path of inode %d is not known", id)
+}
