@@ -179,6 +179,13 @@ func (c *content) mergeCurrent(ctx context.Context, f *fileSystem, path dfs.Path
 		return err
 	}
 	if err = c.merge(ctx, f, s, concurrent); errors.Is(err, errConflict) {
+		// Any writer may be the one that truncated. A shell ignores the error of this close, and would go
+		// on to write into a file that was not truncated.
+		for _, h := range f.handles.files() {
+			if &h.node.content == c && h.writes && (c.changes.cut >= 0 || c.changes.rewrite) {
+				h.noteWrite()
+			}
+		}
 		c.setAside(f)
 		c.status = s
 		c.outdatePages(f)

@@ -117,6 +117,15 @@ var twoWriterCases = map[string]func(writers){
 		}
 		holds(w.T, kept[0], "mine")
 	},
+	"writes fail after a refused truncation": func(w writers) {
+		x := w.open(w.a, os.O_WRONLY|os.O_TRUNC)
+		put(w.T, w.b, "........b")
+		w.refused(x.Sync())
+		if _, err := x.WriteString("a"); !errors.Is(err, syscall.EIO) {
+			w.Errorf("write: %v", err)
+		}
+		w.all("........b")
+	},
 	"identical rewrites": func(w writers) {
 		x := w.open(w.a, os.O_WRONLY|os.O_TRUNC)
 		w.pwrite(x, 0, "same")
