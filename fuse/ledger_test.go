@@ -83,7 +83,7 @@ func TestLedgerRefused(t *testing.T) {
 	} {
 		l := ledgerIn(make([]byte, 1<<10))
 		spoil(l)
-		f := unmounted(t, nil)
+		f := unmounted(t, unconnected(t))
 		f.keepIn(ledgerIn(l.memory))
 		if _, err := f.restore(nil); !errors.Is(err, errLedger) {
 			t.Errorf("%s: %v", name, err)

@@ -36,9 +36,6 @@ func TestOptions(t *testing.T) {
 
 // TestMountRefuses: what cannot be a mount fails before anything is mounted, and says what to do.
 func TestMountRefuses(t *testing.T) {
-	unconnected, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
-	ok(t, err)
-	defer unconnected.Close()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
 	put(t, file, "")
@@ -58,7 +55,7 @@ func TestMountRefuses(t *testing.T) {
 		"staging in a file":      {dir, Options{StagingDir: filepath.Join(file, "x")}, dfs.Unavailable, "staging folder"},
 		"staging open to others": {dir, Options{StagingDir: open}, dfs.PermissionDenied, "--staging-dir"},
 	} {
-		m, err := Mount(unconnected, c.point, c.o)
+		m, err := Mount(unconnected(t), c.point, c.o)
 		if m != nil || !dfs.IsKind(err, c.kind) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v; want %v that says %q", name, err, c.kind, c.says)
 		}
@@ -80,4 +77,12 @@ func TestViews(t *testing.T) {
 	if len(v.all) > maxIDs {
 		t.Errorf("%d views are kept", len(v.all))
 	}
+}
+
+// unconnected returns a client for tests that never reach a cluster.
+func unconnected(t *testing.T) *client.Client {
+	c, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+	ok(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
 }
