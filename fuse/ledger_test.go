@@ -109,7 +109,7 @@ func FuzzRecords(f *testing.F) {
 
 // TestLedgerCostsLookupsNoMemory: to write a node down makes no garbage.
 func TestLedgerCostsLookupsNoMemory(t *testing.T) {
-	f := noting(t, nil)
+	f := noting(t, unconnected(t))
 	look := func() { f.tree.look(rootNode, "name", 7, 0, false, false) }
 	look()
 	if n := testing.AllocsPerRun(100, look); n != 0 {

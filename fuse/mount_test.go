@@ -80,9 +80,11 @@ func TestViews(t *testing.T) {
 }
 
 // unconnected returns a client for tests that never reach a cluster.
-func unconnected(t *testing.T) *client.Client {
+func unconnected(t testing.TB) *client.Client {
 	c, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
-	ok(t, err)
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
