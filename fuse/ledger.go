@@ -38,10 +38,11 @@ type cell uint32
 
 // ledgerHead lies at the beginning of the memory. Atomic stores keep compiler and processor from moving what was written before behind them.
 type ledgerHead struct {
-	format  atomic.Uint64 // ledgerFormat; 0: void
-	changes atomic.Uint64 // that count
-	end     atomic.Uint64 // of the last cell
-	cluster atomic.Uint64 // the dfs.ClusterID that the recorded inode IDs belong to; 0: not known yet
+	format     atomic.Uint64 // ledgerFormat; 0: void
+	changes    atomic.Uint64 // that count
+	end        atomic.Uint64 // of the last cell
+	cluster    atomic.Uint64 // the dfs.ClusterID that the recorded inode IDs belong to; 0: not known yet
+	generation atomic.Uint64 // of that cluster; workers refuse requests that name an older one
 }
 
 // cellHead lies before each record.
@@ -53,7 +54,7 @@ type cellHead struct {
 }
 
 const (
-	ledgerFormat   = 4       // of cells and records: the program may have been replaced by another release since it was started
+	ledgerFormat   = 5       // of cells and records: the program may have been replaced by another release since it was started
 	maxLedgerBytes = 1 << 30 // of addresses; memory is taken as it is used
 	minCellLog     = 6
 	cellHeadBytes  = int(unsafe.Sizeof(cellHead{}))

@@ -31,11 +31,14 @@ func (f *fileSystem) keepIn(l *ledger) {
 	last := l.head.changes.Load()
 	f.tree.last, f.handles.last, f.staging.uses = rootNode+last, last, last
 	// A successor must not use the kernel's nodes and the staged files with a cluster that replaced this one.
-	pin, recorded := f.c.ClusterPin(), dfs.Cluster{ID: dfs.ClusterID(l.head.cluster.Load())}
+	pin, recorded := f.c.ClusterPin(), dfs.Cluster{ID: dfs.ClusterID(l.head.cluster.Load()), Generation: l.head.generation.Load()}
 	if pin.Cluster().ID != recorded.ID && pin.Observe(recorded) != nil {
 		l.head.format.Store(0)
 	}
-	pin.Notify(func(id dfs.ClusterID) { l.head.cluster.Store(uint64(id)) })
+	pin.Notify(func(c dfs.Cluster) {
+		l.head.generation.Store(c.Generation)
+		l.head.cluster.Store(uint64(c.ID))
+	})
 	l.full = func() {
 		f.o.Log.Warn("the mount cannot note all that the kernel knows of it: if its process dies, programs have to open their files anew")
 	}

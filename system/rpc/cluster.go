@@ -57,15 +57,15 @@ func CheckMaster(client, master dfs.Cluster) error {
 // The zero value is an unset pin. It is safe for concurrent use.
 type ClusterPin struct {
 	current atomic.Pointer[pinned]
-	notify  atomic.Pointer[func(dfs.ClusterID)]
+	notify  atomic.Pointer[func(dfs.Cluster)]
 }
 
-// Notify makes the pin call f with its cluster's ID as soon as that is known, possibly more than once. It
+// Notify makes the pin call f with its cluster as soon as that is known, possibly more than once. It
 // is for a process whose cached IDs outlive it, and replaces an earlier f.
-func (p *ClusterPin) Notify(f func(dfs.ClusterID)) {
+func (p *ClusterPin) Notify(f func(dfs.Cluster)) {
 	p.notify.Store(&f)
 	if c := p.Cluster(); c.Known() {
-		f(c.ID)
+		f(c)
 	}
 }
 
@@ -94,7 +94,7 @@ func (p *ClusterPin) Observe(c dfs.Cluster) error {
 		}
 		if p.current.CompareAndSwap(old, &pinned{c, ClusterToProto(c), formatCluster(c)}) {
 			if f := p.notify.Load(); f != nil {
-				(*f)(c.ID)
+				(*f)(c)
 			}
 			break
 		}
