@@ -65,7 +65,12 @@ func (l *leadership) rosterUpdates(now time.Time) (updates []namespace.RosterEnt
 		}
 	}
 	for _, w := range workers {
-		if e := (namespace.RosterEntry{ID: dfs.WorkerID(w.Id), Address: w.Address}); live[e.ID] && listed[e.ID] != e {
+		e := namespace.RosterEntry{ID: dfs.WorkerID(w.Id), Address: w.Address}
+		switch old, known := listed[e.ID]; {
+		case live[e.ID] && old != e:
+			updates = append(updates, e)
+		case !known && !w.Live && !w.Leaving && !taken[w.Address]: // It was lost before it was listed.
+			e.LostAt = now
 			updates = append(updates, e)
 		}
 	}

@@ -31,7 +31,7 @@ func (l *leadership) startUpkeep() {
 	l.every("collect-garbage", garbageInterval, l.collectGarbage)
 	l.every("expire-ttls", ttlInterval, l.expireTTLs)
 	l.every("expire-workers", workerInterval, l.watchWorkers())
-	l.every("maintain-roster", workerInterval, l.maintainRoster())
+	l.every("maintain-roster", l.m.cfg.WorkerLostAfter/3, l.maintainRoster())
 	l.every("expire-claims", l.m.cfg.WorkerLostAfter, l.m.blocks.ExpireClaims)
 	l.every("expire-sessions", l.m.cfg.SessionTimeout/sessionDivisor, l.expireSessions)
 	l.every("expire-locks", l.lockLease()/sessionDivisor, l.expireLocks)
