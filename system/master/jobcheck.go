@@ -94,7 +94,7 @@ func (j *jobs) probe(ctx context.Context, target dfs.Path) error {
 		return err
 	}
 	name := ufs.Staged(fmt.Sprintf("probe-%x", j.l.m.h.Rand().Uint64()))
-	w, err := at.store.Create(ctx, name, ufs.CreateOptions{Mode: 0o600})
+	w, name, err := ufs.CreateStaged(ctx, at.store, name, ufs.Join(at.rel, name), ufs.CreateOptions{Mode: 0o600})
 	if err != nil {
 		return err
 	}

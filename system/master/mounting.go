@@ -35,7 +35,7 @@ func (l *leadership) mount(ctx context.Context, r namespace.Request, p dfs.Path,
 // inspectStore verifies that m's store can be opened with m's options and returns its root. It sets
 // m.POSIX, and adds the store's identity to m.Options unless they already have one.
 func (l *leadership) inspectStore(ctx context.Context, m *mounttable.Mount) (ufs.Entry, error) {
-	const op = "open the under store"
+	const op = "inspect under store"
 	if follows, _ := strconv.ParseBool(m.Options[ufs.OptionFollowSymlinks]); follows && !m.ReadOnly {
 		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, m.URI, "%s needs a read-only mount: add --read-only", ufs.OptionFollowSymlinks)
 	}

@@ -88,20 +88,21 @@ func (p *persister) publish(res *proto.PersistResult) error {
 	if err := l.reads.Wait(l.ctx); err != nil {
 		return err
 	}
+	staged := at.findStaged(l.ctx, res.Staged, at.rel)
 	n, err := l.e.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version)
 	if dfs.IsKind(err, dfs.Stale) || err == nil && n.Persist == dfs.Persisted {
 		stateLatePersist.Reached(l.m.h)
 		if err == nil { // reported twice, or written twice: the worker need not keep it
 			l.tell(n, res.Version, persistedCommand(res))
 		}
-		return removeLeft(l.ctx, at.store, res.Staged)
+		return removeLeft(l.ctx, at.store, staged)
 	}
 	if err != nil {
 		return err
 	}
-	entry, err := p.place(claim, at, res.Staged, n)
+	entry, err := p.place(claim, at, staged, n)
 	if dfs.IsKind(err, dfs.AlreadyExists) {
-		return errors.Join(p.conflict(claim, at, n), removeLeft(l.ctx, at.store, res.Staged))
+		return errors.Join(p.conflict(claim, at, n), removeLeft(l.ctx, at.store, staged))
 	} else if err != nil {
 		return err
 	}

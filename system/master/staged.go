@@ -30,7 +30,7 @@ func (l *leadership) completeStaged(ctx context.Context, r namespace.Request, op
 		dfs.IsKind(err, dfs.AlreadyExists) {
 		// A deposed leader could refuse a write that its successor is about to publish.
 		if at, failed := l.placeOf(ctx, written); failed == nil && at.store != nil && l.settle(ctx) == nil {
-			_ = removeLeft(ctx, ufs.Writable(at.store), staged) // a leftover is hidden from listings
+			_ = removeLeft(ctx, ufs.Writable(at.store), at.findStaged(ctx, staged, at.rel)) // a leftover is hidden from listings
 		}
 	}
 	return res, err
@@ -62,7 +62,8 @@ func (l *leadership) publishStaged(ctx context.Context, r namespace.Request, wri
 	if at.store == nil {
 		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p), "the mount was removed while the file was being written")
 	}
-	if err := l.moveStaged(ctx, &r, at, staged, n, op); err != nil {
+	_, writtenRel := l.m.machine.Mounts().Resolve(written)
+	if err := l.moveStaged(ctx, &r, at, at.findStaged(ctx, staged, writtenRel, at.rel), n, op); err != nil {
 		return nil, dfs.Wrap(err, "complete", string(p))
 	}
 	began := l.m.h.Now()
@@ -119,6 +120,22 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 		}
 		return err
 	})
+}
+
+// findStaged returns the path at which a worker created the staged object name for one of targets. It
+// returns name if the object is not found, which the caller's next request then reports.
+func (at place) findStaged(ctx context.Context, name string, targets ...string) string {
+	if at.mount == nil || !at.mount.POSIX {
+		return name
+	}
+	for _, target := range targets {
+		for _, path := range ufs.StagingPaths(name, target) {
+			if _, err := at.store.Stat(ctx, path); !absentInStore(err) {
+				return path
+			}
+		}
+	}
+	return name
 }
 
 // confirmReplaced checks, for a staged object that has disappeared, that it went to its target: the

@@ -1,6 +1,7 @@
 package ufs
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"strings"
@@ -12,7 +13,8 @@ import (
 // can make them, and the local driver removes those that are a day old.
 const TempPrefix = ".forebay-tmp-"
 
-// stagedPrefix begins the names of staged objects, which lie in the root of a store.
+// stagedPrefix begins the names of staged objects. They are in the root of a store if possible; see
+// StagingPaths.
 const stagedPrefix = TempPrefix + "staged-"
 
 // Staged is the path of an object that is whole and waits to be renamed to where it belongs, or to be removed. It is the one
@@ -20,9 +22,36 @@ const stagedPrefix = TempPrefix + "staged-"
 // Only the worker that makes the object knows its name; one that nobody renames is removed as any temporary one is.
 func Staged(name string) string { return stagedPrefix + name }
 
-// IsStaged tells whether path is one that Staged makes.
+// IsStaged reports whether path is a name from Staged, in the root or in another valid directory.
 func IsStaged(path string) bool {
-	return strings.HasPrefix(path, stagedPrefix) && dfs.CheckName(path) == nil
+	dir, name := Split(path)
+	return strings.HasPrefix(name, stagedPrefix) && dfs.CheckName(name) == nil &&
+		(path == name || dir != "" && !strings.Contains(dir, stagedPrefix) && CheckPath("", dir) == nil)
+}
+
+// StagingPaths returns the paths at which the staged object name, destined for target, may be: in the
+// root, or else in the closest directory above target that the server may write to.
+func StagingPaths(name, target string) []string {
+	paths := []string{name}
+	for dir, _ := Split(target); dir != ""; dir, _ = Split(dir) {
+		paths = append(paths, Join(dir, name))
+	}
+	return paths
+}
+
+// CreateStaged creates the staged object name at the first of its StagingPaths where that is
+// permitted, and returns that path.
+func CreateStaged(ctx context.Context, s Store, name, target string, o CreateOptions) (Writer, string, error) {
+	w, rootErr := s.Create(ctx, name, o)
+	if _, posix := As[Symlinker](s); !posix || !dfs.IsKind(rootErr, dfs.PermissionDenied) {
+		return w, name, rootErr
+	}
+	for _, path := range StagingPaths(name, target)[1:] {
+		if w, err := s.Create(ctx, path, o); !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.PermissionDenied) {
+			return w, path, err
+		}
+	}
+	return nil, name, rootErr
 }
 
 // CheckPath tells whether path is one that a Store takes. Every driver calls it first, so that no path leaves its root.

@@ -72,7 +72,7 @@ func TestNamesThatAreShown(t *testing.T) {
 			t.Errorf("%.20q: shown %v, want %v", name, !shown, shown)
 		}
 	}
-	if !ufs.IsStaged(ufs.Staged("1-2")) || ufs.IsStaged(ufs.Staged("a/b")) || ufs.IsStaged("d/"+ufs.Staged("1")) || ufs.CheckPath("t", ufs.Staged("1-2")) != nil {
+	if !ufs.IsStaged(ufs.Staged("1-2")) || ufs.IsStaged(ufs.Staged("a/b")) || ufs.IsStaged("../"+ufs.Staged("1")) || ufs.CheckPath("t", ufs.Staged("1-2")) != nil {
 		t.Error("a staged object has one name, in the root")
 	}
 }

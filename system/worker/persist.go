@@ -131,7 +131,8 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error 
 	if err != nil {
 		return err
 	}
-	out, err := ufs.Writable(store).Create(ctx, c.Staged, ufs.CreateOptions{Mode: c.Mode, Owner: c.Owner, Group: c.Group})
+	o := ufs.CreateOptions{Mode: c.Mode, Owner: c.Owner, Group: c.Group}
+	out, _, err := ufs.CreateStaged(ctx, ufs.Writable(store), c.Staged, c.UfsPath, o)
 	if err != nil {
 		return dfs.Wrap(err, "persist", c.UfsPath)
 	}

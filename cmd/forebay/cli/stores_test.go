@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
@@ -376,4 +377,22 @@ func TestMinIOAsSecondWriter(t *testing.T) {
 		{line: "fs test AT/dir", code: 1},
 	})
 	wantFile(t, target+"/moved/unseen", "dir/unseen")
+}
+
+// TestUnwritableStoreRoot checks overwrites and asynchronous writes on a share whose top directory the
+// server may not write to.
+func TestUnwritableStoreRoot(t *testing.T) {
+	s, at, dir := mountDirectory(t, map[string]string{"team/f": "old"})
+	root, err := os.Open(dir)
+	check(t, err)
+	defer func() { _ = root.Close() }()
+	const immutable = 0x10 // FS_IMMUTABLE_FL, which stops even root
+	flags, err := unix.IoctlGetUint32(int(root.Fd()), unix.FS_IOC_GETFLAGS)
+	if err != nil || unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags|immutable)) != nil {
+		t.Skip("cannot make a directory immutable here")
+	}
+	defer func() { _ = unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags)) }()
+	s.play(at, dir, []step{{line: "fs put -f - AT/team/f", in: "new"}, {line: "fs put -w ASYNC_THROUGH - AT/team/g", in: "g"}})
+	wantFile(t, dir+"/team/f", "new")
+	poll(t, "the file is persisted", func() bool { _, err := os.Stat(dir + "/team/g"); return err == nil })
 }

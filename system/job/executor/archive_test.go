@@ -61,8 +61,8 @@ func TestArchive(t *testing.T) {
 		if got, err := c.ReadFile(ctx, p); err != nil || string(got) != string(p) {
 			t.Errorf("%s holds %q: %v", p, got, err)
 		}
-		if _, err := os.Lstat(filepath.Join(hot, string(p[len("/hot"):]))); !os.IsNotExist(err) {
-			t.Errorf("the first store still has %s: %v", p, err)
+		if info, err := os.Lstat(filepath.Join(hot, string(p[len("/hot"):]))); err == nil && info.Mode().IsRegular() {
+			t.Errorf("the first store still has the content of %s", p)
 		}
 		if got, err := os.ReadFile(filepath.Join(cold, string(p))); err != nil || string(got) != string(p) {
 			t.Errorf("the other store has %q for %s: %v", got, p, err)

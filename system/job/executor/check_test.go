@@ -18,6 +18,7 @@ func TestDiffers(t *testing.T) {
 		return s
 	}
 	dir := &dfs.FileStatus{MountID: 1, Type: dfs.TypeDirectory, Persist: dfs.Persisted}
+	link := file(func(s *dfs.FileStatus) { s.Xattr = map[string][]byte{dfs.SymlinkXattr: []byte("x")} })
 	there := func(size int64, fingerprint string) *proto.StoreEntry {
 		return &proto.StoreEntry{Name: "f", Size: size, Fingerprint: fingerprint}
 	}
@@ -26,23 +27,24 @@ func TestDiffers(t *testing.T) {
 		there *proto.StoreEntry
 		want  string // "": they agree
 	}{
-		"neither has it":            {nil, nil, ""},
-		"the same":                  {file(nil), there(5, "a"), ""},
-		"only the store":            {nil, there(5, "a"), "does not know it"},
-		"only the namespace":        {file(nil), nil, "does not have it"},
-		"another length":            {file(nil), there(6, "a"), "has 6 bytes, the namespace 5"},
-		"another content":           {file(nil), there(5, "b"), "another content"},
-		"a size that nobody knows":  {file(nil), there(-1, "b"), ""},
-		"a file for a directory":    {dir, there(5, "a"), "has a file"},
-		"a directory for a file":    {file(nil), &proto.StoreEntry{Directory: true}, "has a directory"},
-		"two directories":           {dir, &proto.StoreEntry{Directory: true}, ""},
-		"a directory that is gone":  {dir, nil, "does not have it"},
-		"not persisted":             {file(func(s *dfs.FileStatus) { s.Persist = dfs.NotPersisted }), nil, ""},
-		"newer than the store's":    {file(func(s *dfs.FileStatus) { s.Persist = dfs.ToBePersisted }), there(9, "b"), ""},
-		"still being written":       {file(func(s *dfs.FileStatus) { s.Completed = false }), nil, ""},
-		"a mount lies over it":      {&dfs.FileStatus{MountID: 2, MountPoint: true, Type: dfs.TypeDirectory, Persist: dfs.Persisted}, there(5, "a"), ""},
-		"outside of all mounts":     {file(func(s *dfs.FileStatus) { s.MountID = 0 }), nil, ""},
-		"a link, which has no file": {file(func(s *dfs.FileStatus) { s.Xattr = map[string][]byte{dfs.SymlinkXattr: []byte("x")} }), nil, ""},
+		"neither has it":           {nil, nil, ""},
+		"the same":                 {file(nil), there(5, "a"), ""},
+		"only the store":           {nil, there(5, "a"), "does not know it"},
+		"only the namespace":       {file(nil), nil, "does not have it"},
+		"another length":           {file(nil), there(6, "a"), "has 6 bytes, the namespace 5"},
+		"another content":          {file(nil), there(5, "b"), "another content"},
+		"a size that nobody knows": {file(nil), there(-1, "b"), ""},
+		"a file for a directory":   {dir, there(5, "a"), "has a file"},
+		"a directory for a file":   {file(nil), &proto.StoreEntry{Directory: true}, "has a directory"},
+		"two directories":          {dir, &proto.StoreEntry{Directory: true}, ""},
+		"a directory that is gone": {dir, nil, "does not have it"},
+		"not persisted":            {file(func(s *dfs.FileStatus) { s.Persist = dfs.NotPersisted }), nil, ""},
+		"newer than the store's":   {file(func(s *dfs.FileStatus) { s.Persist = dfs.ToBePersisted }), there(9, "b"), ""},
+		"still being written":      {file(func(s *dfs.FileStatus) { s.Completed = false }), nil, ""},
+		"a mount lies over it":     {&dfs.FileStatus{MountID: 2, MountPoint: true, Type: dfs.TypeDirectory, Persist: dfs.Persisted}, there(5, "a"), ""},
+		"outside of all mounts":    {file(func(s *dfs.FileStatus) { s.MountID = 0 }), nil, ""},
+		"a link that is gone":      {link, nil, "does not have it"},
+		"a file for a link":        {link, there(5, "a"), "link target"},
 	} {
 		if got := differs(test.known, test.there); (got == "") != (test.want == "") || !strings.Contains(got, test.want) {
 			t.Errorf("%s: %q, want %q", name, got, test.want)

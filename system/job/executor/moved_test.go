@@ -86,12 +86,12 @@ func (s *stores) job(kind, from, to string, failed int64, change ...func(*proto.
 func deleting(spec *proto.JobSpec)  { spec.Delete = true }
 func verifying(spec *proto.JobSpec) { spec.Verify = true }
 
-// onDisks is what the stores have, with the numbers taken out of names.
+// onDisks returns the contents of the regular files in the stores, with numbers removed from names.
 func (s *stores) onDisks() map[string]string {
 	all := map[string]string{}
 	for at, dir := range s.dirs {
 		s.must(filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
-			if err == nil && !d.IsDir() {
+			if err == nil && d.Type().IsRegular() {
 				text, _ := os.ReadFile(p)
 				all[at+regexp.MustCompile(`~\d+~`).ReplaceAllString(p[len(dir):], "~")] = string(text)
 			}

@@ -16,7 +16,11 @@ import (
 // must be on the target's file system. The temporary file has mode 0600 until Commit.
 func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	const op = "create"
-	dir, name, err := s.openParent(ctx, op, path, forCreating)
+	why := forCreating
+	if ufs.IsStaged(path) {
+		why = forWriting // the master creates the target's parents, with their owners and modes
+	}
+	dir, name, err := s.openParent(ctx, op, path, why)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package local
 import (
 	"context"
 	"errors"
+	"io"
 
 	"golang.org/x/sys/unix"
 
@@ -51,6 +52,9 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 			err = unix.ENOTEMPTY // POSIX allows either for a non-empty target directory
 		}
 	}
+	if errors.Is(err, unix.EXDEV) && ufs.IsStaged(from) {
+		return s.copyStaged(ctx, s.entry(fromName, source), from, to, o.NoReplace)
+	}
 	if err == nil {
 		err = toDir.sync()
 	}
@@ -59,6 +63,29 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 		err = fromDir.sync()
 	}
 	return convert(err, op, from)
+}
+
+// copyStaged moves a staged object to a target that rename(2) cannot reach, because it is on a nested
+// file system or under another project quota.
+func (s *Store) copyStaged(ctx context.Context, source ufs.Entry, from, to string, exclusive bool) error {
+	r, err := s.Open(ctx, from, 0, source.Size)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = r.Close() }()
+	w, err := s.Create(ctx, to, ufs.CreateOptions{Mode: source.Mode, Owner: source.Owner, Group: source.Group, Exclusive: exclusive})
+	if err != nil {
+		return err
+	}
+	defer w.Abort()
+	if _, err := io.Copy(w, r); err != nil {
+		return err
+	}
+	if _, err := w.Commit(ctx); err != nil {
+		return err
+	}
+	_ = s.Remove(ctx, from) // on failure a later listing removes it
+	return nil
 }
 
 // prepareReplace checks that source may replace the existing target and prepares both for it.

@@ -173,3 +173,25 @@ func TestFollowSymlinks(t *testing.T) {
 		}
 	}
 }
+
+// TestStagedAcrossFileSystems checks that a staged object reaches a target on a nested file system.
+func TestStagedAcrossFileSystems(t *testing.T) {
+	root := t.TempDir()
+	nested := filepath.Join(root, "nested")
+	must(t, os.Mkdir(nested, 0o755))
+	if err := syscall.Mount("tmpfs", nested, "tmpfs", 0, "size=1m"); err != nil {
+		t.Skipf("cannot mount a tmpfs: %v", err)
+	}
+	defer func() { _ = syscall.Unmount(nested, syscall.MNT_DETACH) }()
+	s := open(t, root)
+	ufstest.Put(t.Context(), t, s, "nested/f", []byte("old"))
+	ufstest.Put(t.Context(), t, s, ufs.Staged("1"), []byte("new"))
+	if err := s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{NoReplace: true}); !dfs.IsKind(err, dfs.AlreadyExists) {
+		t.Errorf("no-replace rename: %v", err)
+	}
+	must(t, s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{}))
+	left, _ := os.ReadDir(root)
+	if got := string(ufstest.Get(t.Context(), t, s, "nested/f", 0, 10)); got != "new" || len(left) != 1 {
+		t.Errorf("the target holds %q, and the root %v", got, left)
+	}
+}

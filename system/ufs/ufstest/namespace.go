@@ -259,7 +259,7 @@ func testStaged(t *testing.T, f *fixture) {
 		}
 	}
 	f.want(dfs.NotFound, "publish of nothing", f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
-	for _, path := range []string{"d/" + ufs.Staged("1"), ufs.Staged("1/2"), ufs.Staged("../d")} {
+	for _, path := range []string{ufs.Staged("1/2"), ufs.Staged("../d")} {
 		_, err := f.s.Create(f.ctx, path, ufs.CreateOptions{Mode: 0o644})
 		if err == nil || ufs.IsStaged(path) {
 			t.Errorf("create of %q: %v", path, err)

@@ -124,10 +124,11 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Wri
 		return nil, dfs.Wrap(err, "write", header.File.UfsPath)
 	}
 	path := header.File.UfsPath
-	if header.Staged != 0 {
-		path = ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged)
-	}
 	o := ufs.CreateOptions{Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive}
+	if header.Staged != 0 {
+		w, _, err := ufs.CreateStaged(ctx, store, ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged), path, o)
+		return w, dfs.Wrap(err, "write", path)
+	}
 	w, err := store.Create(ctx, path, o)
 	if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) { // the object may be this write's own
 		w, err = ufs.Compare(ctx, store, path)
