@@ -124,7 +124,8 @@ func (l *leadership) setInStore(ctx context.Context, p dfs.Path, n *inodestore.I
 	}
 	var mode *uint32
 	owner, group := op.Owner, op.Group
-	if op.Mode != nil {
+	// The driver skips a chown that changes nothing, so the set-ID bits must be cleared explicitly.
+	if op.Mode != nil || (n.Mode^after)&(modeSetUID|modeSetGID) != 0 {
 		mode = &after
 		trueOwner, trueGroup := setIDPrincipals(n, after, namespace.StoredAttributes(n))
 		owner, group = cmp.Or(owner, trueOwner), cmp.Or(group, trueGroup)
