@@ -19,6 +19,7 @@ const (
 	barrierTimeout = 10 * time.Second
 	retryLeading   = 100 * time.Millisecond
 	mountRootRetry = 5 * time.Second
+	mountRootWait  = 2 * time.Second
 )
 
 // leadership is everything that lives while this master leads.
@@ -213,7 +214,7 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 	}
 	l.startUpkeep()
 	if m.cfg.RootURI != "" {
-		l.task("mount-root", l.mountRoot)
+		l.mountRoot()
 	}
 	return l, nil
 }
