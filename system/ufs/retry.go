@@ -154,9 +154,25 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Wri
 	return &retryWriter{Writer: w, r: r, ctx: ctx}, nil
 }
 
-// Remove takes a path that is gone at a later attempt for one that it has removed. Whoever else may have removed it wanted the same.
+// Remove treats a path that is gone at a later attempt as removed. A failed attempt may have been
+// applied, and another program may have created the path since, so Remove returns Conflict instead of
+// retrying on a file that is newer than the call. That check depends on the store's clock.
 func (r *retry) Remove(ctx context.Context, path string) error {
-	attempts, err := r.do(ctx, func() error { return r.Store.Remove(ctx, path) })
+	began, first := r.h.Now(), true
+	attempts, err := r.do(ctx, func() error {
+		if !first {
+			e, err := r.Store.Stat(ctx, path)
+			if err != nil {
+				return err
+			}
+			if !e.Dir && e.ModTime.After(began) {
+				return dfs.Errorf(dfs.Conflict, "remove", path, "the store did not confirm the removal, and the path has "+
+					"been written since: check what is there, and remove it again if it should go")
+			}
+		}
+		first = false
+		return r.Store.Remove(ctx, path)
+	})
 	if attempts > 1 && dfs.IsKind(err, dfs.NotFound) {
 		return nil // an earlier attempt removed it, though its answer was lost
 	}
