@@ -171,7 +171,7 @@ func (j *judge) all() {
 	j.r.foreign.CheckAll(j.r.foreignIntact)
 	j.copied()
 	j.bounded(j.crowd)
-	j.bounded(j.everything)
+	j.within(judgeLimit/2, j.everything) // it may list thousands of directories in a slow store
 }
 
 // everything notes all files that there are, with their versions.
@@ -199,8 +199,11 @@ func (j *judge) everything(ctx context.Context) error {
 // bounded asks one thing. A cluster that is well answers: an error that says nothing of the file is a violation.
 //
 // NotFound is not judged here: whoever asks knows whether the file must be there, and has noted it.
-func (j *judge) bounded(ask func(ctx context.Context) error) {
-	ctx, cancel := j.node.WithTimeout(context.Background(), operationTimeout)
+func (j *judge) bounded(ask func(ctx context.Context) error) { j.within(operationTimeout, ask) }
+
+// within is bounded with another time limit.
+func (j *judge) within(limit time.Duration, ask func(ctx context.Context) error) {
+	ctx, cancel := j.node.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if err := ask(ctx); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		j.r.book.Violation("load", "a cluster without faults answers: %v", err)

@@ -146,7 +146,7 @@ func (l *leadership) moveInStore(ctx context.Context, source *inodestore.Inode, 
 // for those, but only if some attempt had an unknown outcome.
 func renamedDespite(ctx context.Context, err error, src place, target string, source *inodestore.Inode, o ufs.RenameOptions) bool {
 	if !dfs.IsKind(err, dfs.NotFound) {
-		if source.IsDir() || dfs.IsKind(err, dfs.AlreadyExists) {
+		if dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.NotEmpty) {
 			return false
 		}
 		if _, err := src.store.Stat(ctx, src.rel); !absentInStore(err) {
@@ -191,7 +191,7 @@ func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *i
 		return nil
 	}
 	err := src.store.Rename(ctx, src.rel, rel, o) // with what a persisted file's driver made in it
-	if absentInStore(err) {
+	if absentInStore(err) || err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
 		return nil
 	}
 	return dfs.Wrap(err, "rename in the under store", string(from))

@@ -45,3 +45,33 @@ func TestFailedRenameKeepsItsTarget(t *testing.T) {
 		})
 	}
 }
+
+// lossyRenamer applies renames and then reports an error.
+type lossyRenamer struct{ ufs.Store }
+
+func (s lossyRenamer) Unwrap() ufs.Store { return s.Store }
+
+func (s lossyRenamer) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	if err := s.Store.Rename(ctx, from, to, o); err != nil {
+		return err
+	}
+	return dfs.Errorf(dfs.UnderStore, "rename", from, "the reply was lost")
+}
+
+// TestAppliedDirectoryRenameSucceeds (seed 3279) loses the reply to a directory rename. If the master
+// reported a failure, unpersisted files would stay behind while their older versions had moved.
+func TestAppliedDirectoryRenameSucceeds(t *testing.T) {
+	r := newRig(t, func(c *Config) {
+		open := c.OpenStore
+		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
+			inner, err := open(ctx, uri, o)
+			return lossyRenamer{inner}, err
+		}
+	})
+	r.session = r.must(opSession(3)).Session
+	r.must(opMount("/m", "mem://a", false))
+	r.must(opMkdir("/m/d"))
+	r.mustPut("/m/d/f", "THROUGH")
+	r.must(opRename("/m/d", "/m/e"))
+	r.must(opStat("/m/e/f"))
+}
