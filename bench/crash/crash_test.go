@@ -18,9 +18,10 @@ import (
 
 // TestShortCrashLoop is the crash loop in small: every part of it runs.
 func TestShortCrashLoop(t *testing.T) {
+	binary := benchtest.Binary(t) // building it must not count against the deadline
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
-	r, err := Run(ctx, Config{Binary: benchtest.Binary(t), Kills: 4, Seed: 3, Out: io.Discard})
+	r, err := Run(ctx, Config{Binary: binary, Kills: 4, Seed: 3, Out: io.Discard})
 	if err != nil {
 		t.Fatal(err)
 	}
