@@ -235,13 +235,17 @@ const (
 	SyncNever time.Duration = -1
 )
 
+// ModeSetID is the setuid and setgid bits of a mode. A copy of a file must not have them unless it
+// also has the file's owner and group.
+const ModeSetID = 0o6000
+
 // ParseSyncInterval parses "never" or a duration such as "30s".
 func ParseSyncInterval(text string) (time.Duration, error) {
 	if strings.EqualFold(text, "never") {
 		return SyncNever, nil
 	}
 	d, err := time.ParseDuration(text)
-	if err != nil {
+	if err != nil || d < 0 {
 		return 0, Errorf(InvalidArgument, "parse sync interval", text, "want a duration such as 30s, 0s for every access, or never")
 	}
 	return d, nil

@@ -128,7 +128,7 @@ func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, 
 		return err
 	}
 	defer func() { _ = f.Close() }() // only read from
-	w, err := c.Create(t.ctx, target, append([]client.Option{client.WithMode(s.PlainMode())}, opts...)...)
+	w, err := c.Create(t.ctx, target, append([]client.Option{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
 	if err != nil {
 		return err
 	}

@@ -177,8 +177,12 @@ func (t *try) alike(ctx context.Context, s, made *dfs.FileStatus) error {
 		return err
 	}
 	set := client.Attributes{}
-	if s.Mode != made.Mode || given { // a change of owner takes set-id bits away
-		set.Mode = &s.Mode
+	mode, err := t.modeOfCopy(ctx, s, made)
+	if err != nil {
+		return err
+	}
+	if mode != made.Mode || given { // a change of owner takes set-id bits away
+		set.Mode = &mode
 	}
 	if t.job.Spec.Kind != job.Copy && !s.IsDir() {
 		if s.Pinned {
@@ -205,6 +209,19 @@ func (t *try) alike(ctx context.Context, s, made *dfs.FileStatus) error {
 		}
 	}
 	return nil
+}
+
+// modeOfCopy returns the mode of s, without the set-ID bits unless the copy has the same owner and
+// group. They would grant the rights of the job's user to whatever the source's owner wrote.
+func (t *try) modeOfCopy(ctx context.Context, s, made *dfs.FileStatus) (uint32, error) {
+	if s.IsDir() || s.Mode&dfs.ModeSetID == 0 {
+		return s.Mode, nil
+	}
+	now, err := t.c.Stat(ctx, made.Path)
+	if err != nil || now.Owner != s.Owner || now.Group != s.Group {
+		return s.Mode &^ dfs.ModeSetID, err
+	}
+	return s.Mode, nil
 }
 
 // listsAlike gives a copy its source's access control lists. They come before the mode, whose mask would be the group's rights without them.
@@ -285,7 +302,7 @@ func (t *try) createCopy(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 	if err := t.budget.take(ctx, 0, 2*requestsFor(s.Length)+1); err != nil { // it is read, written and named
 		return nil, err
 	}
-	return t.c.Create(ctx, target, append(how, client.WithParents(), client.WithMode(s.PlainMode()), client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough))...)
+	return t.c.Create(ctx, target, append(how, client.WithParents(), client.WithMode(s.PlainMode()&^dfs.ModeSetID), client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough))...)
 }
 
 // fillCopy is the second one. It closes w.
