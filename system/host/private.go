@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -18,7 +19,8 @@ const (
 )
 
 // MakePrivateDir creates dir and its parents. On a real disk it also removes the permissions of group
-// and others from a directory that exists already.
+// and others from an existing directory that is empty. One that has entries may be shared with
+// other programs, for example after a mistake in the configuration.
 //
 // It leaves the mode of a sticky directory such as /tmp or /dev/shm alone, and that of a directory
 // that the process may not change, such as a volume that belongs to root. Files and directories
@@ -32,6 +34,10 @@ func MakePrivateDir(disk vfs.FS, dir string) error {
 	}
 	info, err := os.Stat(dir)
 	if err != nil || info.Mode().Perm()&^privateDirMode == 0 || info.Mode()&fs.ModeSticky != 0 {
+		return err
+	}
+	names, err := disk.List(dir)
+	if err != nil || slices.ContainsFunc(names, func(name string) bool { return name != "lost+found" }) {
 		return err
 	}
 	if err := os.Chmod(dir, privateDirMode); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS) {
