@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -35,8 +36,10 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	switch {
 	case err != nil && !notExist(err):
 		return convert(err, op, to)
-	case err == nil && o.NoReplace && o.Resume && idOf(source) == idOf(target) && isRegular(source) && source.Nlink > 1:
-		// The earlier attempt stopped between link(2) and unlink(2); see renameNoReplace.
+	case err == nil && (!o.NoReplace || o.Resume) && idOf(source) == idOf(target) && isRegular(source) && source.Nlink > 1 &&
+		!strings.EqualFold(from, to): // one entry, on a case-insensitive file system
+		// rename(2) leaves two hard links to one file as they are. An earlier attempt that stopped
+		// between link(2) and unlink(2) leaves them too; see renameNoReplace.
 		err = unix.Unlinkat(fromDir.fd, fromName, 0)
 	case o.NoReplace:
 		if err = fromDir.renameNoReplace(fromName, toDir, toName); errors.Is(err, unix.EEXIST) {

@@ -195,3 +195,14 @@ func TestStagedAcrossFileSystems(t *testing.T) {
 		t.Errorf("the target holds %q, and the root %v", got, left)
 	}
 }
+
+func TestRenameOntoHardLink(t *testing.T) {
+	root := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(root, "a"), []byte("x"), 0o644))
+	must(t, os.Link(filepath.Join(root, "a"), filepath.Join(root, "b")))
+	s := open(t, root)
+	must(t, s.Rename(t.Context(), "a", "b", ufs.RenameOptions{}))
+	if got := list(t, s, ""); len(got) != 1 || got["b"].Size != 1 {
+		t.Errorf("listed %+v, want only b", got)
+	}
+}
