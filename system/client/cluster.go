@@ -36,11 +36,20 @@ func (c *Client) Mount(ctx context.Context, m Mount) error {
 
 // Unmount removes the mount at path from the namespace, with everything that is known below it. Its under store stays as it
 // is.
-// Conflict: files below path wait to be persisted, and what only workers have of them would be lost. What was never to be
-// persisted (MUST_CACHE) goes without a question.
+// It returns Conflict if a file below path is not in the under store, since its content would be lost.
 func (c *Client) Unmount(ctx context.Context, path dfs.Path) error {
+	return c.unmount(ctx, path, false)
+}
+
+// ForceUnmount is like Unmount, but discards MUST_CACHE files. It does not walk the tree to look for
+// them. It still returns Conflict while files wait to be persisted.
+func (c *Client) ForceUnmount(ctx context.Context, path dfs.Path) error {
+	return c.unmount(ctx, path, true)
+}
+
+func (c *Client) unmount(ctx context.Context, path dfs.Path, force bool) error {
 	_, err := c.mutate(ctx, "unmount", string(path), &pb.Operation{Kind: &pb.Operation_Unmount{
-		Unmount: &pb.UnmountUfs{Path: string(path)},
+		Unmount: &pb.UnmountUfs{Path: string(path), Force: force},
 	}}, alone)
 	return err
 }

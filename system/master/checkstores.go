@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
 const (
@@ -69,6 +70,11 @@ func (l *leadership) probeStores(ctx context.Context) *proto.CheckStoresResponse
 	}
 	if !l.m.RootMounted() {
 		out.Problems = append(out.Problems, fmt.Sprintf("the configured under store of / (%s) is not mounted: see the leader's log", l.m.cfg.RootURI))
+	}
+	root, configured := l.m.machine.Mounts().At(dfs.Root), l.m.cfg.RootURI
+	if root != nil && configured != "" && byName(root) != drivers.Location(configured, nil) {
+		out.Problems = append(out.Problems, fmt.Sprintf("master.root.uri is %s, but %s is mounted at /: the setting "+
+			"applies only to a new cluster, so change it back", configured, root.URI))
 	}
 	return out
 }

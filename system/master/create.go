@@ -20,7 +20,8 @@ type createPlan struct {
 // planCreate decides from the applied state what op needs. It turns a symbolic link that no under
 // store can hold into a MUST_CACHE one.
 func (l *leadership) planCreate(op *proto.CreateFile) (plan createPlan) {
-	if dfs.WriteType(op.WriteType) == dfs.WriteMustCache {
+	cacheOnly := dfs.WriteType(op.WriteType) == dfs.WriteMustCache
+	if cacheOnly && !op.Overwrite {
 		return plan
 	}
 	p, err := dfs.ParsePath(op.Path)
@@ -40,10 +41,14 @@ func (l *leadership) planCreate(op *proto.CreateFile) (plan createPlan) {
 		return plan
 	}
 	syncs := mount.SyncInterval >= 0
-	through := !op.Empty && dfs.WriteType(op.WriteType) != dfs.WriteAsyncThrough
+	through := !cacheOnly && !op.Empty && dfs.WriteType(op.WriteType) != dfs.WriteAsyncThrough
+	// A delayed overwrite must know which object it is to replace.
+	plan.refresh = n != nil && syncs && (mount.POSIX || !through) && op.Overwrite && n.Persist == dfs.Persisted
+	if cacheOnly {
+		return plan
+	}
 	// A write through to an object store checks the path itself, so a second request would be wasted.
 	plan.discover = n == nil && syncs && (!through || mount.POSIX || missing > 1)
-	plan.refresh = n != nil && syncs && mount.POSIX && op.Overwrite && n.Persist == dfs.Persisted
 	plan.parents = mount.POSIX && (through || op.Symlink != "") && (missing > 1 || deepest.Persist != dfs.Persisted)
 	plan.symlink = op.Symlink != ""
 	return plan
@@ -56,6 +61,7 @@ func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p d
 	if r.Claim != nil { // only a symbolic link is resumed by a new leader
 		return l.symlinkClaimed(ctx, r, p, op)
 	}
+	l.refreshAncestors(ctx, &r, p)
 	var err error
 	switch plan := l.planCreate(op); {
 	case plan.discover:

@@ -67,7 +67,7 @@ func (l *leadership) slowOnPath(ctx context.Context, r namespace.Request, op *pr
 			}
 			return l.finish(ctx, string(p))(l.e.SetXattr(ctx, r, p, k.SetXattr))
 		case *proto.Operation_Unmount:
-			return l.unmount(ctx, r, p)
+			return l.unmount(ctx, r, p, k.Unmount.Force)
 		case *proto.Operation_ChangeMount:
 			return l.changeMount(ctx, r, p, k.ChangeMount)
 		case *proto.Operation_Free:

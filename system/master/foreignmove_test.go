@@ -42,3 +42,22 @@ func TestRenamedOverwriteSparesForeignObject(t *testing.T) {
 		t.Errorf("the other program's object holds %q", got)
 	}
 }
+
+// TestConditionalRemovalSeesForeignChange removes a version, as move and expiry jobs do, after another
+// program has replaced the object.
+func TestConditionalRemovalSeesForeignChange(t *testing.T) {
+	r := newRig(t)
+	r.session = r.must(opSession(3)).Session
+	r.must(opMount("/m", "mem://a", false))
+	r.mustPut("/m/f", "THROUGH")
+	seen := r.must(opStat("/m/f")).Status
+	r.mustStore("f", "theirs")
+	remove := opRemove("/m/f", false)
+	remove.GetRemove().Inode, remove.GetRemove().Version = seen.Id, seen.Version
+	if _, err := r.do(remove); !dfs.IsKind(err, dfs.Stale) {
+		t.Errorf("remove: %v, want Stale", err)
+	}
+	if got, _ := r.stored("f"); got != "theirs" {
+		t.Errorf("the other program's object holds %q", got)
+	}
+}

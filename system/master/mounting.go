@@ -89,6 +89,10 @@ func (l *leadership) updateMount(ctx context.Context, r namespace.Request, p dfs
 		delete(m.Options, ufs.OptionStoreID)
 	}
 	maps.Copy(m.Options, u.SetOptions)
+	if exactly(&m) != exactly(old) && !u.AcceptStore {
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p), "another endpoint may be another store, and files that it "+
+			"lacks would leave the namespace: add --accept-store if you are sure")
+	}
 	if u.SyncInterval != nil {
 		m.SyncInterval = duration(*u.SyncInterval)
 	}
@@ -119,17 +123,30 @@ func (l *leadership) updateMount(ctx context.Context, r namespace.Request, p dfs
 	return plainAnswer(out.Ticket)
 }
 
-// unmount refuses while files below p wait to be persisted: the only copy of their content would go with the metadata.
-// What is only cached and was never to be persisted (MUST_CACHE) goes with the mount without a question: its writer
-// asked for no more.
-func (l *leadership) unmount(ctx context.Context, r namespace.Request, p dfs.Path) (*proto.Result, error) {
-	return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) { return l.unmountClaimed(ctx, r, p) }, p)
+// unmount refuses while files below p wait to be persisted and, unless forced, while files exist only
+// in the cache. The only copy of their content would go with the metadata.
+func (l *leadership) unmount(ctx context.Context, r namespace.Request, p dfs.Path, force bool) (*proto.Result, error) {
+	return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) { return l.unmountClaimed(ctx, r, p, force) }, p)
 }
 
 // unmountClaimed is unmount once p is claimed, so that no file joins the queue between the look and the entry.
-func (l *leadership) unmountClaimed(ctx context.Context, r namespace.Request, p dfs.Path) (*proto.Result, error) {
+func (l *leadership) unmountClaimed(ctx context.Context, r namespace.Request, p dfs.Path, force bool) (*proto.Result, error) {
 	if err := l.nothingWaits(p, "unmount"); err != nil {
 		return nil, err
+	}
+	mounts := l.m.machine.Mounts()
+	// The evaluation reports a request that is invalid for other reasons.
+	if !force && r.Identity.Superuser(l.m.cfg.Superuser) && mounts.At(p) != nil && len(mounts.Below(p)) == 0 {
+		err := l.walk(ctx, p, func(at dfs.Path, n walked) error {
+			if n.IsDir() || n.Persist == dfs.Persisted || n.Length == 0 {
+				return nil
+			}
+			return dfs.Errorf(dfs.Conflict, "unmount", string(p), "%q is not in the under store: run 'forebay fs persist', "+
+				"or discard such files with --force", at)
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
 	out, err := l.e.Unmount(ctx, r, p)
 	if err != nil {

@@ -49,7 +49,10 @@ func TestRefusedUnmounts(t *testing.T) {
 	r.must(opMount("/mm/in", "mem://c", false))
 	unmount("/mm", dfs.NotEmpty, "/mm/in")
 	r.must(opUnmount("/mm/in"))
-	r.must(opUnmount("/mm"))
+	unmount("/mm", dfs.Conflict, "/mm/f")
+	forced := opUnmount("/mm")
+	forced.GetUnmount().Force = true
+	r.must(forced)
 	r.must(opRemove("/m/d", true))
 	r.must(opUnmount("/m"))
 	if all := r.m.machine.Mounts().All(); len(all) != 0 {

@@ -80,7 +80,7 @@ func (l *leadership) fastTree(op *proto.Operation) evaluated {
 		}
 	case *proto.Operation_Rename:
 		if outside := l.outside(k.Rename.Source) && l.outside(k.Rename.Target); outside || l.inMemory(k.Rename.Source) && l.inMemory(k.Rename.Target) &&
-			!(k.Rename.NoReplace && l.mayHideEntry(k.Rename.Target)) {
+			!(k.Rename.NoReplace && l.mayHideEntry(k.Rename.Target)) && !l.aliased(k.Rename.Source, k.Rename.Target) {
 			return l.renameFast(k.Rename, !outside)
 		}
 	case *proto.Operation_LinkFile:

@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -114,7 +115,8 @@ func (p *persister) publish(res *proto.PersistResult) error {
 }
 
 // place renames a staged object to the path of n and returns its entry there. It returns
-// AlreadyExists instead of replacing what another program put at the path of an unpublished file.
+// AlreadyExists instead of replacing what another program has written there since n was created or
+// overwritten.
 func (p *persister) place(claim *namespace.Claim, at place, staged string, n *inodestore.Inode) (ufs.Entry, error) {
 	const op = "publish"
 	l, ctx := p.l, p.l.ctx
@@ -122,6 +124,8 @@ func (p *persister) place(claim *namespace.Claim, at place, staged string, n *in
 	switch {
 	case err == nil && n.Unpublished:
 		return before, ufs.ErrExists(op, at.rel)
+	case err == nil && namespace.Superseded(n, at.path(), before):
+		return before, cmp.Or(l.e.SetUnpublished(ctx, claim, at.path(), n.ID, true), ufs.ErrExists(op, at.rel))
 	case err != nil && !absentInStore(err):
 		return before, dfs.Wrap(err, op, at.rel)
 	}
@@ -144,7 +148,7 @@ func (p *persister) place(claim *namespace.Claim, at place, staged string, n *in
 func (p *persister) conflict(claim *namespace.Claim, at place, n *inodestore.Inode) error {
 	l, path := p.l, at.path()
 	if n.Length > 0 || n.Writing {
-		return dfs.Errorf(dfs.AlreadyExists, "persist", string(path), "another program created this path in the under store: "+
+		return dfs.Errorf(dfs.AlreadyExists, "persist", string(path), "another program created or changed this path in the under store: "+
 			"keep both by renaming this file with 'forebay fs mv', or discard it with 'forebay fs rm'")
 	}
 	entry, err := at.store.Stat(l.ctx, at.rel)

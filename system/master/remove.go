@@ -17,6 +17,11 @@ import (
 // removed anywhere.
 func (l *leadership) remove(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
 	onlyVersion(&r, op.Inode, op.Version)
+	if !op.CacheOnly {
+		if err := l.refreshBeforeUnlink(ctx, &r, p); err != nil {
+			return nil, err
+		}
+	}
 	for {
 		res, err := l.withoutFirstNames(ctx, r.Leaving, func() (*proto.Result, error) {
 			return l.knownUnderClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) { return l.removeClaimed(ctx, r, p, op) }, p)

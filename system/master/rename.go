@@ -25,9 +25,18 @@ func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op 
 	if err != nil {
 		return nil, err
 	}
+	if l.aliased(op.Source, op.Target) { // CrossMount would make mv copy the file onto itself and remove it
+		return nil, dfs.Errorf(dfs.InvalidArgument, "rename", string(from),
+			"%q is the same place in the under store, or lies above or below it, by way of another mount: choose another target", to)
+	}
 	onlyVersion(&r, op.Inode, op.Version)
 	if err := l.e.FindIntent(&r); err != nil {
 		return nil, err
+	}
+	for _, p := range []dfs.Path{from, to} {
+		if err := l.refreshBeforeUnlink(ctx, &r, p); err != nil {
+			return nil, err
+		}
 	}
 	if !r.Intended { // otherwise the entry at the target may be this rename's own
 		if err := l.discover(ctx, to); err != nil {
@@ -37,6 +46,18 @@ func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op 
 	return l.withoutFirstNames(ctx, "", func() (*proto.Result, error) {
 		return l.knownUnderClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) { return l.renameClaimed(ctx, r, from, to, op) }, from, to)
 	}, from, to)
+}
+
+// aliased reports whether two paths in different mounts overlap in the under store.
+func (l *leadership) aliased(source, target string) bool {
+	mounts := l.m.machine.Mounts()
+	from, to := dfs.Path(cleaned(source)), dfs.Path(cleaned(target))
+	fromMount, _ := mounts.Resolve(from)
+	if toMount, _ := mounts.Resolve(to); fromMount == toMount {
+		return false
+	}
+	overlap, _ := shared(mounts, from, to, exactly)
+	return overlap != ""
 }
 
 // renameClaimed is renameThrough under the claim.

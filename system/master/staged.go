@@ -27,7 +27,7 @@ func (l *leadership) completeStaged(ctx context.Context, r namespace.Request, op
 	staged := ufs.StagedWrite(op.Inode, op.Version, op.Staged)
 	res, err := l.publishStaged(ctx, r, written, staged, op)
 	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict) || dfs.IsKind(err, dfs.ReadOnly) ||
-		dfs.IsKind(err, dfs.AlreadyExists) {
+		dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.PermissionDenied) {
 		// A deposed leader could refuse a write that its successor is about to publish.
 		if at, failed := l.placeOf(ctx, written); failed == nil && at.store != nil && l.settle(ctx) == nil {
 			_ = removeLeft(ctx, ufs.Writable(at.store), at.findStaged(ctx, staged, at.rel)) // a leftover is hidden from listings
@@ -109,6 +109,13 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 	if exists && n.Unpublished {
 		return ufs.ErrExists("publish", at.rel)
 	}
+	if exists && !r.Intended && before.Fingerprint != n.Fingerprint && namespace.AttributesChanged(n, before) &&
+		(n.Persist == dfs.Persisted || namespace.Superseded(n, at.path(), before)) {
+		// Another program has put its own file here since the writer's permissions were checked.
+		if err := namespace.Demand(r, namespace.AsStored(n, before), namespace.RightWrite, "overwrite", at.path()); err != nil {
+			return err
+		}
+	}
 	return l.changeStore(ctx, r, func() error {
 		err := l.renameStaged(ctx, r.Claim, at, staged, n, before.Fingerprint)
 		if err == nil || dfs.IsKind(err, dfs.AlreadyExists) {
@@ -157,7 +164,7 @@ func (l *leadership) renameStaged(ctx context.Context, claim *namespace.Claim, a
 	}
 	// From here on an object at the path may be this file's, even if the rename's reply is lost.
 	l.e.Publishing(n.ID)
-	if n.Unpublished {
+	if n.Unpublished || n.Replaces != "" {
 		if err := l.e.SetUnpublished(ctx, claim, at.path(), n.ID, false); err != nil {
 			return err
 		}

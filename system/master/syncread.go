@@ -170,7 +170,7 @@ func (rd *reader) mustSync(p dfs.Path, n *inodestore.Inode, err error, override 
 	if children && n.IsDir() && !n.Loaded {
 		return true
 	}
-	if n.Persist != dfs.Persisted {
+	if n.Persist != dfs.Persisted && !(children && n.IsDir()) { // another program may create the same directory
 		return false
 	}
 	return (rel != "" || children || mount.POSIX) && rd.due(p, children, every)

@@ -41,6 +41,60 @@ func (l *leadership) know(ctx context.Context, p dfs.Path) error {
 	return l.sync.Path(ctx, p)
 }
 
+// refreshBeforeUnlink compares the entry at p with the under store before r removes, moves or replaces
+// it, so that conditions and permission checks apply to what the store has now. In an object store,
+// where this costs a request, it does so only for conditional requests and unpersisted overwrites.
+func (l *leadership) refreshBeforeUnlink(ctx context.Context, r *namespace.Request, p dfs.Path) error {
+	n, _, _, _ := l.m.machine.Peek(p)
+	mount, _ := l.m.machine.Mounts().Resolve(p)
+	if r.Claim != nil || r.Intended || mount == nil || mount.ReadOnly {
+		return nil
+	}
+	l.refreshAncestors(ctx, r, p)
+	switch {
+	case n != nil && n.Replaces != "":
+		return l.disownSuperseded(ctx, p)
+	case n == nil || n.Persist != dfs.Persisted:
+		return nil
+	case r.OnlyIf != nil || mount.POSIX && (mount.SyncInterval >= 0 || !r.Identity.Superuser(l.m.cfg.Superuser)):
+		return l.sync.Fresh(ctx, p, false)
+	}
+	return nil
+}
+
+// refreshAncestors updates the owners and modes of the directories above p from a POSIX store, unless
+// r's user is exempt from them. During an outage it gives up, and the known ones apply.
+func (l *leadership) refreshAncestors(ctx context.Context, r *namespace.Request, p dfs.Path) {
+	mount, _ := l.m.machine.Mounts().Resolve(p)
+	if mount != nil && mount.POSIX && mount.SyncInterval >= 0 && !r.Identity.Superuser(l.m.cfg.Superuser) {
+		_ = l.outages.bound(ctx, mount, staleReadLimit, func(ctx context.Context) error { return l.sync.Ancestors(ctx, p, false, 0) })
+	}
+}
+
+// disownSuperseded marks the unpersisted overwrite at p as unpublished if another program has written
+// the object since. Removing or renaming the file then leaves that object alone.
+func (l *leadership) disownSuperseded(ctx context.Context, p dfs.Path) error {
+	claim, err := l.e.Claim(ctx, p)
+	if err != nil {
+		return err
+	}
+	defer claim.Release()
+	at, err := l.placeOf(ctx, p)
+	if err != nil || at.store == nil {
+		return err
+	}
+	entry, err := at.store.Stat(ctx, at.rel)
+	if absentInStore(err) {
+		return nil
+	} else if err != nil {
+		return dfs.Wrap(err, "look up in the under store", string(p))
+	}
+	if n, _, _, _ := l.m.machine.Peek(p); n != nil && namespace.Superseded(n, p, entry) {
+		return l.e.SetUnpublished(ctx, claim, p, n.ID, true)
+	}
+	return nil
+}
+
 // underClaim runs f, which checks, changes the store and then the namespace, while nobody else syncs or changes paths,
 // nor what lies above or below them (INV-2 of the package). f's request carries the claim: evaluating with another one
 // would wait for it for ever. The claim is given back however f ends, so f must not leave work behind that needs it.
@@ -98,6 +152,7 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 		return nil, err
 	}
 	if r.Claim == nil && !op.MustCache { // with a claim, this resumes a run that has done the following
+		l.refreshAncestors(ctx, &r, p)
 		if err := l.discover(ctx, p); err != nil {
 			return nil, err
 		}

@@ -2925,6 +2925,7 @@ func (x *MountUfs) GetSyncInterval() int64 {
 type UnmountUfs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // discard files that exist only in the cache
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2964,6 +2965,13 @@ func (x *UnmountUfs) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *UnmountUfs) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 // ChangeMount makes the mount at path read-only or writable. With swap, the mount there takes its place in the same step, and it that one's:
@@ -3825,10 +3833,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\rsync_interval\x18\x06 \x01(\x03R\fsyncInterval\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\" \n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
 	"\n" +
 	"UnmountUfs\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path\"\x83\x01\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"\x83\x01\n" +
 	"\vChangeMount\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x12\n" +

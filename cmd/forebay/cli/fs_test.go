@@ -231,7 +231,7 @@ func TestListingTable(t *testing.T) {
 		{line: "fs ls -H AT/d", has: "2.0KiB NOT_PERSISTED 100%"},
 		{line: "fs ls AT/d/two AT/none AT/d/e", code: exitNotFound, errs: "AT/none", has: "AT/d/e/three\n"},
 		{line: "fs ls -d AT/d", has: "  AT/d\n"},
-		{line: "fs ls --sync 0s AT/d", has: "AT/d/two"}, {line: "fs ls --sync -1s AT/d", has: "AT/d/two"},
+		{line: "fs ls --sync 0s AT/d", has: "AT/d/two"}, {line: "fs ls --sync never AT/d", has: "AT/d/two"},
 		{line: "fs ls --sync soon AT/d", code: exitUsage, errs: "soon"},
 		{line: "fs count AT/d AT/d/two", out: fmt.Sprintf("%10d dirs %10d files %16d bytes  AT/d\n%10d dirs %10d files %16d bytes  AT/d/two\n", 2, 2, 2051, 0, 1, 2048)},
 		{line: "fs du -H AT/d/two", has: "2.0KiB"},

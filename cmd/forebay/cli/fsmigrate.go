@@ -118,6 +118,7 @@ func (a *app) migrate(ctx context.Context, c *client.Client, path dfs.Path, next
 	first := protobuf.CloneOf(spec)
 	first.Verify = false // the last copy verifies everything
 	if err := a.copyMount(ctx, c, first); err != nil {
+		fmt.Fprintf(a.Err, "%s is unchanged. Run this command again to continue, or give up with 'forebay fs unmount %s'.\n", path, next.Path)
 		return err
 	}
 	if err := a.changeMount(ctx, c, path, true, ""); err != nil {

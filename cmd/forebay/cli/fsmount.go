@@ -82,7 +82,7 @@ func (a *app) mountUpdateCommand() *cobra.Command {
 	readOnly := f.Bool("read-only", false, "refuse every change below it; --read-only=false makes it writable")
 	shared := f.Bool("shared", false, "every user may see the mount; --shared=false hides it")
 	f.BoolVar(&u.AcceptStore, "accept-store", false,
-		"accept the directory that is at the mount's URI now; files that it lacks leave the namespace at the next sync")
+		"accept another directory at the mount's URI, or another endpoint; files that it lacks leave the namespace at the next sync")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if f.Changed("sync") {
 			u.SyncInterval = &sync
@@ -120,16 +120,22 @@ func storeOptions(path dfs.Path, options []string) (map[string]string, error) {
 	return out, nil
 }
 
-// unmountCommand has no flag to force it: what only workers have below a mount would be lost with it.
 func (a *app) unmountCommand() *cobra.Command {
-	return &cobra.Command{
+	var force bool
+	cmd := &cobra.Command{
 		Use: "unmount PATH...", Aliases: []string{"umount"}, Short: "Remove mounts from the namespace", Args: cobra.MinimumNArgs(1),
-		Long:    "Remove mounts from the namespace. Under stores stay as they are.",
+		Long: "Remove mounts from the namespace. Under stores stay as they are.\n" +
+			"A mount that has files which are not in its under store is refused.",
 		Example: "  forebay fs unmount /bucket",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+			if force {
+				return c.ForceUnmount(ctx, path)
+			}
 			return c.Unmount(ctx, path)
 		}),
 	}
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "discard MUST_CACHE files, and skip the search for them")
+	return cmd
 }
 
 // mountInfo is a mount as JSON has it.

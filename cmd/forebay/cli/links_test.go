@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// link makes a symbolic link, which only mounts do otherwise.
-func (s *shell) link(to, at string) {
+// client returns root's client of the shell's cluster, which is closed when the test ends.
+func (s *shell) client() *client.Client {
 	s.t.Helper()
 	masters := ""
 	for _, e := range s.environ {
@@ -25,8 +25,14 @@ func (s *shell) link(to, at string) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	defer c.Close()
-	if err := c.Symlink(s.t.Context(), to, dfs.Path(at)); err != nil {
+	s.t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// link creates a symbolic link, for which there is no command.
+func (s *shell) link(to, at string) {
+	s.t.Helper()
+	if err := s.client().Symlink(s.t.Context(), to, dfs.Path(at)); err != nil {
 		s.t.Fatal(err)
 	}
 }

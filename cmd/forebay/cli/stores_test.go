@@ -14,6 +14,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
@@ -60,7 +62,7 @@ func mountDirectory(t *testing.T, files map[string]string, flags ...string) (s *
 	at, dir = at+"/m", t.TempDir()
 	local(t, dir, files)
 	s.ok(append([]string{"fs", "mount", at, dir}, flags...)...)
-	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", at) })
+	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", "--force", at) })
 	return s, at, dir
 }
 
@@ -194,6 +196,32 @@ func TestStorePermissions(t *testing.T) {
 	})
 	check(t, os.Chmod(dir, 0o700))
 	s.play(at, dir, []step{{line: "--user 1234 fs cat AT/private/deep/f", code: 5, errs: "may not search"}})
+}
+
+// TestStickyDirectoryUsesCurrentOwner replaces a user's file with root's, before any sync is due.
+func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("chown needs root")
+	}
+	s, at, dir := mountDirectory(t, nil)
+	check(t, os.Mkdir(dir+"/tmp", 0o777), os.Chmod(dir+"/tmp", 0o777|os.ModeSticky))
+	for _, name := range []string{"removed", "moved", "replaced", "own"} {
+		s.play(at, dir, []step{{line: "--user 1234 fs put - AT/tmp/" + name, in: "mine"}})
+		if name != "own" {
+			check(t, os.Remove(dir+"/tmp/"+name), os.WriteFile(dir+"/tmp/"+name, []byte("root's"), 0o600))
+		}
+	}
+	s.play(at, dir, []step{
+		{line: "--user 1234 fs rm AT/tmp/removed", code: 5, errs: "sticky"},
+		{line: "--user 1234 fs mv AT/tmp/moved AT/tmp/away", code: 5, errs: "sticky"},
+		{line: "--user 1234 fs mv -f AT/tmp/own AT/tmp/replaced", code: 5, errs: "sticky"},
+	})
+	for _, name := range []string{"removed", "moved", "replaced"} {
+		wantFile(t, dir+"/tmp/"+name, "root's")
+	}
+	s.play(at, dir, []step{{line: "--user 1234 fs mkdir AT/tmp/d"}})
+	check(t, os.Remove(dir+"/tmp/d"), os.Mkdir(dir+"/tmp/d", 0o755))
+	s.play(at, dir, []step{{line: "--user 1234 fs put - AT/tmp/d/planted", in: "x", code: 5, errs: "permission denied"}})
 }
 
 func TestReplacedDirectoryStore(t *testing.T) {
@@ -333,6 +361,8 @@ func TestMountUpdate(t *testing.T) {
 		{line: "fs mount update AT", code: exitUsage, errs: "at least one setting"},
 		{line: "fs mount update -O access_key=typo AT", code: 5, errs: "the mount is unchanged"},
 		{line: "fs mount update -O acess_key=rotated AT", code: exitUsage, errs: "no such option"},
+		{line: "fs mount update -O endpoint=http://localhost:1 AT", code: exitUsage, errs: "--accept-store"},
+		{line: "fs mount update --sync -5s AT", code: exitUsage, errs: "want a duration"},
 		{line: "--user ann fs mount update --sync 1s AT", code: 5, errs: "superuser"},
 		{line: "fs mount update -O access_key=rotated --sync never AT"},
 		{line: "fs mounts", has: "never"},
@@ -395,4 +425,90 @@ func TestUnwritableStoreRoot(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs put -f - AT/team/f", in: "new"}, {line: "fs put -w ASYNC_THROUGH - AT/team/g", in: "g"}})
 	wantFile(t, dir+"/team/f", "new")
 	poll(t, "the file is persisted", func() bool { _, err := os.Stat(dir + "/team/g"); return err == nil })
+}
+
+// TestDelayedOverwriteSparesLaterWrite changes objects after Forebay has acknowledged overwrites of
+// them that it has not persisted.
+func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
+	s, dir := ownCluster(t), t.TempDir()
+	local(t, dir, map[string]string{"persisted": "old", "moved": "old", "removed": "old", "earlier": "old"})
+	s.play("/m", dir, []step{{line: "fs mount AT LOCAL"}, {line: "fs cat AT/earlier", out: "old"}})
+	local(t, dir, map[string]string{"earlier": "written before the overwrite"})
+	for _, name := range []string{"persisted", "moved", "removed", "earlier"} {
+		s.play("/m", dir, []step{{line: "fs put -f -w MUST_CACHE - AT/" + name, in: "ours"}})
+	}
+	local(t, dir, map[string]string{"persisted": "theirs", "moved": "theirs", "removed": "theirs"})
+	s.play("/m", dir, []step{
+		{line: "fs unmount AT", code: exitCode(dfs.Errorf(dfs.Conflict, "", "", "any")), errs: "--force"},
+		{line: "fs mv AT/moved AT/away"},
+		{line: "fs rm AT/removed"},
+	})
+	s.ok("fs", "persist", "/m/persisted", "/m/earlier")
+	poll(t, "doctor reports the conflict", func() bool { return strings.Contains(s.doctor(), "another program created") })
+	poll(t, "the overwrite is persisted", func() bool { got, _ := os.ReadFile(dir + "/earlier"); return string(got) == "ours" })
+	for _, name := range []string{"persisted", "moved", "removed"} {
+		wantFile(t, filepath.Join(dir, name), "theirs")
+	}
+}
+
+// TestOverwriteRechecksPermissions replaces a user's file with root's while the user overwrites it.
+func TestOverwriteRechecksPermissions(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("chown needs root")
+	}
+	s, at, dir := mountDirectory(t, map[string]string{"f": "mine"})
+	check(t, os.Chmod(dir, 0o755), os.Chown(dir+"/f", 1234, 1234))
+	id := s.object("fs", "stat", at+"/f")["id"]
+	w, err := s.client().As(dfs.Identity{User: "1234"}).Create(t.Context(), dfs.Path(at+"/f"), client.WithOverwrite(),
+		client.WithWriteType(dfs.WriteThrough))
+	check(t, err)
+	_, err = w.Write([]byte("planted"))
+	check(t, err, os.Remove(dir+"/f"), os.WriteFile(dir+"/f", []byte("root's"), 0o644))
+	if err := w.Close(); !dfs.IsKind(err, dfs.PermissionDenied) {
+		t.Errorf("close: %v, want PermissionDenied", err)
+	}
+	wantFile(t, dir+"/f", "root's")
+	poll(t, "root's file is another inode", func() bool {
+		s.ok("fs", "ls", "--sync", "0s", at)
+		return s.object("fs", "stat", at+"/f")["id"] != id
+	})
+}
+
+// TestCopiesDropSetID copies, as root, the setuid file of a user that the host does not know.
+func TestCopiesDropSetID(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("chown needs root")
+	}
+	s, at, dir := mountDirectory(t, nil)
+	check(t, os.Chmod(dir, 0o777))
+	s.play(at, dir, []step{
+		{line: "--user stranger fs put - AT/f", in: "x"},
+		{line: "--user stranger fs chmod 6755 AT/f"},
+		{line: "fs cp AT/f AT/by-cp"},
+	})
+	forebay(t, s.environ, "job", "submit", "copy", at+"/f", at+"/by-job", "--watch")
+	for _, name := range []string{"by-cp", "by-job"} {
+		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Mode() != 0o755 {
+			t.Errorf("%s in the store: %v, %v; want mode 0755", name, info, err)
+		}
+	}
+}
+
+// TestRecreatedDirectoryIsListed removes and recreates, in the store, a directory that holds an
+// unpersisted file.
+func TestRecreatedDirectoryIsListed(t *testing.T) {
+	s, at, dir := mountDirectory(t, map[string]string{"d/old": "x"})
+	s.play(at, dir, []step{{line: "fs put -w MUST_CACHE - AT/d/ours", in: "x"}})
+	check(t, os.RemoveAll(dir+"/d"))
+	s.ok("fs", "ls", "-R", "--sync", "0s", at)
+	local(t, dir, map[string]string{"d/new": "x"})
+	s.play(at, dir, []step{{line: "fs ls --sync 0s AT/d", has: "AT/d/new"}})
+}
+
+// TestRenameOntoItselfThroughAnotherMount checks for an error that does not make mv copy and remove.
+func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
+	s, at, dir := mountDirectory(t, map[string]string{"d/f": "x"})
+	s.ok("fs", "mount", at+"2", dir+"/d")
+	defer s.ok("fs", "unmount", at+"2")
+	s.play(at, dir, []step{{line: "fs mv -f AT2/f AT/d/f", code: exitUsage, errs: "same place"}})
 }

@@ -207,4 +207,5 @@ func (d *decoder) fields(n *Inode) {
 	n.ChangeTime = d.time(hasChangeTime, hasChangeNanos)
 	n.Unpublished = d.mask&hasUnpublished != 0
 	n.StoredAttributes = d.principal(hasStoredAttributes, "")
+	n.Replaces = d.principal(hasReplaces, "")
 }

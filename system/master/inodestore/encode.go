@@ -43,6 +43,7 @@ const (
 	hasChangeNanos                  // as hasModNanos
 	hasUnpublished                  // no field of its own
 	hasStoredAttributes             // string
+	hasReplaces                     // string
 	knownBits           = 1<<iota - 1
 )
 
@@ -111,6 +112,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasTTLAction, n.TTLAction != 0)
 	set(hasUnpublished, n.Unpublished)
 	set(hasStoredAttributes, n.StoredAttributes != "")
+	set(hasReplaces, n.Replaces != "")
 	set(hasXattr, len(n.Xattr) > 0)
 	set(hasChangeTime, !n.ChangeTime.IsZero())
 	set(hasChangeNanos, n.ChangeTime.Nanosecond() != 0)
@@ -178,6 +180,7 @@ func appendInode(dst []byte, n *Inode) []byte {
 	e.xattr(n.Xattr)
 	e.time(hasChangeTime, hasChangeNanos, n.ChangeTime)
 	e.string(hasStoredAttributes, n.StoredAttributes)
+	e.string(hasReplaces, n.Replaces)
 	return e.buf
 }
 

@@ -73,6 +73,9 @@ type Inode struct {
 	// StoredAttributes encodes the mode, owner and group last seen in the under store, if they differ
 	// from the inode's own. Package namespace defines the encoding.
 	StoredAttributes string
+	// Replaces identifies the under-store object that this unpersisted version is to replace. It is
+	// empty if that is unknown. Package namespace defines the encoding.
+	Replaces string
 
 	ReplicationMin     int32
 	ReplicationMax     int32

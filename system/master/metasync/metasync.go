@@ -237,7 +237,8 @@ func (s *Syncer) syncChildren(ctx context.Context, dir dfs.Path) error {
 	if err != nil {
 		return err
 	}
-	if n, _, _, _ := s.m.Peek(dir); n == nil && mount.POSIX { // load its owner and mode first
+	// Load the directory itself first if its owner and mode are unknown, or it may be new in the store.
+	if n, _, _, _ := s.m.Peek(dir); n == nil && mount.POSIX || n != nil && n.IsDir() && n.Persist != dfs.Persisted {
 		if err := s.syncPath(ctx, dir); err != nil {
 			return err
 		}

@@ -34,8 +34,10 @@ func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteF
 		n.Fingerprint, n.Writing = op.Fingerprint, false
 		n.Persist = persistAfter(open.writeType)
 		if n.Persist == dfs.Persisted {
-			n.Unpublished = false
+			n.Unpublished, n.Replaces = false, ""
 			recordOverwritten(before, &n, r.Stored)
+		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
+			n.Replaces = e.replacement(op.Path, before.Fingerprint)
 		}
 		t.publish(before, &n)
 		if err := t.inUse(&n, e.now()); err != nil {

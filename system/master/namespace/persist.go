@@ -110,6 +110,7 @@ func (e *Evaluator) SetPersisted(ctx context.Context, claim *Claim, p dfs.Path, 
 		}
 		after := *n
 		after.Persist, after.Fingerprint, after.Unpublished = dfs.Persisted, stored.Fingerprint, false
+		after.Replaces = ""
 		recordStored(&after, &stored)
 		t.putInode(&after)
 		t.reindex(n, &after)

@@ -139,10 +139,40 @@ func (e *Evaluator) SyncAttributes(ctx context.Context, claim *Claim, p dfs.Path
 	return e.update(ctx, claim, p, func(n *inodestore.Inode) bool { return adoptAttributes(n, stored) })
 }
 
-// SetUnpublished sets the Unpublished flag of the file id at p.
+// replacement returns the Replaces field for the object at path. It includes the path because a
+// rename can change the fingerprint. It is empty in a mount that never syncs, where the fingerprint
+// may have been out of date when the overwrite began.
+func (e *Evaluator) replacement(path, fingerprint string) string {
+	p, err := dfs.ParsePath(path)
+	if err != nil {
+		return ""
+	}
+	if mount, _ := e.m.Mounts().Resolve(p); mount == nil || mount.SyncInterval < 0 {
+		return ""
+	}
+	return string(p) + "\x00" + fingerprint
+}
+
+// Superseded reports whether another program has written e, the store's entry at p, since the
+// unpersisted file n overwrote the object that was there.
+func Superseded(n *inodestore.Inode, p dfs.Path, e ufs.Entry) bool {
+	fingerprint, ok := strings.CutPrefix(n.Replaces, string(p)+"\x00")
+	return ok && e.Size >= 0 && e.Fingerprint != fingerprint
+}
+
+// replacedInStore reports whether e is another file than n, as opposed to a new version of it: it has
+// other content, and another owner or group or fewer permissions. Rights that were granted on n, such
+// as those of open descriptors, must not carry over to it.
+func replacedInStore(n *inodestore.Inode, e ufs.Entry) bool {
+	was := StoredAttributes(n)
+	return !n.IsDir() && e.Owner != "" && e.Fingerprint != n.Fingerprint &&
+		(e.Owner != was.Owner || e.Group != was.Group || was.Mode&^e.Mode&0o666 != 0)
+}
+
+// SetUnpublished sets the Unpublished flag of the file id at p and clears its Replaces field.
 func (e *Evaluator) SetUnpublished(ctx context.Context, claim *Claim, p dfs.Path, id dfs.InodeID, unpublished bool) error {
 	return e.update(ctx, claim, p, func(n *inodestore.Inode) bool {
-		n.Unpublished = unpublished
+		n.Unpublished, n.Replaces = unpublished, ""
 		return n.ID == id
 	})
 }

@@ -30,7 +30,7 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 	case n.IsDir() && !entry.Dir:
 		return t.syncGoneDirectory(parent, n, entry, dir)
 	}
-	if entry.Gone || n.IsDir() != entry.Dir || string(n.Xattr[dfs.SymlinkXattr]) != entry.Symlink {
+	if entry.Gone || n.IsDir() != entry.Dir || string(n.Xattr[dfs.SymlinkXattr]) != entry.Symlink || replacedInStore(n, entry.Entry) {
 		t.drop(n)
 		if !n.IsDir() && onRemoved != nil {
 			t.then(func() { onRemoved(n) })
