@@ -2,8 +2,10 @@ package master
 
 import (
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // TestHardLinkSparesForeignObject removes the first name of a file after another program has created
@@ -59,5 +61,54 @@ func TestConditionalRemovalSeesForeignChange(t *testing.T) {
 	}
 	if got, _ := r.stored("f"); got != "theirs" {
 		t.Errorf("the other program's object holds %q", got)
+	}
+}
+
+// TestPersistLosesRaceForPath lets another program create the object between the leader's check and
+// its rename. Later attempts must not replace that object either.
+func TestPersistLosesRaceForPath(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.join("w1", nil)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0)})
+		r.renaming.Store(new(func() { r.mustStore("f", "theirs") }))
+		for range 3 {
+			r.persist("w1", lease)
+			r.sleep(2 * time.Second)
+		}
+		if got, _ := r.stored("f"); got != "theirs" {
+			t.Errorf("the other program's object holds %q", got)
+		}
+	})
+}
+
+// TestTreeRemovalSparesForeignNamesake removes a directory in which another program has created an
+// object with the name of an unpublished file.
+func TestTreeRemovalSparesForeignNamesake(t *testing.T) {
+	r := mounted(t)
+	r.must(opMkdir("/m/d"))
+	r.must(opList("/m/d"))
+	r.async("/m/d/f", "", 4)
+	r.mustStore("d/f", "theirs")
+	if _, err := r.do(opRemove("/m/d", true)); !dfs.IsKind(err, dfs.NotEmpty) {
+		t.Errorf("remove: %v, want NotEmpty", err)
+	}
+	if got, _ := r.stored("d/f"); got != "theirs" {
+		t.Errorf("the other program's object holds %q", got)
+	}
+}
+
+// TestSyncSkipsAbandonedVersion checks that content from the store never gets the number of an
+// abandoned overwrite, whose blocks a worker may still hold.
+func TestSyncSkipsAbandonedVersion(t *testing.T) {
+	r := mounted(t)
+	r.mustPut("/m/f", "THROUGH")
+	create := opCreate("/m/f", dfs.WriteMustCache)
+	create.GetCreateFile().Overwrite = true
+	open := r.must(create).Status
+	r.must(&proto.Operation{Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: open.Id, Version: open.Version}}})
+	r.mustStore("f", "theirs")
+	if s := r.must(opStatNow("/m/f")).Status; s.Id == open.Id && s.Version <= open.Version {
+		t.Errorf("the store's content has version %d; version %d was abandoned", s.Version, open.Version)
 	}
 }

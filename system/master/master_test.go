@@ -25,15 +25,16 @@ import (
 
 // rig is a master on a journal in memory, with under stores in memory that tests change behind its back.
 type rig struct {
-	t       testing.TB
-	h       host.Host
-	m       *Master
-	space   *mem.Space
-	down    atomic.Bool // servers of stores are away
-	session uint64
-	seq     uint64
-	user    string
-	heard   map[uint64]uint64 // the last answer to a worker, by its lease
+	t        testing.TB
+	h        host.Host
+	m        *Master
+	space    *mem.Space
+	down     atomic.Bool            // servers of stores are away
+	renaming atomic.Pointer[func()] // runs once, before the next rename in a store
+	session  uint64
+	seq      uint64
+	user     string
+	heard    map[uint64]uint64 // the last answer to a worker, by its lease
 }
 
 func newRig(t testing.TB, change ...func(*Config)) *rig {
@@ -103,13 +104,14 @@ func (r *rig) open(_ context.Context, uri string, _ map[string]string) (ufs.Stor
 	if r.down.Load() {
 		return nil, dfs.Errorf(dfs.Unavailable, "open under store", uri, "connection refused: is it running?")
 	}
-	return &switchable{Store: r.space.Open(r.h, strings.TrimPrefix(uri, "mem://")), down: &r.down}, nil
+	return &switchable{Store: r.space.Open(r.h, strings.TrimPrefix(uri, "mem://")), down: &r.down, renaming: &r.renaming}, nil
 }
 
 // switchable is a store whose server can be away.
 type switchable struct {
 	ufs.Store
-	down *atomic.Bool
+	down     *atomic.Bool
+	renaming *atomic.Pointer[func()]
 }
 
 func (s *switchable) Unwrap() ufs.Store { return s.Store }
@@ -124,6 +126,9 @@ func (s *switchable) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 func (s *switchable) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if s.down.Load() {
 		return dfs.Errorf(dfs.Unavailable, "rename", from, "connection refused")
+	}
+	if f := s.renaming.Swap(nil); f != nil {
+		(*f)()
 	}
 	return s.Store.Rename(ctx, from, to, o)
 }

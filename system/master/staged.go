@@ -60,7 +60,7 @@ func (l *leadership) publishStaged(ctx context.Context, r namespace.Request, wri
 		return nil, err
 	}
 	if at.store == nil {
-		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p), "the mount was removed while the file was being written")
+		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p), "the under store was unmounted while the file was being written")
 	}
 	_, writtenRel := l.m.machine.Mounts().Resolve(written)
 	if err := l.moveStaged(ctx, &r, at, at.findStaged(ctx, staged, writtenRel, at.rel), n, op); err != nil {
@@ -102,7 +102,8 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 		return err
 	}
 	exists := err == nil
-	if op.Conditional && !r.Intended && n.Persist == dfs.Persisted &&
+	mayBeOurs := r.Intended && exists && before.Size == op.Length // copied by an earlier attempt
+	if op.Conditional && !mayBeOurs && n.Persist == dfs.Persisted &&
 		(!exists || before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length)) {
 		return dfs.Errorf(dfs.Stale, "compare with the under store", at.rel, "another program has changed or removed the object")
 	}

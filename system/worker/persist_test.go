@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/worker"
+	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // staged is where workers are told to write.
@@ -122,6 +123,29 @@ func TestPersistFailures(t *testing.T) {
 				t.Errorf("told again: %v, %d bytes", m.result(1), len(got))
 			}
 		})
+	}
+}
+
+// TestPersistContinuesBlockRemotely persists a block of which the worker has only the first page.
+func TestPersistContinuesBlockRemotely(t *testing.T) {
+	f, r := setup(t, 1), ref(1, 3*mib)
+	r.BlockSize = 4 * mib
+	want := content(r.Inode, r.Length)
+	f.stop()
+	f.start(func(c *worker.Config) {
+		c.ReadRemote = func(_ context.Context, _ *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
+			return io.NopCloser(bytes.NewReader(want[offset : offset+length])), nil
+		}
+	})
+	page := &blockstore.Ref{File: dfs.FileVersion{Inode: 1, Version: r.Version}, Length: r.Length, BlockSize: r.BlockSize, Persisted: true}
+	if !f.w.Store().Fill(t.Context(), page, 0, want[:mib]) {
+		t.Fatal("the first page was not cached")
+	}
+	m := f.masters[0]
+	m.tell(persistCommand(r))
+	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
+	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(0).Error != nil || !bytes.Equal(got, want) {
+		t.Errorf("%v: the object has %d bytes, which differ from the file's", m.result(0), len(got))
 	}
 }
 

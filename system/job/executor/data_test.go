@@ -307,3 +307,15 @@ func TestMovesBetweenStores(t *testing.T) {
 		t.Errorf("the link is %+v", s)
 	}
 }
+
+// TestMoveSparesLateOverwrite overwrites the source of a move after the job's last check.
+func TestMoveSparesLateOverwrite(t *testing.T) {
+	c := connect(t)
+	write(t, c, "/source", "/copy")
+	checked := stat(t, c, "/source")
+	write(t, c, "/source")
+	if err := executor.RemoveMoved(t.Context(), c, checked, stat(t, c, "/copy")); !dfs.IsKind(err, dfs.Stale) {
+		t.Errorf("got %v, want Stale", err)
+	}
+	stat(t, c, "/source")
+}

@@ -79,6 +79,12 @@ func Archive(ctx context.Context, c *client.Client, s *dfs.FileStatus, target df
 	return err
 }
 
+// RemoveMoved is the last step of moving the file s to copied.
+func RemoveMoved(ctx context.Context, c *client.Client, s, copied *dfs.FileStatus) error {
+	t := &try{h: host.NewReal(), c: c, job: &proto.Job{Spec: &proto.JobSpec{Kind: job.Move}, Owner: &proto.Identity{User: "root"}}}
+	return t.removeMoved(ctx, s, s, copied, copied.Path)
+}
+
 // atOnce is a host on which pauses take no time: what a check looks at twice does not change in a test.
 type atOnce struct{ host.Host }
 

@@ -373,6 +373,8 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(t, s.SetPinned(t.Context(), 1, 0, true))
+	must(t, s.SetPinned(t.Context(), 2, 0, true)) // rewrites the header, which must stay unpersisted
+	must(t, s.SetPinned(t.Context(), 2, 0, false))
 	used := s.Tiers()[0].UsedBytes
 	s.Close()
 	s = open(t, newNode(fs), tiers(100))
