@@ -127,7 +127,8 @@ func (f *fileSystem) getACL(header *fuse.InHeader, name string, dest []byte) (ui
 	return answer(dest, f.ids.encodeACL(a))
 }
 
-// setACL is SetXAttr for a list, which is how cp -p sets a mode, too. The chmod that follows reaches the under store.
+// setACL handles SETXATTR for an access control list. cp -p also sets a file's mode this way, so
+// setACL follows it with a chmod, which reaches the under store.
 func (f *fileSystem) setACL(header *fuse.InHeader, name string, value []byte) error {
 	a, err := f.ids.decodeACL(value)
 	if err != nil {

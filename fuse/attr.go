@@ -80,7 +80,7 @@ func (f *fileSystem) statusOf(err error) fuse.Status {
 		return fuse.OK
 	}
 	if no, ok := errnos[dfs.KindOf(err)]; ok {
-		if no == syscall.ETIMEDOUT { // The error has the last answer, such as a refusal by another cluster's master.
+		if no == syscall.ETIMEDOUT { // The error includes the last reply, such as a refusal by another cluster's master.
 			f.o.Log.Warn("a request of the mount timed out", "error", err)
 		}
 		return fuse.Status(no)

@@ -128,8 +128,8 @@ type image struct {
 	length int64
 }
 
-// apply applies the changes that made ours to theirs, a scratch copy of a newer version. It returns
-// the resulting length, and the changes relative to that version.
+// apply replays the changes on theirs, a scratch copy of a newer version, taking the changed bytes
+// from ours. It returns the resulting length, and the changes relative to that version.
 //
 // Writes are applied at their offsets, and appended bytes at the new end. Truncation would discard
 // what the other client wrote, so it returns errConflict unless concurrent is set: the other
@@ -173,7 +173,7 @@ func (ch changes) apply(ours, theirs image, concurrent bool) (int64, changes, er
 	}
 	from := int64(0)
 	for _, s := range append(ch.spans, span{fixed, fixed}) {
-		if ch.untracked && differ(span{from, s.start}, false) { // there is no telling whose bytes are newer
+		if ch.untracked && differ(span{from, s.start}, false) { // it is unknown which side changed these bytes
 			return 0, ch, cmp.Or(cmpErr, errConflict)
 		}
 		if s.start < s.end {
@@ -236,7 +236,8 @@ func copyRange(to *os.File, offset int64, from *os.File, s span) error {
 	return err
 }
 
-// layout writes the changes to the ledger, or reads them. With many spans they come back untracked.
+// layout encodes the changes for the ledger, or decodes them. If there are more than maxNotedSpans
+// spans, it omits them and records the changes as untracked.
 func (ch *changes) layout(f *fields) {
 	for _, v := range []*int64{&ch.baseLength, &ch.tail, &ch.cut, &ch.attempt.length} {
 		integer(f, v)

@@ -144,7 +144,8 @@ func (c *content) closeRemote() {
 	}
 }
 
-// shown returns the status of a dirty copy, or nil, and how old its attributes are.
+// shown returns the status of a dirty copy and the age of its attributes. It returns nil if the
+// copy is clean or distrusted.
 func (c *content) shown() (*dfs.FileStatus, time.Duration) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -453,8 +454,9 @@ func (c *content) truncate(ctx context.Context, f *fileSystem, length int64, cur
 }
 
 // send brings the copy to the cluster as the file's next version, if it has changed. The copy stays, for handles that go on.
-// A file that this mount has removed is nobody's business any more: what is written to it ends with its last handle. One that
-// another client has removed or replaced is Stale, and stays as it is here. See flush.go.
+// If this mount has removed the file, nothing is sent, and the copy is discarded with its last
+// handle. If another client has removed or replaced it, send returns Stale and keeps the copy. See
+// flush.go.
 //
 // The lock is held while the bytes travel. Writers of the same file wait, as they would for a disk that syncs; without
 // it the version could hold half of a write. Others read meanwhile from what the kernel has, or wait as well.
@@ -486,7 +488,7 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 	return c.publishCopy(ctx, f, n)
 }
 
-// own gives an O_TMPFILE file that has just got its name the owner, group and mode that it had.
+// own restores the owner, group and mode of an O_TMPFILE file that has just been linked.
 //
 // An error is no reason to fail the close: the bytes are safe, and the log says whose rights to look at.
 func (c *content) own(ctx context.Context, f *fileSystem, path dfs.Path, made *dfs.FileStatus) {

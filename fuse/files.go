@@ -118,8 +118,9 @@ func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string
 		flags &^= syscall.O_TRUNC // it is empty
 	}
 	if dfs.IsKind(err, dfs.AlreadyExists) && input.Flags&syscall.O_EXCL == 0 {
-		// Another client was faster. The kernel checks nothing on a file that it believes to be new, so
-		// in any but the plain case ESTALE has it start over with a lookup.
+		// Another client created the file first. The kernel checks no permissions on a file that it
+		// believes to be new. Unless this is a regular file that the caller may open, ESTALE makes
+		// the kernel start over with a lookup.
 		asked = f.tree.now()
 		s, err = f.as(input.Caller).Stat(context.Background(), path)
 		if dfs.IsKind(err, dfs.NotFound) || err == nil && (typeOf(s) != syscall.S_IFREG || !f.permits(input.Caller, s, flags)) {
@@ -367,7 +368,7 @@ func (f *fileSystem) send(id uint64) fuse.Status {
 	if err := f.checkLocks(h); err != nil {
 		return f.statusOf(err)
 	}
-	defer f.dropOutdated(h.node) // the caller reads what a merge has brought
+	defer f.dropOutdated(h.node) // the caller must see the bytes that a merge added
 	return f.statusOf(h.use().send(context.Background(), f, h.node))
 }
 

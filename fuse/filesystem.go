@@ -41,7 +41,8 @@ type fileSystem struct {
 	ledger    *ledger             // nil: nobody will go on after this process
 	inherited map[uint64][]uint64 // handles of the processes before, by the requests that opened them; it never changes
 
-	// renames is held for reading by each rename, from before the cluster does it until the tree has it; see settledPath.
+	// Each rename holds renames for reading, from before its request to the master until the tree
+	// is updated. See settledPath.
 	renames sync.RWMutex
 }
 

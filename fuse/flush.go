@@ -15,7 +15,7 @@ import (
 // A flush is a conditional overwrite of the version that the dirty copy was made from. If another
 // client has written the file since, the flush opens a write of whichever version is current, which
 // keeps other mounts waiting, merges its changes into that version and sends the result. It never
-// creates a file, and never writes to another inode than the one that the program opened.
+// creates a file, and writes only to the inode that the program opened.
 
 const (
 	// maxFlushRounds bounds how often one flush starts over because its write was taken over.
@@ -146,7 +146,7 @@ func (c *content) finishWrite(ctx context.Context, f *fileSystem, n *node, w *cl
 	w.SetBuffered(c.status.ModTime, c.changes.baseModTime, c.changes.written)
 	_, err := w.ReadFrom(io.NewSectionReader(c.local, 0, c.status.Length))
 	if err == nil {
-		err = c.settle(ctx, f, n) // the locks may have been lost while the bytes travelled
+		err = c.settle(ctx, f, n) // the locks may have been lost during the upload
 	}
 	unsent := err != nil
 	if err := w.CloseWithError(err); err != nil {
@@ -158,9 +158,9 @@ func (c *content) finishWrite(ctx context.Context, f *fileSystem, n *node, w *cl
 	c.digests, c.changes = w.Digests(), changes{}
 	c.dirty, c.doubted = false, false
 	c.copies.Add(1)
-	// The kernel has written the same bytes into its pages as into the copy. They are the new version's, if they were
-	// the old one's.
-	pages := c.cached == c.status.File() // else they are of an older version than the copy was made from
+	// The kernel has applied the same writes to its page cache as to the copy. If that cache held
+	// the base version, it now holds the new one.
+	pages := c.cached == c.status.File() // otherwise the cached pages are older than the base
 	c.status.Version, c.status.Completed = w.Status().Version, true
 	if pages {
 		c.cached = c.status.File()
@@ -246,7 +246,9 @@ func (c *content) merge(ctx context.Context, f *fileSystem, s *dfs.FileStatus, c
 	return nil
 }
 
-// mergeInPlace is the end of merge for a passthrough file, which the kernel reads directly.
+// mergeInPlace is the last step of merge for a passthrough file, which the kernel reads directly.
+// The ledger marks the file as torn until its next update, so that a successor of this process does
+// not flush a partial merge.
 func (c *content) mergeInPlace(f *fileSystem, s *dfs.FileStatus, merged image, after changes) error {
 	from := int64(0)
 	if after.untracked { // apply found these bytes equal, and a program may be writing to them
@@ -354,7 +356,7 @@ func (c *content) writeMapped(ctx context.Context, f *fileSystem, p []byte, offs
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.track()
-	if err := c.stage(ctx, f, c.status.Length); err != nil { // no other version tells what has changed
+	if err := c.stage(ctx, f, c.status.Length); err != nil { // only the mapped version shows which bytes changed
 		return 0, err
 	}
 	now := make([]byte, len(p))
@@ -388,8 +390,8 @@ func (c *content) writeMapped(ctx context.Context, f *fileSystem, p []byte, offs
 	return len(p), nil
 }
 
-// outdatePages records that the kernel's pages and length of the file do not match the content, and
-// has them dropped. That cannot be done here: it waits for requests that need mu. mu is held.
+// outdatePages records that the kernel's cached pages and file length are stale, and invalidates
+// them in the background, because the invalidation waits for requests that need mu. mu is held.
 func (c *content) outdatePages(f *fileSystem) {
 	c.cached = dfs.FileVersion{}
 	if c.outdated.Add(1) == 1 && f.server != nil {
@@ -416,8 +418,9 @@ func (f *fileSystem) dropOutdated(n *node) {
 	}
 }
 
-// collectMapped has the kernel send the dirty mapped pages of an open file before the content moves
-// on to s. Afterwards they could not be told from the other client's changes.
+// collectMapped makes the kernel write back the dirty mapped pages of an open file before the
+// content advances to s. Afterwards they could not be distinguished from the other client's
+// changes.
 func (f *fileSystem) collectMapped(n *node, s *dfs.FileStatus) {
 	c := &n.content
 	c.mu.RLock()

@@ -168,7 +168,8 @@ func (f *fileSystem) refresh(n *node) {
 	n.content.dropped(s.File())
 }
 
-// follow takes a newer version for that which is open. It is false when there is none, or unsent changes cannot be merged into it.
+// follow moves the open file to s, a newer version, and reports whether it did. It returns false if
+// s is not newer, or if unflushed changes cannot be merged into it.
 func (c *content) follow(f *fileSystem, s *dfs.FileStatus) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -195,7 +196,7 @@ func (c *content) follow(f *fileSystem, s *dfs.FileStatus) bool {
 	return true
 }
 
-// lockedAs are the inodes that a node's locks are of: more than one after tree.adopt.
+// lockedAs returns the inodes on which n holds locks. There can be several after tree.adopt.
 func (n *node) lockedAs() []dfs.InodeID {
 	if ids := n.locked.Load(); ids != nil {
 		return *ids

@@ -338,7 +338,7 @@ func (t *tree) inodeOf(n *node) dfs.InodeID {
 	return n.now().inode
 }
 
-// adopt notes that n stands for another inode from now on: the file that replaced its own before any of that was read.
+// adopt binds n to the inode that replaced n's file before any of that file was read.
 //
 // The kernel is not told: it knows the node by its own number, and hears of the inode's with the next attributes.
 func (t *tree) adopt(n *node, inode dfs.InodeID) {

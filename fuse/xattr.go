@@ -27,7 +27,8 @@ func chosen(name string) bool {
 // A file that was removed while it was open has no attributes any more. A local disk would still have them; nothing was
 // found that asks.
 //
-// nodePath returns Stale if another file has the path by now: the kernel's permission check was of this one.
+// nodePath returns Stale if another file has taken the path, because the kernel checked the
+// permissions of the original file.
 func (f *fileSystem) nodePath(header *fuse.InHeader) (dfs.Path, error) {
 	n := f.tree.get(header.NodeId)
 	if n == nil {

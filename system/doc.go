@@ -60,9 +60,9 @@
 //
 // # Identity
 //
-// IDs of inodes, versions, mounts and sessions are unique only within one cluster. Every directory, every
-// connection between masters and every request therefore carries a cluster ID (dfs.Cluster), and a mismatch
-// is refused.
+// IDs of inodes, versions, mounts and sessions are unique only within one cluster. Every state
+// directory, connection between masters and request therefore carries a cluster ID (dfs.Cluster),
+// and a mismatch is refused. A request that names no cluster, such as a client's first, is served.
 //
 // # What checks what
 //

@@ -70,7 +70,7 @@ func eraseAndStart(ctx context.Context, after time.Duration, target *cluster.Nod
 	return restart(ctx, after, target)
 }
 
-// change asks whoever leads.
+// change sends a membership change to the current leader.
 func (n *Nemesis) change(ctx context.Context, change *proto.ChangeQuorumRequest) error {
 	leader := n.Cluster.Leader(ctx)
 	if leader == nil {

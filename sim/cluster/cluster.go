@@ -56,7 +56,8 @@ const (
 )
 
 // Config is the size and make of a cluster. Zero values mean the defaults.
-// Left out of such a cluster: TLS and logins (everybody is the superuser), and what workers read from each other.
+// The cluster does not model TLS, authentication (every client is the superuser), or reads between
+// workers.
 type Config struct {
 	Masters     int
 	Workers     int

@@ -14,7 +14,8 @@ import (
 // Master is the service on the i-th master's node; nil while it is down.
 func (c *Cluster) Master(i int) *master.Master { return c.masters[i] }
 
-// Worker is the service on the i-th worker's node; nil while it is down or starting. Each life has another one.
+// Worker returns the service on the i-th worker's node, or nil while it is down or starting. Each
+// restart creates a new one.
 func (c *Cluster) Worker(i int) *worker.Worker {
 	if !c.Workers[i].Alive() {
 		return nil

@@ -53,10 +53,10 @@ func (r *run) judgeBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 // leaveCachedBlocks are the operations that can leave cached blocks of a removed file to eviction.
 var leaveCachedBlocks = []string{"overwrite", "jostle", "patch", "mount", "job", "link", "mirror", "collide", "symlink", "resync"}
 
-// mustBeGone tells whether a worker may not hold f any more. What is pinned or not persisted is never evicted, so that it may not be kept
-// for a file that is gone or has another version, whatever went wrong. The rest is only dropped in time when nothing went wrong;
-// and readers of versions that were overwritten, and writers whose file went, leave some of it to eviction even then. So does a file that goes
-// before the heartbeat that tells who has just read it, as in stories.
+// mustBeGone reports whether it is a violation for a worker to still hold f. Pinned and unpersisted
+// blocks are never evicted, so they must be dropped when their file is removed or overwritten, even
+// under faults. Other blocks of a removed file must be dropped only if the run had no fault and
+// none of leaveCachedBlocks, and the file was not read just before its removal.
 func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted || f.Pinned {

@@ -113,7 +113,7 @@ func cutWorker(r *run, f Fault, n int) func() {
 }
 
 // drift has every clock go at a rate of its own, up to a tenth too fast or too slow, and the clocks apart from then on.
-// Timeouts of single nodes are then up to a tenth off, and clocks that went apart do not come together again.
+// A node's timeouts are then off by up to 10%, and the offsets remain after the fault ends.
 func drift(r *run, f Fault, n int) func() {
 	r.driftUntil = max(r.driftUntil, r.w.Sched.Elapsed()+f.For)
 	r.clocksDiffer += f.For / 5

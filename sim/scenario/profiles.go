@@ -16,7 +16,7 @@ type profile struct {
 	name string
 	// The operations and faults that every seed of the profile has.
 	operations, faults []string
-	// Those of which each seed draws a part.
+	// Each seed adds a random subset of these operations and faults.
 	moreOperations, moreFaults []string
 	// Each seed also has one of these faults.
 	oneOf []string

@@ -41,8 +41,8 @@ func (s *Scenario) lockLease() time.Duration {
 }
 
 // lock holds one of two files that all users lock, or some of its bytes, for a moment.
-// Leases rest on clocks that go at nearly one rate, so a lock is not judged within one lease of a
-// fault of the clocks.
+// Leases assume that clocks run at nearly the same rate, so a lock is not checked within one lease
+// of a clock fault.
 func (u *user) lock(ctx context.Context) error {
 	p := dfs.Path(fmt.Sprintf("/locks/%d", u.rng.IntN(2)))
 	s, err := u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))

@@ -54,7 +54,7 @@ func swarm(seed uint64, kinds []string, p profile) *Scenario {
 	return s
 }
 
-// pebbleOdds: one seed in this many runs its masters on the Pebble inode store.
+// One seed in pebbleOdds runs its masters on the Pebble inode store.
 const pebbleOdds = 5
 
 // generalSwarm draws from all operations and all given kinds of faults.

@@ -13,7 +13,7 @@ import (
 // is nothing. Chances are drawn from a stream of their own, so that a fault changes neither what a crash loses nor anything
 // on other nodes.
 //
-// Left out: operations on names never fail.
+// Directory operations, such as rename and remove, never fail.
 type DiskFaults struct {
 	Full        bool    // every write is ENOSPC, also over bytes that are there, as of a file system that copies on write
 	ReadErrors  float64 // the share of reads that are EIO

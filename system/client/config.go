@@ -48,8 +48,9 @@ type Config struct {
 	// locks and kept statuses stay its own. Host, Masters, Coalescer and WorkerListAge are the carrier's, and it is closed with the carrier at the latest.
 	Carrier *Client
 
-	// Pin records the cluster that answers first. The client refuses every other cluster from then on, because its
-	// open files and cached IDs would name other data there. Nil means a pin of the client's own, or the carrier's.
+	// Pin records the cluster that answers first. The client then refuses every other cluster,
+	// where its open files and cached IDs would name other data. If Pin is nil, the client uses the
+	// pin of Carrier, or else creates one.
 	Pin *rpc.ClusterPin
 
 	Coalescer rpc.CoalescerConfig

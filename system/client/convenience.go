@@ -70,8 +70,8 @@ type WalkFunc func(path dfs.Path, status *dfs.FileStatus, err error) error
 // WalkDir walks the tree at root in the order of names, parents before their children, at constant memory for each
 // level.
 //
-// It is no snapshot. A directory that disappears between its visit and its listing counts as empty. That is
-// also how a bucket prefix that holds only delete markers looks.
+// The walk is not a snapshot. A directory that disappears between its visit and its listing is
+// treated as empty, and so is a bucket prefix that holds only delete markers.
 func (c *Client) WalkDir(ctx context.Context, root dfs.Path, visit WalkFunc, opts ...Option) error {
 	status, err := c.Stat(ctx, root, opts...)
 	if err != nil {

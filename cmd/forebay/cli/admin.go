@@ -81,7 +81,7 @@ func (a *app) reports(ctx context.Context) ([]masterAnswer, error) {
 	return a.reportsFor(ctx, &pb.ReportRequest{})
 }
 
-// reportsFor is reports with a given request.
+// reportsFor sends request to every configured master and returns their answers.
 func (a *app) reportsFor(ctx context.Context, request *pb.ReportRequest) (answers []masterAnswer, err error) {
 	err = a.withMasters(func(doors []masterDoor) error {
 		answers = make([]masterAnswer, len(doors))

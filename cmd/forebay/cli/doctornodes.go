@@ -19,7 +19,7 @@ const (
 	workerProbes = 64
 )
 
-// probingReports is reports for doctor: the masters also probe the members of their quorum. If the
+// probingReports is like reports, but the masters also probe the members of their quorum. If the
 // configured masters name a leader that is not among them, its answer is appended.
 func (a *app) probingReports(ctx context.Context) ([]masterAnswer, error) {
 	request := &pb.ReportRequest{Probe: true}

@@ -160,7 +160,7 @@ func (a *app) emptyStore(ctx context.Context, c *client.Client, next client.Moun
 	return dfs.Errorf(dfs.NotEmpty, "migrate", next.URI, "it has %q: choose an empty directory or prefix", found[0])
 }
 
-// copyMount makes the target what the source is, by a job that this command waits for.
+// copyMount submits a job that makes the target a copy of the source, and waits for it.
 // The job goes on when this command is interrupted. The next run submits another one, which finds what the first has
 // copied.
 func (a *app) copyMount(ctx context.Context, c *client.Client, spec *pb.JobSpec) error {

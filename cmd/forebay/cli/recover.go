@@ -8,7 +8,8 @@ import (
 	"github.com/forebay/forebay/system/node"
 )
 
-// recoverCommand works on this machine's directories, while its master is stopped.
+// recoverCommand returns the command "admin recover", which operates on the directories of this
+// machine's stopped master.
 func (a *app) recoverCommand() *cobra.Command {
 	var set []string
 	cmd := &cobra.Command{

@@ -20,8 +20,8 @@ const (
 	fileTries  = 3 // before the task reports a file as failed; the task is tried again later
 	checkTries = 8 // of a check, of which another try of the task finds nothing done
 	filePause  = 100 * time.Millisecond
-	// Each text goes into the job's record if it has room: a task of a thousand files that all fail says so a hundred
-	// times.
+	// maxTryProblems bounds the problems that one try reports, because each goes into the job's
+	// record.
 	maxTryProblems = 100
 )
 

@@ -86,7 +86,7 @@ func settleSegment(file vfs.File, info types.SegmentInfo, keep uint64) (tailEnd,
 		return tailEnd{}, nil // acknowledged entries are missing: repair says so, and the file stays as it was found
 	case limit == noLimit && !stray:
 		// A killed process may have left a batch in the page cache only, and Raft acknowledges entries that it
-		// finds without writing them again. What else lies behind is raft-wal's to judge.
+		// finds without writing them again. raft-wal validates whatever follows.
 		return end, file.SyncData()
 	}
 	return end, zeroFrom(file, end.offset)

@@ -198,7 +198,7 @@ func (v *vigil) stand(leader raft.ServerID, term uint64) {
 		granted := v.granted
 		v.mu.Unlock()
 		if place > 0 && time.Since(granted) < v.config.Timing.Election {
-			return // Another member is standing, and its syncs take longer than standApart. Do not depose it.
+			return // Another member is campaigning, and its syncs take longer than standApart. Do not depose it.
 		}
 		if v.agreed(others, term) {
 			v.logger.Info("the leader is gone: standing for election", "leader", leader, "term", term)

@@ -66,8 +66,9 @@ func withoutSetID(r *Request, n *inodestore.Inode) uint32 {
 	return mode
 }
 
-// demandChange: mode, owner and group are the owner's; the rest takes the right to write, except that
-// the owner may always set the modification time, as in utimensat(2).
+// demandChange checks that r may apply op to n. Only the owner may change the mode, owner or group.
+// Other attributes need write permission, except that the owner may always set the modification
+// time, as in utimensat(2).
 // A group may be given away to any group that the user is a member of, as in chown(2). An owner or group that stays
 // what it is asks for nothing more than the owner's right, so that tools which set everything work.
 func demandChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
@@ -132,8 +133,8 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 	return setTTL(n, op, p)
 }
 
-// setTTL: directories have none. Their modification time does not follow what lies deeper, so what would run out is not
-// their use; a recursive change passes them by.
+// setTTL applies the TTL of op to a file. Directories have no TTL, because their modification time
+// does not reflect changes deeper in the tree; a recursive change skips them.
 // A TTL counts from the time of modification; the record of when it runs out is reindex's.
 func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	switch {

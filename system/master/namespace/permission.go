@@ -39,8 +39,9 @@ func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 	return n.Mode>>shift&want == want
 }
 
-// opened reports whether the permission checks that a FUSE mount's kernel made on n stand in for the
-// master's. That gives the mount's user no new right: a superuser has all, and an owner may chmod.
+// opened reports whether the master may rely on the permission checks that a FUSE mount's kernel
+// made on n. That grants the mount's user no new right: a superuser has every right, and an owner
+// could chmod n.
 func (r *Request) opened(n *inodestore.Inode) bool {
 	gateway := dfs.Identity{User: r.Identity.Gateway}
 	return gateway.User != "" && (gateway.Superuser(r.Superuser) || r.Identity.User == n.Owner)

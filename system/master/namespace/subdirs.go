@@ -60,7 +60,8 @@ func Links(r inodestore.Reader, dir *inodestore.Inode) int {
 	return 2 + int(count)
 }
 
-// placeOf is where a directory lies whose number of links or whose times an effect changes; false for other effects, and for directories that are gone.
+// placeOf returns the location of the directory whose link count or times e changes. It returns
+// false for other effects, and for directories that no longer exist.
 func (m *Machine) placeOf(e *effect) (at promise.Place, ok bool) {
 	if e.kind != effectPutRecord || e.table != inodestore.TableDirs && e.table != inodestore.TableDirTimes {
 		return at, false

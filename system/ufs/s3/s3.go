@@ -62,7 +62,7 @@ const (
 )
 
 // Store is a bucket, or what lies below a prefix of it.
-// It is safe for concurrent use. Nothing of it changes after Open but the connections and versioned.
+// It is safe for concurrent use. After Open, only the connections and the field versioned change.
 type Store struct {
 	h         host.Host
 	endpoint  string
