@@ -47,6 +47,10 @@ func (l *leadership) readSynced(ctx context.Context, req namespace.Request, op *
 			limit = 0
 		}
 		if err := l.outages.bound(ctx, mount, limit, sync); err != nil && ctx.Err() == nil {
+			// The sync also fails if this master is no longer the leader, which is not an outage of the store.
+			if err := l.reads.Wait(ctx); err != nil {
+				return errorResult(err)
+			}
 			l.outages.logStale(mount, err)
 			return known
 		} else if err != nil {
