@@ -458,6 +458,10 @@ func (f *fileSystem) remove(header *fuse.InHeader, name string, o client.RemoveO
 	f.renames.RLock() // a file that is sent meanwhile must not count as removed by another client
 	defer f.renames.RUnlock()
 	left, err := f.as(header.Caller).Unlink(context.Background(), path, o)
+	if resent(header) && dfs.IsKind(err, dfs.NotFound) { // the previous process's request was still running at the master
+		f.tree.unnameBlindly(place{header.NodeId, name})
+		return fuse.OK
+	}
 	if err != nil {
 		return f.statusOf(err)
 	}
@@ -514,14 +518,17 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 		}
 	}
 	f.renames.RLock()
-	defer f.renames.RUnlock()
 	left, err := f.as(input.Caller).Move(context.Background(), from, to, input.Flags&unix.RENAME_NOREPLACE != 0)
-	if err != nil {
+	if err == nil {
+		f.tree.touch(f.tree.at(source.parent, source.name), changed)
+		f.unname(target, left)
+		f.tree.move(source, target)
+	}
+	f.renames.RUnlock()
+	// The previous process's request may still have been running at the master during the first check.
+	if err != nil && !f.renamedBefore(&input.InHeader, source, target, to) {
 		return f.statusOf(err)
 	}
-	f.tree.touch(f.tree.at(source.parent, source.name), changed)
-	f.unname(target, left)
-	f.tree.move(source, target)
 	return fuse.OK
 }
 

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -147,6 +148,11 @@ func TestPushesBesideWriters(t *testing.T) {
 			write(i, v)
 		}
 	}
+	// A read changes a file's state again, so pushes must be observed while they happen.
+	pushed := false
+	for deadline := time.Now().Add(time.Minute); !pushed && time.Now().Before(deadline); runtime.Gosched() {
+		pushed = m.f.pusher.pushed() > 0
+	}
 	close(done)
 	all.Wait()
 	time.Sleep(10 * time.Millisecond) // what the kernel believes of names has run out
@@ -156,7 +162,7 @@ func TestPushesBesideWriters(t *testing.T) {
 			t.Errorf("%s: the last version is not there: %d bytes, %v", path, len(got), err)
 		}
 	}
-	if m.f.pusher.pushed() == 0 {
+	if !pushed {
 		t.Error("nothing was pushed")
 	}
 }
