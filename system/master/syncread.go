@@ -98,8 +98,10 @@ func (l *leadership) mayServeStale(p dfs.Path, known *proto.Result, every time.D
 // syncNow compares p, or its children, with the under store. With interval 0 it does not share a
 // comparison that is already running, which may have missed a change that the reader knows about.
 func (l *leadership) syncNow(ctx context.Context, p dfs.Path, children bool, every time.Duration) error {
-	if err := l.sync.Ancestors(ctx, p, children, every); err != nil {
-		return err
+	// Ancestors follow the mount's interval, or a job's walk would compare them once per entry. If
+	// that fails, the known owners and modes apply, as in an outage.
+	if mount, _ := l.m.machine.Mounts().Resolve(p); mount != nil {
+		_ = l.sync.Ancestors(ctx, p, children, mount.SyncInterval)
 	}
 	if n, _, _, _ := l.m.machine.Peek(p); every == 0 && (n != nil || !children) {
 		return l.sync.Fresh(ctx, p, children && n.IsDir())
