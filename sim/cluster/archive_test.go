@@ -16,7 +16,7 @@ import (
 )
 
 // TestArchiveWhileRead: a policy moves a tree to another place while it is read, a leader and a worker die, and the under store fails one
-// request in five. No reader ever finds a file missing, empty or with other bytes, and in the end all of it has moved.
+// request in ten. No reader ever finds a file missing, empty or with other bytes, and in the end all of it has moved.
 func TestArchiveWhileRead(t *testing.T) {
 	const files = 400
 	b := newBed(t, 11, Config{Masters: 3, Workers: 4, Jobs: true})
@@ -33,7 +33,7 @@ func TestArchiveWhileRead(t *testing.T) {
 		return err
 	}
 	b.step("mount", func(ctx context.Context) error { return b.k.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}) })
-	if err := b.c.Store.Set(store.Trouble{Errors: 0.2}); err != nil {
+	if err := b.c.Store.Set(store.Trouble{Errors: 0.1}); err != nil {
 		t.Fatal(err)
 	}
 	b.step("add policy", func(ctx context.Context) error {
