@@ -188,8 +188,12 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 		return err
 	})
 	if attempts > 1 && dfs.IsKind(err, dfs.NotFound) {
-		if e, statErr := r.Stat(ctx, to); statErr == nil && (o.Replaces == "" || e.Fingerprint != o.Replaces) {
+		e, statErr := r.Stat(ctx, to)
+		if statErr == nil && (o.Replaces == "" || e.Fingerprint != o.Replaces) {
 			return nil
+		}
+		if dfs.KindOf(statErr).Retryable() { // NotFound would claim that no attempt was applied
+			return statErr
 		}
 	}
 	return err
