@@ -100,6 +100,11 @@ func TestNoFilterIsGiven(t *testing.T) {
 	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
 	c.ok(c.client.Mkdir(c.ctx, "/open"))
 	c.ok(c.store.Mkdir(c.ctx, "unlisted", ufs.Attributes{Mode: 0o755}))
+	for _, dir := range []dfs.Path{"/blind", "/open"} { // they exist only in the cache, so the store is yet to be asked
+		for _, err := range c.client.List(c.ctx, dir) {
+			c.ok(err)
+		}
+	}
 	if c.knowsAbsent(cl, "/blind") || c.knowsAbsent(cl, "/unlisted") || !c.knowsAbsent(cl, "/open") {
 		t.Error("a filter was given, or the one that may be was not")
 	}
