@@ -19,7 +19,7 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		MountPoint: s.MountPoint, UfsPath: s.UfsPath, Pinned: s.Pinned, ReplicationMin: s.ReplicationMin,
 		ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable, Ttl: int64(s.TTL),
 		TtlAction: uint32(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		Unreadable: s.Unreadable, HotCopies: s.HotCopies, AccessTime: timeToNanos(s.AccessTime),
+		Unpublished: s.Unpublished, Unreadable: s.Unreadable, HotCopies: s.HotCopies, AccessTime: timeToNanos(s.AccessTime),
 		ChangeTime: timeToNanos(s.ChangeTime),
 	}
 }
