@@ -290,7 +290,8 @@ func TestStateIsPrivate(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if info, err := d.Info(); err == nil && info.Mode().Perm()&0o077 != 0 {
+			shared := path == s.path("w1") // it was not empty, so it keeps its mode
+			if info, err := d.Info(); err == nil && (info.Mode().Perm()&0o077 != 0) != shared {
 				t.Errorf("%s has mode %v", path, info.Mode())
 			}
 			return nil
