@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -405,7 +406,19 @@ func itself(m *Machine, r Request, p dfs.Path, op func(r Request, at dfs.Path) (
 	}
 }
 
+// settleLinks waits for the mutations in flight if p may be a hard link. A leader resolves such a name
+// in the applied state, so it may order the operation before them, which the model does not allow for.
+func (tr *trial) settleLinks(p dfs.Path) {
+	at, _ := tr.m.FileAt(&Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, p)
+	if at != p || slices.ContainsFunc(tr.flying, func(f *inFlight) bool {
+		return strings.HasPrefix(f.name, "link ") || strings.HasPrefix(f.name, "rename ")
+	}) {
+		tr.drain()
+	}
+}
+
 func (tr *trial) create(user string, session int, p dfs.Path) {
+	tr.settleLinks(p)
 	overwrite, recursive := tr.rng.IntN(2) == 0, tr.rng.IntN(3) == 0
 	w := dfs.WriteMustCache
 	if tr.mounted {
@@ -458,6 +471,7 @@ func (tr *trial) endWrite(user string, session int) {
 }
 
 func (tr *trial) change(user string, session int, p dfs.Path) {
+	tr.settleLinks(p)
 	op := &proto.SetAttribute{}
 	var want dfs.Kind
 	switch tr.rng.IntN(4) {
