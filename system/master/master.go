@@ -125,7 +125,7 @@ func (m *Master) Stop(ctx context.Context) error {
 }
 
 // Ready tells whether requests can be answered through this master, by itself or by naming the leader. A master that
-// follows is ready: it names the leader to whoever asks. A master whose disk is full is not.
+// follows is ready: it redirects clients to the leader. A master whose disk is full is not.
 func (m *Master) Ready() error {
 	status := m.journal.Status()
 	if err := cmp.Or(status.Failure, status.Fault, status.Waiting); err != nil {

@@ -27,7 +27,7 @@ type walk struct {
 	visit func(*dfs.FileStatus) error
 	// closed is told of directories that the job's owner may not list; the walk goes on behind them. nil: nobody wants to know.
 	closed func(dir dfs.Path, err error)
-	// unmappable is told of the under-store entries that the walk cannot visit; it may be nil.
+	// unmappable, if not nil, is called with the under-store entries that the walk cannot visit.
 	unmappable func(dfs.Unmappable)
 	asks       func() error // before each page of entries that an under store is asked for; nil: it is not asked
 	ahead      *ahead

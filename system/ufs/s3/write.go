@@ -22,8 +22,8 @@ const abortTimeout = 15 * time.Second
 
 // Create implements ufs.Store. The store keeps no modes or owners.
 //
-// An exclusive write looks at the path first and then commits with If-None-Match. The first check
-// finds a directory of that name, and covers servers that ignore the header.
+// An exclusive write checks that the path is free and then commits with If-None-Match. The check is
+// needed because the header does not detect a directory of that name, and some servers ignore it.
 func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	const op = "create"
 	if err := s.begin(ctx, op, path); err != nil {
