@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -150,11 +151,9 @@ func TestLostReplies(t *testing.T) {
 					server.Put(key, "content")
 				}
 				s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{Base: time.Microsecond, Max: time.Microsecond})
-				n := 0
-				lost = false
+				var requests atomic.Int64 // a directory rename sends requests concurrently
 				server.Fail(func(r *http.Request) *s3fake.Failure {
-					if n++; n == at || n == at+1 { // minio-go asks twice by itself
-						lost = true
+					if n := int(requests.Add(1)); n == at || n == at+1 { // minio-go retries once
 						return &s3fake.Failure{After: true, Status: 503, Code: "ServiceUnavailable"}
 					}
 					return nil
@@ -166,6 +165,7 @@ func TestLostReplies(t *testing.T) {
 					t.Errorf("request %d lost: %v, want %v", at, got, test.want)
 				}
 				server.Fail(nil)
+				lost = int(requests.Load()) >= at
 				for _, r := range server.Requests() {
 					if strings.HasPrefix(r, "POST") && strings.Contains(r, "uploads") && name == "small" {
 						t.Errorf("a small object was uploaded in parts: %s", r)
