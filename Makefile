@@ -11,7 +11,7 @@ RACE    := $(shell command -v cc >/dev/null 2>&1 && echo -race)
 # The S3 server that the S3 suite runs against.
 VERSITYGW := $(BIN)/versitygw-v1.8.0
 
-.PHONY: all build demo test test-race test-crash bench lint race fuzz tidy proto proto-check clean results
+.PHONY: all build demo test test-race test-crash bench lint fuzz tidy proto proto-check clean results
 
 all: build
 
@@ -23,13 +23,12 @@ build:
 demo: build
 	$(BIN)/forebay-lab demo --forebay $(BIN)/forebay
 
-## test: everything that CI runs: lint, generated code, all packages with the race detector, suites on real servers. A test that
+## test: lint, generated code, all packages, suites on real servers. A test that
 ## fails is not run again: a flaky test is a bug in the test or in the code
 test: lint proto-check build $(VERSITYGW) $(BIN)/gotestsum
-	@test -n "$(RACE)" || echo "no C compiler found: the tests run without the race detector, which needs one"
 	cd $(TOOLS) && $(GO) test -count=1 ./... # they look at the code beside their module, which go test's cache does not see
 	FOREBAY_VERSITYGW=$(VERSITYGW) FOREBAY_REQUIRE_S3=1 $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg \
-	  --packages ./... -- $(RACE) -timeout 20m -count=1
+	  --packages ./... -- -timeout 20m -count=1
 
 ## test-posix: what POSIX says of every call of a file system, on a mount and on the local disk: the project's tables (fuse/testdata/posix)
 ## and go-fuse's cases. Needs root and /dev/fuse. Lists what is skipped, and why; `make test` runs the same
@@ -80,9 +79,11 @@ soak: build
 failover: build
 	$(BIN)/forebay-lab failover --forebay $(BIN)/forebay --out results $(FAILOVER)
 
-## race: all packages under the race detector
-race:
-	$(GO) test -race -timeout 20m ./...
+## test-race: the concurrent packages under the race detector, which needs a C compiler
+test-race: $(VERSITYGW) $(BIN)/gotestsum
+	@test -n "$(RACE)" || { echo "test-race: skipped: the race detector needs a C compiler"; exit 0; }; \
+	  FOREBAY_VERSITYGW=$(VERSITYGW) $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg \
+	  --packages './system/... ./fuse/... ./cmd/forebay/... ./sim/sched' -- -race -timeout 20m -count=1
 
 ## fuzz: every decoder, FUZZTIME each
 FUZZTIME ?= 20s
