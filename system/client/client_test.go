@@ -420,3 +420,14 @@ func TestFS(t *testing.T) {
 		t.Errorf("got %v, want fs.ErrNotExist", err)
 	}
 }
+
+// TestOverwriteLargeFile overwrites a file so large that its completion uses the session for slow
+// operations, which is not the session that created the version.
+func TestOverwriteLargeFile(t *testing.T) {
+	c, _ := withRealWorkers(t, 1)
+	through := client.WithWriteType(dfs.WriteCacheThrough)
+	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("old"), through))
+	data := content(1, 17<<20)
+	c.ok(c.client.WriteFile(c.ctx, "/f", data, through, client.WithOverwrite()))
+	c.hasBytes("/f", data)
+}

@@ -274,6 +274,9 @@ func (w *Writer) commit() error {
 	ctx, way := w.ctx, shared
 	if copying := ufs.RenameTime(w.length); w.staged != 0 && copying > 0 { // an object store copies the staged object
 		way = alone
+		if created := w.c.core.sessions[shared].peek(); created != nil {
+			complete.CreateSession = created.id
+		}
 		if _, bounded := ctx.Deadline(); !bounded {
 			var cancel context.CancelFunc
 			ctx, cancel = w.c.core.h.WithTimeout(ctx, w.c.core.cfg.Timeout+copying)

@@ -182,6 +182,7 @@ func withFingerprint(op *proto.CompleteFile, fingerprint string) *proto.Complete
 	return &proto.CompleteFile{
 		Inode: op.Inode, Version: op.Version, Length: op.Length, WriteType: op.WriteType, Path: op.Path, Blocks: op.Blocks,
 		ModTime: op.ModTime, BaseModTime: op.BaseModTime, WrittenTime: op.WrittenTime, Fingerprint: fingerprint,
+		CreateSession: op.CreateSession,
 	}
 }
 

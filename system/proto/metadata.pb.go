@@ -2152,8 +2152,11 @@ type CompleteFile struct {
 	Conditional bool                   `protobuf:"varint,31,opt,name=conditional,proto3" json:"conditional,omitempty"`             // with staged: STALE if another program has changed the file's object in the under store
 	// For a writer that buffered its changes. The file keeps its modification time if that is no longer base_mod_time and
 	// was set after written_time, the time of the last buffered write.
-	BaseModTime   int64 `protobuf:"varint,32,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
-	WrittenTime   int64 `protobuf:"varint,33,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0: the writer did not buffer
+	BaseModTime int64 `protobuf:"varint,32,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
+	WrittenTime int64 `protobuf:"varint,33,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0: the writer did not buffer
+	// The session that sent CreateFile, if this request uses another. A completion that must copy a large object uses
+	// the client's session for slow operations.
+	CreateSession uint64 `protobuf:"varint,34,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2268,6 +2271,13 @@ func (x *CompleteFile) GetBaseModTime() int64 {
 func (x *CompleteFile) GetWrittenTime() int64 {
 	if x != nil {
 		return x.WrittenTime
+	}
+	return 0
+}
+
+func (x *CompleteFile) GetCreateSession() uint64 {
+	if x != nil {
+		return x.CreateSession
 	}
 	return 0
 }
@@ -3748,7 +3758,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"if_version\x18\x1f \x01(\rR\tifVersion\x12\x1f\n" +
 	"\vno_takeover\x18  \x01(\bR\n" +
-	"noTakeover\"\x8d\x03\n" +
+	"noTakeover\"\xb4\x03\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -3762,7 +3772,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06staged\x18\x1e \x01(\x06R\x06staged\x12 \n" +
 	"\vconditional\x18\x1f \x01(\bR\vconditional\x12\"\n" +
 	"\rbase_mod_time\x18  \x01(\x03R\vbaseModTime\x12!\n" +
-	"\fwritten_time\x18! \x01(\x03R\vwrittenTimeB\v\n" +
+	"\fwritten_time\x18! \x01(\x03R\vwrittenTime\x12%\n" +
+	"\x0ecreate_session\x18\" \x01(\x04R\rcreateSessionB\v\n" +
 	"\t_mod_time\"=\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +

@@ -2257,6 +2257,13 @@ func (m *CompleteFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CreateSession != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CreateSession))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0x90
+	}
 	if m.WrittenTime != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.WrittenTime))
 		i--
@@ -4577,6 +4584,9 @@ func (m *CompleteFile) SizeVT() (n int) {
 	}
 	if m.WrittenTime != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.WrittenTime))
+	}
+	if m.CreateSession != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.CreateSession))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -10179,6 +10189,25 @@ func (m *CompleteFile) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.WrittenTime |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 34:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CreateSession", wireType)
+			}
+			m.CreateSession = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CreateSession |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -69,7 +70,7 @@ func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (*inodestor
 // planComplete checks a completion without effects. e.mu is held.
 func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestore.Inode, openWrite, error) {
 	const what = "complete"
-	n, open, err := e.writing(r, dfs.InodeID(op.Inode), op.Version, what, op.Path)
+	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), dfs.InodeID(op.Inode), op.Version, what, op.Path)
 	if err == nil {
 		err = e.checkStillWritable(what, op.Path)
 	}
@@ -121,12 +122,12 @@ func (e *Evaluator) NeedsStore(id dfs.InodeID, version uint32) bool {
 // writing finds the inode whose version r is writing. A version belongs to the session that began it and, since session
 // ids are no secret, to a user who may write the file.
 // The owner may always finish what it began, whatever the mode says by now, as with an open file descriptor.
-func (e *Evaluator) writing(r *Request, id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
+func (e *Evaluator) writing(r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
 	n, open, err := e.openVersion(id, version, op, path)
 	if err != nil {
 		return n, open, err
 	}
-	if open.session != r.Session {
+	if open.session != session {
 		return nil, open, dfs.Errorf(dfs.PermissionDenied, op, path, "version %d of inode %d is being written by another session", version, id)
 	}
 	if r.Identity.User != n.Owner {
@@ -184,7 +185,7 @@ func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFil
 	var out Outcome
 	var err error
 	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
-		n, _, err := e.writing(&r, dfs.InodeID(op.Inode), op.Version, "abandon", "")
+		n, _, err := e.writing(&r, r.Session, dfs.InodeID(op.Inode), op.Version, "abandon", "")
 		if err != nil {
 			return err
 		}
