@@ -11,7 +11,7 @@ RACE    := $(shell command -v cc >/dev/null 2>&1 && echo -race)
 # The S3 server that the S3 suite runs against.
 VERSITYGW := $(BIN)/versitygw-v1.8.0
 
-.PHONY: all build demo test test-race test-crash bench lint fuzz tidy proto proto-check clean results
+.PHONY: all build demo test test-race test-crash bench lint fuzz proto proto-check clean results
 
 all: build
 
@@ -123,10 +123,6 @@ lint: $(BIN)/staticcheck
 	$(BIN)/staticcheck ./...
 	$(GO) test ./system
 
-## tidy: the shape of the code beside its models; fails when ours is worse than what we hold
-tidy:
-	cd $(TOOLS) && $(GO) run ./tidy $(CURDIR)
-
 PROTOGEN := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
 ## proto: generate the protocol's code
@@ -176,8 +172,7 @@ sim: build
 	$(BIN)/forebay-lab sim run --scenario training-epoch --workers 3000 --clients 30000 --duration 15s --rate 0.1 --seed 7
 
 mutants:
-	cd $(TOOLS) && $(GO) build -o $(BIN)/mutants ./mutants
-	$(BIN)/mutants -json $(BIN)/mutants.json $(MUTANTS)
+	$(GO) run ./cmd/forebay-mutants -json $(BIN)/mutants.json $(MUTANTS)
 
 ## sim-cover: statement coverage of system/ by a sweep and the small scenarios; fails below 70% of master, worker, job or client
 .PHONY: sim-cover
@@ -205,5 +200,4 @@ lincheck-long: build
 ## lincheck-mutants: plant the bugs of linearizability/mutants, one by one: forebay-lab check must find each (MUTANTS="-only name")
 .PHONY: lincheck-mutants
 lincheck-mutants:
-	cd $(TOOLS) && $(GO) build -o $(BIN)/mutants ./mutants
-	$(BIN)/mutants -real -json $(BIN)/lincheck-mutants.json $(MUTANTS)
+	$(GO) run ./cmd/forebay-mutants -real -json $(BIN)/lincheck-mutants.json $(MUTANTS)

@@ -25,12 +25,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/load"
 	"github.com/forebay/forebay/linearizability/nemesis"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // Config says what to run.
@@ -80,10 +80,10 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 // answers. The nemesis ends before them: what the last fault did must be read by somebody to be judged. The network's proxies are
 // closed last, since masters that lose them would take it for one more fault.
 func run(ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule, record *history.Writer, now func() int64) error {
-	var running atomic.Pointer[cluster.Cluster]
+	var running atomic.Pointer[testcluster.Cluster]
 	network := nemesis.NewNetwork(nemesis.Who(running.Load))
 	defer func() { _ = network.Close() }() // the processes are gone by then
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, Front: network.Front})
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, Front: network.Front})
 	if err != nil {
 		return err
 	}

@@ -9,15 +9,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/verdict"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestShortRun is the whole thing in small: three real masters, one fault or more, and a verdict on what clients saw.
 func TestShortRun(t *testing.T) {
 	var file bytes.Buffer
-	cfg := Config{Binary: benchtest.Binary(t), Masters: 3, Groups: 2, Clients: 3, Duration: 3500 * time.Millisecond, Seed: 5}
+	cfg := Config{Binary: nodetest.Binary(t), Masters: 3, Groups: 2, Clients: 3, Duration: 3500 * time.Millisecond, Seed: 5}
 	if err := Run(t.Context(), cfg, &file); err != nil {
 		t.Fatal(err)
 	}

@@ -28,7 +28,7 @@ var layers = [][]string{
 	{"system/gateway", "fuse"},
 	{"system/node"},
 	{"bench", "sim"},
-	{"bench/fidelity", "linearizability"}, // the one compares the two below it, the other breaks clusters of bench
+	{"bench/fidelity", "bench/plot", "linearizability"}, // these use both real and simulated clusters
 	{"cmd"},
 }
 

@@ -39,7 +39,7 @@ var exempt = map[string]string{
 
 func isExempt(pkg string) bool {
 	for p := range exempt {
-		if pkg == p {
+		if pkg == p || p == "fuse" && strings.HasPrefix(pkg, "fuse/") {
 			return true
 		}
 	}
@@ -49,7 +49,7 @@ func isExempt(pkg string) bool {
 // testOnly tells whether a package serves tests alone, by its name: conformance suites and what they start.
 func testOnly(pkg string) bool {
 	for part := range strings.SplitSeq(pkg, "/") {
-		if strings.HasSuffix(part, "test") {
+		if strings.HasSuffix(part, "test") || strings.HasPrefix(part, "test") {
 			return true
 		}
 	}

@@ -28,10 +28,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/metadata"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -66,7 +66,7 @@ const (
 type run struct {
 	cfg     Config
 	dir     string
-	c       *cluster.Cluster
+	c       *testcluster.Cluster
 	door    *door
 	samples *samples
 	report  *Report
@@ -80,7 +80,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3})
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3})
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (r *run) all(ctx context.Context) error {
 
 // The empty master comes after the one that was behind, in the same cluster: what it is sent is then as large as the
 // follower's log was long, and the two can be compared.
-func (r *run) phases(ctx context.Context, follower *cluster.Node) error {
+func (r *run) phases(ctx context.Context, follower *testcluster.Node) error {
 	r.rest(ctx, Before)
 	err := r.catchUp(ctx, Behind, follower, func(ctx context.Context) error {
 		if err := follower.Start(); err != nil {
@@ -157,7 +157,7 @@ func (r *run) rest(ctx context.Context, phase string) {
 //
 // The watcher ends before the result is looked at, also after an error, so that no process is looked at after the
 // cluster is gone.
-func (r *run) catchUp(ctx context.Context, phase string, who *cluster.Node, until func(context.Context) error) error {
+func (r *run) catchUp(ctx context.Context, phase string, who *testcluster.Node, until func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Patience)
 	defer cancel()
 	watching, stop := context.WithCancel(ctx)
@@ -182,7 +182,7 @@ func (r *run) catchUp(ctx context.Context, phase string, who *cluster.Node, unti
 //
 // The target moves, since clients go on. It is taken anew at each look: a follower that had reached where the leader was
 // a second ago could still be falling behind.
-func (r *run) reaches(ctx context.Context, follower *cluster.Node) error {
+func (r *run) reaches(ctx context.Context, follower *testcluster.Node) error {
 	for {
 		target := r.c.CommitIndex(ctx)
 		if target > 0 && r.c.Report(ctx, follower).GetAppliedIndex() >= target {
@@ -198,7 +198,7 @@ func (r *run) reaches(ctx context.Context, follower *cluster.Node) error {
 //
 // The first answer says that the member follows and has no vote yet; adding it again goes on from there. What is
 // measured is therefore the time until it counts for majorities.
-func (r *run) add(ctx context.Context, fresh *cluster.Node) error {
+func (r *run) add(ctx context.Context, fresh *testcluster.Node) error {
 	change := &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Add{Add: &proto.QuorumMember{Id: fresh.Name, Address: fresh.Journal, Voter: true}}}
 	for {
 		conn, err := r.door.leader(ctx)
@@ -252,7 +252,7 @@ func (r *run) caller(ctx context.Context, dir dfs.Path) error {
 }
 
 // other is a master that does not lead.
-func (r *run) other(leader *cluster.Node) *cluster.Node {
+func (r *run) other(leader *testcluster.Node) *testcluster.Node {
 	for _, n := range r.c.Nodes("master") {
 		if n != leader {
 			return n
@@ -269,7 +269,7 @@ func (r *run) say(format string, args ...any) {
 //
 // Peaks are what an operator must provide for. Between two looks of 200 ms a short one can be missed, but not one of a
 // snapshot that is loaded.
-func (r *run) watch(ctx context.Context, phase string, who *cluster.Node) Use {
+func (r *run) watch(ctx context.Context, phase string, who *testcluster.Node) Use {
 	use := Use{Phase: phase}
 	for first := true; ; first = false {
 		for _, n := range r.c.Nodes("master") {

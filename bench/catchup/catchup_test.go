@@ -9,15 +9,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestRun: a small run goes through all phases, and what it writes has every operation.
 func TestRun(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	r, err := Run(ctx, Config{Binary: benchtest.Binary(t), Operations: 10_000, Window: 200 * time.Millisecond, Callers: 2, Pace: time.Millisecond,
+	r, err := Run(ctx, Config{Binary: nodetest.Binary(t), Operations: 10_000, Window: 200 * time.Millisecond, Callers: 2, Pace: time.Millisecond,
 		Load: 5 * time.Millisecond, Patience: time.Minute, Out: io.Discard})
 	if err != nil {
 		t.Fatal(err)

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -18,7 +18,7 @@ import (
 //
 // Connections that were given up grow in number by one each time that a leader is looked for anew, which is seldom.
 type door struct {
-	c *cluster.Cluster
+	c *testcluster.Cluster
 
 	mu   sync.Mutex
 	conn host.Conn // nil: the leader is not known

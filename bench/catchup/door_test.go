@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -61,7 +61,7 @@ func TestDoorAsksAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := &door{c: &cluster.Cluster{}, conn: conn} // nobody else will lead
+		d := &door{c: &testcluster.Cluster{}, conn: conn} // nobody else will lead
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		ended := make(chan struct{})
 		if c.moves {
@@ -109,7 +109,7 @@ func TestWatch(t *testing.T) {
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 3})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 3})
 	if err != nil {
 		t.Fatal(err)
 	}

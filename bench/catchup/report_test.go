@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // TestSamplesOfPhases: an operation belongs to the phase in which it ended, those before the first phase to none, and callers may
@@ -157,7 +157,7 @@ func TestFolderBytes(t *testing.T) {
 
 // TestDoorWithoutLeader: nobody waits longer than it was told to, and errors that another master would give as well are not asked again.
 func TestDoorWithoutLeader(t *testing.T) {
-	d := &door{c: &cluster.Cluster{}}
+	d := &door{c: &testcluster.Cluster{}}
 	defer d.close()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 	defer cancel()

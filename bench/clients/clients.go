@@ -29,12 +29,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // Config says how many clients work, and how.
@@ -127,7 +127,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	doors := map[string]string{"master": fmt.Sprintf("127.0.0.1:%d", port), "worker": fmt.Sprintf("127.0.0.1:%d", port+1)}
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", Env: []string{
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", Env: []string{
 		"FOREBAY_MASTER_HTTP_ADDRESS=" + doors["master"], "FOREBAY_WORKER_HTTP_ADDRESS=" + doors["worker"],
 		"FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true"}})
 	if err != nil {
@@ -152,7 +152,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 type fleet struct {
 	cfg      Config
 	ctx      context.Context
-	c        *cluster.Cluster
+	c        *testcluster.Cluster
 	doors    map[string]string // where the servers' processes tell of themselves
 	shared   *lines
 	all      []*member
@@ -310,9 +310,9 @@ func (f *fleet) run() (*Report, error) {
 // The CPU time of the servers is that of the phase alone, since it is taken before and after. An interrupted phase is
 // an error though no client has seen one.
 func (f *fleet) phase(name string, work func()) (Phase, error) {
-	server, own, begin := f.c.CPU(""), cluster.OwnCPU(), time.Now()
+	server, own, begin := f.c.CPU(""), testcluster.OwnCPU(), time.Now()
 	work()
-	row := record.Row{Name: name, Run: 1, Wall: time.Since(begin), ServerCPU: f.c.CPU("") - server, ClientCPU: cluster.OwnCPU() - own}
+	row := record.Row{Name: name, Run: 1, Wall: time.Since(begin), ServerCPU: f.c.CPU("") - server, ClientCPU: testcluster.OwnCPU() - own}
 	p := summarize(name, f.all)
 	if f.ctx.Err() != nil {
 		return p, f.ctx.Err()

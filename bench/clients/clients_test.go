@@ -11,15 +11,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestRun: clients that share connections, and clients with their own, work on real processes; every phase has operations of each client, and
 // the servers' needs and profiles are told.
 func TestRun(t *testing.T) {
-	binary := benchtest.Binary(t)
+	binary := nodetest.Binary(t)
 	for _, connections := range []int{3, 0} {
 		dir := t.TempDir()
 		rec := record.New("clients", io.Discard)

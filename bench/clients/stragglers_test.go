@@ -10,16 +10,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestStragglers: the master has a watch for each subscriber; the servers do not know that the dead are dead; and all others are served beside them.
 func TestStragglers(t *testing.T) {
 	const subscribed, stragglers = 6, 3
-	r, err := Run(t.Context(), Config{Binary: benchtest.Binary(t), Clients: 10, Connections: 2, Subscribed: subscribed, Stragglers: stragglers,
+	r, err := Run(t.Context(), Config{Binary: nodetest.Binary(t), Clients: 10, Connections: 2, Subscribed: subscribed, Stragglers: stragglers,
 		Pause: 50 * time.Millisecond, For: 400 * time.Millisecond, Statuses: 1, Rec: record.New("clients", io.Discard)})
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestWire(t *testing.T) {
 
 // TestSip: a slow client that gets wrong bytes, or none, fails the phase; the phase's own end does not.
 func TestSip(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	if _, err := halfWay(t.Context(), c, "/unfinished"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a straggler without its file: %v", err)
 	}

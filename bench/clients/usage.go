@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -82,7 +82,7 @@ func (f *fleet) batched() error {
 	}
 	defer conn.Close()
 	master, batches := proto.NewMetadataClient(conn), (f.cfg.Statuses+batchSize-1)/batchSize
-	server, own, begin := f.c.CPU(""), cluster.OwnCPU(), time.Now()
+	server, own, begin := f.c.CPU(""), testcluster.OwnCPU(), time.Now()
 	errs := make([]error, batchInFlight)
 	var wg sync.WaitGroup
 	for caller := range errs {
@@ -99,7 +99,7 @@ func (f *fleet) batched() error {
 		}
 	}
 	f.cfg.Rec.Add(record.Row{Name: fmt.Sprintf("status batched, %d a call, beside them", batchSize), Run: 1, Ops: int64(batches * batchSize), Wall: time.Since(begin),
-		ServerCPU: f.c.CPU("") - server, ClientCPU: cluster.OwnCPU() - own})
+		ServerCPU: f.c.CPU("") - server, ClientCPU: testcluster.OwnCPU() - own})
 	return nil
 }
 

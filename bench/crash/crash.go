@@ -42,9 +42,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // Config says how much to break.
@@ -104,7 +104,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if cfg.LoseDisks {
 		capacity = "64MiB"
 	}
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: capacity, RootURI: under})
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: capacity, RootURI: under})
 	if err != nil { // nothing ran, so that nothing in the folder says why
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -125,7 +125,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 // time, must get these bytes. report belongs to the goroutine that breaks and judges.
 type load struct {
 	cfg    Config
-	c      *cluster.Cluster
+	c      *testcluster.Cluster
 	under  string // the folder that is the under store
 	client *client.Client
 	report *Report

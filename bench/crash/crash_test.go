@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // TestShortCrashLoop is the crash loop in small: every part of it runs.
 func TestShortCrashLoop(t *testing.T) {
-	binary := benchtest.Binary(t) // building it must not count against the deadline
+	binary := nodetest.Binary(t) // building it must not count against the deadline
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
 	r, err := Run(ctx, Config{Binary: binary, Kills: 4, Seed: 3, Out: io.Discard})
@@ -34,7 +34,7 @@ func TestShortCrashLoop(t *testing.T) {
 func TestLostDisks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
-	r, err := Run(ctx, Config{Binary: benchtest.Binary(t), Kills: 2, Seed: 4, LoseDisks: true, Out: io.Discard})
+	r, err := Run(ctx, Config{Binary: nodetest.Binary(t), Kills: 2, Seed: 4, LoseDisks: true, Out: io.Discard})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestJudgeNotices(t *testing.T) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Start(cluster.Config{Binary: benchtest.Binary(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "64MiB", RootURI: under})
+	c, err := testcluster.Start(testcluster.Config{Binary: nodetest.Binary(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "64MiB", RootURI: under})
 	if err != nil {
 		t.Fatal(err)
 	}

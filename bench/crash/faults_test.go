@@ -11,15 +11,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // loaded is a load on a cluster in this process, on which nothing dies unless a test does it.
 func loaded(t *testing.T) (l *load, under string) {
 	t.Helper()
-	c, under := benchtest.Embedded(t)
+	c, under := nodetest.Embedded(t)
 	l = &load{cfg: Config{Seed: 1, Out: io.Discard}, client: c, files: map[dfs.Path]digest{}, report: &Report{}}
 	for _, wt := range types {
 		if err := c.Mkdir(t.Context(), dfs.Path("/"+wt.String())); err != nil {

@@ -19,10 +19,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // Config says how much to measure.
@@ -60,7 +60,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := b.originals(); err != nil {
 		return err
 	}
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 2, Capacity: "3GiB", RootURI: b.under})
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 2, Capacity: "3GiB", RootURI: b.under})
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ type bench struct {
 	cfg    Config
 	ctx    context.Context
 	under  string
-	c      *cluster.Cluster
+	c      *testcluster.Cluster
 	client *client.Client
 	bytes  struct{ large, small []byte }
 }
@@ -123,13 +123,13 @@ func (b *bench) originals() error {
 // rate says little, the work done says more.
 func (b *bench) measure(name string, run int, work func() (ops, size int64, err error)) error {
 	servers := func() time.Duration { return b.c.CPU("") }
-	server, own, begin := servers(), cluster.OwnCPU(), time.Now()
+	server, own, begin := servers(), testcluster.OwnCPU(), time.Now()
 	ops, size, err := work()
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if run > 0 {
-		b.cfg.Rec.Add(record.Row{Name: name, Run: run, Ops: ops, Bytes: size, Wall: time.Since(begin), ServerCPU: servers() - server, ClientCPU: cluster.OwnCPU() - own})
+		b.cfg.Rec.Add(record.Row{Name: name, Run: run, Ops: ops, Bytes: size, Wall: time.Since(begin), ServerCPU: servers() - server, ClientCPU: testcluster.OwnCPU() - own})
 	}
 	return nil
 }

@@ -11,18 +11,18 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/forebay/forebay/bench/benchtest"
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // small is a benchmark of a moment on a cluster in this process. What it measures is of no account; that it looks is.
 func small(t *testing.T, c *client.Client, under string, runs int) *bench {
 	t.Helper()
 	b := &bench{
-		sizes: sizes{large: 300_000, small: 1000, files: 40, written: 70_000}, ctx: t.Context(), under: under, client: c, c: &cluster.Cluster{},
+		sizes: sizes{large: 300_000, small: 1000, files: 40, written: 70_000}, ctx: t.Context(), under: under, client: c, c: &testcluster.Cluster{},
 		cfg: Config{Runs: runs, Rec: record.New("unit", io.Discard)},
 	}
 	if err := b.originals(); err != nil {
@@ -34,7 +34,7 @@ func small(t *testing.T, c *client.Client, under string, runs int) *bench {
 // TestRoundsRecord: the warm-up is not recorded, every other run is, each with what it moved; nothing that was written stays, but
 // for the empty folder that a file brings back whose write to the under store was under way when it was removed.
 func TestRoundsRecord(t *testing.T) {
-	c, under := benchtest.Embedded(t)
+	c, under := nodetest.Embedded(t)
 	b := small(t, c, under, 2)
 	if err := b.round(0); err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestRoundsRecord(t *testing.T) {
 // TestRoundsNotice: an original that is not as it should be fails the measurement which reads it, with its name, and no row of
 // that measurement is recorded.
 func TestRoundsNotice(t *testing.T) {
-	c, under := benchtest.Embedded(t)
+	c, under := nodetest.Embedded(t)
 	b := small(t, c, under, 5)
 	for i, tt := range []struct {
 		name  string
@@ -116,7 +116,7 @@ func flip(path string, at int) error {
 
 // TestWritesNotice: a write that is refused is an error, not a fast write.
 func TestWritesNotice(t *testing.T) {
-	c, under := benchtest.Embedded(t)
+	c, under := nodetest.Embedded(t)
 	b := small(t, c, under, 1)
 	if err := c.Mkdir(t.Context(), "/THROUGH-1"); err != nil { // in the way of the third type
 		t.Fatal(err)

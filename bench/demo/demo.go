@@ -23,9 +23,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // Config says what to show.
@@ -84,7 +84,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	d.say("starting 3 masters and 3 workers in %s", dir)
-	d.c, err = cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: "2GiB", RootURI: under})
+	d.c, err = testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: "2GiB", RootURI: under})
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 type demo struct {
 	cfg    Config
 	ctx    context.Context
-	c      *cluster.Cluster
+	c      *testcluster.Cluster
 	client *client.Client
 	files  []file
 	report *Report

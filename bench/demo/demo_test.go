@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestDemoOnASmallTree runs the whole demo on a tree of its own, odd names included.
 func TestDemoOnASmallTree(t *testing.T) {
-	binary := benchtest.Binary(t)
+	binary := nodetest.Binary(t)
 	source := t.TempDir()
 	for name, size := range map[string]int{"a/one": 10, "a/empty": 0, "b/c/large": 3 << 20, "with space": 5000, "ünï/file": 77} {
 		path := filepath.Join(source, name)

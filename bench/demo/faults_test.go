@@ -12,16 +12,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // TestStepsNotice plants a fault before one of the demo's steps: that step must fail and name the file, and those before it
 // must not. A demo whose checks hold whatever happens shows nothing.
 func TestStepsNotice(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	files := map[string][]byte{"a/one": []byte("first"), "a/two": bytes.Repeat([]byte("2"), 70_000), "three": []byte("third"), "zero": nil}
 	for name, tt := range map[string]struct {
 		before string // the step that must notice
@@ -37,7 +37,7 @@ func TestStepsNotice(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			source := t.TempDir()
-			benchtest.Tree(t, source, files)
+			nodetest.Tree(t, source, files)
 			var said bytes.Buffer
 			d := &demo{cfg: Config{Source: source, MaxFiles: 100, MaxBytes: 1 << 20, Out: &said}, ctx: t.Context(), client: c, report: &Report{}}
 			for _, step := range []struct {
@@ -123,9 +123,9 @@ func (d *demo) cached(t *testing.T) {
 // TestWarmIsWarm: a warm read of which a part comes from the under store is an error, though its bytes are right: its time
 // would be called the cache's.
 func TestWarmIsWarm(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	source := t.TempDir()
-	benchtest.Tree(t, source, map[string][]byte{"a": make([]byte, 1000), "b": make([]byte, 100)})
+	nodetest.Tree(t, source, map[string][]byte{"a": make([]byte, 1000), "b": make([]byte, 100)})
 	d := &demo{cfg: Config{Source: source, MaxFiles: 9, MaxBytes: 1 << 20, Out: io.Discard}, ctx: t.Context(), client: c, report: &Report{}}
 	for _, step := range []func() error{d.survey, d.readNative, func() error { return d.mountAndList(t) }} {
 		if err := step(); err != nil {
@@ -144,11 +144,11 @@ func TestWarmIsWarm(t *testing.T) {
 // TestJudgeNotices: a write that was acknowledged and is gone, or reads differently, or none after the kill, or no new
 // leader: each fails the failover.
 func TestJudgeNotices(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	if err := c.Mkdir(t.Context(), "/demo"); err != nil {
 		t.Fatal(err)
 	}
-	d := &demo{cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &cluster.Cluster{}, report: &Report{LeaderBefore: "m1"}}
+	d := &demo{cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{}, report: &Report{LeaderBefore: "m1"}}
 	var stop atomic.Bool
 	go func() {
 		defer stop.Store(true)
@@ -186,7 +186,7 @@ func TestJudgeNotices(t *testing.T) {
 // TestFailoverGap: the gap is the longest between two acknowledgements of which the later came after the kill; a pause before
 // the kill is none of the failover's.
 func TestFailoverGap(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
 	for _, tt := range []struct {
 		acked  []int // times in ms
@@ -199,7 +199,7 @@ func TestFailoverGap(t *testing.T) {
 		{[]int{0, 10, 20, 30}, 25, 10 * time.Millisecond},
 		{[]int{50, 60}, 10, 10 * time.Millisecond}, // before the first there is nothing to measure from
 	} {
-		d := &demo{cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &cluster.Cluster{}, report: &Report{}}
+		d := &demo{cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{}, report: &Report{}}
 		var acked []written
 		for _, ms := range tt.acked {
 			w := written{path: dfs.Path(fmt.Sprintf("/%d", ms)), data: []byte("x"), at: at(ms)}
@@ -217,7 +217,7 @@ func TestFailoverGap(t *testing.T) {
 
 // TestWriteEndsAtItsFirstError: clients may wait over a failover and must not see errors, so that one is the demo's end.
 func TestWriteEndsAtItsFirstError(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	d := &demo{ctx: t.Context(), client: c, report: &Report{}} // there is no /demo to write into
 	acked, err := d.write(&atomic.Bool{})
 	if err == nil || len(acked) != 0 {

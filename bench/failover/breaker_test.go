@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // TestLongest: both ends of a time in which something may come, and nothing in it.
@@ -59,7 +59,7 @@ func TestTakeAway(t *testing.T) {
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func TestTakeAway(t *testing.T) {
 		if same := n.PID() == before; !n.Running() || same != (how == Pause) {
 			t.Errorf("%s: back is process %d, and was %d", how, n.PID(), before)
 		}
-		if benchtest.Stopped(t, n.PID()) {
+		if nodetest.Stopped(t, n.PID()) {
 			t.Errorf("%s: it stands still", how)
 		}
 	}
@@ -89,7 +89,7 @@ func TestTakeAway(t *testing.T) {
 // TestJudgeSeesEachFault: whatever is not as the writer left it is found, at its own name: an operation that was done in part or twice, or on
 // another file.
 func TestJudgeSeesEachFault(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	must := func(err error) {

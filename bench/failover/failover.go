@@ -30,7 +30,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // How a leader is taken away.
@@ -89,7 +89,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		return nil, err
 	}
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "8GiB", RootURI: under})
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "8GiB", RootURI: under})
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -102,7 +102,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 }
 
 // run loads the cluster, takes its leaders away, and looks for what was acknowledged.
-func run(ctx context.Context, cfg Config, c *cluster.Cluster) (*Report, error) {
+func run(ctx context.Context, cfg Config, c *testcluster.Cluster) (*Report, error) {
 	if err := ready(ctx, c); err != nil {
 		return nil, err
 	}
@@ -136,7 +136,7 @@ func run(ctx context.Context, cfg Config, c *cluster.Cluster) (*Report, error) {
 }
 
 // ready waits until a master leads and the worker is registered with it.
-func ready(ctx context.Context, c *cluster.Cluster) error {
+func ready(ctx context.Context, c *testcluster.Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
 	return c.Ready(ctx)
@@ -145,7 +145,7 @@ func ready(ctx context.Context, c *cluster.Cluster) error {
 // breaker takes leaders away, one at a time.
 type breaker struct {
 	cfg Config
-	c   *cluster.Cluster
+	c   *testcluster.Cluster
 	l   *load
 	rng *rand.Rand
 }
@@ -184,7 +184,7 @@ func (b *breaker) next(ctx context.Context) (Death, error) {
 //
 // How the master comes back is returned as a function, since the time of that is measured, and since a paused process
 // cannot be started.
-func (b *breaker) takeAway(n *cluster.Node) (back func(context.Context) (time.Time, error)) {
+func (b *breaker) takeAway(n *testcluster.Node) (back func(context.Context) (time.Time, error)) {
 	paused := time.Now()
 	switch b.cfg.How {
 	case Pause:
@@ -203,7 +203,7 @@ func (b *breaker) takeAway(n *cluster.Node) (back func(context.Context) (time.Ti
 }
 
 // successor waits for another master that serves.
-func (b *breaker) successor(ctx context.Context, old *cluster.Node) (*cluster.Node, error) {
+func (b *breaker) successor(ctx context.Context, old *testcluster.Node) (*testcluster.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
 	for {
@@ -220,7 +220,7 @@ func (b *breaker) successor(ctx context.Context, old *cluster.Node) (*cluster.No
 
 // level waits until n follows and has what the leader had when it was asked, and until the worker is known: the next kill must meet
 // a whole cluster.
-func (b *breaker) level(ctx context.Context, n *cluster.Node) error {
+func (b *breaker) level(ctx context.Context, n *testcluster.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
 	for !b.c.CaughtUp(ctx, n) {

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 func ms(values ...int) []time.Duration {
@@ -135,7 +135,7 @@ func TestSleepIsCut(t *testing.T) {
 func TestRun(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	r, err := Run(ctx, Config{Binary: benchtest.Binary(t), Kills: 1, How: Kill, Writers: 2, Seed: 1, Out: io.Discard})
+	r, err := Run(ctx, Config{Binary: nodetest.Binary(t), Kills: 1, How: Kill, Writers: 2, Seed: 1, Out: io.Discard})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func TestRun(t *testing.T) {
 
 // TestJudge: what a writer did is found, and what is not as it left it is told.
 func TestJudge(t *testing.T) {
-	c, _ := benchtest.Embedded(t)
+	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	w := &writer{dir: "/writer", client: c}

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // pace is the time between the beginnings of two operations of a writer, as long as they are answered in it: the load is steady, and
@@ -38,7 +38,7 @@ type writer struct {
 }
 
 // startLoad starts n writers, each in a directory of its own.
-func startLoad(ctx context.Context, c *cluster.Cluster, n int) (*load, error) {
+func startLoad(ctx context.Context, c *testcluster.Cluster, n int) (*load, error) {
 	l := &load{begun: time.Now()}
 	for i := range n {
 		cl, err := c.Client(func(cfg *client.Config) { cfg.Timeout = opTimeout })

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // small is one workload of each kind, of few operations.
@@ -173,7 +173,7 @@ func TestOnProcesses(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	raw := &strings.Builder{}
-	cfg := Config{Binary: benchtest.Binary(t), Quick: true, Raw: raw}.withDefaults()
+	cfg := Config{Binary: nodetest.Binary(t), Quick: true, Raw: raw}.withDefaults()
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	some := small()

@@ -8,16 +8,16 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // rig is a cluster of real processes on this machine and a client of it in this process.
 type rig struct {
 	driver
 	dir     string
-	cluster *cluster.Cluster
+	cluster *testcluster.Cluster
 }
 
 // readyTimeout is how long a cluster of real processes may take to serve.
@@ -34,7 +34,7 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 	}
 	r.originals = func(dir string, files, size int) error { return writeOriginals(filepath.Join(under, dir), files, size) }
 	var err error
-	r.cluster, err = cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: workers, Capacity: "16GiB", RootURI: under})
+	r.cluster, err = testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: workers, Capacity: "16GiB", RootURI: under})
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ type used struct {
 }
 
 func (r *rig) used() used {
-	return used{client: cluster.OwnCPU(), master: r.cluster.CPU("master"), worker: r.cluster.CPU("worker"), machine: machineCPU()}
+	return used{client: testcluster.OwnCPU(), master: r.cluster.CPU("master"), worker: r.cluster.CPU("worker"), machine: machineCPU()}
 }
 
 func (u used) since(v used) used {

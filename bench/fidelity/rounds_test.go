@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // newTrial is a workload whose operations do nothing, on a cluster without processes.
 func newTrial(one func(ctx context.Context, i int) error) *trial {
-	r := &rig{driver: driver{h: host.NewReal(), counts: &counts{}}, cluster: &cluster.Cluster{}}
+	r := &rig{driver: driver{h: host.NewReal(), counts: &counts{}}, cluster: &testcluster.Cluster{}}
 	w := Workload{Op: opStatus, Callers: 2, Workers: 1, Ops: 4}
 	return &trial{w: w, r: r, next: func(context.Context) (job, error) { return job{w.Ops, one}, nil }}
 }

@@ -43,10 +43,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // Config says how much to measure, and where.
@@ -122,7 +122,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := cfg.Rec.Uncounted("write the data set", func() error { return b.originals(b.under) }); err != nil {
 		return err
 	}
-	b.c, err = cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 1, Capacity: fmt.Sprint(cfg.capacityBytes()), RootURI: b.under})
+	b.c, err = testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 1, Capacity: fmt.Sprint(cfg.capacityBytes()), RootURI: b.under})
 	if err != nil {
 		return err
 	}
@@ -217,7 +217,7 @@ func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 // bench is the cluster and the bytes that every target holds.
 type bench struct {
 	cfg    Config
-	c      *cluster.Cluster
+	c      *testcluster.Cluster
 	client *client.Client
 	mounts int // so far
 	under  string
@@ -312,11 +312,11 @@ func (b *bench) measure(t Target, name string, run int, do work) error {
 		return err
 	}
 	defer b.noteReclaim(name, run, reclaimed())
-	row, own, begin := record.Row{Name: name, Run: run}, cluster.OwnCPU(), time.Now()
+	row, own, begin := record.Row{Name: name, Run: run}, testcluster.OwnCPU(), time.Now()
 	if row.Ops, row.Bytes, err = do(); err != nil {
 		return fmt.Errorf("%s: %w", row.Name, err)
 	}
-	row.Wall, row.ClientCPU = time.Since(begin), cluster.OwnCPU()-own
+	row.Wall, row.ClientCPU = time.Since(begin), testcluster.OwnCPU()-own
 	after, err := t.cpu()
 	if row.ServerCPU = after - before; err == nil {
 		b.cfg.Rec.Add(row)

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // small makes the large file 8 MiB for a test.
@@ -32,7 +32,7 @@ func TestRun(t *testing.T) {
 	const files = 20
 	peer := Target{Name: "peer", Dir: t.TempDir()}
 	rec := record.New("fuse", io.Discard)
-	if err := Run(t.Context(), Config{Binary: benchtest.Binary(t), Runs: 1, Masters: 3, Files: files, Names: files, Entries: 300,
+	if err := Run(t.Context(), Config{Binary: nodetest.Binary(t), Runs: 1, Masters: 3, Files: files, Names: files, Entries: 300,
 		Loopback: []string{os.Args[0], "loopback"}, Peers: []Target{peer}, Rec: rec}); err != nil {
 		t.Fatal(err)
 	}

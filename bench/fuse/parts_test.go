@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestMain is the loopback's daemon when it is told to be.
@@ -53,7 +53,7 @@ func checkFurtherRows(t *testing.T, rec *record.Recorder, files int64) {
 
 // TestDrain: afterwards the under store has what was created, so that the next storm does not pay for it.
 func TestDrain(t *testing.T) {
-	c, under := benchtest.Embedded(t)
+	c, under := nodetest.Embedded(t)
 	for i := range 5 {
 		if _, err := c.CreateEmpty(t.Context(), dfs.Path("/"+name(i))); err != nil {
 			t.Fatal(err)
@@ -131,7 +131,7 @@ func TestCalls(t *testing.T) {
 // TestListNames: an entry too few or too many fails the listing.
 func TestListNames(t *testing.T) {
 	dir := t.TempDir()
-	benchtest.Tree(t, dir, map[string][]byte{"a": nil, "b": nil})
+	nodetest.Tree(t, dir, map[string][]byte{"a": nil, "b": nil})
 	for want := range 4 {
 		if err := listNames(dir, want, func(int) {}); (err == nil) != (want == 2) {
 			t.Errorf("2 entries for %d: %v", want, err)
@@ -141,7 +141,7 @@ func TestListNames(t *testing.T) {
 
 // TestHoldsData: a read is not cold while a real worker has a page, whatever it names its files.
 func TestHoldsData(t *testing.T) {
-	c, under := benchtest.Embedded(t)
+	c, under := nodetest.Embedded(t)
 	if holdsData(filepath.Dir(under)) {
 		t.Error("a new worker holds something")
 	}
@@ -153,7 +153,7 @@ func TestHoldsData(t *testing.T) {
 // TestLoad: afterwards nothing of the data set comes from the under store; a missing file is an error.
 func TestLoad(t *testing.T) {
 	small(t)
-	c, under := benchtest.Embedded(t)
+	c, under := nodetest.Embedded(t)
 	b := &bench{cfg: Config{Files: 2}, client: c, under: under}
 	if err := errors.Join(b.originals(under), b.load(t.Context())); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/forebay/forebay/bench/cluster"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // server is a file system that this package mounts, as often as it needs one of which neither kernel nor daemon knows anything.
@@ -153,7 +153,7 @@ func until(ctx context.Context, done func() (bool, error)) error {
 // cpu is what the target's daemons have used so far. One that is gone would make its target look cheap.
 func (t Target) cpu() (sum time.Duration, err error) {
 	for _, pid := range t.Daemons {
-		used := cluster.ProcessCPU(pid)
+		used := testcluster.ProcessCPU(pid)
 		if used == 0 {
 			return 0, fmt.Errorf("count the CPU time of %s: there is no process %d: name daemons that run throughout", t.Name, pid)
 		}

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
+	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
@@ -32,7 +32,7 @@ mkdir -p "$2" && cp -r "$(dirname "$(dirname "$2")")/buckets/${1#bench:}/." "$2"
 // TestLoad: both sides load all files of both sets in each run, and what they have is compared.
 func TestLoad(t *testing.T) {
 	cfg := loadConfig(t)
-	cfg.Binary, cfg.Rclone = benchtest.Binary(t), fakeRclone(t, "true")
+	cfg.Binary, cfg.Rclone = nodetest.Binary(t), fakeRclone(t, "true")
 	if err := Load(t.Context(), cfg); err != nil {
 		t.Fatal(err)
 	}

@@ -23,12 +23,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/s3"
@@ -171,7 +171,7 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	c, err := cluster.Start(cluster.Config{Binary: b.cfg.Binary, Dir: dir, Masters: 1, Workers: b.cfg.Workers, Capacity: strconv.FormatInt(b.room(), 10)})
+	c, err := testcluster.Start(testcluster.Config{Binary: b.cfg.Binary, Dir: dir, Masters: 1, Workers: b.cfg.Workers, Capacity: strconv.FormatInt(b.room(), 10)})
 	if err != nil {
 		return err
 	}
@@ -194,13 +194,13 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 			return err
 		}
 		row := s.row("forebay", run)
-		stored, used, own, began := cluster.ProcessCPU(server.PID), c.CPU(""), cluster.OwnCPU(), time.Now()
+		stored, used, own, began := testcluster.ProcessCPU(server.PID), c.CPU(""), testcluster.OwnCPU(), time.Now()
 		if err := b.load(ctx, cl, s); err != nil {
 			return err
 		}
-		row.Wall, row.ServerCPU, row.ClientCPU = time.Since(began), c.CPU("")-used, cluster.OwnCPU()-own
+		row.Wall, row.ServerCPU, row.ClientCPU = time.Since(began), c.CPU("")-used, testcluster.OwnCPU()-own
 		b.cfg.Rec.Add(row)
-		b.noteServer(row, cluster.ProcessCPU(server.PID)-stored)
+		b.noteServer(row, testcluster.ProcessCPU(server.PID)-stored)
 	}
 	stop()
 	return b.each(func(s Set, i int) error {
@@ -293,13 +293,13 @@ func (b *loading) byRclone(ctx context.Context, run int) error {
 		cmd.Env = append(os.Environ(), "RCLONE_CONFIG_BENCH_TYPE=s3", "RCLONE_CONFIG_BENCH_PROVIDER=Other", "RCLONE_CONFIG_BENCH_ENDPOINT=http://"+server.Address,
 			"RCLONE_CONFIG_BENCH_ACCESS_KEY_ID="+s3server.AccessKey, "RCLONE_CONFIG_BENCH_SECRET_ACCESS_KEY="+s3server.SecretKey)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		stored, began := cluster.ProcessCPU(server.PID), time.Now()
+		stored, began := testcluster.ProcessCPU(server.PID), time.Now()
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("rclone copy: %w: %s", err, out)
 		}
 		row.Wall, row.ClientCPU = time.Since(began), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()
 		b.cfg.Rec.Add(row)
-		b.noteServer(row, cluster.ProcessCPU(server.PID)-stored)
+		b.noteServer(row, testcluster.ProcessCPU(server.PID)-stored)
 	}
 	return b.each(func(s Set, i int) error {
 		f, err := os.Open(filepath.Join(to, s.name(i)))

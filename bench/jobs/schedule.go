@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -117,9 +117,9 @@ func (cfg ScheduleConfig) measure(ctx context.Context, name string, run, reached
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	own, began := cluster.OwnCPU(), time.Now()
+	own, began := testcluster.OwnCPU(), time.Now()
 	n := work()
-	row := record.Row{Name: name, Run: run, Ops: int64(n), Wall: time.Since(began), ClientCPU: cluster.OwnCPU() - own}
+	row := record.Row{Name: name, Run: run, Ops: int64(n), Wall: time.Since(began), ClientCPU: testcluster.OwnCPU() - own}
 	if n == 0 {
 		return fmt.Errorf("%s: there was nothing to do", name)
 	}

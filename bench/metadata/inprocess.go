@@ -28,7 +28,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -36,6 +35,7 @@ import (
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -71,7 +71,7 @@ func (cfg Config) timed(name string, serverCPU func() time.Duration, work func(r
 		return nil
 	}
 	for run := range cfg.Runs + 1 {
-		server, own, begin := serverCPU(), cluster.OwnCPU(), time.Now()
+		server, own, begin := serverCPU(), testcluster.OwnCPU(), time.Now()
 		ops, err := work(run)
 		if err == nil && ops <= 0 {
 			err = fmt.Errorf("%d operations: %d files are too few to measure with", ops, cfg.Files)
@@ -79,7 +79,7 @@ func (cfg Config) timed(name string, serverCPU func() time.Duration, work func(r
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		row := record.Row{Name: name, Run: run, Ops: ops, Wall: time.Since(begin), ServerCPU: serverCPU() - server, ClientCPU: cluster.OwnCPU() - own}
+		row := record.Row{Name: name, Run: run, Ops: ops, Wall: time.Since(begin), ServerCPU: serverCPU() - server, ClientCPU: testcluster.OwnCPU() - own}
 		if run > 0 {
 			cfg.Rec.Add(row)
 		}

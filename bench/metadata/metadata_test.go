@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -56,7 +56,7 @@ func TestInProcessParts(t *testing.T) {
 
 func TestNetwork(t *testing.T) {
 	cfg := small(t)
-	cfg.Runs, cfg.Binary, cfg.Files = 1, benchtest.Binary(t), 6400
+	cfg.Runs, cfg.Binary, cfg.Files = 1, nodetest.Binary(t), 6400
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if err := Network(ctx, cfg); err != nil {

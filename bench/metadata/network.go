@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -22,7 +22,7 @@ func Network(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1})
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1})
 	if err != nil {
 		return err
 	}

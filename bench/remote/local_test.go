@@ -3,16 +3,16 @@ package remote
 import (
 	"testing"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestLocalCounts: each page counts once, however many read; what came by a stream does not; a wrong page is an error.
 func TestLocalCounts(t *testing.T) {
 	const size = 3 * dfs.PageSizeBytes
-	cluster, _ := benchtest.Cluster(t)
+	cluster, _ := nodetest.Cluster(t)
 	for streams, want := range map[bool]int64{false: size, true: 0} {
 		c, err := client.New(client.Config{Host: host.NewReal(), Masters: cluster.Masters(), Identity: dfs.Identity{User: "root"}, NotLocal: streams})
 		if err != nil {

@@ -28,11 +28,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -182,7 +182,7 @@ type apart struct{ host.Host }
 type bench struct {
 	cfg     Config
 	ctx     context.Context
-	c       *cluster.Cluster
+	c       *testcluster.Cluster
 	client  *client.Client
 	near    *client.Client                      // knows that it shares the worker's disk
 	conns   map[string]grpc.ClientConnInterface // to the bare server and the worker
@@ -203,7 +203,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	c, err := cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: fmt.Sprint(4 * cfg.Bytes)})
+	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: fmt.Sprint(4 * cfg.Bytes)})
 	if err != nil {
 		return err
 	}
@@ -264,16 +264,16 @@ func (b *bench) run() error {
 			server func() time.Duration
 			read   func() (int64, error)
 		}{
-			{bareStream, func() time.Duration { return cluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, false) }},
-			{summedStream, func() time.Duration { return cluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, true) }},
+			{bareStream, func() time.Duration { return testcluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, false) }},
+			{summedStream, func() time.Duration { return testcluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, true) }},
 			{workerStream, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.stream(b.c.Nodes("worker")[0].Address, true) }},
 			{wholeFile, func() time.Duration { return b.c.CPU("worker") }, b.whole},
 			{localFile, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.local(1) }},
 			{localTogether, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.local(runtime.NumCPU()) }},
 		} {
-			server, own, begin := m.server(), cluster.OwnCPU(), time.Now()
+			server, own, begin := m.server(), testcluster.OwnCPU(), time.Now()
 			n, err := m.read()
-			row := record.Row{Name: m.name, Run: run, Ops: 1, Bytes: n, Wall: time.Since(begin), ServerCPU: m.server() - server, ClientCPU: cluster.OwnCPU() - own}
+			row := record.Row{Name: m.name, Run: run, Ops: 1, Bytes: n, Wall: time.Since(begin), ServerCPU: m.server() - server, ClientCPU: testcluster.OwnCPU() - own}
 			if err == nil && n != b.cfg.Bytes {
 				err = fmt.Errorf("%d bytes of %d", n, b.cfg.Bytes)
 			}

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // serving is set in the process that serves the bare stream.
@@ -34,7 +34,7 @@ func TestServe(t *testing.T) {
 func TestRun(t *testing.T) {
 	t.Setenv(serving, "1")
 	rec := record.New("remote", io.Discard)
-	err := Run(t.Context(), Config{Binary: benchtest.Binary(t), Bare: []string{os.Args[0], "-test.run=^TestServe$"}, Bytes: 8 * dfs.PageSizeBytes, Runs: 2, Rec: rec})
+	err := Run(t.Context(), Config{Binary: nodetest.Binary(t), Bare: []string{os.Args[0], "-test.run=^TestServe$"}, Bytes: 8 * dfs.PageSizeBytes, Runs: 2, Rec: rec})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,9 +18,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
@@ -74,7 +74,7 @@ type report struct {
 // run is a store, a cluster and what stands where.
 type run struct {
 	cfg     Config
-	c       *cluster.Cluster
+	c       *testcluster.Cluster
 	keys    []string // in the environment, for who reads from the store directly
 	targets []target
 	busy    map[string][]float64 // the accelerator's share by loop and target, epoch by epoch
@@ -145,7 +145,7 @@ func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		return stop, err
 	}
-	r.c, err = cluster.Start(cluster.Config{Binary: r.cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "8GiB", RootURI: under})
+	r.c, err = testcluster.Start(testcluster.Config{Binary: r.cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "8GiB", RootURI: under})
 	if err != nil {
 		return stop, err
 	}

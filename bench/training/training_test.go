@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forebay/forebay/bench/benchtest"
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/bench/record"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
@@ -48,7 +48,7 @@ func TestRun(t *testing.T) {
 	}
 	rec := record.New("training", io.Discard)
 	with := python(t, "")
-	if err := Run(t.Context(), Config{Binary: benchtest.Binary(t), S3Server: gateway, Torch: with, TensorFlow: with, Samples: 1, Epochs: 2, Rec: rec}); err != nil {
+	if err := Run(t.Context(), Config{Binary: nodetest.Binary(t), S3Server: gateway, Torch: with, TensorFlow: with, Samples: 1, Epochs: 2, Rec: rec}); err != nil {
 		t.Fatal(err)
 	}
 	for _, l := range loops {
@@ -77,7 +77,7 @@ func TestDifferences(t *testing.T) {
 		`echo '{"samples": 0}'; exit`:       "want a report",
 	} {
 		dir := t.TempDir()
-		r := &run{cfg: Config{Torch: python(t, change), Rec: record.New("training", io.Discard)}, c: &cluster.Cluster{}, busy: map[string][]float64{}}
+		r := &run{cfg: Config{Torch: python(t, change), Rec: record.New("training", io.Discard)}, c: &testcluster.Cluster{}, busy: map[string][]float64{}}
 		for _, name := range []string{"a", "b"} {
 			checkpoints := filepath.Join(dir, name)
 			if err := os.Mkdir(checkpoints, 0o755); err != nil {

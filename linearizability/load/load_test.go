@@ -12,12 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/verdict"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // clientsOf makes clients of masters, and counts them.
@@ -50,7 +50,7 @@ func read(t *testing.T, w *history.Writer, text *bytes.Buffer) *history.History 
 // TestLoad: clients of a calm cluster do everything that there is to do, and what they write down is a history that its reader takes
 // and that has an order. When the cluster goes away under them, they go on, write down that nobody answers, and end in time.
 func TestLoad(t *testing.T) {
-	cluster, _ := benchtest.Cluster(t)
+	cluster, _ := nodetest.Cluster(t)
 	var text bytes.Buffer
 	var made atomic.Int64
 	record := history.NewWriter(&text, history.Header{Masters: 1, Clients: 8})
@@ -110,7 +110,7 @@ func TestLoad(t *testing.T) {
 // TestSubjectsEnd: a group leaves a subject when it is full, when too much of it is unknown, and when it is old; never for one whose
 // making had no answer.
 func TestSubjectsEnd(t *testing.T) {
-	cluster, _ := benchtest.Cluster(t)
+	cluster, _ := nodetest.Cluster(t)
 	var made atomic.Int64
 	c, err := clientsOf(cluster.Masters(), &made)(0, notice)
 	if err != nil {

@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
 // wipe kills a master, deletes what it has, and starts it as it is configured. It returns when the master has everything again: were a
 // second one wiped before, a majority would have lost what it acknowledged, which no quorum survives.
-func (n *Nemesis) wipe(ctx context.Context, s Step, target *cluster.Node) error {
+func (n *Nemesis) wipe(ctx context.Context, s Step, target *testcluster.Node) error {
 	if err := eraseAndStart(ctx, s.For/4, target); err != nil {
 		return err
 	}
@@ -21,7 +21,7 @@ func (n *Nemesis) wipe(ctx context.Context, s Step, target *cluster.Node) error 
 }
 
 // caughtUp waits until a master has applied what the leader has committed by now.
-func (n *Nemesis) caughtUp(target *cluster.Node) error {
+func (n *Nemesis) caughtUp(target *testcluster.Node) error {
 	var committed uint64 // asked for once: under load a follower is always a little behind
 	return n.insist("bring "+target.Name+" up to date", func(ctx context.Context) error {
 		if committed == 0 {
@@ -41,7 +41,7 @@ func (n *Nemesis) caughtUp(target *cluster.Node) error {
 //
 // It is what an operator does whose machine is lost, in the order of the manual. Wipe leaves out the first step, and a
 // quorum must survive that as well.
-func (n *Nemesis) replace(ctx context.Context, s Step, target *cluster.Node) error {
+func (n *Nemesis) replace(ctx context.Context, s Step, target *testcluster.Node) error {
 	err := n.insist("remove "+target.Name, func(ctx context.Context) error {
 		err := n.change(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: target.Name}})
 		if dfs.IsKind(err, dfs.InvalidArgument) { // It is not a member: an earlier attempt has removed it.
@@ -62,7 +62,7 @@ func (n *Nemesis) replace(ctx context.Context, s Step, target *cluster.Node) err
 }
 
 // eraseAndStart has a member lose its disk: it comes back after a while with empty folders, and is to get everything from the others.
-func eraseAndStart(ctx context.Context, after time.Duration, target *cluster.Node) error {
+func eraseAndStart(ctx context.Context, after time.Duration, target *testcluster.Node) error {
 	target.Kill()
 	if err := target.Erase(); err != nil {
 		return err

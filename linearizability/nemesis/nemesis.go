@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/power"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -24,7 +24,7 @@ const (
 
 // Nemesis breaks one cluster. One task uses it.
 type Nemesis struct {
-	Cluster  *cluster.Cluster
+	Cluster  *testcluster.Cluster
 	Network  *Network
 	Schedule *Schedule
 	Record   *history.Writer
@@ -32,7 +32,7 @@ type Nemesis struct {
 }
 
 // Who is for NewNetwork: it finds the master that a connection comes from. get gives the cluster, which is nil until it has started.
-func Who(get func() *cluster.Cluster) func(from *net.TCPAddr) string {
+func Who(get func() *testcluster.Cluster) func(from *net.TCPAddr) string {
 	return func(from *net.TCPAddr) string {
 		c := get()
 		if c == nil {
@@ -104,7 +104,7 @@ func (n *Nemesis) recovered(after string) error {
 }
 
 // do returns once the fault is healed. Its error is of a process that cannot be started.
-func (n *Nemesis) do(ctx context.Context, s Step, target *cluster.Node, f *history.Fault) error {
+func (n *Nemesis) do(ctx context.Context, s Step, target *testcluster.Node, f *history.Fault) error {
 	defer n.Network.Heal()
 	switch s.Fault {
 	case Kill:
@@ -161,7 +161,7 @@ func (n *Nemesis) do(ctx context.Context, s Step, target *cluster.Node, f *histo
 }
 
 // restart kills masters, all at nearly the same time, and starts them again after a while.
-func restart(ctx context.Context, after time.Duration, nodes ...*cluster.Node) error {
+func restart(ctx context.Context, after time.Duration, nodes ...*testcluster.Node) error {
 	for _, node := range nodes {
 		node.Kill()
 	}
@@ -178,7 +178,7 @@ func restart(ctx context.Context, after time.Duration, nodes ...*cluster.Node) e
 //
 // All processes are dead before the first disk loses anything: one that still ran would write to files that are being
 // put back.
-func cutPower(ctx context.Context, after time.Duration, nodes []*cluster.Node) error {
+func cutPower(ctx context.Context, after time.Duration, nodes []*testcluster.Node) error {
 	for _, node := range nodes {
 		node.Kill()
 	}
@@ -200,9 +200,9 @@ func (n *Nemesis) slow(by time.Duration) {
 }
 
 // cut parts some masters from the others: what they say, what they hear, or both.
-func (n *Nemesis) cut(target *cluster.Node, says, hears bool, with ...*cluster.Node) (names string) {
+func (n *Nemesis) cut(target *testcluster.Node, says, hears bool, with ...*testcluster.Node) (names string) {
 	masters := n.Cluster.Nodes("master")
-	few := append([]*cluster.Node{target}, with...)
+	few := append([]*testcluster.Node{target}, with...)
 	var all []string
 	for _, a := range masters {
 		if !slices.Contains(few, a) {
@@ -229,7 +229,7 @@ func (n *Nemesis) cut(target *cluster.Node, says, hears bool, with ...*cluster.N
 //
 // With five masters a pair is what finds more: two that hear each other can elect and vote, and it is the majority that
 // must refuse them.
-func (n *Nemesis) isolate(s Step, target *cluster.Node) string {
+func (n *Nemesis) isolate(s Step, target *testcluster.Node) string {
 	if masters := n.Cluster.Nodes("master"); len(masters) > 4 {
 		return n.cut(target, true, true, masters[s.Node])
 	}
@@ -237,7 +237,7 @@ func (n *Nemesis) isolate(s Step, target *cluster.Node) string {
 }
 
 // transfer asks a master to give its leadership to any other.
-func (n *Nemesis) transfer(ctx context.Context, leader *cluster.Node) error {
+func (n *Nemesis) transfer(ctx context.Context, leader *testcluster.Node) error {
 	return n.admin(ctx, leader, func(ctx context.Context, to proto.AdminClient) error {
 		_, err := to.ChangeQuorum(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Transfer{Transfer: "any"}})
 		return err
@@ -248,7 +248,7 @@ func (n *Nemesis) transfer(ctx context.Context, leader *cluster.Node) error {
 //
 // Most snapshots end within the delay that the schedule gives, some do not. Both are wanted: a snapshot that is half
 // written, and one whose log has just been cut behind it.
-func (n *Nemesis) snapshotAndKill(ctx context.Context, s Step, target *cluster.Node) string {
+func (n *Nemesis) snapshotAndKill(ctx context.Context, s Step, target *testcluster.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, s.Delay)
 	defer cancel()
 	err := n.admin(ctx, target, func(ctx context.Context, to proto.AdminClient) error {
@@ -262,7 +262,7 @@ func (n *Nemesis) snapshotAndKill(ctx context.Context, s Step, target *cluster.N
 }
 
 // admin asks one master with a connection of its own, since the one before may have died with its process.
-func (n *Nemesis) admin(ctx context.Context, node *cluster.Node, ask func(context.Context, proto.AdminClient) error) error {
+func (n *Nemesis) admin(ctx context.Context, node *testcluster.Node, ask func(context.Context, proto.AdminClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, orderWithin)
 	defer cancel()
 	conn, err := host.NewReal().Dial(node.Address)

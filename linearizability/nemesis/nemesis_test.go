@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/benchtest"
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/linearizability/history"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // These tests break processes that sleep: what a nemesis does to masters does not depend on what they are.
@@ -27,7 +27,7 @@ func sleepers(t *testing.T, masters int) *Nemesis {
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: masters})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: masters})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func TestEveryFaultIsHealed(t *testing.T) {
 		}
 		others := 0
 		for i, m := range masters {
-			if !m.Running() || benchtest.Stopped(t, m.PID()) {
+			if !m.Running() || nodetest.Stopped(t, m.PID()) {
 				t.Errorf("%s leaves %s not running", fault, m.Name)
 			}
 			if m.PID() != before[i] {
@@ -102,18 +102,18 @@ func TestWhoIsParted(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		masters int
-		part    func(n *Nemesis, all []*cluster.Node) string
+		part    func(n *Nemesis, all []*testcluster.Node) string
 		names   string
 		want    string
 	}{
-		{"isolate one of three", 3, func(n *Nemesis, all []*cluster.Node) string { return n.isolate(Step{Node: 2}, all[0]) }, "m1", "m1>m2 m1>m3 m2>m1 m3>m1"},
-		{"isolate two of five", 5, func(n *Nemesis, all []*cluster.Node) string { return n.isolate(Step{Node: 2}, all[0]) }, "m1+m3",
+		{"isolate one of three", 3, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{Node: 2}, all[0]) }, "m1", "m1>m2 m1>m3 m2>m1 m3>m1"},
+		{"isolate two of five", 5, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{Node: 2}, all[0]) }, "m1+m3",
 			"m1>m2 m1>m4 m1>m5 m2>m1 m2>m3 m3>m2 m3>m4 m3>m5 m4>m1 m4>m3 m5>m1 m5>m3"},
-		{"of five the leader chosen twice", 5, func(n *Nemesis, all []*cluster.Node) string { return n.isolate(Step{Node: 0}, all[0]) }, "m1",
+		{"of five the leader chosen twice", 5, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{Node: 0}, all[0]) }, "m1",
 			"m1>m2 m1>m3 m1>m4 m1>m5 m2>m1 m3>m1 m4>m1 m5>m1"},
-		{"mute", 3, func(n *Nemesis, all []*cluster.Node) string { return n.cut(all[1], true, false) }, "m2", "m2>m1 m2>m3"},
-		{"deaf", 3, func(n *Nemesis, all []*cluster.Node) string { return n.cut(all[1], false, true) }, "m2", "m1>m2 m3>m2"},
-		{"alone", 1, func(n *Nemesis, all []*cluster.Node) string { return n.isolate(Step{}, all[0]) }, "m1", ""},
+		{"mute", 3, func(n *Nemesis, all []*testcluster.Node) string { return n.cut(all[1], true, false) }, "m2", "m2>m1 m2>m3"},
+		{"deaf", 3, func(n *Nemesis, all []*testcluster.Node) string { return n.cut(all[1], false, true) }, "m2", "m1>m2 m3>m2"},
+		{"alone", 1, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{}, all[0]) }, "m1", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			n := sleepers(t, tt.masters)

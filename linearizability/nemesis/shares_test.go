@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/linearizability/history"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // TestShares: after the first round each fault comes as often as its share says, all of a choice alike, and the leader is met most of the time:
@@ -97,8 +97,8 @@ func TestWho(t *testing.T) {
 	defer l.Close()
 	n := sleepers(t, 2)
 	n.Cluster.Nodes("master")[0].Kill() // a master that is down has no process to ask about
-	for name, c := range map[string]*cluster.Cluster{"no cluster yet": nil, "of this test": n.Cluster} {
-		if got := Who(func() *cluster.Cluster { return c })(l.Addr().(*net.TCPAddr)); got != "" {
+	for name, c := range map[string]*testcluster.Cluster{"no cluster yet": nil, "of this test": n.Cluster} {
+		if got := Who(func() *testcluster.Cluster { return c })(l.Addr().(*net.TCPAddr)); got != "" {
 			t.Errorf("%s: %q", name, got)
 		}
 	}

@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forebay/forebay/bench/hitratio"
+	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/record"
-	"github.com/forebay/forebay/sim/hitratio"
-	"github.com/forebay/forebay/sim/plot"
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 

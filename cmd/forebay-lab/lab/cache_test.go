@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forebay/forebay/sim/hitratio"
+	"github.com/forebay/forebay/bench/hitratio"
 )
 
 // TestCache: a trace from standard input and a made one, as a table, as JSON, and as results with a picture for each.

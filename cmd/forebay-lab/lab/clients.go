@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/bench/clients"
+	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/record"
-	"github.com/forebay/forebay/sim/plot"
 )
 
 // clientsCommand prints its table when no client saw an error, and writes results only then.

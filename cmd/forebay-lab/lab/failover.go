@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/bench/failover"
+	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/record"
-	"github.com/forebay/forebay/sim/plot"
 )
 
 // failoverCommand prints its figures when all was well, and writes results only then: those of a cluster that lost something are none.

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forebay/forebay/bench/benchtest"
 	"github.com/forebay/forebay/bench/fidelity"
 	"github.com/forebay/forebay/sim/model"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestFidelityCommands: calibrate writes a model that fidelity reads, and the comparison is printed and kept whole.
@@ -19,7 +19,7 @@ func TestFidelityCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("measures processes")
 	}
-	binary, lab, results := benchtest.Binary(t), benchtest.Lab(t), t.TempDir()
+	binary, lab, results := nodetest.Binary(t), nodetest.Lab(t), t.TempDir()
 	tmp := temporary(t)
 	run := func(args ...string) (out, progress string, err error) {
 		var o, e bytes.Buffer

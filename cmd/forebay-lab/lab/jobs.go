@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/bench/jobs"
+	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/record"
-	"github.com/forebay/forebay/sim/plot"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 

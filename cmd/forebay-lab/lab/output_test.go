@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/bench/clients"
+	"github.com/forebay/forebay/bench/hitratio"
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/linearizability/verdict"
-	"github.com/forebay/forebay/sim/hitratio"
 )
 
 // clientsReport is of two phases, the second of which is at a pace.

@@ -8,7 +8,7 @@ import (
 )
 
 // TestMigrateTable: what cannot be migrated is refused before anything moves, an interrupted migration goes on, and the old store stays readable.
-// (bench/cluster has readers and writers on a mount that moves to S3.)
+// (system/node/testcluster has readers and writers on a mount that moves to S3.)
 func TestMigrateTable(t *testing.T) {
 	s, dir := shared(t)
 	disk := t.TempDir()

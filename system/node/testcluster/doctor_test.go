@@ -1,4 +1,4 @@
-package cluster_test
+package testcluster_test
 
 import (
 	"os"
@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
@@ -25,7 +25,7 @@ func fillDisk(t *testing.T, dir string) {
 }
 
 // awaitDoctor waits until doctor, asking one master only, fails with a line that contains all of words.
-func awaitDoctor(t *testing.T, master *cluster.Node, words ...string) {
+func awaitDoctor(t *testing.T, master *testcluster.Node, words ...string) {
 	t.Helper()
 	var out string
 	defer func() {
@@ -56,7 +56,7 @@ func TestLeaderWithFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1", "metadata")
 	small(t, disk, 16)
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package cluster_test
+package testcluster_test
 
 import (
 	"context"
@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -122,7 +122,7 @@ func TestMoveSurvivesKills(t *testing.T) {
 	noPanics(t, c)
 }
 
-func restart(t *testing.T, nodes ...*cluster.Node) {
+func restart(t *testing.T, nodes ...*testcluster.Node) {
 	t.Helper()
 	for _, n := range nodes {
 		if err := n.Start(); err != nil {

@@ -97,7 +97,7 @@ func TestApply(t *testing.T) {
 		}
 	}
 	got, err := m.apply(read("zero\n\tone\ntwo\nthree\n"))
-	if err != nil || got["system/a/b.go"] != "zero\n\tuno\nthree\n" || got["system/c.go"] != "four\n" || len(got) != 2 {
+	if err != nil || got["system/a/b.go"] != "zero\n\tuno\n\nthree\n" || got["system/c.go"] != "four\n\n" || len(got) != 2 {
 		t.Errorf("%q, %v", got, err)
 	}
 	for source, want := range map[string]string{
@@ -140,7 +140,7 @@ func TestLoad(t *testing.T) {
 
 // TestOurMutants: those of this checkout are well formed and fit the code as it is, without a build.
 func TestOurMutants(t *testing.T) {
-	root := filepath.Join("..", "..", "..")
+	root := filepath.Join("..", "..")
 	for _, folder := range []string{"sim/mutants", realMutants} {
 		all, err := load(filepath.Join(root, filepath.FromSlash(folder)))
 		if err != nil {

@@ -1,4 +1,4 @@
-package cluster_test
+package testcluster_test
 
 import (
 	"bytes"
@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // These tests run real forebay processes and hand them what goes wrong on real machines. Each fault must end in a clear
@@ -38,14 +38,14 @@ func TestMain(m *testing.M) {
 	}())
 }
 
-func start(t *testing.T, masters, workers int) (*cluster.Cluster, string) {
+func start(t *testing.T, masters, workers int) (*testcluster.Cluster, string) {
 	t.Helper()
 	dir := t.TempDir()
 	under := filepath.Join(dir, "under")
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: masters, Workers: workers, Capacity: "256MiB", RootURI: under})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: masters, Workers: workers, Capacity: "256MiB", RootURI: under})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func start(t *testing.T, masters, workers int) (*cluster.Cluster, string) {
 	return c, dir
 }
 
-func ready(t *testing.T, c *cluster.Cluster) {
+func ready(t *testing.T, c *testcluster.Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -67,7 +67,7 @@ func ready(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-func connect(t *testing.T, c *cluster.Cluster) *client.Client {
+func connect(t *testing.T, c *testcluster.Cluster) *client.Client {
 	t.Helper()
 	cl, err := c.Client(func(cfg *client.Config) { cfg.Timeout = 20 * time.Second })
 	if err != nil {
@@ -78,7 +78,7 @@ func connect(t *testing.T, c *cluster.Cluster) *client.Client {
 }
 
 // forebay runs the command line against the cluster, as another user may, and returns what it printed.
-func forebay(t *testing.T, c *cluster.Cluster, args ...string) (stdout, stderr string, code int) {
+func forebay(t *testing.T, c *testcluster.Cluster, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	t.Setenv("FOREBAY_MASTERS", strings.Join(c.Masters(), ","))
 	return forebayAlone(t, args...)
@@ -102,7 +102,7 @@ func forebayAlone(t *testing.T, args ...string) (stdout, stderr string, code int
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }
 
-func noPanics(t *testing.T, c *cluster.Cluster) {
+func noPanics(t *testing.T, c *testcluster.Cluster) {
 	t.Helper()
 	for _, n := range c.Nodes("") {
 		if log := n.Log(10_000); strings.Contains(log, "panic") || strings.Contains(log, "goroutine ") {

@@ -38,7 +38,7 @@ var changes = []struct{ name, file, find, replace string }{
 // TestProductionCodeRuns: a change of one line in production code changes the history of a seed, so that this code is what runs in
 // the simulator; without a change it is the same one. (go test may take an earlier outcome for this one: -count=1.)
 func TestProductionCodeRuns(t *testing.T) {
-	root, err := filepath.Abs(filepath.Join("..", "..", ".."))
+	root, err := filepath.Abs(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)
 	}

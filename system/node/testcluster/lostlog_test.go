@@ -1,4 +1,4 @@
-package cluster_test
+package testcluster_test
 
 import (
 	"context"
@@ -10,15 +10,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // This file is about masters that lose what they had on their disks, and do what docs/operate.md says.
 
 // erase deletes folders of a master that does not run.
-func erase(t *testing.T, dir string, master *cluster.Node, folders ...string) {
+func erase(t *testing.T, dir string, master *testcluster.Node, folders ...string) {
 	t.Helper()
 	for _, folder := range folders {
 		if err := os.RemoveAll(filepath.Join(dir, master.Name, folder)); err != nil {
@@ -39,7 +39,7 @@ func mkdirs(t *testing.T, cl *client.Client, prefix string, n int) {
 
 // leads makes a master the leader, which it becomes only with a log as long as the others', and looks whether all is there that
 // was acknowledged.
-func leads(t *testing.T, c *cluster.Cluster, cl *client.Client, master *cluster.Node, prefixes map[string]int) {
+func leads(t *testing.T, c *testcluster.Cluster, cl *client.Client, master *testcluster.Node, prefixes map[string]int) {
 	t.Helper()
 	if c.Leader(t.Context()) != master {
 		if _, errs, code := forebay(t, c, "admin", "journal", "quorum", "transfer", master.Name); code != 0 {
@@ -57,10 +57,10 @@ func leads(t *testing.T, c *cluster.Cluster, cl *client.Client, master *cluster.
 }
 
 // roles gives the leader and the two followers of three masters.
-func roles(t *testing.T, c *cluster.Cluster) (leader, a, b *cluster.Node) {
+func roles(t *testing.T, c *testcluster.Cluster) (leader, a, b *testcluster.Node) {
 	t.Helper()
 	leader = c.Leader(t.Context())
-	others := slices.DeleteFunc(c.Nodes("master"), func(n *cluster.Node) bool { return n == leader })
+	others := slices.DeleteFunc(c.Nodes("master"), func(n *testcluster.Node) bool { return n == leader })
 	if leader == nil || len(others) != 2 {
 		t.Fatalf("leader %v, others %v", leader, others)
 	}
@@ -104,7 +104,7 @@ func TestDeletedDataFolder(t *testing.T) {
 	if err := victim.Erase(); err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range []*cluster.Node{behind, victim} {
+	for _, n := range []*testcluster.Node{behind, victim} {
 		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +125,7 @@ func TestDeletedDataFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	ready(t, c)
-	for _, n := range []*cluster.Node{victim, behind, leader} {
+	for _, n := range []*testcluster.Node{victim, behind, leader} {
 		leads(t, c, cl, n, map[string]int{"a": 5, "b": 20})
 	}
 	noPanics(t, c)

@@ -220,10 +220,11 @@ func (m *mutant) apply(read func(file string) (string, error)) (map[string]strin
 				return nil, err
 			}
 		}
-		if n := strings.Count(source, e.find); n != 1 {
+		source, n := replaceCode(source, e.find, e.replace)
+		if n != 1 {
 			return nil, fmt.Errorf("edit %d: its text occurs %d times in %s and not once: the code has changed, so bring sim/mutants/%s%s up to it", i+1, n, e.file, m.Name, suffix)
 		}
-		changed[e.file] = strings.Replace(source, e.find, e.replace, 1)
+		changed[e.file] = source
 	}
 	return changed, nil
 }

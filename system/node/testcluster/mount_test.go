@@ -1,4 +1,4 @@
-package cluster_test
+package testcluster_test
 
 import (
 	"bytes"
@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/forebay/forebay/bench/cluster"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // mountable skips the test where the machine has no FUSE.
@@ -29,7 +29,7 @@ func mountable(t *testing.T) {
 }
 
 // servant is the process that serves a mount on behalf of the command.
-func servant(t *testing.T, mount *cluster.Node) int {
+func servant(t *testing.T, mount *testcluster.Node) int {
 	t.Helper()
 	pid, err := mount.Servant()
 	if err != nil {

@@ -1,15 +1,15 @@
-package cluster_test
+package testcluster_test
 
 import (
 	"fmt"
 	"strings"
 	"testing"
 
-	"github.com/forebay/forebay/bench/cluster"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // quorum runs a command of the quorum, as docs/operate.md has it.
-func quorum(t *testing.T, c *cluster.Cluster, args ...string) string {
+func quorum(t *testing.T, c *testcluster.Cluster, args ...string) string {
 	t.Helper()
 	out, errs, code := forebay(t, c, append([]string{"admin", "journal", "quorum"}, args...)...)
 	if code != 0 {
@@ -65,7 +65,7 @@ func TestRollingRestart(t *testing.T) {
 	cl := connect(t, c)
 	leader, a, b := roles(t, c)
 	made := map[string]int{}
-	for i, n := range []*cluster.Node{a, b, leader} {
+	for i, n := range []*testcluster.Node{a, b, leader} {
 		n.Stop()
 		prefix := fmt.Sprintf("without%d-", i)
 		mkdirs(t, cl, prefix, 5)

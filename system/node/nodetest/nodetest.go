@@ -1,6 +1,6 @@
-// Package benchtest is what the tests of the experiments share: the forebay binary, and a cluster in the test's own process
+// Package nodetest is what the tests of the experiments share: the forebay binary, and a cluster in the test's own process
 // for checks that need real answers and no processes to kill.
-package benchtest
+package nodetest
 
 import (
 	"context"

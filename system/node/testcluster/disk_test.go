@@ -1,4 +1,4 @@
-package cluster_test
+package testcluster_test
 
 import (
 	"bytes"
@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/bench/cluster"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // This file is about disks that take nothing: full ones and read-only ones, of real processes.
@@ -44,7 +44,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: under, TierDir: tiers})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: under, TierDir: tiers})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 func TestFullDiskOfAMaster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "disk")
 	small(t, dir, 200)
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,7 +242,7 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(under, "cold"), data, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "48MiB", RootURI: under, TierDir: tiers})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "48MiB", RootURI: under, TierDir: tiers})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -286,7 +286,7 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1")
 	fail, repair := image(t, disk, 256)
-	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -369,7 +369,7 @@ func TestReadOnlyDiskAtStart(t *testing.T) {
 		t.Run(role, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "disk")
 			small(t, dir, 200)
-			c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+			c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,4 +1,4 @@
-// Package cluster runs real Forebay processes on loopback, for the demo, the crash loop, benchmarks and checks: it
+// Package testcluster runs real Forebay processes on loopback, for the demo, the crash loop, benchmarks and checks: it
 // writes their configuration, starts, kills and restarts them, and waits until they serve. It knows nothing of what is
 // done with them. Everything lies in one directory, and nothing runs on after Close.
 //
@@ -14,7 +14,7 @@
 // Start executes it, Ready waits until it serves, Kill and Stop end it and reap it, Start starts it again on its data and ports.
 // One that ends by itself is never started again: Ready reports it with the end of its log, since an experiment that went on
 // would be one of fewer nodes. A test that hangs or dies takes its processes along: the kernel kills them with their parent.
-package cluster
+package testcluster
 
 import (
 	"context"
