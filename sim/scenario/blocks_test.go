@@ -47,7 +47,7 @@ func TestBlocksAreJudged(t *testing.T) {
 
 // TestQuietRunsAreTold: what ends without a fault is looked for by the name that the code has for it.
 func TestQuietRunsAreTold(t *testing.T) {
-	if !slices.Contains(host.States(), sessionEnds) {
+	if !slices.Contains(host.Probes(), sessionEnds) {
 		t.Errorf("there is no state %q", sessionEnds)
 	}
 }

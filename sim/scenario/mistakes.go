@@ -17,8 +17,8 @@ import (
 // This file has the faults in which an operator starts a process on the wrong directories.
 
 var (
-	stateOtherCluster = host.NewState("empty masters found another cluster")
-	stateCloneRefused = host.NewState("a copy of a running worker is refused")
+	stateOtherCluster = host.NewProbe("empty masters found another cluster")
+	stateCloneRefused = host.NewProbe("a copy of a running worker is refused")
 )
 
 // mistake wraps a fault so that only one mistake is under way at a time, and none before the

@@ -18,7 +18,7 @@ import (
 // This file has the operations in which a second program writes to the under store directly. That
 // program takes no time and no fault affects it.
 
-var stateCollision = host.NewState("another program takes a name that a client is about to use")
+var stateCollision = host.NewProbe("another program takes a name that a client is about to use")
 
 // storePath returns the path in the under store of a path in the namespace.
 func storePath(p dfs.Path) string { return string(p[1:]) }

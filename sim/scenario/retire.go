@@ -17,7 +17,7 @@ const kindRetireWorker = "retire-worker"
 // retireLimit is how long the operator waits for a worker to become ready before cancelling.
 const retireLimit = 15 * time.Second
 
-var stateRetired = host.NewState("a decommissioned worker is wiped")
+var stateRetired = host.NewProbe("a decommissioned worker is wiped")
 
 // retireWorker decommissions a worker and wipes its disk as soon as the leader calls it ready. The
 // worker comes back empty after Fault.For. The wipe excuses no loss.

@@ -298,11 +298,11 @@ func (s *Scenario) checkWriteTypes() (err error) {
 	return err
 }
 
-// checkPaths knows the paths that are compiled in: each is registered by the package that has it (host.NewPath).
+// checkPaths knows the paths that are compiled in: each is registered by the package that has it (host.NewBuggify).
 func (s *Scenario) checkPaths() (err error) {
 	for _, p := range s.Paths {
-		if !slices.Contains(host.Paths(), p) {
-			err = errors.Join(err, fmt.Errorf("paths has %q: want %q", p, host.Paths()))
+		if !slices.Contains(host.BuggifyPoints(), p) {
+			err = errors.Join(err, fmt.Errorf("paths has %q: want %q", p, host.BuggifyPoints()))
 		}
 	}
 	return err

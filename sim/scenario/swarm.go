@@ -88,7 +88,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 		}
 	}
 	if rng.IntN(2) == 0 {
-		for _, path := range host.Paths() {
+		for _, path := range host.BuggifyPoints() {
 			if rng.IntN(4) == 0 {
 				s.Paths = append(s.Paths, path)
 			}

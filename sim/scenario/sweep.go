@@ -148,8 +148,8 @@ func (o SweepOptions) wanted() []string {
 	}
 	add("operation", swarmOperations())
 	add("fault", o.faults())
-	add("state", host.States())
-	add("path", host.Paths())
+	add("state", host.Probes())
+	add("path", host.BuggifyPoints())
 	return all
 }
 

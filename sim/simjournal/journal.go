@@ -15,8 +15,8 @@ import (
 )
 
 var (
-	stateSnapshot  = host.NewState("a journal takes a snapshot")
-	stateInstalled = host.NewState("a follower gets a snapshot")
+	stateSnapshot  = host.NewProbe("a journal takes a snapshot")
+	stateInstalled = host.NewProbe("a follower gets a snapshot")
 )
 
 // VerifyLeader implements journal.Journal: a majority answers a message that leaves after the call.

@@ -22,7 +22,7 @@ const (
 	usefulHits  = 4    // pay for a filter and its recall
 )
 
-var stateKeptAbsence = host.NewState("a client knows that a name is not there")
+var stateKeptAbsence = host.NewProbe("a client knows that a name is not there")
 
 // absence is a directory as one identity sees it. The mu of statuses guards it.
 type absence struct {

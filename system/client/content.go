@@ -13,7 +13,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-var stateDataLost = host.NewState("a reader is told that data is lost")
+var stateDataLost = host.NewProbe("a reader is told that data is lost")
 
 // Stats counts what a client has seen of its workers since it was made.
 type Stats struct {

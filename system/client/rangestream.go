@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-var stateFailover = host.NewState("a read goes on at another worker in the middle")
+var stateFailover = host.NewProbe("a read goes on at another worker in the middle")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

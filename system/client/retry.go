@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-var pathAnswerLost = host.NewPath("an answer of the master is lost")
+var pathAnswerLost = host.NewBuggify("an answer of the master is lost")
 
 // Backoff between attempts: exponential, with full jitter above the floor, so that callers that failed together do not
 // come back together. The ceiling is well under the second that a failover may take (DESIGN section 13).

@@ -19,9 +19,9 @@ func (s *seeker) Take(path string) bool { return s.take && path == "test path" }
 
 // TestRare: states and paths are listed by their names, are told to a host that looks for them, and mean nothing on another.
 func TestRare(t *testing.T) {
-	state, path := host.NewState("test state"), host.NewPath("test path")
-	if !slices.Contains(host.States(), "test state") || !slices.Contains(host.Paths(), "test path") || !slices.IsSorted(host.Paths()) {
-		t.Errorf("declared %v, %v", host.States(), host.Paths())
+	state, path := host.NewProbe("test state"), host.NewBuggify("test path")
+	if !slices.Contains(host.Probes(), "test state") || !slices.Contains(host.BuggifyPoints(), "test path") || !slices.IsSorted(host.BuggifyPoints()) {
+		t.Errorf("declared %v, %v", host.Probes(), host.BuggifyPoints())
 	}
 	real := host.NewReal()
 	if state.Reached(real); path.Taken(real) || path.Bound(real, 100, 1) != 100 {

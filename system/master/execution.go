@@ -272,7 +272,7 @@ func (x *execution) answerReads(ops []*proto.Operation) {
 	}
 }
 
-var stateLeasedRead = host.NewState("a read rests on its client's lease")
+var stateLeasedRead = host.NewProbe("a read rests on its client's lease")
 
 // leased tells whether all reads were asked for under a lease that this leadership gave. That is their proof: at that moment no later leader had
 // answered anybody (former), so whatever anybody had seen is in the applied state here. It is the client's clocks that say so, and only they

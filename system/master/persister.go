@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-var pathSmallPage = host.NewPath("a page of the queue of files to persist has one")
+var pathSmallPage = host.NewBuggify("a page of the queue of files to persist has one")
 
 // Bounds and pace of asynchronous persistence.
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-var stateLatePersist = host.NewState("a file is persisted too late, and the object is removed")
+var stateLatePersist = host.NewProbe("a file is persisted too late, and the object is removed")
 
 // reported handles a worker's results beside its heartbeat, a bounded number at a time.
 // The error is ctx's: results that were not taken in by then are lost, and their files are told again when their lease

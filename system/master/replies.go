@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var pathNoWait = host.NewPath("a call is given up before its entry is applied")
+var pathNoWait = host.NewBuggify("a call is given up before its entry is applied")
 
 // plainAnswer is for mutations whose inode is gone afterwards: there is no status to tell.
 func plainAnswer(t *namespace.Ticket) (*proto.Result, error) {

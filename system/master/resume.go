@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var stateResumed = host.NewState("a leader finishes a change of the under store that another has begun")
+var stateResumed = host.NewProbe("a leader finishes a change of the under store that another has begun")
 
 // A leader that goes between the store's step of a mutation and the namespace's leaves the store ahead. To wait for the client's retry is not
 // enough: others may come first, and would rename a directory whose files are half removed, or write over the target of a rename. So an intent

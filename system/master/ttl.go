@@ -9,8 +9,8 @@ import (
 )
 
 var (
-	stateTTL     = host.NewState("a time to live ends")
-	pathSmallTTL = host.NewPath("a page of times to live has one")
+	stateTTL     = host.NewProbe("a time to live ends")
+	pathSmallTTL = host.NewBuggify("a page of times to live has one")
 )
 
 // expireTTLs acts on one page of what is due, from where the last one ended. A file that fails is met again in the

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var pathSmallGarbage = host.NewPath("a step of collecting garbage has one inode")
+var pathSmallGarbage = host.NewBuggify("a step of collecting garbage has one inode")
 
 // Pace of the leader's upkeep.
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
 )
 
-var pathRefusePersist = host.NewPath("a worker refuses to persist a file")
+var pathRefusePersist = host.NewBuggify("a worker refuses to persist a file")
 
 // Bounds of persisting.
 const (

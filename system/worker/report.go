@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	stateRegisterAnew = host.NewState("a worker is told to register anew")
-	pathSmallReport   = host.NewPath("a report of blocks has one")
+	stateRegisterAnew = host.NewProbe("a worker is told to register anew")
+	pathSmallReport   = host.NewBuggify("a report of blocks has one")
 )
 
 // Bounds of reports.

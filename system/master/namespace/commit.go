@@ -13,7 +13,7 @@ import (
 // lateEntry is longer than the pause before a client's first retry.
 const lateEntry = 100 * time.Millisecond
 
-var pathLateEntry = host.NewPath("an entry of the journal is proposed late")
+var pathLateEntry = host.NewBuggify("an entry of the journal is proposed late")
 
 // commitLoop proposes one batch after the other; order of proposals is the order of sequences. It waits for a place
 // before it closes a batch, not after: while three entries are under way the open batch goes on growing, and that is

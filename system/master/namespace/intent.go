@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var stateIntended = host.NewState("a change of the under store is met by its second try")
+var stateIntended = host.NewProbe("a change of the under store is met by its second try")
 
 // Intents. A mutation that changes an under store before the namespace takes two steps, and a leader may die between
 // them. Its client asks the next leader for the same mutation, and that one finds the store changed: it cannot tell what

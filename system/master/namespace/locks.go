@@ -21,8 +21,8 @@ const (
 )
 
 var (
-	stateLocksExpire = host.NewState("a session ends that has locks")
-	stateLockRefused = host.NewState("a lock is refused")
+	stateLocksExpire = host.NewProbe("a session ends that has locks")
+	stateLockRefused = host.NewProbe("a lock is refused")
 )
 
 // share is what one session has of a file's locks. Its client decides who of its programs gets a lock as long as that fits into the share.

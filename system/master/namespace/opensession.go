@@ -10,8 +10,8 @@ import (
 )
 
 var (
-	stateSessionEnds = host.NewState("a session ends")
-	stateAbandoned   = host.NewState("a session ends with a write open")
+	stateSessionEnds = host.NewProbe("a session ends")
+	stateAbandoned   = host.NewProbe("a session ends with a write open")
 )
 
 // OpenSession begins a session; the same nonce finds the same session again. ResourceExhausted at maxSessions. A

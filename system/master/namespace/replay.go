@@ -7,8 +7,8 @@ import (
 )
 
 var (
-	stateAnswered = host.NewState("a mutation that comes again is answered from memory")
-	statePending  = host.NewState("a mutation comes again before its entry is applied")
+	stateAnswered = host.NewProbe("a mutation that comes again is answered from memory")
+	statePending  = host.NewProbe("a mutation comes again before its entry is applied")
 )
 
 // replay finds the answer of a mutation that was evaluated before (contract C2). It looks for the answer before it

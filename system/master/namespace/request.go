@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-var pathSmallBatch = host.NewPath("an entry of the journal is closed early")
+var pathSmallBatch = host.NewBuggify("an entry of the journal is closed early")
 
 // Request is who asks, and which mutation of which session this is.
 type Request struct {

@@ -7,7 +7,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-var stateEvicted = host.NewState("a block is evicted")
+var stateEvicted = host.NewProbe("a block is evicted")
 
 // evictInterval is how often the evictor looks without being asked while a tier has not enough room: what a reader lets go of
 // may be evicted then. With room everywhere whoever takes the last of it wakes the evictor.

@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	stateBadPage  = host.NewState("a page fails its checksum")
-	stateLostPage = host.NewState("a page fails its checksum that only this worker has")
+	stateBadPage  = host.NewProbe("a page fails its checksum")
+	stateLostPage = host.NewProbe("a page fails its checksum that only this worker has")
 )
 
 // Read fills p with the bytes at offset, which must lie in one page, and tells their CRC32C. hit is false when the page

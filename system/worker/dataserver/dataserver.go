@@ -23,7 +23,7 @@ import (
 )
 
 // A simulator may take this path to see that clients go on at another worker; on a machine it is never taken.
-var pathReadBreaks = host.NewPath("a worker breaks off a read")
+var pathReadBreaks = host.NewBuggify("a worker breaks off a read")
 
 // Config is what a server is made of. Zero fields take the defaults.
 type Config struct {

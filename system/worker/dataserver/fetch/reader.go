@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-var stateShared = host.NewState("two readers share one fetch")
+var stateShared = host.NewProbe("two readers share one fetch")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

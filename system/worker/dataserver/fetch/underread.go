@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	stateStale     = host.NewState("a fetch finds another content than its reader knows")
-	pathFetchFails = host.NewPath("a fetch fails")
+	stateStale     = host.NewProbe("a fetch finds another content than its reader knows")
+	pathFetchFails = host.NewBuggify("a fetch fails")
 )
 
 // fetch reads a run in one ranged read and stores it page by page.

@@ -10,47 +10,50 @@ import "slices"
 // such as a batch that is cut short; a simulated host makes it often, so that a small cluster meets what a large one
 // meets. Both are declared once, as variables of a package, and have a name that says what happens.
 
-// State is a rare state.
-type State struct{ name string }
+// Probe is a rare state.
+type Probe struct{ name string }
 
-// Path is a rare path.
-type Path struct{ name string }
+// Buggify is a rare path.
+type Buggify struct{ name string }
 
-// rare is a host that looks for faults.
-type rare interface {
+// tester is a host that looks for faults.
+type tester interface {
 	Reached(state string)
 	Take(path string) bool
 }
 
-var states, paths []string
+var probes, buggifyPoints []string
 
-// NewState declares a state.
-func NewState(name string) State { states = append(states, name); return State{name} }
+// NewProbe declares a state.
+func NewProbe(name string) Probe { probes = append(probes, name); return Probe{name} }
 
-// NewPath declares a path.
-func NewPath(name string) Path { paths = append(paths, name); return Path{name} }
+// NewBuggify declares a path.
+func NewBuggify(name string) Buggify {
+	buggifyPoints = append(buggifyPoints, name)
+	return Buggify{name}
+}
 
-// States lists what was declared, sorted.
-func States() []string { return slices.Sorted(slices.Values(states)) }
+// Probes lists what was declared, sorted.
+func Probes() []string { return slices.Sorted(slices.Values(probes)) }
 
-// Paths lists what was declared, sorted.
-func Paths() []string { return slices.Sorted(slices.Values(paths)) }
+// BuggifyPoints lists what was declared, sorted.
+func BuggifyPoints() []string { return slices.Sorted(slices.Values(buggifyPoints)) }
 
 // Reached says that the state is there.
-func (s State) Reached(h Host) {
-	if r, ok := h.(rare); ok {
+func (s Probe) Reached(h Host) {
+	if r, ok := h.(tester); ok {
 		r.Reached(s.name)
 	}
 }
 
 // Taken tells whether to go this way now.
-func (p Path) Taken(h Host) bool {
-	r, ok := h.(rare)
+func (p Buggify) Taken(h Host) bool {
+	r, ok := h.(tester)
 	return ok && r.Take(p.name)
 }
 
 // Bound is usual, or small when the path is taken.
-func (p Path) Bound(h Host, usual, small int) int {
+func (p Buggify) Bound(h Host, usual, small int) int {
 	if p.Taken(h) {
 		return small
 	}
