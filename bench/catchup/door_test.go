@@ -102,7 +102,7 @@ func TestDoorAsksAgain(t *testing.T) {
 	}
 }
 
-// TestWatch: what the one that catches up takes is told apart from the largest of the others; one look is made however soon it ends.
+// TestScanSweepOutput: what the one that catches up takes is told apart from the largest of the others; one look is made however soon it ends.
 func TestWatch(t *testing.T) {
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "sleeper")

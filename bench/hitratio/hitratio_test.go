@@ -180,7 +180,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestMistakes: names that do not exist and sizes that show nothing are errors that say what there is.
+// TestInvalidCommandLines: names that do not exist and sizes that show nothing are errors that say what there is.
 func TestMistakes(t *testing.T) {
 	trace := &Trace{Accesses: []int32{0}, Bytes: []int64{1}}
 	for _, policy := range []string{"", "LRU", "fifo"} {

@@ -53,7 +53,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestMistakes: what would measure nothing, and a bare server that does not come, are errors.
+// TestInvalidCommandLines: what would measure nothing, and a bare server that does not come, are errors.
 func TestMistakes(t *testing.T) {
 	for _, cfg := range []Config{{Runs: 0, Bytes: dfs.PageSizeBytes}, {Runs: 1}, {Runs: 1, Bytes: 1000}} {
 		if err := Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "want at least 1") {

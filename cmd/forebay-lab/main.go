@@ -1,4 +1,4 @@
-// Command forebay-lab is the research binary: it demonstrates, breaks and measures real clusters of forebay processes.
+// Command forebay-lab runs Forebay's demos, benchmarks, fault-injection tests and simulator.
 package main
 
 import (

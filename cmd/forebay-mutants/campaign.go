@@ -9,94 +9,104 @@ import (
 	"time"
 )
 
-// What became of a mutant.
+// Possible outcomes for a mutant.
 const (
-	killed   = "killed"
-	tested   = "killed by a test"
-	survived = "SURVIVED"
-	unfit    = "UNFIT"  // it does not apply or does not build
-	wrongly  = "KILLED" // although its file explains that it cannot be
-	excused  = "explained"
+	killed        = "killed"
+	killedByTest  = "killed by a test"
+	survived      = "SURVIVED"
+	invalid       = "INVALID" // does not apply or build, or its control run fails
+	wronglyKilled = "KILLED"  // killed although its file says that it cannot be
+	explained     = "explained"
 )
 
-// result is one mutant's.
+// result is the outcome of running one mutant.
 type result struct {
 	*mutant
 	Outcome string  `json:"outcome"`
-	Seed    int     `json:"seed,omitempty"` // that killed it; 0 when it was the sweep as a whole
-	Words   string  `json:"words"`          // of the oracle, or why it does not fit
-	Seconds float64 `json:"seconds"`        // of the build and the sweep
+	Seed    int     `json:"seed,omitempty"` // the killing seed, or 0 if no single seed failed
+	Message string  `json:"message"`        // the failure message, or why the mutant is invalid
+	Seconds float64 `json:"seconds"`        // build and sweep time
 }
 
-// campaign runs mutants, jobs at a time.
+// campaign runs a set of mutants, up to jobs at a time.
 type campaign struct {
-	root, dir string // dir takes the binaries
+	root, dir string // the checkout, and a directory for binaries
 	jobs      int
 	progress  io.Writer
 	build     func(ctx context.Context, root string, m *mutant, binary string) error
-	sweep     func(ctx context.Context, binary string, seeds int, limit time.Duration, left *leftOut) (verdict, error)
-	test      func(ctx context.Context, root, dir string, m *mutant) (verdict, error)
-	goOn      bool // also when the unchanged tree fails
-	left      leftOut
+	sweep     func(
+		ctx context.Context, binary string, seeds int, limit time.Duration, skipped *skippedSeeds,
+	) (verdict, error)
+	test             func(ctx context.Context, root, dir string, m *mutant) (verdict, error)
+	skipFailingSeeds bool // skip seeds that fail without a mutant
+	skipped          skippedSeeds
 
-	mu    sync.Mutex
-	ended int
+	mu       sync.Mutex
+	finished int
 }
 
-// How long a sweep may take before it counts as one that hangs, beside the unchanged tree's. A mutant that makes a loop endless
-// is told by nothing else; other work on the machine must not be taken for one.
+// A mutant's sweep counts as hung after hangAfter plus hangFactor times the baseline duration. This
+// is the only way to detect an infinite loop, and the margin is wide so that a busy machine does
+// not trigger it.
 const (
-	hangAfter = 60 * time.Second
-	hangTimes = 10
+	hangAfter  = 60 * time.Second
+	hangFactor = 10
 )
 
-// run sweeps the unchanged tree first, over as many seeds as any mutant has: a seed that fails without a bug kills everything and
-// shows nothing. Results are in the order of the mutants.
+// run sweeps the unchanged tree over the largest seed count of any mutant, and then runs the
+// mutants. The baseline comes first because a seed that fails without a bug would kill every
+// mutant. Results are in the order of mutants.
 func (c *campaign) run(ctx context.Context, mutants []*mutant) ([]result, error) {
-	most := 0
+	limit := 0
 	for _, m := range mutants {
-		most = max(most, m.Seeds)
+		limit = max(limit, m.Seeds)
 	}
-	if most == 0 { // tests show them all, and each is run without the bug, too
-		return c.all(ctx, mutants, 0, false)
+	if limit == 0 { // Every mutant is checked by a test, which runs its own baseline.
+		return c.runAll(ctx, mutants, 0, false)
 	}
-	began := time.Now()
+	start := time.Now()
 	binary := filepath.Join(c.dir, "unchanged")
 	if err := c.build(ctx, c.root, nil, binary); err != nil {
 		return nil, fmt.Errorf("the unchanged tree does not build: %w", err)
 	}
-	v, pace, err := c.unchanged(ctx, binary, most)
+	v, seedTime, err := c.baseline(ctx, binary, limit)
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(c.progress, "mutants: the unchanged tree passes %d of %d seeds in %.1f s; %d mutants\n", most-len(c.left.seeds), most, time.Since(began).Seconds(), len(mutants))
-	return c.all(ctx, mutants, pace, v.missed)
+	fmt.Fprintf(c.progress, "mutants: the unchanged tree passes %d of %d seeds in %.1f s; %d mutants\n",
+		limit-len(c.skipped.seeds), limit, time.Since(start).Seconds(), len(mutants))
+	return c.runAll(ctx, mutants, seedTime, v.unreached)
 }
 
-// unchanged sweeps the tree without a bug, and gives what a seed takes.
-func (c *campaign) unchanged(ctx context.Context, binary string, seeds int) (v verdict, pace time.Duration, err error) {
-	c.left = leftOut{seeds: map[int]bool{}, gather: c.goOn}
-	began := time.Now()
-	v, err = c.sweep(ctx, binary, seeds, time.Hour, &c.left)
-	c.left.gather = false
-	if err == nil && v.failed && !v.missed {
-		err = fmt.Errorf("the unchanged tree fails seed %d, so no mutant is worth running: %s", v.seed, v.words)
+// baseline sweeps the unchanged tree and returns the mean time per seed.
+func (c *campaign) baseline(
+	ctx context.Context, binary string, seeds int,
+) (v verdict, seedTime time.Duration, err error) {
+	c.skipped = skippedSeeds{seeds: map[int]bool{}, collect: c.skipFailingSeeds}
+	start := time.Now()
+	v, err = c.sweep(ctx, binary, seeds, time.Hour, &c.skipped)
+	c.skipped.collect = false
+	if err == nil && v.failed && !v.unreached {
+		err = fmt.Errorf("the unchanged tree fails seed %d (fix it, or use -skip-failing-seeds): %s", v.seed, v.message)
 	}
-	return v, time.Since(began) / time.Duration(seeds), err
+	return v, time.Since(start) / time.Duration(seeds), err
 }
 
-// all runs the mutants. seedTime is what a seed takes without a bug; blind tells that the seeds miss something also then, so that
-// missing something kills nobody.
-func (c *campaign) all(ctx context.Context, mutants []*mutant, seedTime time.Duration, blind bool) ([]result, error) {
+// runAll runs the mutants. seedTime is the baseline time per seed. baselineUnreached reports
+// whether the baseline had unreached probes, in which case an unreached probe does not kill a
+// mutant.
+func (c *campaign) runAll(
+	ctx context.Context, mutants []*mutant, seedTime time.Duration, baselineUnreached bool,
+) ([]result, error) {
 	results := make([]result, len(mutants))
 	next := make(chan int)
-	began := time.Now()
+	start := time.Now()
 	var jobs sync.WaitGroup
 	for range c.jobs {
 		jobs.Go(func() {
 			for i := range next {
-				results[i] = c.one(ctx, mutants[i], seedTime, blind)
-				c.tell(results[i], len(mutants), began)
+				results[i] = c.runOne(ctx, mutants[i], seedTime, baselineUnreached)
+				c.printProgress(results[i], len(mutants), start)
 			}
 		})
 	}
@@ -110,64 +120,65 @@ func (c *campaign) all(ctx context.Context, mutants []*mutant, seedTime time.Dur
 	return results, ctx.Err()
 }
 
-func (c *campaign) one(ctx context.Context, m *mutant, seedTime time.Duration, blind bool) (r result) {
-	began := time.Now()
+func (c *campaign) runOne(ctx context.Context, m *mutant, seedTime time.Duration, baselineUnreached bool) (r result) {
+	start := time.Now()
 	r = result{mutant: m, Outcome: survived}
-	defer func() { r.Seconds = time.Since(began).Seconds() }()
+	defer func() { r.Seconds = time.Since(start).Seconds() }()
 	if m.Seeds == 0 {
 		v, err := c.test(ctx, c.root, c.dir, m)
-		switch r.Words = v.words; {
+		switch r.Message = v.message; {
 		case err != nil:
-			r.Outcome, r.Words = unfit, err.Error()
+			r.Outcome, r.Message = invalid, err.Error()
 		case v.failed:
-			r.Outcome = tested
+			r.Outcome = killedByTest
 		}
 		return r
 	}
 	if control := m.bounds(); control != nil {
-		v, err := c.planted(ctx, control, seedTime)
-		if err == nil && v.failed && !v.missed {
-			err = fmt.Errorf("its lowered bounds alone fail seed %d: %s", v.seed, v.words)
+		v, err := c.sweepMutant(ctx, control, seedTime)
+		if err == nil && v.failed && !v.unreached {
+			err = fmt.Errorf("its lowered bounds alone fail seed %d: %s", v.seed, v.message)
 		}
 		if err != nil {
-			r.Outcome, r.Words = unfit, err.Error()
+			r.Outcome, r.Message = invalid, err.Error()
 			return r
 		}
 	}
-	v, err := c.planted(ctx, m, seedTime)
+	v, err := c.sweepMutant(ctx, m, seedTime)
 	switch {
 	case err != nil:
-		r.Outcome, r.Words = unfit, err.Error()
-	case v.failed && !(v.missed && blind):
-		r.Outcome, r.Seed, r.Words = killed, v.seed, v.words
+		r.Outcome, r.Message = invalid, err.Error()
+	case v.failed && !(v.unreached && baselineUnreached):
+		r.Outcome, r.Seed, r.Message = killed, v.seed, v.message
 		if m.Explained != "" {
-			r.Outcome = wrongly
+			r.Outcome = wronglyKilled
 		}
 	case m.Explained != "":
-		r.Outcome, r.Words = excused, m.Explained
+		r.Outcome, r.Message = explained, m.Explained
 	}
 	return r
 }
 
-// planted builds and sweeps a mutant.
-func (c *campaign) planted(ctx context.Context, m *mutant, seedTime time.Duration) (verdict, error) {
+// sweepMutant builds a mutant and sweeps it.
+func (c *campaign) sweepMutant(ctx context.Context, m *mutant, seedTime time.Duration) (verdict, error) {
 	binary := filepath.Join(c.dir, m.Name)
 	if err := c.build(ctx, c.root, m, binary); err != nil {
 		return verdict{}, err
 	}
-	defer discard(binary)
-	return c.sweep(ctx, binary, m.Seeds, hangAfter+hangTimes*time.Duration(m.Seeds)*seedTime, &c.left)
+	defer removeBinary(binary)
+	return c.sweep(ctx, binary, m.Seeds, hangAfter+hangFactor*time.Duration(m.Seeds)*seedTime, &c.skipped)
 }
 
-// tell prints one result's line, with an estimate of what is left.
-func (c *campaign) tell(r result, of int, began time.Time) {
+// printProgress prints one result and an estimate of the remaining time.
+func (c *campaign) printProgress(r result, of int, start time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ended++
-	left := time.Duration(float64(time.Since(began)) / float64(c.ended) * float64(of-c.ended))
+	c.finished++
+	left := time.Duration(float64(time.Since(start)) / float64(c.finished) * float64(of-c.finished))
 	seed := ""
 	if r.Seed > 0 {
 		seed = fmt.Sprintf(" by seed %d", r.Seed)
 	}
-	fmt.Fprintf(c.progress, "mutants: %d of %d, about %v to go: %s %s%s in %.1f s\n", c.ended, of, left.Round(time.Second), r.Name, r.Outcome, seed, r.Seconds)
+	fmt.Fprintf(c.progress, "mutants: %d of %d, about %v to go: %s %s%s in %.1f s\n",
+		c.finished, of, left.Round(time.Second), r.Name, r.Outcome, seed, r.Seconds)
 }

@@ -12,8 +12,9 @@ import (
 	"time"
 )
 
-// fake is a campaign without builds and processes: a mutant's verdict follows from its name.
-func fake(unchanged verdict, verdicts map[string]verdict) (*campaign, *bytes.Buffer) {
+// fakeCampaign returns a campaign that builds and runs nothing, and looks up each verdict by the
+// mutant's name.
+func fakeCampaign(unchanged verdict, verdicts map[string]verdict) (*campaign, *bytes.Buffer) {
 	var progress bytes.Buffer
 	return &campaign{
 		dir: "d", jobs: 2, progress: &progress,
@@ -23,7 +24,7 @@ func fake(unchanged verdict, verdicts map[string]verdict) (*campaign, *bytes.Buf
 			}
 			return nil
 		},
-		sweep: func(_ context.Context, binary string, _ int, _ time.Duration, _ *leftOut) (verdict, error) {
+		sweep: func(_ context.Context, binary string, _ int, _ time.Duration, _ *skippedSeeds) (verdict, error) {
 			if name := filepath.Base(binary); name != "unchanged" {
 				return verdicts[name], nil
 			}
@@ -32,34 +33,39 @@ func fake(unchanged verdict, verdicts map[string]verdict) (*campaign, *bytes.Buf
 	}, &progress
 }
 
-func named(names ...string) (all []*mutant) {
+func namedMutants(names ...string) (all []*mutant) {
 	for _, name := range names {
 		all = append(all, &mutant{Name: name, Seeds: 10, Contract: "C1", Bug: "of " + name})
 	}
 	return all
 }
 
-// TestOutcomes: each way in which a mutant can end, in the table, in the JSON and in the verdict on all.
+// TestOutcomes checks how each possible outcome appears in the table, the JSON report and the
+// overall result.
 func TestOutcomes(t *testing.T) {
-	mutants := named("shown", "hidden", "broken", "excuse", "boast", "whole")
+	mutants := namedMutants("shown", "hidden", "broken", "excuse", "boast", "whole")
 	mutants[3].Explained, mutants[4].Explained = "equivalent", "equivalent"
-	c, progress := fake(verdict{}, map[string]verdict{
-		"shown": {failed: true, seed: 3, words: "it is lost"}, "boast": {failed: true, seed: 4, words: "shown all the same"},
-		"whole": {failed: true, missed: true, words: "sim: no seed reached [read]"},
+	c, progress := fakeCampaign(verdict{}, map[string]verdict{
+		"shown": {failed: true, seed: 3, message: "it is lost"},
+		"boast": {failed: true, seed: 4, message: "shown all the same"},
+		"whole": {failed: true, unreached: true, message: "sim: no seed reached [read]"},
 	})
 	results, err := c.run(t.Context(), mutants)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range []string{killed, survived, unfit, excused, wrongly, killed} {
+	for i, want := range []string{killed, survived, invalid, explained, wronglyKilled, killed} {
 		if results[i].Outcome != want || results[i].Name != mutants[i].Name {
 			t.Errorf("%s: %s, want %s", mutants[i].Name, results[i].Outcome, want)
 		}
 	}
 	var table bytes.Buffer
 	printTable(&table, results, time.Second)
-	for _, want := range []string{"it is lost", "SURVIVED: hidden: of hidden", "UNFIT: broken: of broken: does not build", "KILLED: boast",
-		"6 mutants in 1 s: 2 killed, 0 killed by a test, 1 explained, 1 survived, 1 killed though explained, 1 unfit"} {
+	for _, want := range []string{
+		"it is lost", "SURVIVED: hidden: of hidden", "INVALID: broken: of broken: does not build", "KILLED: boast",
+		"6 mutants in 1 s: 2 killed, 0 killed by a test, 1 explained, 1 survived, 1 killed though " +
+			"explained, 1 invalid",
+	} {
 		if !strings.Contains(table.String(), want) {
 			t.Errorf("the table lacks %q:\n%s", want, &table)
 		}
@@ -67,14 +73,14 @@ func TestOutcomes(t *testing.T) {
 	if !strings.Contains(progress.String(), "6 of 6, about 0s to go") {
 		t.Errorf("progress:\n%s", progress)
 	}
-	if err := judge(results); err == nil || !strings.Contains(err.Error(), "3 of 6") {
+	if err := checkResults(results); err == nil || !strings.Contains(err.Error(), "3 of 6") {
 		t.Errorf("%v", err)
 	}
-	if err := judge([]result{results[0], results[3], results[5]}); err != nil {
-		t.Errorf("all is as it should be: %v", err)
+	if err := checkResults([]result{results[0], results[3], results[5]}); err != nil {
+		t.Errorf("expected outcomes were rejected: %v", err)
 	}
 	path := filepath.Join(t.TempDir(), "out.json")
-	if err := writeJSON(path, describe(t.Context(), t.TempDir(), []string{"-x"}, results)); err != nil {
+	if err := writeJSON(path, newReport(t.Context(), t.TempDir(), []string{"-x"}, results)); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(path)
@@ -86,18 +92,20 @@ func TestOutcomes(t *testing.T) {
 			Seed int
 		}
 	}
-	if err != nil || json.Unmarshal(text, &back) != nil || back.Killed != 2 || len(back.Mutants) != 6 || back.Mutants[0].Seed != 3 || back.Command != "mutants -x" {
+	if err != nil || json.Unmarshal(text, &back) != nil || back.Killed != 2 || len(back.Mutants) != 6 ||
+		back.Mutants[0].Seed != 3 || back.Command != "mutants -x" {
 		t.Errorf("%v\n%s", err, text)
 	}
 }
 
-// TestBounds: a mutant whose lowered bounds fail without the bug shows nothing; one whose bounds do no harm is swept with both.
+// TestBounds checks that a mutant is invalid if its lowered bounds fail without the bug, and is
+// otherwise swept with both.
 func TestBounds(t *testing.T) {
-	for _, alone := range []verdict{{}, {failed: true, seed: 2, words: "too low"}} {
-		c, _ := fake(verdict{}, nil)
+	for _, alone := range []verdict{{}, {failed: true, seed: 2, message: "too low"}} {
+		c, _ := fakeCampaign(verdict{}, nil)
 		var built *mutant
 		c.build = func(_ context.Context, _ string, m *mutant, _ string) error { built = m; return nil }
-		c.sweep = func(context.Context, string, int, time.Duration, *leftOut) (verdict, error) {
+		c.sweep = func(context.Context, string, int, time.Duration, *skippedSeeds) (verdict, error) {
 			switch {
 			case built == nil:
 				return verdict{}, nil
@@ -106,69 +114,80 @@ func TestBounds(t *testing.T) {
 			}
 			return verdict{failed: true, seed: 9}, nil
 		}
-		m := named("m")
+		m := namedMutants("m")
 		m[0].edits = []edit{{find: "bug"}, {find: "bound", bound: true}}
 		want := killed
 		if alone.failed {
-			want = unfit
+			want = invalid
 		}
-		if results, err := c.run(t.Context(), m); err != nil || results[0].Outcome != want || alone.failed && !strings.Contains(results[0].Words, "bounds alone fail seed 2") {
+		if results, err := c.run(t.Context(), m); err != nil || results[0].Outcome != want ||
+			alone.failed && !strings.Contains(results[0].Message, "bounds alone fail seed 2") {
 			t.Errorf("%+v: %+v, %v", alone, results, err)
 		}
 	}
 }
 
-// TestUnchangedTree: a tree that fails without a bug ends everything; what its seeds miss kills nobody.
+// TestUnchangedTree checks that a failing baseline stops the campaign unless its seeds are skipped,
+// and that probes which the baseline does not reach kill no mutant.
 func TestUnchangedTree(t *testing.T) {
-	c, _ := fake(verdict{failed: true, seed: 5, words: "it is lost"}, nil)
-	if _, err := c.run(t.Context(), named("a")); err == nil || !strings.Contains(err.Error(), "fails seed 5") {
+	c, _ := fakeCampaign(verdict{failed: true, seed: 5, message: "it is lost"}, nil)
+	if _, err := c.run(t.Context(), namedMutants("a")); err == nil || !strings.Contains(err.Error(), "fails seed 5") {
 		t.Errorf("%v", err)
 	}
-	c.goOn = true
-	c.sweep = func(_ context.Context, _ string, _ int, _ time.Duration, left *leftOut) (verdict, error) {
+	c.skipFailingSeeds = true
+	c.sweep = func(_ context.Context, _ string, _ int, _ time.Duration, skipped *skippedSeeds) (verdict, error) {
 		for seed := range 7 {
-			if (seed == 5 || seed == 6) && !left.takes(seed) {
+			if (seed == 5 || seed == 6) && !skipped.skip(seed) {
 				return verdict{failed: true, seed: seed}, nil
 			}
 		}
 		return verdict{}, nil
 	}
-	if results, err := c.run(t.Context(), named("a")); err != nil || results[0].Outcome != survived || len(c.left.seeds) != 2 {
-		t.Errorf("the failing seeds are left out: %v, %v, %v", results, err, c.left)
+	if results, err := c.run(t.Context(), namedMutants("a")); err != nil || results[0].Outcome != survived ||
+		len(c.skipped.seeds) != 2 {
+		t.Errorf("failing seeds were not skipped: %v, %v, %v", results, err, c.skipped)
 	}
-	missing := verdict{failed: true, missed: true, words: "sim: no seed reached [read]"}
-	c, _ = fake(missing, map[string]verdict{"a": missing})
-	if results, err := c.run(t.Context(), named("a")); err != nil || results[0].Outcome != survived {
+	missing := verdict{failed: true, unreached: true, message: "sim: no seed reached [read]"}
+	c, _ = fakeCampaign(missing, map[string]verdict{"a": missing})
+	if results, err := c.run(t.Context(), namedMutants("a")); err != nil || results[0].Outcome != survived {
 		t.Errorf("%+v, %v", results, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := c.run(ctx, named("a", "b")); !errors.Is(err, context.Canceled) {
+	if _, err := c.run(ctx, namedMutants("a", "b")); !errors.Is(err, context.Canceled) {
 		t.Errorf("interrupted: %v", err)
 	}
 }
 
-// TestWatch: the first failing seed counts, with its words; a dead process tells its last ones.
-func TestWatch(t *testing.T) {
+// TestScanSweepOutput checks that the verdict holds the first failing seed, or the panic message of
+// a crashed process.
+func TestScanSweepOutput(t *testing.T) {
 	for text, want := range map[string]verdict{
-		"sim: 50 of 100 seeds\nsim: seed 60: left out\nsim: seed 61: at 3s: lost\nsim: seed 70: x\n": {failed: true, seed: 61, words: "at 3s: lost"},
-		"sim: 50 of 100 seeds\n":                        {},
-		"sim: no seed reached [list]: run more seeds\n": {failed: true, missed: true, words: "sim: no seed reached [list]: run more seeds"},
-		"panic: what\n\ngoroutine 1\n":                  {failed: true, words: "panic: what"},
-		"fatal error: all goroutines are asleep\n":      {failed: true, words: "fatal error: all goroutines are asleep"},
+		"sim: 50 of 100 seeds\nsim: seed 60: left out\nsim: seed 61: at 3s: lost\nsim: seed 70: x\n": {
+			failed: true, seed: 61, message: "at 3s: lost",
+		},
+		"sim: 50 of 100 seeds\n": {},
+		"sim: no seed reached [list]: run more seeds\n": {
+			failed: true, unreached: true, message: "sim: no seed reached [list]: run more seeds",
+		},
+		"panic: what\n\ngoroutine 1\n": {failed: true, message: "panic: what"},
+		"fatal error: all goroutines are asleep\n": {
+			failed: true, message: "fatal error: all goroutines are asleep",
+		},
 	} {
-		if got := watch(strings.NewReader(text), &leftOut{seeds: map[int]bool{60: true}}); got != want {
+		if got := scanSweepOutput(strings.NewReader(text), &skippedSeeds{seeds: map[int]bool{60: true}}); got != want {
 			t.Errorf("%q: %+v, want %+v", text, got, want)
 		}
 	}
 }
 
-// TestSweep runs processes: one that fails a seed and would go on for ever is ended, one that hangs is found out by its time,
-// and one that ends badly without a word is no success.
+// TestSweep checks, with fake binaries, that a sweep is stopped at its first failing seed, that a
+// hang is detected, and that a silent nonzero exit counts as a failure.
 func TestSweep(t *testing.T) {
 	script := func(text string) string {
 		path := filepath.Join(t.TempDir(), "sh")
-		if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text), 0o700); err != nil { //nolint:gosec // it is run
+		if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text),
+			0o700); err != nil { //nolint:gosec // the script must be executable
 			t.Fatal(err)
 		}
 		return path
@@ -178,37 +197,49 @@ func TestSweep(t *testing.T) {
 		limit time.Duration
 		want  verdict
 	}{
-		"fails":     {"echo sim: seed 2: lost >&2; exec sleep 600", time.Minute, verdict{failed: true, seed: 2, words: "lost"}},
-		"hangs":     {"exec sleep 600", 200 * time.Millisecond, verdict{failed: true, words: "it hangs: no end within 0s"}},
-		"dies":      {"exit 3", time.Minute, verdict{failed: true, words: "it ended with exit code 3"}},
-		"passes":    {`[ "$*" = "sim sweep --first 1 --seeds 9 --save= --few --jobs 1" ]`, time.Minute, verdict{}},
-		"sometimes": {"echo 'sim: no seed reached [x]' >&2; exit 1", time.Minute, verdict{failed: true, missed: true, words: "sim: no seed reached [x]"}},
+		"fails": {
+			"echo sim: seed 2: lost >&2; exec sleep 600", time.Minute, verdict{failed: true, seed: 2, message: "lost"},
+		},
+		"hangs": {
+			"exec sleep 600", 200 * time.Millisecond, verdict{failed: true, message: "hangs: not finished after 0s"},
+		},
+		"dies": {"exit 3", time.Minute, verdict{failed: true, message: "exited with code 3"}},
+		"passes": {
+			`[ "$*" = "sim sweep --first-seed 1 --seeds 9 --save= --allow-unreached --jobs 1" ]`,
+			time.Minute, verdict{},
+		},
+		"sometimes": {
+			"echo 'sim: no seed reached [x]' >&2; exit 1", time.Minute,
+			verdict{failed: true, unreached: true, message: "sim: no seed reached [x]"},
+		},
 	} {
-		if got, err := sweep(t.Context(), script(c.text), 9, c.limit, &leftOut{}); err != nil || got != c.want {
+		if got, err := sweep(t.Context(), script(c.text), 9, c.limit, &skippedSeeds{}); err != nil || got != c.want {
 			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
 		}
 	}
-	if _, err := sweep(t.Context(), filepath.Join(t.TempDir(), "none"), 9, time.Minute, &leftOut{}); err == nil {
-		t.Error("a binary that is not there passes")
+	if _, err := sweep(t.Context(), filepath.Join(t.TempDir(), "none"), 9, time.Minute, &skippedSeeds{}); err == nil {
+		t.Error("sweeping a missing binary succeeded")
 	}
 }
 
-// TestOptions: flags that cannot be are refused, and so are names that no mutant has.
+// TestOptions checks that invalid flags and unknown mutant names are rejected.
 func TestOptions(t *testing.T) {
-	for _, args := range [][]string{{"extra"}, {"-jobs", "0"}, {"-jobs", "3"}, {"-seeds", "-1"}, {"-seeds", "99999999"}, {"-bogus"}} {
+	for _, args := range [][]string{
+		{"extra"}, {"-jobs", "0"}, {"-jobs", "3"}, {"-seeds", "-1"}, {"-seeds", "99999999"}, {"-bogus"},
+	} {
 		if _, err := parseOptions(args, &bytes.Buffer{}); err == nil {
-			t.Errorf("%q is taken", args)
+			t.Errorf("%q was accepted", args)
 		}
 	}
-	all := named("rename-a", "rename-b", "other")
+	all := namedMutants("rename-a", "rename-b", "other")
 	for only, want := range map[string]int{"": 3, "other": 1, "rename*": 2, "other,rename-b": 2} {
-		if got, err := choose(all, only); err != nil || len(got) != want {
+		if got, err := selectMutants(all, only); err != nil || len(got) != want {
 			t.Errorf("%q: %d, %v", only, len(got), err)
 		}
 	}
 	for _, only := range []string{"rename", "other,none", "none*"} {
-		if _, err := choose(all, only); err == nil {
-			t.Errorf("%q is taken", only)
+		if _, err := selectMutants(all, only); err == nil {
+			t.Errorf("%q was accepted", only)
 		}
 	}
 }

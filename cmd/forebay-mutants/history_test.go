@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// evicting is a scenario in which clients meet every part that the changes below are in: more files than the caches hold, and a
-// leader that dies.
+// evicting is a scenario that exercises all the changes below: it has more files than the caches
+// hold, and a leader failure.
 const evicting = `
 description: many files and little cache
 masters: 3
@@ -28,15 +28,19 @@ faults:
 - {kind: kill-leader, at: 8s, for: 3s}
 `
 
-// changes are of one line each, harmless, and in three parts of the production code.
+// changes are harmless one-line edits to the worker, the client and the master.
 var changes = []struct{ name, file, find, replace string }{
-	{"an order of eviction", "system/worker/eviction/s3fifo.go", "e.queue == inSmall && e.uses > 1", "e.queue == inSmall && e.uses > 0"},
-	{"a delay of a client's retries", "system/client/retry.go", "backoffFloor   = 5 * time.Millisecond", "backoffFloor   = 6 * time.Millisecond"},
-	{"a pace of the master", "system/master/upkeep.go", "persistInterval = 200 * time.Millisecond", "persistInterval = 210 * time.Millisecond"},
+	{"eviction order", "system/worker/eviction/s3fifo.go", "e.queue == inSmall && e.uses > 1",
+		"e.queue == inSmall && e.uses > 0"},
+	{"client retry delay", "system/client/retry.go", "backoffFloor   = 5 * time.Millisecond",
+		"backoffFloor   = 6 * time.Millisecond"},
+	{"master persist interval", "system/master/upkeep.go", "persistInterval = 200 * time.Millisecond",
+		"persistInterval = 210 * time.Millisecond"},
 }
 
-// TestProductionCodeRuns: a change of one line in production code changes the history of a seed, so that this code is what runs in
-// the simulator; without a change it is the same one. (go test may take an earlier outcome for this one: -count=1.)
+// TestProductionCodeRuns checks that the simulator executes production code: each one-line change
+// must alter a seed's history, and an unchanged tree must not. Use -count=1, because the test cache
+// does not track those files.
 func TestProductionCodeRuns(t *testing.T) {
 	root, err := filepath.Abs(filepath.Join("..", ".."))
 	if err != nil {
@@ -69,11 +73,13 @@ func TestProductionCodeRuns(t *testing.T) {
 func history(t *testing.T, binary, scenario string) string {
 	t.Helper()
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(t.Context(), binary, "sim", "run", "--scenario", scenario, "--seed", "7", "--json", "--quiet")
+	cmd := exec.CommandContext(t.Context(), binary, "sim", "run", "--scenario", scenario, "--seed", "7",
+		"--json", "--quiet")
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	var report struct{ History string }
-	if err != nil || json.Unmarshal(out, &report) != nil || report.History == "" || strings.Contains(stderr.String(), "panic") {
+	if err != nil || json.Unmarshal(out, &report) != nil || report.History == "" ||
+		strings.Contains(stderr.String(), "panic") {
 		t.Fatalf("%v: %s\n%.500s", err, &stderr, out)
 	}
 	return report.History

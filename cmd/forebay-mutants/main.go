@@ -1,11 +1,12 @@
-// Command mutants plants bugs in the production code, one at a time, and sweeps the simulator over each: an oracle that no
-// planted bug ever trips shows nothing. The bugs are files in sim/mutants (see mutant.go); make mutants runs them all. With -real
-// it plants those of linearizability/mutants, and real masters take the simulator's place (see real.go).
+// Command forebay-mutants runs mutation tests. It injects known bugs into the production code, one
+// at a time, and checks that a simulator sweep detects each. The bugs are the .mutant files in
+// sim/mutants. With -real it uses linearizability/mutants and runs the linearizability checker on
+// real masters instead. A mutant can also name a unit test that must fail.
 //
-// The checkout is never changed: a mutant is a build of forebay-lab with one file overlaid, in a temporary folder. The program
-// ends with an error when the unchanged tree does not pass the seeds, when a mutant survives and its file does not explain why
-// no run can show it, when one that is so explained is killed all the same, and when one no longer fits the code or does not
-// build. A mutant may name a test that shows it instead (see shown.go): it survives when that test passes.
+// The checkout is never modified: each mutant is built in a temporary directory with go build
+// -overlay. The command fails if the unchanged tree fails, if a mutant survives without an
+// explanation in its file, if an explained mutant is killed, or if a mutant no longer applies or
+// builds. See docs/guide/mutation-testing.md.
 package main
 
 import (
@@ -21,15 +22,15 @@ import (
 	"time"
 )
 
-// options are the command line.
+// options holds the command-line flags.
 type options struct {
-	root  string
-	only  string
-	seeds int
-	jobs  int
-	json  string
-	goOn  bool
-	real  bool
+	root             string
+	only             string
+	seeds            int
+	jobs             int
+	json             string
+	skipFailingSeeds bool
+	real             bool
 }
 
 func main() {
@@ -46,28 +47,31 @@ func parseOptions(args []string, help io.Writer) (options, error) {
 	var o options
 	f := flag.NewFlagSet("mutants", flag.ContinueOnError)
 	f.SetOutput(help)
-	f.StringVar(&o.root, "root", ".", "the `folder` of the checkout")
-	f.StringVar(&o.only, "only", "", "run the mutants of these `names` alone, divided by commas; a name with * at its end stands for all that begin so")
-	f.IntVar(&o.seeds, "seeds", 0, "run so many seeds for each that has seeds, instead of what its file says")
-	f.IntVar(&o.jobs, "jobs", 2, "how many mutants to run at a time, 1 or 2")
-	f.BoolVar(&o.goOn, "go-on", false, "leave out the seeds that the unchanged tree fails, for a look at the mutants before those are repaired")
-	f.BoolVar(&o.real, "real", false, "plant the bugs of "+realMutants+" and let forebay-lab check find them on real masters, one at a time")
-	f.StringVar(&o.json, "json", "", "write what was found to this `file`, as JSON")
+	f.StringVar(&o.root, "root", ".", "root `directory` of the checkout")
+	f.StringVar(&o.only, "only", "",
+		"run only the mutants with these comma-separated `names`; a trailing * matches any suffix")
+	f.IntVar(&o.seeds, "seeds", 0, "override the number of seeds in each mutant's file")
+	f.IntVar(&o.jobs, "jobs", 2, "number of mutants to run concurrently, 1 or 2")
+	f.BoolVar(&o.skipFailingSeeds, "skip-failing-seeds", false,
+		"ignore seeds that fail on the unchanged tree, instead of stopping")
+	f.BoolVar(&o.real, "real", false,
+		"run the mutants in "+realMutants+" against real masters with forebay-lab check, one at a time")
+	f.StringVar(&o.json, "json", "", "write the results as JSON to `file`")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
 	switch {
 	case f.NArg() > 0:
-		return o, fmt.Errorf("%q: there are flags alone: see -help", f.Arg(0))
+		return o, fmt.Errorf("unexpected argument %q: see -help", f.Arg(0))
 	case o.jobs < 1 || o.jobs > 2:
 		return o, fmt.Errorf("-jobs %d: want 1 or 2", o.jobs)
 	case o.seeds < 0 || o.seeds > maxSeeds:
-		return o, fmt.Errorf("-seeds %d: want 1 to %d, or 0 for what each file says", o.seeds, maxSeeds)
+		return o, fmt.Errorf("-seeds %d: want 1 to %d, or 0 to use each file's value", o.seeds, maxSeeds)
 	}
 	return o, nil
 }
 
-// command runs the mutants of a checkout. What was found is printed also when it is an error.
+// command runs the selected mutants. It prints the results even if some are unexpected.
 func command(ctx context.Context, args []string, out, progress io.Writer) error {
 	o, err := parseOptions(args, progress)
 	if err != nil {
@@ -84,7 +88,7 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	if err != nil {
 		return err
 	}
-	chosen, err := choose(all, o.only)
+	chosen, err := selectMutants(all, o.only)
 	if err != nil {
 		return err
 	}
@@ -98,27 +102,30 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	c := &campaign{root: o.root, dir: dir, jobs: o.jobs, progress: progress, build: build, sweep: sweep, test: runTest, goOn: o.goOn}
+	c := &campaign{
+		root: o.root, dir: dir, jobs: o.jobs, progress: progress, build: build, sweep: sweep, test: runTest,
+		skipFailingSeeds: o.skipFailingSeeds,
+	}
 	if o.real {
 		c.build, c.sweep = buildReal, checkReal
 	}
-	began := time.Now()
+	start := time.Now()
 	results, err := c.run(ctx, chosen)
 	if err != nil {
 		return err
 	}
-	printTable(out, results, time.Since(began))
+	printTable(out, results, time.Since(start))
 	if o.json != "" {
-		if err := writeJSON(o.json, describe(ctx, o.root, args, results)); err != nil {
+		if err := writeJSON(o.json, newReport(ctx, o.root, args, results)); err != nil {
 			return err
 		}
 	}
-	return judge(results)
+	return checkResults(results)
 }
 
-// choose finds the mutants that only names: all for "". A name without a mutant is an error, or a slip of the pen would pass for
-// a success.
-func choose(all []*mutant, only string) ([]*mutant, error) {
+// selectMutants returns the mutants named in only, or all if only is empty. A name that matches
+// nothing is an error, so that a typo cannot pass as a success.
+func selectMutants(all []*mutant, only string) ([]*mutant, error) {
 	if only == "" {
 		return all, nil
 	}
@@ -132,7 +139,7 @@ func choose(all []*mutant, only string) ([]*mutant, error) {
 			}
 		}
 		if len(chosen) == before {
-			return nil, fmt.Errorf("-only %s: no file of this name in the folder of mutants", name)
+			return nil, fmt.Errorf("-only %s: no such mutant", name)
 		}
 	}
 	return chosen, nil

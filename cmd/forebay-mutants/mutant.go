@@ -12,17 +12,18 @@ import (
 	"strings"
 )
 
-// maxSeeds bounds what a file may ask for: a bug that shows itself in one of ten thousand runs is not found by anybody.
+// maxSeeds limits a mutant's seed count. A bug that needs more seeds would not be found in
+// practice.
 const maxSeeds = 10_000
 
-// suffix is what the names of mutants' files end with.
+// suffix is the file name extension of mutants.
 const suffix = ".mutant"
 
-// mutant is a planted bug: a file like
+// mutant is a deliberate bug, read from a file like this:
 //
 //	file: system/master/readindex.go
-//	bug: a read is answered without a proof of leadership
-//	contract: C1
+//	bug: a read is served without a leadership check
+//	contract: linearizability
 //	seeds: 50
 //	--- find
 //		if err := r.j.VerifyLeader(ctx); err != nil {
@@ -31,45 +32,48 @@ const suffix = ".mutant"
 //	--- replace
 //	--- end
 //
-// A text to find must occur exactly once in its file. There may be more than one pair of find and replace; a line
-// "--- in system/.../other.go" before a find turns to another file. A bug at a bound that small runs do not meet comes with
-// another pair, "--- bound" and "--- replace", that lowers the bound: with it alone every seed must pass.
+// The code to find must occur exactly once in its file, ignoring layout and comments. There can be
+// several find/replace pairs, and "--- in system/.../other.go" before a pair switches to another
+// file. If the bug appears only at a limit that small runs never reach, a "--- bound"/"--- replace"
+// pair lowers the limit. Every seed must pass with only that pair applied.
 //
-// What no seed shows names a test that does, instead of seeds, and says why (shown.go):
+// If no seed can detect the bug, the file names a test and a reason instead of seeds:
 //
 //	shown-by: ./system/master/namespace TestPermissions
-//	why: all users of the simulator are the superuser
+//	why: all simulated users are the superuser
 type mutant struct {
 	Name     string `json:"name"`
-	File     string `json:"file"` // below the root, with slashes
+	File     string `json:"file"` // slash-separated, relative to the checkout
 	Bug      string `json:"bug"`
 	Contract string `json:"contract"`
-	// Seeds is within how many seeds, from the first on, a sweep must find it; 0 for one that a test shows.
-	Seeds   int    `json:"seeds,omitempty"`
-	ShownBy shown  `json:"shownBy,omitzero"`
-	Why     string `json:"why,omitempty"` // a test, and no seed
-	// Explained is why no run of the simulator can show it; "" for one that must be killed.
+	// Seeds is the number of seeds, starting at 1, within which a sweep must detect the bug. It is
+	// 0 if ShownBy is set.
+	Seeds   int     `json:"seeds,omitempty"`
+	ShownBy testRef `json:"shownBy,omitzero"`
+	Why     string  `json:"why,omitempty"` // why a test is needed instead of seeds
+	// Explained says why the simulator cannot detect the bug. It is empty if the mutant must be
+	// killed.
 	Explained string `json:"explained,omitempty"`
 	edits     []edit
 }
 
-// edit replaces one text in one file.
+// edit replaces one piece of code in one file.
 type edit struct {
 	file, find, replace string
-	bound               bool // it lowers a bound and is no bug: alone it must do no harm
+	bound               bool // the edit only lowers a limit, and must be harmless by itself
 }
 
-// load reads all mutants of a folder, in the order of their names. All mistakes are told at once.
+// load reads the mutants in dir, sorted by name. It reports all parse errors together.
 func load(dir string) ([]*mutant, error) {
 	names, err := filepath.Glob(filepath.Join(dir, "*"+suffix))
 	if err != nil {
 		return nil, err
 	}
 	if len(names) == 0 {
-		return nil, fmt.Errorf("%s: there is no file *%s: is -root a checkout?", dir, suffix)
+		return nil, fmt.Errorf("%s: no *%s files; is -root the root of a checkout?", dir, suffix)
 	}
 	var all []*mutant
-	var mistakes []error
+	var errs []error
 	for _, name := range names {
 		text, err := os.ReadFile(name)
 		if err != nil {
@@ -77,58 +81,58 @@ func load(dir string) ([]*mutant, error) {
 		}
 		m, err := parse(strings.TrimSuffix(filepath.Base(name), suffix), string(text))
 		if err != nil {
-			mistakes = append(mistakes, err)
+			errs = append(errs, err)
 		}
 		all = append(all, m)
 	}
-	return all, errors.Join(mistakes...)
+	return all, errors.Join(errs...)
 }
 
-// parse reads one file: lines of "key: value", then the edits.
+// parse parses a mutant file: "key: value" lines followed by the edits.
 func parse(name, text string) (*mutant, error) {
 	m := &mutant{Name: name}
-	var mistakes []error
-	wrong := func(format string, args ...any) {
-		mistakes = append(mistakes, fmt.Errorf("sim/mutants/%s%s: "+format, append([]any{name, suffix}, args...)...))
+	var errs []error
+	addError := func(format string, args ...any) {
+		errs = append(errs, fmt.Errorf("sim/mutants/%s%s: "+format, append([]any{name, suffix}, args...)...))
 	}
 	head, body, _ := strings.Cut("\n"+text, "\n---")
-	given := map[string]bool{}
+	seen := map[string]bool{}
 	lines := bufio.NewScanner(strings.NewReader(head))
 	for lines.Scan() {
 		key, value, _ := strings.Cut(lines.Text(), ":")
 		if key == "" {
 			continue
 		}
-		if given[key] {
-			wrong("%s is given twice", key)
+		if seen[key] {
+			addError("%s is given twice", key)
 		}
-		given[key] = true
+		seen[key] = true
 		if err := m.set(key, strings.TrimSpace(value)); err != nil {
-			wrong("%w", err)
+			addError("%w", err)
 		}
 	}
 	needed, not := []string{"file", "bug", "contract", "seeds"}, []string{"why"}
-	if given["shown-by"] {
+	if seen["shown-by"] {
 		needed, not = []string{"file", "bug", "contract", "why"}, []string{"seeds", "explained"}
 	}
 	for _, key := range needed {
-		if !given[key] {
-			wrong("%s is missing", key)
+		if !seen[key] {
+			addError("%s is missing", key)
 		}
 	}
 	for _, key := range not {
-		if given[key] {
-			wrong("%s is out of place: shown-by and why go together, and stand in for seeds and explained", key)
+		if seen[key] {
+			addError("%s is out of place: use either shown-by and why, or seeds and optionally explained", key)
 		}
 	}
 	var err error
 	if m.edits, err = parseEdits(m.File, "---"+body); err != nil {
-		wrong("%w", err)
+		addError("%w", err)
 	}
-	if given["shown-by"] && m.bounds() != nil {
-		wrong("a bound is lowered for seeds alone: a test sets its own")
+	if seen["shown-by"] && m.bounds() != nil {
+		addError("--- bound cannot be used with shown-by: a test sets its own limits")
 	}
-	return m, errors.Join(mistakes...)
+	return m, errors.Join(errs...)
 }
 
 func (m *mutant) set(key, value string) error {
@@ -161,11 +165,11 @@ func (m *mutant) set(key, value string) error {
 	return nil
 }
 
-// parseEdits reads what follows the head, line by line. The markers come in one order: find or bound, replace, and so on, with
-// "in" before a find or a bound alone, and end as the last line.
+// parseEdits parses the text after the header. Each edit is an optional "in" marker, a "find" or
+// "bound" marker, and a "replace" marker. The last line must be the "end" marker.
 func parseEdits(file, text string) ([]edit, error) {
 	var edits []edit
-	var into *string // what the lines between two markers are added to
+	var into *string // the string that receives the lines after the last marker
 	for line := range strings.Lines(text) {
 		marker, isMarker := strings.CutPrefix(strings.TrimSuffix(line, "\n"), "--- ")
 		switch last := len(edits) - 1; {
@@ -184,15 +188,18 @@ func parseEdits(file, text string) ([]edit, error) {
 		case marker == "end" && last >= 0 && into == &edits[last].replace && strings.HasSuffix(text, "\n"+line):
 			return edits, checkEdits(edits)
 		default:
-			return nil, fmt.Errorf(`line %q is out of place: want "--- find", the text, "--- replace", what stands in for it, and "--- end" as the last line`, line)
+			return nil,
+				fmt.Errorf(
+					`line %q is out of place: want "--- find", the code, "--- replace", its replacement, and "--- end" as the last line`,
+					line)
 		}
 	}
-	return nil, errors.New(`its last line is not "--- end"`)
+	return nil, errors.New(`the last line is not "--- end"`)
 }
 
 func checkEdits(edits []edit) error {
 	if !slices.ContainsFunc(edits, func(e edit) bool { return !e.bound }) {
-		return errors.New("it lowers bounds and has no bug")
+		return errors.New("the file has only bound edits and no bug")
 	}
 	for i, e := range edits {
 		if e.find == "" || e.find == e.replace {
@@ -203,13 +210,14 @@ func checkEdits(edits []edit) error {
 }
 
 func checkFile(file string) error {
-	if !strings.HasPrefix(file, "system/") || path.Clean(file) != file || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {
-		return fmt.Errorf("file %q: want one of the production code, system/.../name.go", file)
+	if !strings.HasPrefix(file, "system/") || path.Clean(file) != file || !strings.HasSuffix(file, ".go") ||
+		strings.HasSuffix(file, "_test.go") {
+		return fmt.Errorf("file %q: want production code, system/.../name.go", file)
 	}
 	return nil
 }
 
-// apply gives the sources with the bug in them, by file. A text that occurs not once is an error that tells what has to be done.
+// apply returns the mutated sources by file name. It fails unless each edit matches exactly once.
 func (m *mutant) apply(read func(file string) (string, error)) (map[string]string, error) {
 	changed := map[string]string{}
 	for i, e := range m.edits {
@@ -222,14 +230,17 @@ func (m *mutant) apply(read func(file string) (string, error)) (map[string]strin
 		}
 		source, n := replaceCode(source, e.find, e.replace)
 		if n != 1 {
-			return nil, fmt.Errorf("edit %d: its text occurs %d times in %s and not once: the code has changed, so bring sim/mutants/%s%s up to it", i+1, n, e.file, m.Name, suffix)
+			return nil,
+				fmt.Errorf(
+					"edit %d: the code occurs %d times in %s, want once: update sim/mutants/%s%s to match the source",
+					i+1, n, e.file, m.Name, suffix)
 		}
 		changed[e.file] = source
 	}
 	return changed, nil
 }
 
-// bounds is the mutant without its bug; nil when it lowers no bound.
+// bounds returns a copy of m with only its bound edits, or nil if it has none.
 func (m *mutant) bounds() *mutant {
 	control := *m
 	control.edits = slices.DeleteFunc(slices.Clone(m.edits), func(e edit) bool { return !e.bound })
@@ -239,7 +250,7 @@ func (m *mutant) bounds() *mutant {
 	return &control
 }
 
-// inCheckout reads files of a checkout for apply.
+// inCheckout returns a function that reads files below root, for use with apply.
 func inCheckout(root string) func(file string) (string, error) {
 	return func(file string) (string, error) {
 		text, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(file)))

@@ -13,39 +13,40 @@ import (
 	"time"
 )
 
-// With -real the bugs are those of linearizability/mutants, and what must find them is forebay-lab check: real masters under real
-// faults. A run takes runFor and its verdict, so that there are few bugs and few seeds.
+// With -real, the mutants come from realMutants and forebay-lab check must detect them on real
+// masters. Each seed takes runFor plus the checking time, so there are few mutants and seeds.
 const (
 	realMutants = "linearizability/mutants"
 	runFor      = 20 * time.Second
-	// codeViolation is what forebay-lab check run ends with when it has found one.
+	// codeViolation is the exit code of forebay-lab check run for a violation.
 	codeViolation = 2
 )
 
-// buildReal makes both commands with a mutant in them, in a folder of that name: a bug may be in the masters or in the clients.
-func buildReal(ctx context.Context, root string, m *mutant, folder string) error {
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+// buildReal builds forebay and forebay-lab with the mutant into dir. Both are needed because the
+// bug can be in a master or in a client.
+func buildReal(ctx context.Context, root string, m *mutant, dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return buildCommands(ctx, root, m, folder+string(filepath.Separator), "./cmd/forebay", "./cmd/forebay-lab")
+	return buildCommands(ctx, root, m, dir+string(filepath.Separator), "./cmd/forebay", "./cmd/forebay-lab")
 }
 
-var violated = regexp.MustCompile(`(?m)^verdict: violation.*\n  (.*)`)
+var violationPattern = regexp.MustCompile(`(?m)^verdict: violation.*\n  (.*)`)
 
-// checkReal runs seeds until one finds a violation. A run that fails in another way, such as a cluster that does not come back, has
-// found none: it is the error when no other does.
-func checkReal(ctx context.Context, folder string, seeds int, _ time.Duration, _ *leftOut) (verdict, error) {
+// checkReal runs seeds until one finds a violation. Other failures, such as a cluster that does not
+// recover, do not kill the mutant; the last one is returned if no seed finds a violation.
+func checkReal(ctx context.Context, dir string, seeds int, _ time.Duration, _ *skippedSeeds) (verdict, error) {
 	var failed error
 	for seed := 1; seed <= seeds; seed++ {
-		args := []string{"check", "run", "--forebay", filepath.Join(folder, "forebay"), "--duration", runFor.String(),
-			"--seed", strconv.Itoa(seed), "--out", filepath.Join(folder, "found")}
+		args := []string{"check", "run", "--forebay", filepath.Join(dir, "forebay"), "--duration", runFor.String(),
+			"--seed", strconv.Itoa(seed), "--out", filepath.Join(dir, "found")}
 		switch seed % 4 {
-		case 0, 2: // what a deposed leader says is seen when there are many of them
+		case 0, 2: // Frequent leader changes expose responses from deposed leaders.
 			args = append(args, "--faults", "pause,stall")
-		case 3: // what was not synced is missed when nothing else has written it to the disk
+		case 3: // Power loss alone exposes missing syncs, which other faults could mask.
 			args = append(args, "--faults", "power")
 		}
-		cmd := exec.CommandContext(ctx, filepath.Join(folder, "forebay-lab"), args...)
+		cmd := exec.CommandContext(ctx, filepath.Join(dir, "forebay-lab"), args...)
 		var stderr bytes.Buffer
 		cmd.Stderr = &stderr
 		text, err := cmd.Output()
@@ -54,14 +55,14 @@ func checkReal(ctx context.Context, folder string, seeds int, _ time.Duration, _
 		}
 		var exit *exec.ExitError
 		if errors.As(err, &exit) && exit.ExitCode() == codeViolation {
-			words := "a violation"
-			if m := violated.FindSubmatch(text); m != nil {
-				words = string(m[1])
+			message := "a violation"
+			if m := violationPattern.FindSubmatch(text); m != nil {
+				message = string(m[1])
 			}
-			return verdict{failed: true, seed: seed, words: words}, nil
+			return verdict{failed: true, seed: seed, message: message}, nil
 		}
 		if err != nil {
-			failed = fmt.Errorf("seed %d ends without a verdict: %w: %s", seed, err, lastBytes(stderr.Bytes(), 2000))
+			failed = fmt.Errorf("seed %d ended without a verdict: %w: %s", seed, err, lastBytes(stderr.Bytes(), 2000))
 		}
 	}
 	return verdict{}, failed

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestCheckReal: a violation kills, by its first words; a run that ends otherwise does not, and is told when no other finds one.
+// TestCheckReal checks that only a violation kills a mutant, and that another failure is returned
+// only if no seed finds a violation.
 func TestCheckReal(t *testing.T) {
 	for name, c := range map[string]struct {
 		script string
@@ -15,13 +16,22 @@ func TestCheckReal(t *testing.T) {
 		err    string
 	}{
 		"linearizable": {`exit 0`, verdict{}, ""},
-		"a violation": {`case "$*" in *"--seed 2 "*) printf 'verdict: violation (in 1 s)\n  key-1-2: get: stale\n'; exit 2;; esac`,
-			verdict{failed: true, seed: 2, words: "key-1-2: get: stale"}, ""},
-		"no leader":                   {`echo "no master leads" >&2; exit 1`, verdict{}, "seed 3 ends without a verdict: exit status 1: no master leads"},
-		"no leader, then a violation": {`case "$*" in *"--seed 1 "*) exit 1;; *) exit 2;; esac`, verdict{failed: true, seed: 2, words: "a violation"}, ""},
+		"a violation": {
+			`case "$*" in *"--seed 2 "*) printf 'verdict: violation (in 1 s)\n  key-1-2: get: stale\n'; exit 2;; esac`,
+			verdict{failed: true, seed: 2, message: "key-1-2: get: stale"}, "",
+		},
+		"no leader": {
+			`echo "no master leads" >&2; exit 1`, verdict{},
+			"seed 3 ended without a verdict: exit status 1: no master leads",
+		},
+		"no leader, then a violation": {
+			`case "$*" in *"--seed 1 "*) exit 1;; *) exit 2;; esac`,
+			verdict{failed: true, seed: 2, message: "a violation"}, "",
+		},
 	} {
 		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, "forebay-lab"), []byte("#!/bin/sh\n"+c.script+"\n"), 0o755); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "forebay-lab"), []byte("#!/bin/sh\n"+c.script+"\n"),
+			0o755); err != nil {
 			t.Fatal(err)
 		}
 		got, err := checkReal(t.Context(), dir, 3, 0, nil)

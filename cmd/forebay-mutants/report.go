@@ -13,27 +13,31 @@ import (
 	"time"
 )
 
-// campaignReport is the JSON form: what was run, where, and what was found.
+// campaignReport is the JSON report of a campaign.
 type campaignReport struct {
-	Command string    `json:"command"`
-	Commit  string    `json:"commit"`
-	Machine string    `json:"machine"`
-	Time    time.Time `json:"time"`
-	Killed  int       `json:"killed"` // by seeds
-	Tested  int       `json:"killedByTests"`
-	Excused int       `json:"explained"`
-	Mutants []result  `json:"mutants"`
+	Command       string    `json:"command"`
+	Commit        string    `json:"commit"`
+	Machine       string    `json:"machine"`
+	Time          time.Time `json:"time"`
+	Killed        int       `json:"killed"` // killed by seeds
+	KilledByTests int       `json:"killedByTests"`
+	Explained     int       `json:"explained"`
+	Mutants       []result  `json:"mutants"`
 }
 
-func describe(ctx context.Context, root string, args []string, results []result) campaignReport {
-	r := campaignReport{Command: strings.Join(append([]string{"mutants"}, args...), " "), Time: time.Now().UTC().Truncate(time.Second), Mutants: results,
-		Machine: fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version())}
+func newReport(ctx context.Context, root string, args []string, results []result) campaignReport {
+	r := campaignReport{
+		Command: strings.Join(append([]string{"mutants"}, args...), " "),
+		Time:    time.Now().UTC().Truncate(time.Second), Mutants: results,
+		Machine: fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()),
+	}
 	git := exec.CommandContext(ctx, "git", "describe", "--always", "--dirty")
 	git.Dir = root
-	if text, err := git.Output(); err == nil { // without git there is no commit to name
+	if text, err := git.Output(); err == nil { // The commit stays empty if git fails.
 		r.Commit = strings.TrimSpace(string(text))
 	}
-	r.Killed, r.Tested, r.Excused = count(results, killed), count(results, tested), count(results, excused)
+	r.Killed, r.KilledByTests, r.Explained = count(results, killed), count(results, killedByTest),
+		count(results, explained)
 	return r
 }
 
@@ -51,13 +55,13 @@ func writeJSON(path string, r campaignReport) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(path, append(text, '\n'), 0o644) //nolint:gosec // a report, for everybody to read
+	return os.WriteFile(path, append(text, '\n'), 0o644) //nolint:gosec // the report is meant to be world-readable
 }
 
-// printTable prints a line for each mutant, what must be looked at in full below it, and the sum.
+// printTable prints one row per mutant, the details of unexpected outcomes, and the totals.
 func printTable(out io.Writer, results []result, took time.Duration) {
 	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "mutant\tbreaks\toutcome\tseed\twithin\tkilled by a test\tseconds\twords")
+	fmt.Fprintln(t, "mutant\tcontract\toutcome\tseed\tmax seeds\tkilled by a test\tseconds\tmessage")
 	for _, r := range results {
 		outcome, seed, within, test := r.Outcome, "-", "-", "-"
 		if r.Seed > 0 {
@@ -66,36 +70,40 @@ func printTable(out io.Writer, results []result, took time.Duration) {
 		if r.Seeds > 0 {
 			within = fmt.Sprint(r.Seeds)
 		}
-		if r.Outcome == tested {
+		if r.Outcome == killedByTest {
 			outcome, test = killed, r.ShownBy.Test
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%.1f\t%s\n", r.Name, r.Contract, outcome, seed, within, test, r.Seconds, shorten(r.Words))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%.1f\t%s\n",
+			r.Name, r.Contract, outcome, seed, within, test, r.Seconds, shorten(r.Message))
 	}
 	_ = t.Flush()
 	for _, r := range results {
-		if r.Outcome == survived || r.Outcome == unfit || r.Outcome == wrongly {
-			fmt.Fprintf(out, "%s: %s: %s: %s\n", r.Outcome, r.Name, r.Bug, r.Words)
+		if r.Outcome == survived || r.Outcome == invalid || r.Outcome == wronglyKilled {
+			fmt.Fprintf(out, "%s: %s: %s: %s\n", r.Outcome, r.Name, r.Bug, r.Message)
 		}
 	}
-	fmt.Fprintf(out, "%d mutants in %.0f s: %d killed, %d killed by a test, %d explained, %d survived, %d killed though explained, %d unfit\n", len(results),
-		took.Seconds(), count(results, killed), count(results, tested), count(results, excused), count(results, survived), count(results, wrongly), count(results, unfit))
+	fmt.Fprintf(out, "%d mutants in %.0f s: %d killed, %d killed by a test, %d explained, %d survived, %d killed "+
+		"though explained, %d invalid\n", len(results),
+		took.Seconds(), count(results, killed), count(results, killedByTest), count(results, explained),
+		count(results, survived), count(results, wronglyKilled), count(results, invalid))
 }
 
-// shorten keeps a line of the table on a screen.
-func shorten(words string) string {
-	const most = 90
-	words, _, _ = strings.Cut(words, "\n")
-	if r := []rune(words); len(r) > most {
-		return string(r[:most-3]) + "..."
+// shorten truncates a message to its first line and to a width that fits in the table.
+func shorten(message string) string {
+	const limit = 90
+	message, _, _ = strings.Cut(message, "\n")
+	if r := []rune(message); len(r) > limit {
+		return string(r[:limit-3]) + "..."
 	}
-	return words
+	return message
 }
 
-// judge is nil when every mutant was killed, by a seed or by the test that its file names, or survived for a reason that its file gives.
-func judge(results []result) error {
-	bad := len(results) - count(results, killed) - count(results, tested) - count(results, excused)
+// checkResults returns an error unless every mutant was killed, or survived with an explanation.
+func checkResults(results []result) error {
+	bad := len(results) - count(results, killed) - count(results, killedByTest) - count(results, explained)
 	if bad > 0 {
-		return fmt.Errorf("%d of %d mutants are not as they should be: strengthen an oracle or the load, or correct the file in sim/mutants", bad, len(results))
+		return fmt.Errorf("%d of %d mutants had an unexpected outcome: strengthen an oracle or the workload, or "+
+			"correct the .mutant file", bad, len(results))
 	}
 	return nil
 }

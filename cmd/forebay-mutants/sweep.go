@@ -17,29 +17,30 @@ import (
 	"time"
 )
 
-// verdict is what a sweep said of a binary.
+// verdict is the result of sweeping or testing one binary.
 type verdict struct {
-	failed bool
-	seed   int    // the first that failed; 0 when none is to blame alone
-	missed bool   // no seed failed, but no seed reached something either
-	words  string // the first line of the failure
+	failed    bool
+	seed      int    // the first failing seed, or 0 if no single seed failed
+	unreached bool   // no seed failed, but some probe was never reached
+	message   string // the first line of the failure
 }
 
-// leftOut are seeds whose failure counts for nothing, since the unchanged tree fails them. The sweep of that tree gathers them.
-type leftOut struct {
-	seeds  map[int]bool
-	gather bool
+// skippedSeeds holds the seeds whose failures are ignored because they also fail on the unchanged
+// tree. collect is set while the baseline sweep fills it.
+type skippedSeeds struct {
+	seeds   map[int]bool
+	collect bool
 }
 
-// takes tells whether a failing seed is left out.
-func (l *leftOut) takes(seed int) bool {
-	if l.gather {
+// skip reports whether a failing seed is ignored, after recording it if collect is set.
+func (l *skippedSeeds) skip(seed int) bool {
+	if l.collect {
 		l.seeds[seed] = true
 	}
 	return l.seeds[seed]
 }
 
-// overlay writes what go build needs to see files with the bug in them.
+// overlay writes the mutated sources to dir and returns the file to pass to go build -overlay.
 func overlay(root string, m *mutant, dir string) (file string, err error) {
 	changed, err := m.apply(inCheckout(root))
 	if err != nil {
@@ -47,11 +48,11 @@ func overlay(root string, m *mutant, dir string) (file string, err error) {
 	}
 	replace := map[string]string{}
 	for name, source := range changed {
-		stand := filepath.Join(dir, fmt.Sprintf("changed%d.go", len(replace)))
-		if err := os.WriteFile(stand, []byte(source), 0o600); err != nil {
+		mutatedFile := filepath.Join(dir, fmt.Sprintf("changed%d.go", len(replace)))
+		if err := os.WriteFile(mutatedFile, []byte(source), 0o600); err != nil {
 			return "", err
 		}
-		replace[filepath.Join(root, filepath.FromSlash(name))] = stand
+		replace[filepath.Join(root, filepath.FromSlash(name))] = mutatedFile
 	}
 	list, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
@@ -61,18 +62,20 @@ func overlay(root string, m *mutant, dir string) (file string, err error) {
 	return file, os.WriteFile(file, list, 0o600)
 }
 
-// build makes forebay-lab with a mutant in it; without one when m is nil. The compiler's words are in the error.
+// build builds forebay-lab with the mutant, or unchanged if m is nil. The error includes the
+// compiler's output.
 func build(ctx context.Context, root string, m *mutant, binary string) error {
 	return buildCommands(ctx, root, m, binary, "./cmd/forebay-lab")
 }
 
-// buildCommands is build for any commands; with several of them to is a folder, and ends with a slash.
+// buildCommands is like build for the given commands. If there are several, to must be a directory
+// name that ends in a slash.
 func buildCommands(ctx context.Context, root string, m *mutant, to string, commands ...string) error {
-	return overlaid(ctx, root, m, []string{"build", "-ldflags=-s -w", "-o", to}, commands...)
+	return goWithOverlay(ctx, root, m, []string{"build", "-ldflags=-s -w", "-o", to}, commands...)
 }
 
-// overlaid runs go build or go test for packages with a mutant in them.
-func overlaid(ctx context.Context, root string, m *mutant, args []string, packages ...string) error {
+// goWithOverlay runs go build or go test on packages with the mutant applied.
+func goWithOverlay(ctx context.Context, root string, m *mutant, args []string, packages ...string) error {
 	args = append(args, "-p", "1", "-ldflags", "-s -w")
 	if m != nil {
 		dir, err := os.MkdirTemp("", "mutant-")
@@ -89,24 +92,25 @@ func overlaid(ctx context.Context, root string, m *mutant, args []string, packag
 	cmd := exec.CommandContext(ctx, "go", append(args, packages...)...)
 	cmd.Dir = root
 	if text, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("it does not build: %w: %s", err, bytes.TrimSpace(text))
+		return fmt.Errorf("build failed: %w: %s", err, bytes.TrimSpace(text))
 	}
 	return nil
 }
 
-func discard(binary string) { _ = os.RemoveAll(binary) }
+func removeBinary(binary string) { _ = os.RemoveAll(binary) }
 
 var (
 	seedFailed = regexp.MustCompile(`^sim: seed (\d+): (.*)`)
 	lastError  = regexp.MustCompile(`(?:sim: no seed reached|panic:|fatal error:).*`)
 )
 
-// sweep runs seeds from the first on, until one fails that is not left out, or limit has passed. The error is of a binary
-// that cannot be run, or ctx's.
-func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, left *leftOut) (verdict, error) {
+// sweep runs seeds from 1 until a seed that is not skipped fails, or until limit expires. It
+// returns an error only if the binary cannot be started or ctx is done.
+func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, skipped *skippedSeeds) (verdict, error) {
 	bounded, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	cmd := exec.CommandContext(bounded, binary, "sim", "sweep", "--first", "1", "--seeds", strconv.Itoa(seeds), "--save=", "--few", "--jobs", "1")
+	cmd := exec.CommandContext(bounded, binary, "sim", "sweep", "--first-seed", "1", "--seeds", strconv.Itoa(seeds),
+		"--save=", "--allow-unreached", "--jobs", "1")
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		return verdict{}, err
@@ -114,40 +118,43 @@ func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, l
 	if err := cmd.Start(); err != nil {
 		return verdict{}, err
 	}
-	v := watch(stderr, left)
-	late := bounded.Err()
-	stop() // it has failed, or has ended by itself
+	v := scanSweepOutput(stderr, skipped)
+	timeoutErr := bounded.Err()
+	stop() // kills the sweep if it is still running
 	err = cmd.Wait()
 	switch {
 	case ctx.Err() != nil:
 		return v, ctx.Err()
-	case v.failed && !v.missed:
+	case v.failed && !v.unreached:
 		return v, nil
-	case late != nil:
-		return verdict{failed: true, words: fmt.Sprintf("it hangs: no end within %v", limit.Round(time.Second))}, nil
+	case timeoutErr != nil:
+		return verdict{
+			failed: true, message: fmt.Sprintf("hangs: not finished after %v", limit.Round(time.Second)),
+		}, nil
 	}
 	var exit *exec.ExitError
-	if errors.As(err, &exit) && !v.failed && exit.ExitCode() > 0 && len(left.seeds) == 0 {
-		return verdict{failed: true, words: fmt.Sprintf("it ended with exit code %d", exit.ExitCode())}, nil
+	if errors.As(err, &exit) && !v.failed && exit.ExitCode() > 0 && len(skipped.seeds) == 0 {
+		return verdict{failed: true, message: fmt.Sprintf("exited with code %d", exit.ExitCode())}, nil
 	}
 	return v, nil
 }
 
-// watch reads what a sweep tells until a seed has failed, or to its end. Of a process that died the last words are taken.
-func watch(stderr io.Reader, left *leftOut) (v verdict) {
+// scanSweepOutput reads a sweep's standard error until a seed fails or the output ends. If the
+// process crashed, the verdict holds its panic message.
+func scanSweepOutput(stderr io.Reader, skipped *skippedSeeds) (v verdict) {
 	lines := bufio.NewScanner(stderr)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		line := lines.Text()
 		if m := seedFailed.FindStringSubmatch(line); m != nil {
-			seed, _ := strconv.Atoi(m[1]) // digits
-			if left.takes(seed) {
+			seed, _ := strconv.Atoi(m[1]) // the pattern matches only digits
+			if skipped.skip(seed) {
 				continue
 			}
-			return verdict{failed: true, seed: seed, words: m[2]}
+			return verdict{failed: true, seed: seed, message: m[2]}
 		}
-		if words := lastError.FindString(line); words != "" && !v.failed {
-			v = verdict{failed: true, missed: strings.HasPrefix(words, "sim: no seed"), words: words}
+		if message := lastError.FindString(line); message != "" && !v.failed {
+			v = verdict{failed: true, unreached: strings.HasPrefix(message, "sim: no seed"), message: message}
 		}
 	}
 	return v

@@ -89,7 +89,7 @@ func TestSettingsAreSources(t *testing.T) {
 	}
 }
 
-// TestMistakes: each mistake is refused with the place, the key and what would be right.
+// TestInvalidCommandLines: each mistake is refused with the place, the key and what would be right.
 func TestMistakes(t *testing.T) {
 	tests := []struct {
 		yaml string

@@ -19,9 +19,8 @@ import (
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
-// cacheFlags are what cacheCommand is told.
-// percent is of the size of all objects of a trace, the smallest first: both the table and the pictures take the
-// measurements in that order.
+// cacheFlags holds the flags of the cache command. percent lists the cache sizes in ascending
+// order, as percentages of the total size of a trace's objects.
 type cacheFlags struct {
 	generate, traces, policies []string
 	percent                    []float64
@@ -31,19 +30,24 @@ type cacheFlags struct {
 	asJSON                     bool
 }
 
-// cacheCommand compares eviction policies. It starts no process: the policies are pure code.
+// cacheCommand returns the cache command, which runs the eviction policies in this process.
 func cacheCommand() *cobra.Command {
 	f := cacheFlags{}
 	cmd := &cobra.Command{
 		Use:   "cache",
-		Short: "compare the workers' eviction policies on traces of accesses",
-		Long: `Runs the eviction policies of workers (worker.eviction) over traces of accesses, and prints how many of the accesses each finds in caches of
-several sizes. "optimum" is Belady's, which knows the future: no policy finds more when all objects have one size.
+		Short: "Compare cache eviction policies on access traces",
+		Long: `Replay access traces against the workers' eviction policies (worker.eviction) and print the
+hit ratio of each policy at several cache sizes. "optimum" is Belady's algorithm, which is an
+upper bound when all objects have the same size.
 
-Made traces: zipf (a few popular objects), scans (the same, and scans through what is never read again), epochs (training: every file once an
-epoch, shuffled) and olap (queries on the latest partitions of tables).
+Synthetic traces:
+  zipf    a few popular objects
+  scans   zipf, interrupted by scans of objects that are never read again
+  epochs  ML training: every file once per epoch, in random order
+  olap    queries on the most recent partitions of tables
 
-A trace file has a line for each access: the object's name and, after a comma, its size in bytes. Without sizes each object counts 1.
+A trace file has one line per access: the object's name and, optionally, its size in bytes.
+The default size is 1.
 
   key,bytes
   /data/train/0001.jpg,104857
@@ -56,18 +60,22 @@ A trace file has a line for each access: the object's name and, after a comma, i
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	flags := cmd.Flags()
-	flags.StringSliceVar(&f.generate, "generate", nil, "the `names` of made traces: "+strings.Join(hitratio.Generators, ", ")+" (default: all, unless there is a --trace)")
-	flags.StringArrayVar(&f.traces, "trace", nil, "a `file` of accesses, or - for standard input; may be given again")
-	flags.StringSliceVar(&f.policies, "policies", append(eviction.Names(), hitratio.Optimum), "the `names` of policies to compare")
-	flags.Float64SliceVar(&f.percent, "sizes", []float64{1, 2, 5, 10, 20, 50}, "of the caches, in `per cent` of the size of all objects of a trace")
-	flags.IntVar(&f.accesses, "accesses", 500_000, "in each made trace")
-	flags.Uint64Var(&f.seed, "seed", 1, "of the made traces")
-	flags.StringVar(&f.out, "out", "", "folder to write the manifest, raw data and pictures into, as eviction/ (default: print only)")
-	flags.BoolVar(&f.asJSON, "json", false, "print a list of all measurements as JSON")
+	flags.StringSliceVar(&f.generate, "generate", nil,
+		"`names` of synthetic traces: "+strings.Join(hitratio.Generators, ", ")+
+			" (default: all, unless --trace is set)")
+	flags.StringArrayVar(&f.traces, "trace", nil, "trace `file`, or - for standard input (repeatable)")
+	flags.StringSliceVar(&f.policies, "policies", append(eviction.Names(), hitratio.Optimum),
+		"`names` of the policies to compare")
+	flags.Float64SliceVar(&f.percent, "sizes", []float64{1, 2, 5, 10, 20, 50},
+		"cache sizes in ascending order, in `percent` of the total size of a trace's objects")
+	flags.IntVar(&f.accesses, "accesses", 500_000, "number of accesses in each synthetic trace")
+	flags.Uint64Var(&f.seed, "seed", 1, "random seed for synthetic traces")
+	flags.StringVar(&f.out, "out", "", "write the manifest, raw data and plots to `dir`/eviction (default: print only)")
+	flags.BoolVar(&f.asJSON, "json", false, "print the results as JSON")
 	return cmd
 }
 
-// run loads all traces before it measures, so that a mistake in the last is told at once.
+// run executes the command. It loads every trace first, so that a bad trace fails early.
 func (f *cacheFlags) run(cmd *cobra.Command) error {
 	if len(f.traces) == 0 && len(f.generate) == 0 {
 		f.generate = hitratio.Generators
@@ -75,12 +83,12 @@ func (f *cacheFlags) run(cmd *cobra.Command) error {
 	shares := make([]float64, len(f.percent))
 	for i, percent := range f.percent {
 		if !(percent > 0 && percent <= 100) || i > 0 && percent <= f.percent[i-1] {
-			return fmt.Errorf("cache: --sizes %v: want per cent above 0 and at most 100, the smallest first", f.percent)
+			return fmt.Errorf("cache: --sizes %v: want percentages above 0 and at most 100, smallest first", f.percent)
 		}
 		shares[i] = percent / 100
 	}
 	if len(shares) == 0 || len(f.policies) == 0 {
-		return fmt.Errorf("cache: %d sizes and %d policies show nothing: want at least 1 of each", len(shares), len(f.policies))
+		return fmt.Errorf("cache: %d sizes and %d policies: want at least 1 of each", len(shares), len(f.policies))
 	}
 	traces, err := f.load(cmd.InOrStdin())
 	if err != nil {
@@ -111,8 +119,8 @@ func (f *cacheFlags) run(cmd *cobra.Command) error {
 	return nil
 }
 
-// load makes and reads the traces.
-// Each is in memory as a whole, since the optimum has to know the future.
+// load generates or reads the traces. Each is held in memory because Belady's algorithm needs the
+// future accesses.
 func (f *cacheFlags) load(stdin io.Reader) (traces []*hitratio.Trace, err error) {
 	for _, name := range f.generate {
 		t, err := hitratio.Generate(name, f.accesses, f.seed)
@@ -131,7 +139,8 @@ func (f *cacheFlags) load(stdin io.Reader) (traces []*hitratio.Trace, err error)
 	return traces, nil
 }
 
-// readTrace gives a trace the last name of its file: results are to be the same wherever it lies.
+// readTrace reads a trace and names it after the file's base name, so that results do not depend on
+// its directory.
 func readTrace(path string, stdin io.Reader) (*hitratio.Trace, error) {
 	if path == "-" {
 		return hitratio.Read("standard input", stdin)
@@ -144,15 +153,15 @@ func readTrace(path string, stdin io.Reader) (*hitratio.Trace, error) {
 	return hitratio.Read(filepath.Base(path), file)
 }
 
-// cacheTable has a part for each trace, a row for each policy and a column for each size. Results come in this order.
-// It counts on the order in which hitratio.Compare gives results: for each trace policy by policy, and for each of these
-// size by size.
+// cacheTable formats one section per trace, with a row per policy and a column per cache size. all
+// must be ordered by trace, then policy, then size.
 func cacheTable(traces []*hitratio.Trace, all []hitratio.Result, sizes int) string {
 	var b strings.Builder
 	perTrace := len(all) / len(traces)
 	for i, t := range traces {
 		results := all[i*perTrace : (i+1)*perTrace]
-		fmt.Fprintf(&b, "%s: %d accesses to %d objects; found, in per cent, with a cache of\n%-12s", t.Name, len(t.Accesses), len(t.Bytes), "")
+		fmt.Fprintf(&b, "%s: %d accesses to %d objects; hit ratio (%%) by cache size\n%-12s",
+			t.Name, len(t.Accesses), len(t.Bytes), "")
 		for _, r := range results[:sizes] {
 			fmt.Fprintf(&b, " %7s", strconv.FormatFloat(100*r.CacheShare, 'g', 4, 64)+"%")
 		}
@@ -167,30 +176,36 @@ func cacheTable(traces []*hitratio.Trace, all []hitratio.Result, sizes int) stri
 	return b.String()
 }
 
-// write writes the manifest, a row for each measurement, the table, and a picture of each trace when there are sizes to draw a line through.
-// Runs with the same flags write the same rows: only the manifest has a time.
+// write stores the manifest, raw data and table in dir, and a plot per trace if there are at least
+// two cache sizes. Everything except the manifest is deterministic.
 func (f *cacheFlags) write(dir string, all []hitratio.Result, table string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	// Of the recorder only the manifest is used: nothing is timed here, and hits are no rows of it.
+	// Only the recorder's manifest is used, because its rows hold timings.
 	manifest := record.New("eviction", io.Discard).Manifest
 	manifest.Notes = []string{fmt.Sprintf("seed %d", f.seed)}
 	text, err := json.MarshalIndent(manifest, "", "  ")
 	if err != nil {
 		return err
 	}
-	rows := [][]string{{"trace", "policy", "cache_share", "cache_bytes", "accesses", "hits", "hit_ratio", "bytes_hit_ratio"}}
+	rows := [][]string{
+		{"trace", "policy", "cache_share", "cache_bytes", "accesses", "hits", "hit_ratio", "bytes_hit_ratio"},
+	}
 	number := func(x float64) string { return strconv.FormatFloat(x, 'f', -1, 64) }
 	for _, r := range all {
-		rows = append(rows, []string{r.Trace, r.Policy, number(r.CacheShare), strconv.FormatInt(r.CacheBytes, 10), strconv.Itoa(r.Accesses),
-			strconv.Itoa(r.Hits), number(r.HitRatio), number(r.BytesRatio)})
+		rows = append(rows, []string{
+			r.Trace, r.Policy, number(r.CacheShare), strconv.FormatInt(r.CacheBytes, 10), strconv.Itoa(r.Accesses),
+			strconv.Itoa(r.Hits), number(r.HitRatio), number(r.BytesRatio),
+		})
 	}
 	var raw strings.Builder
 	if err := csv.NewWriter(&raw).WriteAll(rows); err != nil {
 		return err
 	}
-	for name, content := range map[string]string{"manifest.json": string(text) + "\n", "table.txt": table, "raw.csv": raw.String()} {
+	for name, content := range map[string]string{
+		"manifest.json": string(text) + "\n", "table.txt": table, "raw.csv": raw.String(),
+	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644); err != nil {
 			return err
 		}
@@ -207,23 +222,25 @@ func (f *cacheFlags) write(dir string, all []hitratio.Result, table string) erro
 	return nil
 }
 
-// drawTrace draws what the policies found of one trace. Without a hit there is no picture.
+// drawTrace plots each policy's hit ratio on one trace. It writes nothing if there were no hits.
 func drawTrace(dir string, results []hitratio.Result, percent []float64) error {
 	var curves []plot.Curve
-	most := 0.0
+	maxRatio := 0.0
 	for i, r := range results {
 		if i%len(percent) == 0 {
 			curves = append(curves, plot.Curve{Label: r.Policy, Xs: percent})
 		}
 		c := &curves[len(curves)-1]
 		c.Ys = append(c.Ys, 100*r.HitRatio)
-		most = max(most, 100*r.HitRatio)
+		maxRatio = max(maxRatio, 100*r.HitRatio)
 	}
-	if most == 0 {
+	if maxRatio == 0 {
 		return nil
 	}
 	name := results[0].Trace
-	// The axis ends at a multiple of ten that leaves some room above the highest curve, and at 100 at most.
-	return plot.Curves(filepath.Join(dir, strings.ReplaceAll(name, " ", "-")+".png"), "Accesses found in the cache, by eviction policy: "+name,
-		"size of the cache, per cent of all objects (logarithmic)", "per cent of accesses", math.Min(100, math.Ceil(most/10+.2)*10), curves...)
+	// End the y axis at a multiple of ten slightly above the highest curve, and at most at 100.
+	return plot.Curves(filepath.Join(dir, strings.ReplaceAll(name, " ", "-")+".png"),
+		"Hit ratio by eviction policy: "+name,
+		"cache size (% of all objects, log scale)", "hit ratio (%)",
+		math.Min(100, math.Ceil(maxRatio/10+.2)*10), curves...)
 }

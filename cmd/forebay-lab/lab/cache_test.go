@@ -10,10 +10,14 @@ import (
 	"github.com/forebay/forebay/bench/hitratio"
 )
 
-// TestCache: a trace from standard input and a made one, as a table, as JSON, and as results with a picture for each.
+// TestCache checks the table, JSON and result files for a synthetic trace and for traces read from
+// standard input and a file.
 func TestCache(t *testing.T) {
 	dir := t.TempDir()
-	args := []string{"cache", "--trace", "-", "--generate", "epochs", "--accesses", "2000", "--sizes", "25,50", "--policies", "lru,epoch,optimum", "--out", dir}
+	args := []string{
+		"cache", "--trace", "-", "--generate", "epochs", "--accesses", "2000", "--sizes", "25,50", "--policies",
+		"lru,epoch,optimum", "--out", dir,
+	}
 	cmd := Command()
 	var out, errs strings.Builder
 	cmd.SetArgs(args)
@@ -23,8 +27,11 @@ func TestCache(t *testing.T) {
 	if err := cmd.ExecuteContext(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// a cache of two of four objects, in a loop: an LRU finds nothing, the optimum a in one round, and either b or c with it
-	for _, want := range []string{"epochs: 2000 accesses to 200 objects", "standard input: 8 accesses to 4 objects", "25%     50%", "\nlru             0.00    0.00\n"} {
+	// LRU has no hits when it cycles through four objects with space for two.
+	for _, want := range []string{
+		"epochs: 2000 accesses to 200 objects", "standard input: 8 accesses to 4 objects", "25%     50%",
+		"\nlru             0.00    0.00\n",
+	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in\n%s", want, out.String())
 		}
@@ -54,12 +61,15 @@ func TestCache(t *testing.T) {
 	}
 }
 
-// TestCacheMistakes: what would show nothing is refused, and says what would do.
-func TestCacheMistakes(t *testing.T) {
+// TestCacheInvalidFlags checks that invalid flags are rejected with an error that lists valid
+// values.
+func TestCacheInvalidFlags(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none.csv")
 	for _, test := range []struct{ args, want string }{
-		{"--sizes 0", "above 0"}, {"--sizes 10,5", "smallest first"}, {"--sizes 101", "at most 100"}, {"--sizes NaN", "above 0"},
-		{"--policies fifo", "s3-fifo"}, {"--generate random", "olap"}, {"--accesses 5", "100 to"}, {"--trace " + none, none},
+		{"--sizes 0", "above 0"}, {"--sizes 10,5", "smallest first"}, {"--sizes 101", "at most 100"},
+		{"--sizes NaN", "above 0"},
+		{"--policies fifo", "s3-fifo"}, {"--generate random", "olap"}, {"--accesses 5", "100 to"},
+		{"--trace " + none, none},
 	} {
 		args := append([]string{"cache", "--accesses", "1000"}, strings.Fields(test.args)...)
 		if out, err := run(t, args...); err == nil || out != "" || !strings.Contains(err.Error(), test.want) {

@@ -12,33 +12,39 @@ import (
 	"github.com/forebay/forebay/sim/model"
 )
 
-// fidelityFlags are what both commands ask for.
+// fidelityFlags adds the flags that the calibrate and fidelity commands share.
 func fidelityFlags(cmd *cobra.Command, cfg *fidelity.Config) {
 	binaryFlag(cmd, &cfg.Binary)
 	f := cmd.Flags()
-	f.IntVar(&cfg.Quiet.Slices, "slices", fidelity.DefaultQuiet.Slices, "of each workload, in which other processes were quiet")
-	f.DurationVar(&cfg.Quiet.Budget, "budget", fidelity.DefaultQuiet.Budget, "for each workload; then the quietest slices must do")
-	f.BoolVar(&cfg.Quick, "quick", false, "few operations and a short search: to see that it works, for no figures")
+	f.IntVar(&cfg.Quiet.Slices, "slices", fidelity.DefaultQuiet.Slices,
+		"number of low-noise time slices to collect per workload")
+	f.DurationVar(&cfg.Quiet.Budget, "time-limit", fidelity.DefaultQuiet.Budget,
+		"time limit per workload; when it expires, the least noisy slices are used")
+	f.BoolVar(&cfg.Quick, "quick", false, "run a short smoke test whose figures are not meaningful")
 }
 
-// checkFidelity refuses what would measure nothing.
-// what is the command's name, with which its errors begin.
+// checkFidelity validates the shared flags. what is the command name, used as the error prefix.
 func checkFidelity(what string, cfg fidelity.Config) error {
 	if cfg.Quiet.Slices < 1 || cfg.Quiet.Budget <= 0 {
-		return fmt.Errorf("%s: %d slices in %v measure nothing: want at least 1, and more than no time", what, cfg.Quiet.Slices, cfg.Quiet.Budget)
+		return fmt.Errorf("%s: --slices %d, --time-limit %v: want at least 1 slice and a positive time limit",
+			what, cfg.Quiet.Slices, cfg.Quiet.Budget)
 	}
 	return nil
 }
 
-// calibrateCommand prints the model, or writes it to a file, which then is whole: it is written beside and renamed.
+// calibrateCommand returns the calibrate command, which prints a cost model or writes it atomically
+// to a file.
 func calibrateCommand() *cobra.Command {
 	cfg := fidelity.Config{}
 	out := ""
 	cmd := &cobra.Command{
 		Use:   "calibrate",
-		Short: "measure this machine's processes and write a model for the simulator",
-		Long: `Measures one master, a worker and a client as processes of this machine: CPU time of operations, messages and bytes, and the
-waits for network and disk. The model is JSON, which fidelity reads with --model; docs/fidelity.md says what it holds.`,
+		Short: "Measure this machine and write a cost model for the simulator",
+		Long: `Run one master, one worker and a client on this machine, and measure the CPU cost of
+operations, messages and bytes, and the latency of the network and disk.
+
+The output is a JSON cost model for the --model flag of 'fidelity' and 'sim run'.
+See docs/guide/simulator-fidelity.md.`,
 		Example: "  forebay-lab calibrate --out model.json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -46,12 +52,12 @@ waits for network and disk. The model is JSON, which fidelity reads with --model
 				return err
 			}
 			cfg.Progress = cmd.ErrOrStderr()
-			began := time.Now()
+			start := time.Now()
 			m, _, err := fidelity.Calibrate(cmd.Context(), cfg)
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "calibrate: took %v\n", time.Since(began).Round(time.Second))
+			fmt.Fprintf(cmd.ErrOrStderr(), "calibrate: took %v\n", time.Since(start).Round(time.Second))
 			text, err := m.Encode()
 			if err == nil && out != "" {
 				return replaceFile(out, text)
@@ -63,19 +69,18 @@ waits for network and disk. The model is JSON, which fidelity reads with --model
 		},
 	}
 	fidelityFlags(cmd, &cfg)
-	cmd.Flags().StringVar(&out, "out", "", "`file` to write the model to (default: print it)")
+	cmd.Flags().StringVar(&out, "out", "", "write the model to `file` (default: standard output)")
 	return cmd
 }
 
-// replaceFile writes a file as a whole, or leaves what was there.
-// The new file lies in the same folder until then, since a rename does not go from one file system to another. A process
-// that is killed meanwhile leaves it there, under a name of its own.
+// replaceFile atomically replaces the file at path. The temporary file is in the same directory,
+// because rename does not cross file systems, and is left behind if the process is killed.
 func replaceFile(path string, text []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // after the rename it is not there
+	defer os.Remove(f.Name()) // fails harmlessly after the rename
 	_, err = f.Write(text)
 	if e := f.Chmod(0o644); err == nil {
 		err = e
@@ -89,8 +94,7 @@ func replaceFile(path string, text []byte) error {
 	return err
 }
 
-// loadModel reads the model that a flag names; nil without one.
-// The caller calibrates then.
+// loadModel reads a cost model. It returns nil if path is empty.
 func loadModel(path string) (*model.Model, error) {
 	if path == "" {
 		return nil, nil

@@ -20,19 +20,18 @@ import (
 	"github.com/forebay/forebay/linearizability/verdict"
 )
 
-// The exit codes of check, for scripts. Any other failure is 1.
+// Exit codes of the check commands. Any other failure exits with 1.
 const (
-	codeViolation  = 2
-	codeNotDecided = 3
+	codeViolation = 2
+	codeUndecided = 3
 )
 
-// simulatedPause keeps a virtual minute to seconds: no machine is in the way of simulated clients.
-const simulatedPause = 5 * time.Millisecond
+// simulatedThinkTime is the default delay between a simulated client's operations. Without it,
+// simulating a minute would take far too long.
+const simulatedThinkTime = 5 * time.Millisecond
 
-// verdictError is a history that did not pass.
-//
-// The code is in the error and not decided by who prints it: a run can fail for two reasons at once, and the verdict
-// must be found among them.
+// verdictError reports a history that is not linearizable or could not be decided. It carries the
+// exit code so that ExitCode can find it among joined errors.
 type verdictError struct {
 	code int
 	text string
@@ -41,8 +40,8 @@ type verdictError struct {
 // Error implements error.
 func (e *verdictError) Error() string { return e.text }
 
-// ExitCode is what the process ends with after err.
-// The verdict counts more than what else went wrong, wherever it stands among joined errors.
+// ExitCode returns the process exit code for err. A linearizability verdict takes precedence over
+// any errors joined with it.
 func ExitCode(err error) int {
 	var v *verdictError
 	switch {
@@ -54,10 +53,10 @@ func ExitCode(err error) int {
 	return 1
 }
 
-// checker is the flags that run, verify and report share.
-// timeout is for each tree or key by itself, of which jobs are judged at a time: the verdict may take much longer in
-// all. Its memory grows with jobs.
-type checker struct {
+// checkFlags holds the flags that check run, verify and report share. timeout applies to each tree
+// or key separately, so the whole check can take much longer. jobs of them are checked
+// concurrently, and memory use grows with jobs.
+type checkFlags struct {
 	timeout time.Duration
 	jobs    int
 	witness bool
@@ -65,66 +64,71 @@ type checker struct {
 	out     string
 }
 
-// checkCommand groups what makes histories and what judges them. The two are apart so that a verdict can be had again,
-// with more time or after a change of the checker, without the run.
+// checkCommand returns the check command group. Recording and checking are separate so that a
+// history can be checked again with a longer timeout or a changed checker.
 func checkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "check by Porcupine that real masters under real faults are linearizable",
-		Long: `check runs clients against a cluster of real masters, which it kills, stops, cuts off and moves about, writes down every operation
-with its times, and looks for an order that explains all answers.
+		Short: "Check that a cluster is linearizable under faults",
+		Long: `Run clients against real masters while killing, pausing, partitioning and replacing the
+masters. Record every operation with its start and end time, and use Porcupine to search for a
+sequential order that explains all results.
 
-Exit codes: 0 linearizable, 2 a violation, 3 not decided within --timeout, 1 any other failure.
-docs/linearizability.md has the format of histories, and what was found so far.`,
+Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any other failure.
+See docs/guide/linearizability.md for the history format and past results.`,
 	}
 	cmd.AddCommand(checkRunCommand(), checkVerifyCommand(), checkReportCommand())
 	return cmd
 }
 
-// flags adds what all three have. --out is not among it: verify explains nothing in files, and the other two say
-// different things of theirs.
-func (c *checker) flags(cmd *cobra.Command) {
-	cmd.Flags().DurationVar(&c.timeout, "timeout", time.Minute, "for the verdict on one tree or key")
-	cmd.Flags().IntVar(&c.jobs, "jobs", 0, "trees and keys to check at a time (default: the number of cores)")
-	cmd.Flags().BoolVar(&c.witness, "witness", true, "try the journal's order first; false has Porcupine judge everything")
+// flags adds the shared flags to cmd. --out is not among them because its meaning differs by
+// command.
+func (c *checkFlags) flags(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&c.timeout, "timeout", time.Minute, "time limit for checking one tree or key")
+	cmd.Flags().IntVar(&c.jobs, "jobs", 0,
+		"number of trees and keys to check concurrently (default: the number of cores)")
+	cmd.Flags().BoolVar(&c.witness, "witness", true,
+		"try the journal order before searching; if false, Porcupine checks everything")
 	cmd.Flags().BoolVar(&c.asJSON, "json", false, "print the report as JSON")
 }
 
-// checkRunCommand judges also the history of a run that failed: a cluster that did not come back may have lied before. A run that was
-// interrupted is not judged, since nobody waits for the verdict.
+// checkRunCommand returns the check run command. It checks the history even if the run failed,
+// because a cluster that did not recover may have returned wrong results earlier. It skips the
+// check if the run was interrupted.
 func checkRunCommand() *cobra.Command {
-	var c checker
+	var c checkFlags
 	var cfg linearizability.Config
-	least, simulated := 0, false
+	minOperations, simulated := 0, false
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "make a history and judge it",
+		Short: "Record a history and check it",
 		Example: `  forebay-lab check run
   forebay-lab check run --masters 5 --duration 10m --seed 7 --out /tmp/check
   forebay-lab check run --faults pause,stall --duration 5m
-  forebay-lab check run --simulated --seed 7      # in virtual time, the same history each time
-  forebay-lab check run --calm --duration 10s     # without faults`,
+  forebay-lab check run --simulated --seed 7    # deterministic, in virtual time
+  forebay-lab check run --no-faults --duration 10s`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Duration < 2*time.Second || cfg.Groups < 1 || cfg.Clients < 1 || cfg.Masters < 1 {
-				return errors.New("check run: want at least 2s, one master, one group and one client")
+				return errors.New(
+					"check run: want a duration of at least 2s, and at least one master, one group and one client")
 			}
 			if _, err := nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...); err != nil {
-				return err // before an older history is replaced
+				return err // fail before overwriting an earlier history
 			}
 			makeHistory := linearizability.Run
 			if simulated {
 				if _, err := linearizability.SimulatedSchedule(cfg); err != nil {
 					return err
 				}
-				makeHistory, cfg.Pause = linearizability.Simulate, cmp.Or(cfg.Pause, simulatedPause)
+				makeHistory, cfg.Pause = linearizability.Simulate, cmp.Or(cfg.Pause, simulatedThinkTime)
 			}
 			if cfg.Seed == 0 {
 				cfg.Seed = uint64(time.Now().UnixNano())
 			}
 			var err error
-			// This program has the master whose disk can lose power (masterCommand): of a plain one nothing is lost
-			// that the kernel has.
+			// Run the masters from this binary (see masterCommand), which can simulate power loss.
+			// Killing a plain master would lose nothing that reached the page cache.
 			if cfg.MasterBinary, err = os.Executable(); err != nil {
 				return err
 			}
@@ -141,57 +145,64 @@ func checkRunCommand() *cobra.Command {
 			if cmd.Context().Err() != nil {
 				return run
 			}
-			judged := c.judge(cmd, path, least) // also of a cluster that did not come back
-			return errors.Join(judged, run)
+			checkErr := c.checkHistory(cmd, path, minOperations)
+			return errors.Join(checkErr, run)
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
 	c.flags(cmd)
-	cmd.Flags().StringVar(&c.out, "out", "check-results", "folder of the history, and of the pictures and timelines of violations")
-	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "how many masters to run")
-	cmd.Flags().IntVar(&cfg.Groups, "groups", 4, "groups of clients; each works on one tree or key at a time")
-	cmd.Flags().IntVar(&cfg.Clients, "clients", 4, "clients in each group")
-	cmd.Flags().DurationVar(&cfg.Duration, "duration", time.Minute, "how long to run")
-	cmd.Flags().DurationVar(&cfg.Pause, "pause", 0, "of a client between two operations (default: none; simulated: "+simulatedPause.String()+")")
-	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "of the faults and of what clients choose (default: the time)")
-	cmd.Flags().BoolVar(&simulated, "simulated", false, "run masters and clients in the simulator, with the faults that it has")
-	cmd.Flags().BoolVar(&cfg.Calm, "calm", false, "break nothing")
-	cmd.Flags().StringSliceVar(&cfg.Faults, "faults", nil, "kinds of faults, of "+strings.Join(nemesis.Names(), ",")+" (default: all)")
-	cmd.Flags().IntVar(&least, "least", 0, "fail with fewer operations than this")
+	cmd.Flags().StringVar(&c.out, "out", "check-results",
+		"directory for the history and for visualizations and timelines of violations")
+	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "number of masters")
+	cmd.Flags().IntVar(&cfg.Groups, "groups", 4,
+		"number of client groups; each group works on one tree or key at a time")
+	cmd.Flags().IntVar(&cfg.Clients, "clients", 4, "number of clients per group")
+	cmd.Flags().DurationVar(&cfg.Duration, "duration", time.Minute, "length of the run")
+	cmd.Flags().DurationVar(&cfg.Pause, "think-time", 0,
+		"delay between two operations of one client (default: 0; with --simulated: "+simulatedThinkTime.String()+")")
+	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed for faults and operations (default: the current time)")
+	cmd.Flags().BoolVar(&simulated, "simulated", false,
+		"run the masters and clients in the simulator, with the faults that it supports")
+	cmd.Flags().BoolVar(&cfg.Calm, "no-faults", false, "inject no faults")
+	cmd.Flags().StringSliceVar(&cfg.Faults, "faults", nil,
+		"fault kinds to inject: "+strings.Join(nemesis.Names(), ",")+" (default: all)")
+	cmd.Flags().IntVar(&minOperations, "min-operations", 0, "fail if the history has fewer operations than this")
 	return cmd
 }
 
-// checkVerifyCommand writes no files: its report and exit code are all.
+// checkVerifyCommand returns the check verify command, which writes no files.
 func checkVerifyCommand() *cobra.Command {
-	var c checker
+	var c checkFlags
 	cmd := &cobra.Command{
-		Use: "verify HISTORY", Short: "judge a history again", Args: cobra.ExactArgs(1),
+		Use: "verify HISTORY", Short: "Check a recorded history", Args: cobra.ExactArgs(1),
 		Example: `  forebay-lab check verify check-results/history.jsonl --timeout 5m --json`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.judge(cmd, args[0], 0) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
 	}
 	c.flags(cmd)
 	return cmd
 }
 
-// checkReportCommand is verify with files for people. A history without a violation has none.
+// checkReportCommand returns the check report command, which is verify plus output files for each
+// violation.
 func checkReportCommand() *cobra.Command {
-	var c checker
+	var c checkFlags
 	cmd := &cobra.Command{
-		Use: "report HISTORY", Short: "judge a history and write a picture and a timeline of each violation", Args: cobra.ExactArgs(1),
+		Use: "report HISTORY", Short: "Check a history and write a visualization and timeline of each violation",
+		Args:    cobra.ExactArgs(1),
 		Example: `  forebay-lab check report check-results/history.jsonl --out /tmp/why`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.judge(cmd, args[0], 0) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
 	}
 	c.flags(cmd)
-	cmd.Flags().StringVar(&c.out, "out", "check-results", "folder of the pictures and timelines")
+	cmd.Flags().StringVar(&c.out, "out", "check-results", "directory for the visualizations and timelines")
 	return cmd
 }
 
-// judge prints the report of a history, and explains violations in files when there is a folder for them.
+// checkHistory checks the history at path and prints the report. If c.out is set, it also writes
+// files that explain each violation.
 //
-// The order of the errors is what a script wants to know first: that a file could not be written, then the verdict, then
-// that there was too little to judge. Too few operations are an error because a cluster that answers nobody is
-// linearizable.
-func (c *checker) judge(cmd *cobra.Command, path string, least int) error {
+// Output errors take precedence over the verdict, and the verdict over having too few operations.
+// The minimum exists because a cluster that never responds is trivially linearizable.
+func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations int) error {
 	h, err := linearizability.Read(path)
 	if err != nil {
 		return err
@@ -209,31 +220,38 @@ func (c *checker) judge(cmd *cobra.Command, path string, least int) error {
 	case err != nil:
 		return err
 	case r.Verdict == verdict.Violation:
-		return &verdictError{codeViolation, fmt.Sprintf("check: %d trees and keys of %d are not linearizable; the history is %s", len(r.Illegal), r.Operations.Subjects, path)}
+		return &verdictError{
+			codeViolation, fmt.Sprintf("check: %d of %d trees and keys are not linearizable; the history is in %s",
+				len(r.Illegal), r.Operations.Subjects, path),
+		}
 	case r.Verdict == verdict.NotDecided:
-		return &verdictError{codeNotDecided, fmt.Sprintf("check: not decided: %d subjects of %d; try a longer --timeout on %s", len(r.Undecided), r.Operations.Subjects, path)}
-	case r.Operations.All < least:
-		return fmt.Errorf("check: %d operations are too few: want %d", r.Operations.All, least)
+		return &verdictError{
+			codeUndecided,
+			fmt.Sprintf("check: %d of %d trees and keys are undecided; check %s again with a longer --timeout",
+				len(r.Undecided), r.Operations.Subjects, path),
+		}
+	case r.Operations.All < minOperations:
+		return fmt.Errorf("check: the history has only %d operations, want at least %d",
+			r.Operations.All, minOperations)
 	}
 	return nil
 }
 
-// explain writes violation-SUBJECT.html and .txt, and prints the first timeline.
-// The first violation's timeline is printed too, on standard error, since that is what one looks at next; the others are
-// only in files.
-func (c *checker) explain(cmd *cobra.Command, h *history.History, r *verdict.Report) error {
+// explain writes violation-SUBJECT.html and .txt for each violation, and prints the first
+// violation's timeline to standard error.
+func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *verdict.Report) error {
 	if err := os.MkdirAll(c.out, 0o755); err != nil {
 		return err
 	}
 	for i, w := range r.Violations {
 		name := filepath.Join(c.out, "violation-"+w.Subject)
 		err := errors.Join(
-			create(name+".txt", func(to io.Writer) error { return w.Timeline(to, h.Faults, 3*time.Second) }),
-			create(name+".html", func(to io.Writer) error { return w.Picture(to, h.Faults, c.timeout) }))
+			createFile(name+".txt", func(to io.Writer) error { return w.Timeline(to, h.Faults, 3*time.Second) }),
+			createFile(name+".html", func(to io.Writer) error { return w.Picture(to, h.Faults, c.timeout) }))
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "check: %s.txt and .html show the violation\n", name)
+		fmt.Fprintf(cmd.ErrOrStderr(), "check: violation details are in %s.txt and .html\n", name)
 		if i == 0 {
 			if err := w.Timeline(cmd.ErrOrStderr(), h.Faults, 0); err != nil {
 				return err
@@ -243,8 +261,9 @@ func (c *checker) explain(cmd *cobra.Command, h *history.History, r *verdict.Rep
 	return nil
 }
 
-// create has write fill a new file. An error of closing counts: a full disk may show only there.
-func create(path string, write func(io.Writer) error) error {
+// createFile creates a file and fills it with write. It also returns the error from Close, which
+// may be the only sign of a full disk.
+func createFile(path string, write func(io.Writer) error) error {
 	f, err := os.Create(path)
 	if err != nil {
 		return err
@@ -252,9 +271,8 @@ func create(path string, write func(io.Writer) error) error {
 	return errors.Join(write(f), f.Close())
 }
 
-// printReport is the report for people.
-// "unknown" are operations without an answer, which may have taken effect or not: many of them leave the checker many
-// orders to try.
+// printReport prints r as text. The "unknown" column counts operations that got no response and may
+// or may not have taken effect. Many of them make the check slow.
 func printReport(to io.Writer, r *verdict.Report) {
 	if r.Simulated {
 		fmt.Fprint(to, "simulated: ")
@@ -265,18 +283,20 @@ func printReport(to io.Writer, r *verdict.Report) {
 		name string
 		verdict.Count
 	}{{"on trees", r.Trees}, {"on keys", r.Keys}, {"all", r.Operations}, {"by the CLI", r.CLI}} {
-		fmt.Fprintf(to, "%-12s %9d %9d %9d %9d %9d\n", row.name, row.Subjects, row.All, row.OK, row.Refused, row.Unknown)
+		fmt.Fprintf(to, "%-12s %9d %9d %9d %9d %9d\n",
+			row.name, row.Subjects, row.All, row.OK, row.Refused, row.Unknown)
 	}
 	fmt.Fprintln(to)
 	for _, name := range slices.Sorted(maps.Keys(r.Faults)) {
 		fmt.Fprintf(to, "%-12s %9d\n", name, r.Faults[name])
 	}
-	fmt.Fprintf(to, "\nthe witness settled %d subjects, and left %d to Porcupine\n", r.Witnessed, r.Operations.Subjects-r.Witnessed)
+	fmt.Fprintf(to, "\n%d subjects verified by journal order, %d by Porcupine\n",
+		r.Witnessed, r.Operations.Subjects-r.Witnessed)
 	fmt.Fprintf(to, "verdict: %s (in %.1f s and %d MiB)\n", r.Verdict, r.CheckSeconds, r.CheckMemoryMiB)
 	for _, w := range r.Violations {
 		fmt.Fprintf(to, "  %s, %d operations: %s\n", w.Subject, w.Operations, w.Last)
 	}
 	for _, subject := range r.Undecided {
-		fmt.Fprintf(to, "  %s: not decided\n", subject)
+		fmt.Fprintf(to, "  %s: undecided\n", subject)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// history writes one of a single register, in which the last read finds a value.
+// historyFile writes a history that sets one key twice and then reads found, and returns its path.
 func historyFile(t *testing.T, found string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "history.jsonl")
@@ -37,13 +37,15 @@ func check(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-// TestCheckExitCodes: scripts tell a violation from a history that could not be read.
+// TestCheckExitCodes checks that a violation and an unreadable history have different exit codes.
 func TestCheckExitCodes(t *testing.T) {
 	for name, c := range map[string]struct {
 		path, prints string
 		code         int
 	}{
-		"linearizable": {historyFile(t, "v=2"), "settled 1 subjects, and left 0 to Porcupine\nverdict: linearizable", 0},
+		"linearizable": {
+			historyFile(t, "v=2"), "1 subjects verified by journal order, 0 by Porcupine\nverdict: linearizable", 0,
+		},
 		"a stale read": {historyFile(t, "v=1"), "verdict: violation", codeViolation},
 		"no history":   {filepath.Join(t.TempDir(), "none"), "", 1},
 	} {
@@ -52,35 +54,43 @@ func TestCheckExitCodes(t *testing.T) {
 			t.Errorf("%s: exit code %d, %v:\n%s", name, ExitCode(err), err, out)
 		}
 	}
-	if code := ExitCode(errors.Join(errors.New("a cluster that did not come back"), &verdictError{codeNotDecided, ""})); code != codeNotDecided {
-		t.Errorf("a verdict among other errors: %d", code)
+	if code := ExitCode(
+		errors.Join(errors.New("cluster did not recover"), &verdictError{codeUndecided, ""})); code != codeUndecided {
+		t.Errorf("exit code for a verdict joined with another error = %d", code)
 	}
 }
 
-// TestCheckReport: a violation gets a picture and a timeline; JSON is one value.
+// TestCheckReport checks that a violation produces a JSON report, a visualization and a timeline.
 func TestCheckReport(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "why")
 	out, err := check(t, "report", historyFile(t, "v=1"), "--out", dir, "--json")
-	if ExitCode(err) != codeViolation || !strings.Contains(out, `"verdict": "violation"`) || !strings.Contains(out, `"pause": 1`) {
+	if ExitCode(err) != codeViolation || !strings.Contains(out, `"verdict": "violation"`) ||
+		!strings.Contains(out, `"pause": 1`) {
 		t.Errorf("%v:\n%s", err, out)
 	}
-	for name, want := range map[string]string{"violation-key-1.txt": "NEMESIS    pause m2", "violation-key-1.html": "<html"} {
+	for name, want := range map[string]string{
+		"violation-key-1.txt": "NEMESIS    pause m2", "violation-key-1.html": "<html",
+	} {
 		if text, err := os.ReadFile(filepath.Join(dir, name)); err != nil || !strings.Contains(string(text), want) {
 			t.Errorf("%s: %v, want %q in it", name, err, want)
 		}
 	}
 }
 
-// TestCheckRefuses: a run that would show nothing is not begun.
-func TestCheckRefuses(t *testing.T) {
-	for _, args := range [][]string{{"run", "--duration", "1s"}, {"run", "--clients", "0"}, {"run", "--faults", "none", "--out", t.TempDir()}, {"verify"}} {
+// TestCheckInvalidFlags checks that invalid arguments exit with code 1.
+func TestCheckInvalidFlags(t *testing.T) {
+	for _, args := range [][]string{
+		{"run", "--duration", "1s"}, {"run", "--clients", "0"},
+		{"run", "--faults", "none", "--out", t.TempDir()}, {"verify"},
+	} {
 		if _, err := check(t, args...); ExitCode(err) != 1 {
 			t.Errorf("%v: %v", args, err)
 		}
 	}
 }
 
-// TestCheckSimulated: it needs no binary, and whoever reads its history later is told that it is not of real masters.
+// TestCheckSimulated checks that a simulated run needs no forebay binary and that its history is
+// marked as simulated.
 func TestCheckSimulated(t *testing.T) {
 	dir := t.TempDir()
 	for _, args := range [][]string{
@@ -93,10 +103,11 @@ func TestCheckSimulated(t *testing.T) {
 	}
 }
 
-// TestCheckWithoutWitness: Porcupine gets also what the witness would have settled.
+// TestCheckWithoutWitness checks that --witness=false passes every subject to Porcupine.
 func TestCheckWithoutWitness(t *testing.T) {
 	out, err := check(t, "verify", historyFile(t, "v=2"), "--witness=false")
-	if err != nil || !strings.Contains(out, "settled 0 subjects, and left 1 to Porcupine\nverdict: linearizable") {
+	if err != nil ||
+		!strings.Contains(out, "0 subjects verified by journal order, 1 by Porcupine\nverdict: linearizable") {
 		t.Errorf("%v:\n%s", err, out)
 	}
 }

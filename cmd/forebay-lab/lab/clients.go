@@ -15,31 +15,35 @@ import (
 	"github.com/forebay/forebay/bench/record"
 )
 
-// clientsCommand prints its table when no client saw an error, and writes results only then.
-// The phases of work last as long as --for says. A pause longer than that would leave clients without any operation,
-// whose latencies nobody would miss in the table.
+// clientsCommand returns the clients command, which prints and writes results only if no client saw
+// an error. The think time must not exceed the phase duration, or some clients would perform no
+// operation and be missing from the latencies.
 func clientsCommand() *cobra.Command {
 	cfg := clients.Config{Statuses: 1_000_000}
 	var out, profile string
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "clients",
-		Short: "let thousands of clients work on one master and one worker, and see what they need",
-		Long: `Starts a master, a worker and many clients, each with a session, a subscription and work of its own, whose answers it checks. Prints latencies, how evenly
-the clients are served, and the memory, descriptors and goroutines of both servers. Any error makes the command fail.
+		Short: "Load one master and one worker with thousands of clients",
+		Long: `Start a master, a worker and many clients. Each client has its own session, callback stream
+and workload, and verifies its results. Print latencies, fairness across clients, and the
+memory, file descriptors and goroutines of both servers. Any error fails the command.
 
-Clients share connections and streams to the master, as the threads of an application do. With --connections 0 each has its own, one to each server, as far as the
-descriptors of this process go.`,
+By default clients share connections and streams, like the threads of one application. With
+--connections 0 each client has its own connection to each server, subject to this process's
+file descriptor limit.`,
 		Example: `  forebay-lab clients --out results
   forebay-lab clients --clients 9000 --connections 0
-  forebay-lab clients --clients 1000 --pause 100ms --json`,
+  forebay-lab clients --clients 1000 --think-time 100ms --json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Clients < 1 || cfg.Connections < 0 || cfg.For <= 0 || cfg.Pause <= 0 || cfg.Pause > cfg.For {
-				return fmt.Errorf("clients: %d clients on %d connections, an operation each %v for %v: want at least 1 client, and a phase in which each has a turn",
+				return fmt.Errorf("clients: --clients %d, --connections %d, --think-time %v, --duration %v: want at "+
+					"least 1 client and a positive think time of at most the duration",
 					cfg.Clients, cfg.Connections, cfg.Pause, cfg.For)
 			}
-			if cfg.Stragglers < 0 || cfg.Stragglers > 200 { // each holds one of the worker's 512 places for writes, and a page
+			if cfg.Stragglers < 0 || cfg.Stragglers > 200 {
+				// Each straggler holds a page and one of the worker's 512 write slots.
 				return fmt.Errorf("clients: %d stragglers: want 0 to 200", cfg.Stragglers)
 			}
 			if cfg.Subscribed < 0 || cfg.Subscribed > cfg.Clients {
@@ -49,17 +53,20 @@ descriptors of this process go.`,
 			if err != nil {
 				return err
 			}
-			defer func() { _ = stop() }() // of the clients
+			defer func() { _ = stop() }()
 			cfg.Rec = record.New("clients", cmd.ErrOrStderr())
 			report, err := clients.Run(cmd.Context(), cfg)
 			if err != nil {
 				return err
 			}
 			table := clientsTable(report)
-			cfg.Rec.Note("%d clients on %d connections to each server; streams to the master are shared: %v", report.Clients, report.Connections, !cfg.OwnStreams && cfg.Connections > 0)
-			cfg.Rec.Note("%d of them subscribe to statuses; %d slow and as many dead ones join at the end", cfg.Subscribed, cfg.Stragglers)
+			cfg.Rec.Note("%d clients on %d connections to each server; shared streams to the master: %v",
+				report.Clients, report.Connections, !cfg.OwnStreams && cfg.Connections > 0)
+			cfg.Rec.Note(
+				"%d clients use the metadata cache; the last phase adds %d slow clients and as many dead ones",
+				cfg.Subscribed, cfg.Stragglers)
 			for _, p := range report.Phases {
-				cfg.Rec.Note("%s: the master has %d watches at its end", p.Name, p.Master.Watches)
+				cfg.Rec.Note("%s: the master ends the phase with %d callback streams", p.Name, p.Master.Watches)
 			}
 			if asJSON {
 				err = writeJSON(cmd.OutOrStdout(), report)
@@ -76,36 +83,44 @@ descriptors of this process go.`,
 	}
 	binaryFlag(cmd, &cfg.Binary)
 	f := cmd.Flags()
-	f.IntVar(&cfg.Clients, "clients", 30_000, "that work at the same time")
-	f.IntVar(&cfg.Connections, "connections", 100, "to each server, shared by all clients; 0: each client has its own")
-	f.IntVar(&cfg.Subscribed, "subscribed", -1, "clients that keep statuses, with a watch at the master; -1: all")
-	f.BoolVar(&cfg.OwnStreams, "own-streams", false, "clients that share a connection do not share their streams to the master")
-	f.IntVar(&cfg.Stragglers, "stragglers", 32, "slow clients, and as many dead ones, that join for a last phase; 0: none")
-	f.DurationVar(&cfg.Pause, "pause", 10*time.Second, "between the operations of one client, in the phase at a pace")
-	f.DurationVar(&cfg.For, "for", 20*time.Second, "length of each phase of work")
-	f.StringVar(&cfg.Profiles, "profiles", "", "folder for heap and goroutine profiles of the servers, taken at the end")
-	f.StringVar(&profile, "cpuprofile", "", "write the clients' CPU profile to this `file`")
-	f.StringVar(&out, "out", "", "folder to write the manifest, raw data, report and picture into (default: print only)")
+	f.IntVar(&cfg.Clients, "clients", 30_000, "number of concurrent clients")
+	f.IntVar(&cfg.Connections, "connections", 100,
+		"number of shared connections to each server; 0 gives each client its own")
+	f.IntVar(&cfg.Subscribed, "caching-clients", -1,
+		"number of clients with a metadata cache and callback stream; -1 means all")
+	f.BoolVar(&cfg.OwnStreams, "dedicated-streams", false,
+		"give each client its own streams to the master, even on a shared connection")
+	f.IntVar(&cfg.Stragglers, "stragglers", 32,
+		"number of slow clients, and of dead clients, added in a final phase; 0 skips it")
+	f.DurationVar(&cfg.Pause, "think-time", 10*time.Second,
+		"delay between two operations of one client in the paced phase")
+	f.DurationVar(&cfg.For, "duration", 20*time.Second, "length of each phase")
+	f.StringVar(&cfg.Profiles, "server-profiles", "",
+		"directory for heap and goroutine profiles of the servers, taken at the end")
+	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile of the clients to `file`")
+	f.StringVar(&out, "out", "", "directory for the manifest, raw data, report and plot (default: print only)")
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
 	return cmd
 }
 
-// clientsTable has a row for each phase, then what the servers needed at its end.
-// The last two columns are of the clients that were served best and worst: a fair server has both close together.
+// clientsTable formats one row per phase, followed by the servers' resource usage after each phase.
+// The last two columns give the range across clients, which is narrow if the servers are fair.
 func clientsTable(r *clients.Report) string {
 	var b strings.Builder
 	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 	fmt.Fprintf(&b, "%d clients on %d connections to each server, 0 errors\n\n", r.Clients, r.Connections)
-	fmt.Fprintf(&b, "%-28s %10s %10s %10s %10s %17s %21s\n", "phase", "operations", "median ms", "p99 ms", "most ms", "ops of a client", "mean ms of a client")
+	fmt.Fprintf(&b, "%-28s %10s %10s %10s %10s %17s %21s\n",
+		"phase", "operations", "median ms", "p99 ms", "max ms", "ops per client", "mean ms per client")
 	for _, p := range r.Phases {
-		fmt.Fprintf(&b, "%-28s %10d %10.1f %10.1f %10.1f %8d to %5d %10.1f to %7.1f\n", p.Name, p.Operations, ms(p.Median), ms(p.P99), ms(p.Max),
+		fmt.Fprintf(&b, "%-28s %10d %10.1f %10.1f %10.1f %8d to %5d %10.1f to %7.1f\n",
+			p.Name, p.Operations, ms(p.Median), ms(p.P99), ms(p.Max),
 			p.Least, p.Most, ms(p.Fastest), ms(p.Slowest))
 	}
-	fmt.Fprintf(&b, "\n%-28s %10s %12s %12s\n", "at its end", "memory MB", "descriptors", "goroutines")
+	fmt.Fprintf(&b, "\n%-28s %10s %12s %12s\n", "at end of phase", "memory MB", "descriptors", "goroutines")
 	row := func(name string, u clients.Usage) {
 		fmt.Fprintf(&b, "%-28s %10.0f %12d %12d\n", name, float64(u.MemoryBytes)/1e6, u.Descriptors, u.Goroutines)
 	}
-	row("master before", r.Idle)
+	row("master, idle", r.Idle)
 	for _, p := range r.Phases {
 		row("master, "+p.Name, p.Master)
 		row("worker, "+p.Name, p.Worker)
@@ -113,8 +128,8 @@ func clientsTable(r *clients.Report) string {
 	return b.String()
 }
 
-// clientsResults adds the report, its table and the latencies' distribution to what the recorder writes.
-// The report has no single latencies: those are in the picture.
+// clientsResults writes the recorder's files, the report, its table and a latency plot. It returns
+// the directory.
 func clientsResults(out string, rec *record.Recorder, r *clients.Report, table string) (string, error) {
 	dir, err := rec.Write(out)
 	if err != nil {
@@ -129,8 +144,10 @@ func clientsResults(out string, rec *record.Recorder, r *clients.Report, table s
 			return dir, err
 		}
 	}
-	// The phase at a pace: in the others latencies are those of a queue that the clients themselves have made.
+	// Plot the paced phase. In the others, latency is mostly queueing that the clients cause
+	// themselves.
 	paced := r.Phases[1]
-	return dir, plot.Distribution(filepath.Join(dir, "latencies.png"), fmt.Sprintf("Operations of %d clients on one master and one worker: %s", r.Clients, paced.Name),
+	return dir, plot.Distribution(filepath.Join(dir, "latencies.png"),
+		fmt.Sprintf("Latency of %d clients on one master and one worker: %s", r.Clients, paced.Name),
 		plot.Sample{Label: paced.Name, Values: paced.Latencies})
 }

@@ -14,18 +14,21 @@ import (
 	"github.com/forebay/forebay/bench/record"
 )
 
-// fidelityCommand prints the comparison, whatever it shows: a model that is far off is a result, and no error.
-// Who wants a bound on the errors reads them from the JSON.
+// fidelityCommand returns the fidelity command. An inaccurate model is reported but is not an
+// error; scripts that need a bound can read the JSON report.
 func fidelityCommand() *cobra.Command {
 	cfg := fidelity.Config{Seed: 1}
 	var from, out string
 	asJSON := false
 	cmd := &cobra.Command{
 		Use:   "fidelity",
-		Short: "compare the simulator with real processes on workloads that no calibration used",
-		Long: `Runs the same workloads, by the same driver, on processes of this machine and in the simulator, and prints throughput, median and
-99th percentile of both with their errors. Without --model it calibrates first: machines drift, and a model of another hour
-is that much worse.`,
+		Short: "Compare the simulator's predictions with real processes",
+		Long: `Run the same workloads on real processes and in the simulator, and print the throughput, median
+and 99th percentile of both, with the simulator's error. None of the workloads is used for
+calibration.
+
+Without --model the command calibrates first. This is more accurate, because machine speed
+varies over time.`,
 		Example: `  forebay-lab fidelity --out results
   forebay-lab fidelity --model model.json --json`,
 		Args: cobra.NoArgs,
@@ -58,16 +61,16 @@ is that much worse.`,
 	}
 	fidelityFlags(cmd, &cfg)
 	f := cmd.Flags()
-	f.StringVar(&from, "model", "", "`file` that calibrate wrote (default: calibrate first)")
-	f.StringVar(&out, "out", "", "folder to write the manifest, model, raw data and table into, as fidelity/<time> (default: print only)")
-	f.Uint64Var(&cfg.Seed, "seed", 1, "of the simulator")
+	f.StringVar(&from, "model", "", "cost model `file` written by calibrate (default: calibrate first)")
+	f.StringVar(&out, "out", "",
+		"write the manifest, model, raw data and table to `dir`/fidelity/TIME (default: print only)")
+	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for the simulator")
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
 	return cmd
 }
 
-// writeFidelity writes what a comparison was made from, and the comparison.
-// Each comparison has a folder of its own, named by its time. The model is in it, so that the simulator's half can be
-// had again on any machine.
+// writeFidelity writes the report and its inputs to a new time-stamped directory, which it returns.
+// The model is included so that the simulated half can be reproduced on any machine.
 func writeFidelity(dir string, r *fidelity.Report, raw []byte) (string, error) {
 	manifest := record.New("fidelity", io.Discard).Manifest
 	to := filepath.Join(dir, "fidelity", manifest.Time.Format("20060102-150405"))
@@ -77,7 +80,7 @@ func writeFidelity(dir string, r *fidelity.Report, raw []byte) (string, error) {
 	indented := func(v any) []byte {
 		text, err := json.MarshalIndent(v, "", "  ")
 		if err != nil {
-			panic(err) // plain data
+			panic(err) // plain data always marshals
 		}
 		return append(text, '\n')
 	}

@@ -14,13 +14,14 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// TestFidelityCommands: calibrate writes a model that fidelity reads, and the comparison is printed and kept whole.
+// TestFidelityCommands checks that fidelity accepts the model that calibrate writes, prints a
+// report and writes all result files.
 func TestFidelityCommands(t *testing.T) {
 	if testing.Short() {
-		t.Skip("measures processes")
+		t.Skip("starts server processes")
 	}
 	binary, lab, results := nodetest.Binary(t), nodetest.Lab(t), t.TempDir()
-	tmp := temporary(t)
+	tmp := setTempDir(t)
 	run := func(args ...string) (out, progress string, err error) {
 		var o, e bytes.Buffer
 		cmd := exec.CommandContext(t.Context(), lab, args...)
@@ -37,8 +38,9 @@ func TestFidelityCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A figure may be 0 after so few operations, when the machine's noise was larger.
-	if _, reads := m.Methods["/forebay.v1.Data/Read"]; m.Commit == "" || m.Machine.Kernel == "" || !reads || m.Journal.EntryNs+m.Journal.SyncNs <= 0 {
+	// With so few operations, noise can make an individual cost 0.
+	if _, reads := m.Methods["/forebay.v1.Data/Read"]; m.Commit == "" || m.Machine.Kernel == "" || !reads ||
+		m.Journal.EntryNs+m.Journal.SyncNs <= 0 {
 		t.Errorf("the model: %+v", m)
 	}
 	out, progress, err = run("fidelity", "--quick", "--forebay", binary, "--model", file, "--out", results, "--json")
@@ -46,7 +48,8 @@ func TestFidelityCommands(t *testing.T) {
 		t.Fatalf("fidelity: %v\n%s", err, progress)
 	}
 	var r fidelity.Report
-	if err := json.Unmarshal([]byte(out), &r); err != nil || len(r.Rows) < 20 || len(r.Worst) == 0 || r.Rows[0].Simulated.Throughput <= 0 {
+	if err := json.Unmarshal([]byte(out), &r); err != nil || len(r.Rows) < 20 || len(r.Worst) == 0 ||
+		r.Rows[0].Simulated.Throughput <= 0 {
 		t.Errorf("the report: %v, %d rows", err, len(r.Rows))
 	}
 	for _, name := range []string{"manifest.json", "report.json", "model.json", "table.md", "raw.csv"} {
@@ -64,21 +67,22 @@ func TestFidelityCommands(t *testing.T) {
 	}
 }
 
-// TestFidelityRefuses: what would measure nothing, and files that are no models, are refused before a process starts.
-func TestFidelityRefuses(t *testing.T) {
+// TestFidelityInvalidFlags checks that invalid flags and model files are rejected before any
+// process starts.
+func TestFidelityInvalidFlags(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "model.json")
 	if err := os.WriteFile(file, []byte(`{"version": 7}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ args, says string }{
 		{"calibrate --slices 0", "at least 1"},
-		{"calibrate --budget 0s", "more than no time"},
+		{"calibrate --time-limit 0s", "positive time limit"},
 		{"fidelity --slices -1", "at least 1"},
 		{"fidelity --model " + file, "version is not 2"},
 		{"fidelity --model " + file + ".not", "calibrate --out"},
 		{"fidelity now", "unknown command"},
 	} {
-		out, _, err := separate(t.Context(), strings.Fields(c.args)...)
+		out, _, err := runSplit(t.Context(), strings.Fields(c.args)...)
 		if err == nil || !strings.Contains(err.Error(), c.says) || out != "" {
 			t.Errorf("%s: %v\n%s", c.args, err, out)
 		}

@@ -14,41 +14,44 @@ import (
 	"github.com/forebay/forebay/bench/record"
 )
 
-// fuseCommand compares mounts with the local disk.
-// A peer is a folder that is mounted already: what it takes to run other file systems is not this command's to know. The
-// data set is written to it, and read there as everywhere else.
+// fuseCommand returns the fuse command. A peer is a directory where the user has already mounted
+// another file system; the command copies the data set into it.
 func fuseCommand() *cobra.Command {
 	cfg := fuse.Config{}
 	var out string
 	var peers, pids, only []string
 	cmd := &cobra.Command{
 		Use:   "fuse",
-		Short: "measure the mount beside the local disk and other file systems",
-		Long: `Reads small and large files, lists, creates, renames and removes through a mount of a cluster of its own, in both profiles, beside the same on
-the local disk, go-fuse's loopback, rclone, and in any other mounted folder. Compare the CPU time of an operation: it is summed over this process
-and the daemons of what is measured. The machine must let this process mount.`,
+		Short: "Benchmark the FUSE mount against the local disk and other file systems",
+		Long: `Start a cluster and mount it with both profiles. Read small and large files, and list, create,
+rename and remove files. Run the same operations on the local disk, go-fuse's loopback, rclone
+and any directory given with --peer.
+
+Compare the CPU time per operation, which includes this process and the daemons of the file
+system under test. The command needs permission to mount FUSE file systems.`,
 		Example: `  forebay-lab fuse --rclone .bin/rclone --out results
   forebay-lab fuse --files 20000 --entries 1000000 --peer other=/mnt/other --peer-pid other=4711
-  forebay-lab fuse --files 200000 --kib 32 --only small --without loopback`,
+  forebay-lab fuse --files 200000 --kib 32 --only small --exclude loopback`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Runs < 1 || cfg.Files < 1 {
-				return fmt.Errorf("fuse: %d runs of %d files measure nothing: want at least 1 of each", cfg.Runs, cfg.Files)
+				return fmt.Errorf("fuse: --runs %d, --files %d: want at least 1 of each", cfg.Runs, cfg.Files)
 			}
 			if cfg.KiB < 1 || cfg.KiB > 1024 {
-				return fmt.Errorf("fuse: files of %d KiB: want 1 to 1024", cfg.KiB)
+				return fmt.Errorf("fuse: --kib %d: want 1 to 1024", cfg.KiB)
 			}
 			if cfg.Names < 1 || cfg.Entries < 0 || !slices.Contains([]int{1, 3, 5}, cfg.Masters) {
-				return fmt.Errorf("fuse: %d names, %d entries, %d masters: want at least 1, at least 0, and 1, 3 or 5", cfg.Names, cfg.Entries, cfg.Masters)
+				return fmt.Errorf("fuse: --metadata-files %d, --entries %d, --masters %d: want at least 1 file, at "+
+					"least 0 entries, and 1, 3 or 5 masters", cfg.Names, cfg.Entries, cfg.Masters)
 			}
 			for _, part := range only {
 				if cfg.Only = append(cfg.Only, fuse.Part(part)); !slices.Contains(fuse.Parts, fuse.Part(part)) {
-					return fmt.Errorf("fuse: --only %q: want some of %v", part, fuse.Parts)
+					return fmt.Errorf("fuse: --only %q: want any of %v", part, fuse.Parts)
 				}
 			}
 			for _, name := range cfg.Without {
 				if !slices.Contains(fuse.Daemons, name) {
-					return fmt.Errorf("fuse: --without %q: want some of %q", name, fuse.Daemons)
+					return fmt.Errorf("fuse: --exclude %q: want any of %q", name, fuse.Daemons)
 				}
 			}
 			self, err := os.Executable()
@@ -73,27 +76,31 @@ and the daemons of what is measured. The machine must let this process mount.`,
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
-	cmd.Flags().StringVar(&out, "out", "", "folder to write the manifest, raw data and table into (default: print only)")
-	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "counted runs of each measurement, after one to warm up")
-	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "small files in the data set")
-	cmd.Flags().IntVar(&cfg.KiB, "kib", 100, "size of each: a warm data set is in the machine's memory up to three times")
-	cmd.Flags().StringSliceVar(&only, "only", nil, fmt.Sprintf("measure these `parts` alone, of %v", fuse.Parts))
-	cmd.Flags().StringSliceVar(&cfg.Without, "without", nil, fmt.Sprintf("leave out these `targets`, of %q", fuse.Daemons))
-	cmd.Flags().StringArrayVar(&peers, "peer", nil, "measure `NAME=PATH` as well: a mounted folder, which gets a copy of the data set")
-	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil, "count the CPU time of a process for a peer: `NAME=PID`, once for each of its daemons")
-	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "of the cluster")
-	cmd.Flags().IntVar(&cfg.Names, "names", 300, "files that each storm creates, renames or removes")
-	cmd.Flags().IntVar(&cfg.Entries, "entries", 50_000, "of the huge directory; 0: none")
-	cmd.Flags().StringVar(&cfg.Rclone, "rclone", "", "measure a mount by this `program` as well; it needs fusermount3")
+	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
+	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "number of measured runs per benchmark, after one warm-up run")
+	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "number of small files in the data set")
+	cmd.Flags().IntVar(&cfg.KiB, "kib", 100,
+		"size of a small file in KiB; memory holds up to three copies of a warm data set")
+	cmd.Flags().StringSliceVar(&only, "only", nil, fmt.Sprintf("run only these `parts`: %v", fuse.Parts))
+	cmd.Flags().StringSliceVar(&cfg.Without, "exclude", nil, fmt.Sprintf("skip these `targets`: %q", fuse.Daemons))
+	cmd.Flags().StringArrayVar(&peers, "peer", nil,
+		"also measure the mounted directory `NAME=PATH`, which receives a copy of the data set")
+	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil,
+		"count the CPU time of process `NAME=PID` toward a peer (repeatable)")
+	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "number of masters")
+	cmd.Flags().IntVar(&cfg.Names, "metadata-files", 300,
+		"number of files to create, rename and remove in the metadata benchmarks")
+	cmd.Flags().IntVar(&cfg.Entries, "entries", 50_000, "number of entries in the large directory; 0 skips it")
+	cmd.Flags().StringVar(&cfg.Rclone, "rclone", "", "also measure a mount by this rclone `binary` (needs fusermount3)")
 	return cmd
 }
 
-// parsePeers makes targets of the values of --peer and --peer-pid.
+// parsePeers converts the values of --peer and --peer-pid into targets.
 func parsePeers(peers, pids []string) (all []fuse.Target, err error) {
 	for _, peer := range peers {
 		name, path, ok := strings.Cut(peer, "=")
 		if !ok || name == "" || !filepath.IsAbs(path) {
-			return nil, fmt.Errorf("fuse: --peer %q: want NAME=/MOUNTED/FOLDER", peer)
+			return nil, fmt.Errorf("fuse: --peer %q: want NAME=/ABSOLUTE/PATH", peer)
 		}
 		all = append(all, fuse.Target{Name: name, Dir: path})
 	}
@@ -109,10 +116,13 @@ func parsePeers(peers, pids []string) (all []fuse.Target, err error) {
 	return all, nil
 }
 
-// loopbackCommand is for fuseCommand alone: a daemon needs a process of its own for its CPU time to be told apart.
+// loopbackCommand returns a hidden command that the fuse command runs, so that the loopback
+// daemon's CPU time can be measured separately.
 func loopbackCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "loopback FOLDER POINT", Hidden: true, Short: "mount go-fuse's loopback, for the fuse command", Example: "  forebay-lab loopback /data /mnt", Args: cobra.ExactArgs(2),
+		Use: "loopback DIR MOUNTPOINT", Hidden: true,
+		Short:   "Mount go-fuse's loopback file system (used by the fuse command)",
+		Example: "  forebay-lab loopback /data /mnt", Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error { return fuse.Loopback(cmd.Context(), args[0], args[1]) },
 	}
 }

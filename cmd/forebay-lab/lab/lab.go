@@ -1,23 +1,20 @@
-// Package lab is forebay-lab's command tree. Each command runs one experiment of package bench on real processes and
-// exits with 0 only when every check of it held. The experiments themselves, their checks included, are in bench (on processes) and
-// sim (in virtual time); here are flags, forms of output, and the refusal of flags that would make an experiment of nothing.
+// Package lab implements the commands of forebay-lab. It contains flags, validation and output
+// formats; the experiments and their checks are in bench, linearizability and sim.
 //
-// Results go to standard output: a table, a report, or with --json one value. What happens meanwhile goes to standard error, but
-// for demo, whose story is its result, and crash, whose seed must be on the screen first. After an error there may be a part of a
-// report and never a line that says that all held.
+// Results go to standard output and progress goes to standard error. The exceptions are demo, whose
+// narration is its result, and crash, which prints its seed first. A command exits with 0 only if
+// every check passed. After an error, standard output may hold a partial report but never a success
+// message.
 //
 // # Adding an experiment
 //
-// Its work and its checks belong into bench or sim, where tests reach them without a command line. Here it gets flags, an example,
-// and a refusal for each flag with which it would do nothing and call that a success. What it prints on standard output is either
-// whole or followed by an error: scripts look at the exit code.
+// Put the experiment and its checks in bench or sim, where tests can call them directly, and add
+// its flags and an example here. Every command follows these rules:
 //
-// # What all experiments keep to
-//
-//   - Flags with which an experiment would show nothing are refused before a process is started.
-//   - A folder of results is written when every check held. A run that failed leaves none that looks like some.
-//   - In it is a manifest that says how to get the figures again: command, commit, time, machine.
-//   - Where chance decides what is broken and when, it has a seed, which is printed or stands in the manifest.
+//   - Flags that would make the experiment measure nothing are rejected before any process starts.
+//   - A results directory is written only if every check passed.
+//   - The directory has a manifest with the command, commit, time and machine.
+//   - Random faults come from a seed, which is printed or recorded in the manifest.
 package lab
 
 import (
@@ -34,31 +31,32 @@ import (
 	"github.com/forebay/forebay/bench/demo"
 )
 
-// Command makes the tree. It prints nothing of errors: its caller does, once, and exits with 1. A context that ends stops
-// an experiment, which then is an error: half an experiment shows nothing.
+// Command returns the root command. It does not print errors; the caller prints them and exits with
+// ExitCode. Canceling the context stops the running experiment with an error.
 func Command() *cobra.Command {
 	root := &cobra.Command{
-		Use: "forebay-lab", Short: "demonstrate, break and measure Forebay on real processes",
+		Use: "forebay-lab", Short: "Run Forebay's demos, benchmarks, fault tests and simulator",
 		SilenceUsage: true, SilenceErrors: true,
 	}
-	root.AddCommand(demoCommand(), crashCommand(), failoverCommand(), benchCommand(), fuseCommand(), jobsCommand(), trainingCommand(), catchUpCommand(), clientsCommand(),
-		remoteCommand(), bareStreamCommand(), loopbackCommand(), cacheCommand(), simCommand(), calibrateCommand(), fidelityCommand(), checkCommand(), masterCommand())
+	root.AddCommand(demoCommand(), crashCommand(), failoverCommand(), benchCommand(), fuseCommand(), jobsCommand(),
+		trainingCommand(), catchUpCommand(), clientsCommand(),
+		remoteCommand(), bareStreamCommand(), loopbackCommand(), cacheCommand(), simCommand(), calibrateCommand(),
+		fidelityCommand(), checkCommand(), masterCommand())
 	return root
 }
 
-// binaryFlag names the forebay binary under test; by default the one beside forebay-lab.
-// Both programs of one build lie in one folder, so that by default an experiment is about the code that it was built
-// with.
+// binaryFlag adds the --forebay flag. Its default is the forebay binary next to forebay-lab, which
+// normally comes from the same build.
 func binaryFlag(cmd *cobra.Command, to *string) {
-	beside := "forebay"
+	sibling := "forebay"
 	if self, err := os.Executable(); err == nil {
-		beside = filepath.Join(filepath.Dir(self), "forebay")
+		sibling = filepath.Join(filepath.Dir(self), "forebay")
 	}
-	cmd.Flags().StringVar(to, "forebay", beside, "the forebay binary to run")
+	cmd.Flags().StringVar(to, "forebay", sibling, "path of the forebay binary under test")
 }
 
-// writeJSON prints a report for scripts: one indented value and a newline. Durations are whole nanoseconds, and the fields'
-// names say so.
+// writeJSON writes report as indented JSON followed by a newline. By convention, durations are
+// integer nanoseconds and their keys end in "Ns".
 func writeJSON(w io.Writer, report any) error {
 	b, err := json.MarshalIndent(report, "", "  ")
 	if err != nil {
@@ -68,14 +66,14 @@ func writeJSON(w io.Writer, report any) error {
 	return err
 }
 
-// demoCommand tells its story on standard output, or with --json on standard error, so that standard output is the report
-// alone. A demo with a check that did not hold prints no report.
+// demoCommand returns the demo command. With --json the narration goes to standard error, so that
+// standard output holds only the report. No report is printed if a check fails.
 func demoCommand() *cobra.Command {
 	cfg := demo.Config{}
 	asJSON := false
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "show a cluster of 3 masters and 3 workers over real files, with its leader killed on the way",
+		Short: "Run a demo cluster of 3 masters and 3 workers, including a leader failure",
 		Example: `  forebay-lab demo
   forebay-lab demo --source /usr/share --files 5000`,
 		Args: cobra.NoArgs,
@@ -92,27 +90,26 @@ func demoCommand() *cobra.Command {
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
-	cmd.Flags().StringVar(&cfg.Source, "source", "", "directory of real files (default: the Go toolchain's own tree)")
+	cmd.Flags().StringVar(&cfg.Source, "source", "", "directory of files to read (default: GOROOT)")
 	cmd.Flags().IntVar(&cfg.MaxFiles, "files", 12_000, "read at most this many files")
 	cmd.Flags().Int64Var(&cfg.MaxBytes, "bytes", 400<<20, "read at most this many bytes")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the report as JSON on standard output")
 	return cmd
 }
 
-// crashCommand prints its seed first, so that a run which hangs, or takes the machine with it, can be repeated. The report
-// comes also when a check failed: how far the loop came is part of what one looks for. The line with "0 lost" comes only
-// when all held.
+// crashCommand returns the crash command. It prints the seed first, so that a run that hangs can be
+// repeated. It prints the report even if a check fails, and the "0 lost" line only on success.
 func crashCommand() *cobra.Command {
 	cfg := crash.Config{}
 	cmd := &cobra.Command{
 		Use:   "crash",
-		Short: "kill random masters and workers under load and check that nothing acknowledged is lost",
+		Short: "Kill random servers under load and check that no acknowledged write is lost",
 		Example: "  forebay-lab crash --kills 200 --seed 7\n" +
-			"  forebay-lab crash --lose-disks --for 10m   # workers come back empty: what ASYNC_THROUGH acknowledged arrives all the same",
+			"  forebay-lab crash --lose-disks --duration 10m   # ASYNC_THROUGH writes must survive disk loss",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if cfg.Kills < 1 { // it would kill nothing and report that nothing was lost
-				return fmt.Errorf("crash: %d kills show nothing: want at least 1", cfg.Kills)
+			if cfg.Kills < 1 {
+				return fmt.Errorf("crash: --kills %d: want at least 1", cfg.Kills)
 			}
 			if cfg.Seed == 0 {
 				cfg.Seed = uint64(time.Now().UnixNano())
@@ -126,15 +123,17 @@ func crashCommand() *cobra.Command {
 				}
 			}
 			if err == nil {
-				fmt.Fprintf(cfg.Out, "crash: %d kills, %d acknowledged files, 0 lost, 0 wrong\n", report.Kills, report.Acknowledged)
+				fmt.Fprintf(cfg.Out, "crash: %d kills, %d acknowledged files, 0 lost, 0 wrong\n",
+					report.Kills, report.Acknowledged)
 			}
 			return err
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
-	cmd.Flags().IntVar(&cfg.Kills, "kills", 200, "how many processes to kill, one at a time")
-	cmd.Flags().BoolVar(&cfg.LoseDisks, "lose-disks", false, "have killed workers come back with empty disks, and files evicted all the time")
-	cmd.Flags().DurationVar(&cfg.For, "for", 0, "go on for so long at least")
-	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "of everything random (default: the time)")
+	cmd.Flags().IntVar(&cfg.Kills, "kills", 200, "number of processes to kill, one at a time")
+	cmd.Flags().BoolVar(&cfg.LoseDisks, "lose-disks", false,
+		"restart killed workers with empty disks, and evict files continuously")
+	cmd.Flags().DurationVar(&cfg.For, "duration", 0, "minimum length of the run")
+	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed (default: the current time)")
 	return cmd
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// run runs the command line with nothing but itself.
+// run executes a command line in this process and returns its combined output.
 func run(t *testing.T, args ...string) (out string, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -26,35 +26,40 @@ func run(t *testing.T, args ...string) (out string, err error) {
 	return b.String(), err
 }
 
-// TestMistakes: what cannot work fails, and says so, before anything is started.
-func TestMistakes(t *testing.T) {
+// TestInvalidCommandLines checks that invalid commands and flags return an error.
+func TestInvalidCommandLines(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "forebay")
 	for _, args := range [][]string{
-		{"demo", "--forebay", none}, {"demo", "extra"}, {"demo", "--files", "many"}, {"demo", "--forebay", none, "--source", none},
-		{"crash", "--forebay", none, "--kills", "1"}, {"crash", "--kills", "x"}, {"bench", "--only", "lokups"}, {"bench", "extra"}, {"bogus"},
-		{"clients", "--clients", "0"}, {"clients", "--pause", "1m"}, {"clients", "--connections", "-1"}, {"clients", "--forebay", none},
-		{"failover", "--forebay", none}, {"failover", "--kills", "0"}, {"failover", "--writers", "0"}, {"failover", "--how", "ask"},
+		{"demo", "--forebay", none}, {"demo", "extra"}, {"demo", "--files", "many"},
+		{"demo", "--forebay", none, "--source", none},
+		{"crash", "--forebay", none, "--kills", "1"}, {"crash", "--kills", "x"}, {"bench", "--only", "lokups"},
+		{"bench", "extra"}, {"bogus"},
+		{"clients", "--clients", "0"}, {"clients", "--think-time", "1m"}, {"clients", "--connections", "-1"},
+		{"clients", "--forebay", none},
+		{"failover", "--forebay", none}, {"failover", "--kills", "0"}, {"failover", "--writers", "0"},
+		{"failover", "--method", "ask"},
 	} {
 		if out, err := run(t, args...); err == nil || err.Error() == "" {
 			t.Errorf("%q: no error\n%s", args, out)
 		}
 	}
 	if _, err := run(t, "bench", "--only", "lokups"); err == nil || !strings.Contains(err.Error(), "lookups") {
-		t.Errorf("an unknown part: %v", err)
+		t.Errorf("unknown group: %v", err)
 	}
 }
 
-// TestCatchUpRefuses: flags with which there would be nothing to measure.
-func TestCatchUpRefuses(t *testing.T) {
+// TestCatchUpInvalidFlags checks that catch-up rejects flags that would measure nothing.
+func TestCatchUpInvalidFlags(t *testing.T) {
 	for _, args := range [][]string{{"--operations", "10"}, {"--callers", "0"}, {"--window", "0s"}} {
-		if _, err := run(t, append([]string{"catch-up"}, args...)...); err == nil || !strings.Contains(err.Error(), "measure nothing") {
+		if _, err := run(t, append([]string{"catch-up"}, args...)...); err == nil ||
+			!strings.Contains(err.Error(), "want at least") {
 			t.Errorf("%v: %v", args, err)
 		}
 	}
 }
 
-// TestHelp: every command that runs something has a summary and an example; those that run processes have the flag that
-// names the binary, beside the running one.
+// TestHelp checks that every command has a summary, every leaf command has an example, every flag
+// has a description, and --forebay defaults to an absolute path.
 func TestHelp(t *testing.T) {
 	leaves, binaries := 0, 0
 	var visit func(cmd *cobra.Command)
@@ -90,13 +95,13 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestWriteJSON: a report is one indented value and a newline; what has no JSON is an error.
+// TestWriteJSON checks the output format and that marshaling errors are returned.
 func TestWriteJSON(t *testing.T) {
 	var b bytes.Buffer
 	if err := writeJSON(&b, map[string]int{"a": 1}); err != nil || b.String() != "{\n  \"a\": 1\n}\n" {
 		t.Errorf("%q, %v", b.String(), err)
 	}
 	if err := writeJSON(&b, func() {}); err == nil {
-		t.Error("a function became JSON")
+		t.Error("marshaling a function succeeded")
 	}
 }

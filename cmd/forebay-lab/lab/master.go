@@ -13,13 +13,13 @@ import (
 	"github.com/forebay/forebay/system/node"
 )
 
-// masterCommand is for check run, which starts it as it would start forebay: the same master, on a disk that can lose power.
-// The folder of what a power cut would take back lies beside the journal's. A kill alone loses nothing that was written,
-// since the kernel has it; check run takes back what was never synced when the process is dead.
+// masterCommand returns a hidden command that check run uses in place of "forebay master". It runs
+// the same master, but keeps an undo log of unsynced writes next to the journal directory. After
+// killing the process, check run rolls those writes back to simulate power loss.
 func masterCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
-		Use: "master", Short: "run a master on a disk that can lose power", Hidden: true, Args: cobra.NoArgs,
+		Use: "master", Short: "Run a master on a disk that simulates power loss", Hidden: true, Args: cobra.NoArgs,
 		Example: "  forebay-lab master --config m1.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			loaded, err := config.Load(config.Sources{File: file, Environ: os.Environ()})
@@ -31,7 +31,7 @@ func masterCommand() *cobra.Command {
 				return err
 			}
 			dir := filepath.Dir(loaded.Config.Master.Journal.Dir)
-			faults, err := power.OpenFaults(dir) // for as long as the process lives
+			faults, err := power.OpenFaults(dir) // stays open until the process exits
 			if err != nil {
 				return err
 			}

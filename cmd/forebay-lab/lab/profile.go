@@ -13,39 +13,40 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// The simulator's heap is small beside what it allocates, and a collection looks through the stacks of a hundred thousand
-// tasks: so the heap may grow to more than three times what lives. Runs with many listed blocks, whose heap is all block map,
-// keep Go's own.
+// The simulator allocates much more than it retains, and each collection scans up to 100,000
+// goroutine stacks, so it runs with a high GOGC. Runs with manyBlocks or more keep the default,
+// because their heap is mostly the block map.
 const (
 	simGCPercent = 250
 	manyBlocks   = 1_000_000
 )
 
-// Runs with many files end with more than 10 GB that live. They get the memory that they will need from the beginning, and collect
-// only when that is full.
+// Runs with manyFiles or more end with over 10 GB of live heap. They reserve manyFilesBytes up
+// front and collect only when they reach it.
 const (
 	manyFiles      = 1_000_000
 	manyFilesBytes = 16_500_000_000
 )
 
-// Runs with many nodes or files touch their heap at random, which huge pages make cheaper.
+// Runs with many nodes or files access their heap randomly, so they benefit from huge pages.
 const (
 	manyNodes      = 1000
 	manyNodesBytes = 4 << 30
 )
 
-// hugeHeap: a process asks for huge pages once, for its first large run.
+// hugeHeap ensures that the process requests huge pages only once.
 var hugeHeap sync.Once
 
-// tune sets up the process for one run of s. One task runs at a moment, so that a second processor only has them wander from one
-// to the other, which costs a quarter of the time. GOMAXPROCS, GOGC and GOMEMLIMIT in the environment come first.
+// tuneRuntime configures the Go runtime for a single run of s. The simulator runs one goroutine at
+// a time, and a second processor adds migrations that cost a quarter of the run time. GOMAXPROCS,
+// GOGC and GOMEMLIMIT in the environment take precedence.
 //
-// It is done for runs and not for sweeps: those have a seed on each processor, and their worlds are small.
-func tune(s *scenario.Scenario) {
+// Sweeps do not use it, because they run one small simulation per processor.
+func tuneRuntime(s *scenario.Scenario) {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
 	}
-	percent, limitBytes := pace(s)
+	percent, limitBytes := gcSettings(s)
 	if limitBytes == manyFilesBytes {
 		hugeHeap.Do(func() { host.HugeHeap(int(limitBytes)) })
 	} else if s.Workers+s.Clients >= manyNodes {
@@ -59,21 +60,21 @@ func tune(s *scenario.Scenario) {
 	}
 }
 
-// pace is when a run of s collects garbage, as GOGC and GOMEMLIMIT would say it.
-func pace(s *scenario.Scenario) (percent int, limitBytes int64) {
+// gcSettings returns the GOGC and GOMEMLIMIT values for a run of s.
+func gcSettings(s *scenario.Scenario) (percent int, limitBytes int64) {
 	switch {
 	case s.Blocks >= manyBlocks:
 		return 100, math.MaxInt64
-	case s.Files >= manyFiles && len(s.Jobs)+len(s.Policies) > 0: // without them most files are never touched
+	case s.Files >= manyFiles && len(s.Jobs)+len(s.Policies) > 0:
+		// Without jobs or policies, most files are never accessed.
 		return -1, manyFilesBytes
 	}
 	return simGCPercent, math.MaxInt64
 }
 
-// startProfile writes a CPU profile for go tool pprof to file until stop is called; without a file it does nothing. The
-// simulator's speed is found by it, and what production code costs in a cluster too large for the machines at hand.
-// A process has one profile at a time; a second start is an error. Call stop also after a failure, or the file is cut
-// off.
+// startProfile writes a CPU profile to file until stop is called. It does nothing if file is empty,
+// and fails if a profile is already running. The caller must call stop even after a failure, or the
+// profile is truncated.
 func startProfile(file string) (stop func() error, err error) {
 	if file == "" {
 		return func() error { return nil }, nil

@@ -10,21 +10,22 @@ import (
 	"github.com/forebay/forebay/bench/remote"
 )
 
-// bareCommand is the hidden command that remote runs beside the worker.
+// bareCommand is the name of the hidden command that serves the baseline gRPC stream.
 const bareCommand = "bare-stream"
 
-// remoteCommand compares reads from a worker with a bare stream.
-// The bare server is this program once more, in a process of its own as the worker is, so that both sides of the
-// comparison cross the same border.
+// remoteCommand returns the remote command. The baseline server runs in a separate process, like
+// the worker, so that both sides of the comparison cross a process boundary.
 func remoteCommand() *cobra.Command {
 	cfg := remote.Config{}
 	var out, profile string
 	var mebibytes int64
 	cmd := &cobra.Command{
 		Use:   "remote",
-		Short: "measure reads from a worker in another process beside a bare gRPC stream",
-		Long: `Reads a file from a worker in another process, by its stream and by the Go client, and as many bytes from a server that only sends chunks from its
-memory. Compare the rates of one run, and the CPU time: that of an operation is of the whole file, on each side.`,
+		Short: "Compare reads from a worker with a bare gRPC stream",
+		Long: `Read a file from a worker in another process, both through its gRPC stream and through the Go
+client. As a baseline, read the same number of bytes from a server that sends chunks from memory.
+
+Compare throughput and CPU time within one run. One operation is one read of the whole file.`,
 		Example: `  forebay-lab remote --out results
   forebay-lab remote --mib 256 --runs 9`,
 		Args: cobra.NoArgs,
@@ -37,8 +38,9 @@ memory. Compare the rates of one run, and the CPU time: that of an operation is 
 			if err != nil {
 				return err
 			}
-			defer func() { _ = stop() }() // of the client
-			cfg.Bare, cfg.Bytes, cfg.Rec = []string{self, bareCommand}, mebibytes<<20, record.New("remote", cmd.ErrOrStderr())
+			defer func() { _ = stop() }()
+			cfg.Bare, cfg.Bytes, cfg.Rec = []string{self, bareCommand}, mebibytes<<20,
+				record.New("remote", cmd.ErrOrStderr())
 			if err := remote.Run(cmd.Context(), cfg); err != nil {
 				return err
 			}
@@ -53,17 +55,18 @@ memory. Compare the rates of one run, and the CPU time: that of an operation is 
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
-	cmd.Flags().IntVar(&cfg.Runs, "runs", 7, "counted runs of each measurement, after one to warm up")
+	cmd.Flags().IntVar(&cfg.Runs, "runs", 7, "number of measured runs per benchmark, after one warm-up run")
 	cmd.Flags().Int64Var(&mebibytes, "mib", 512, "size of the file in MiB")
-	cmd.Flags().StringVar(&profile, "cpuprofile", "", "write the client's CPU profile to this `file`")
-	cmd.Flags().StringVar(&out, "out", "", "folder to write the manifest, raw data and table into (default: print only)")
+	cmd.Flags().StringVar(&profile, "cpuprofile", "", "write a CPU profile of the client to `file`")
+	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
 	return cmd
 }
 
-// bareStreamCommand is for remoteCommand alone.
+// bareStreamCommand returns the hidden command that the remote command runs as its baseline server.
 func bareStreamCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: bareCommand, Hidden: true, Short: "serve chunks from memory, for the remote command", Example: "  forebay-lab " + bareCommand, Args: cobra.NoArgs,
+		Use: bareCommand, Hidden: true, Short: "Serve chunks from memory (used by the remote command)",
+		Example: "  forebay-lab " + bareCommand, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return remote.Serve(cmd.Context(), cmd.OutOrStdout()) },
 	}
 }

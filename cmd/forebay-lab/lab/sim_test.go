@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// separate runs the command line with standard output and standard error apart, as scripts have them.
-func separate(ctx context.Context, args ...string) (out, errs string, err error) {
+// runSplit executes a command line and returns standard output and standard error separately.
+func runSplit(ctx context.Context, args ...string) (out, errs string, err error) {
 	var o, e bytes.Buffer
 	cmd := Command()
 	cmd.SetArgs(args)
@@ -25,8 +25,8 @@ func separate(ctx context.Context, args ...string) (out, errs string, err error)
 	return o.String(), e.String(), err
 }
 
-// tiny is a scenario that takes a moment. A file is written, so that a scenario of one's own is what the tests run.
-func tiny(t *testing.T, text string) string {
+// scenarioFile writes text to a temporary file named tiny.yaml and returns its path.
+func scenarioFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "tiny.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -35,7 +35,7 @@ func tiny(t *testing.T, text string) string {
 	return path
 }
 
-const tinyText = `
+const tinyScenario = `
 description: a moment
 masters: 1
 workers: 1
@@ -47,22 +47,23 @@ fileSize: 1000
 mix: {read: 3, write: 1}
 `
 
-// TestSimRunForms: the report goes to standard output in the form asked for, progress to standard error unless it is quiet,
-// and the same seed gives the same history, another seed another one.
-func TestSimRunForms(t *testing.T) {
-	file := tiny(t, tinyText)
+// TestSimRunOutput checks that the report goes to standard output and progress to standard error,
+// and that the history depends only on the seed.
+func TestSimRunOutput(t *testing.T) {
+	file := scenarioFile(t, tinyScenario)
 	histories := map[string]string{}
 	for _, seed := range []string{"1", "1", "2"} {
-		out, errs, err := separate(t.Context(), "sim", "run", "--scenario", file, "--seed", seed, "--json")
+		out, errs, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--seed", seed, "--json")
 		if err != nil {
 			t.Fatal(err)
 		}
 		var r scenario.Report
-		if err := json.Unmarshal([]byte(out), &r); err != nil || r.Scenario != "tiny" || r.Workers != 1 || r.Clients != 2 || r.ViolationCount != 0 || r.Operations() == 0 {
+		if err := json.Unmarshal([]byte(out), &r); err != nil || r.Scenario != "tiny" || r.Workers != 1 ||
+			r.Clients != 2 || r.ViolationCount != 0 || r.Operations() == 0 {
 			t.Fatalf("report %+v, %v:\n%s", r, err, out)
 		}
 		if errs == "" {
-			t.Error("12 simulated seconds made no progress")
+			t.Error("no progress output in 12 simulated seconds")
 		}
 		if before, ran := histories[seed]; ran && before != r.History {
 			t.Errorf("seed %s: histories %s and %s", seed, before, r.History)
@@ -70,36 +71,41 @@ func TestSimRunForms(t *testing.T) {
 		histories[seed] = r.History
 	}
 	if histories["1"] == histories["2"] {
-		t.Error("two seeds have one history: the seed is not used")
+		t.Error("two different seeds produced the same history")
 	}
-	out, errs, err := separate(t.Context(), "sim", "run", "--scenario", file, "--seed", "1", "--quiet")
+	out, errs, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--seed", "1", "--quiet")
 	if err != nil || errs != "" || !strings.Contains(out, "violations 0\nhistory "+histories["1"]+"\n") {
 		t.Errorf("%v\n%s%s", err, out, errs)
 	}
-	out, errs, err = separate(t.Context(), "sim", "run", "--scenario", file, "--quiet", "--trace-turns", "--duration", "1s")
+	out, errs, err = runSplit(t.Context(), "sim", "run", "--scenario", file, "--quiet", "--trace-scheduler",
+		"--duration", "1s")
 	if err != nil || strings.Count(errs, "\n") < 10 || strings.Contains(out, "user") {
 		t.Errorf("the trace: %v, %d lines on standard error\n%s", err, strings.Count(errs, "\n"), out)
 	}
 }
 
-// TestSimOverrides: a flag stands in for the scenario's key and reaches the run; a value that cannot be is refused, and not
-// taken for a flag that was not given.
+// TestSimOverrides checks that flags override scenario keys, and that invalid values are rejected
+// rather than ignored.
 func TestSimOverrides(t *testing.T) {
-	file := tiny(t, tinyText)
-	out, _, err := separate(t.Context(), "sim", "run", "--scenario", file, "--workers", "2", "--clients", "3", "--duration", "2s", "--rate", "5", "--quiet", "--json")
+	file := scenarioFile(t, tinyScenario)
+	out, _, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--workers", "2", "--clients", "3",
+		"--duration", "2s", "--rate", "5", "--quiet", "--json")
 	var r scenario.Report
-	if err != nil || json.Unmarshal([]byte(out), &r) != nil || r.Workers != 2 || r.Clients != 3 || r.Simulated < 2*time.Second || r.Simulated > 4*time.Second {
+	if err != nil || json.Unmarshal([]byte(out), &r) != nil || r.Workers != 2 || r.Clients != 3 ||
+		r.Simulated < 2*time.Second || r.Simulated > 4*time.Second {
 		t.Errorf("%v, %+v", err, r)
 	}
-	for _, bad := range [][]string{{"--workers", "-1"}, {"--clients", "-2"}, {"--duration", "-1s"}, {"--rate", "-3"}, {"--workers", "1000000000"}} {
-		_, _, err := separate(t.Context(), append([]string{"sim", "run", "--quiet", "--scenario", file}, bad...)...)
+	for _, bad := range [][]string{
+		{"--workers", "-1"}, {"--clients", "-2"}, {"--duration", "-1s"}, {"--rate", "-3"}, {"--workers", "1000000000"},
+	} {
+		_, _, err := runSplit(t.Context(), append([]string{"sim", "run", "--quiet", "--scenario", file}, bad...)...)
 		if err == nil || !strings.Contains(err.Error(), strings.TrimPrefix(bad[0], "--")) {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
 }
 
-// TestOverrideText: an outcome is told with all that brought it about, and only with that.
+// TestOverrideText checks that apply returns exactly the flags that were set.
 func TestOverrideText(t *testing.T) {
 	for _, tt := range []struct {
 		o    overrides
@@ -108,7 +114,8 @@ func TestOverrideText(t *testing.T) {
 		{overrides{}, ""},
 		{overrides{workers: 3}, " --workers 3"},
 		{overrides{clients: 4, rate: 2.5}, " --clients 4 --rate 2.5"},
-		{overrides{workers: 1, clients: 2, duration: 90 * time.Second, rate: 7}, " --workers 1 --clients 2 --duration 1m30s --rate 7"},
+		{overrides{workers: 1, clients: 2, duration: 90 * time.Second, rate: 7},
+			" --workers 1 --clients 2 --duration 1m30s --rate 7"},
 	} {
 		s := scenario.Scenario{Workers: 10, Clients: 20, Duration: time.Hour, Rate: 30}
 		before := s
@@ -121,17 +128,21 @@ func TestOverrideText(t *testing.T) {
 	}
 }
 
-// TestSimMistakes: what cannot be run is an error that says what is wrong, and prints no report.
-func TestSimMistakes(t *testing.T) {
+// TestSimInvalidArguments checks that invalid arguments and scenarios produce a descriptive error
+// and no report.
+func TestSimInvalidArguments(t *testing.T) {
 	for _, tt := range []struct {
 		args []string
 		want string
 	}{
 		{[]string{"run", "--scenario", "none-of-this-name"}, "mixed"},
 		{[]string{"run", "--scenario", "./none.yaml"}, "none.yaml"},
-		{[]string{"run", "--scenario", tiny(t, "wrokers: 3")}, "wrokers"},
-		{[]string{"run", "--scenario", tiny(t, "workers: 1\nclients: 1\nduration: 1s\nrate: 1\nmix: {fly: 1}")}, "fly"},
-		{[]string{"run", "--scenario", tiny(t, "workers: 1\nclients: 1\nduration: 1s\nrate: 1")}, "mix is empty"},
+		{[]string{"run", "--scenario", scenarioFile(t, "wrokers: 3")}, "wrokers"},
+		{[]string{
+			"run", "--scenario", scenarioFile(t, "workers: 1\nclients: 1\nduration: 1s\nrate: 1\nmix: {fly: 1}"),
+		}, "fly"},
+		{[]string{"run", "--scenario", scenarioFile(t, "workers: 1\nclients: 1\nduration: 1s\nrate: 1")},
+			"mix is empty"},
 		{[]string{"run", "--seed", "-1"}, "seed"},
 		{[]string{"run", "extra"}, "extra"},
 		{[]string{"sweep", "extra"}, "extra"},
@@ -139,37 +150,37 @@ func TestSimMistakes(t *testing.T) {
 		{[]string{"scenarios", "extra"}, "extra"},
 		{[]string{"bogus"}, "bogus"},
 	} {
-		out, _, err := separate(t.Context(), append([]string{"sim"}, tt.args...)...)
+		out, _, err := runSplit(t.Context(), append([]string{"sim"}, tt.args...)...)
 		if err == nil || !strings.Contains(err.Error(), tt.want) || out != "" {
 			t.Errorf("%q: %v, %q; want an error with %q", tt.args, err, out, tt.want)
 		}
 	}
-	if out, _, err := separate(t.Context(), "sim"); err != nil || !strings.Contains(out, "scenarios") {
-		t.Errorf("sim alone: %v, %q", err, out)
+	if out, _, err := runSplit(t.Context(), "sim"); err != nil || !strings.Contains(out, "scenarios") {
+		t.Errorf("sim without a subcommand: %v, %q", err, out)
 	}
 }
 
-// TestSimScenarios: what is listed is what comes with the simulator, a line each, with a description.
+// TestSimScenarios checks that each built-in scenario is listed on one line with its description.
 func TestSimScenarios(t *testing.T) {
-	out, errs, err := separate(t.Context(), "sim", "scenarios")
+	out, errs, err := runSplit(t.Context(), "sim", "scenarios")
 	if err != nil || errs != "" {
 		t.Fatal(err, errs)
 	}
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) != len(scenario.Names()) {
-		t.Fatalf("%d lines of %d scenarios:\n%s", len(lines), len(scenario.Names()), out)
+		t.Fatalf("%d lines for %d scenarios:\n%s", len(lines), len(scenario.Names()), out)
 	}
 	for i, name := range scenario.Names() {
 		if fields := strings.Fields(lines[i]); len(fields) < 3 || fields[0] != name {
-			t.Errorf("line %q, want %s and what it is", lines[i], name)
+			t.Errorf("line %q, want %s and a description", lines[i], name)
 		}
 	}
 }
 
-// TestSimSweep: a sweep of few seeds tells its figures and fails by what it has not reached; an interrupted one fails as
-// that. Nothing of it is a success.
+// TestSimSweep checks that a short sweep prints statistics and fails because of unreached probes,
+// and that an interrupted sweep or run fails.
 func TestSimSweep(t *testing.T) {
-	out, _, err := separate(t.Context(), "sim", "sweep", "--first", "7", "--seeds", "1", "--json")
+	out, _, err := runSplit(t.Context(), "sim", "sweep", "--first-seed", "7", "--seeds", "1", "--json")
 	var w scenario.Sweep
 	if e := json.Unmarshal([]byte(out), &w); e != nil || w.Seeds != 1 || len(w.Failed) != 0 || w.Operations == 0 {
 		t.Errorf("%v, %+v\n%s", e, w, out)
@@ -177,51 +188,57 @@ func TestSimSweep(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "no seed reached") {
 		t.Errorf("one seed reached everything: %v", err)
 	}
-	out, _, err = separate(t.Context(), "sim", "sweep", "--seeds", "0")
-	if err == nil || !strings.Contains(out, "seeds 0, operations 0") || !strings.Contains(out, "sometimes operation read ") {
+	out, _, err = runSplit(t.Context(), "sim", "sweep", "--seeds", "0")
+	if err == nil || !strings.Contains(out, "seeds 0, operations 0") ||
+		!strings.Contains(out, "sometimes operation read ") {
 		t.Errorf("no seed: %v\n%s", err, out)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, _, err := separate(ctx, "sim", "sweep", "--seeds", "5"); err == nil || strings.Contains(err.Error(), "no seed reached") {
+	if _, _, err := runSplit(ctx, "sim", "sweep", "--seeds", "5"); err == nil ||
+		strings.Contains(err.Error(), "no seed reached") {
 		t.Errorf("interrupted: %v", err)
 	}
-	if _, _, err := separate(ctx, "sim", "run", "--scenario", tiny(t, tinyText), "--quiet"); err == nil {
-		t.Error("an interrupted run is a success")
+	if _, _, err := runSplit(ctx, "sim", "run", "--scenario", scenarioFile(t, tinyScenario), "--quiet"); err == nil {
+		t.Error("an interrupted run succeeded")
 	}
 }
 
-// TestSimRunFaultsAndModel: both flags reach the run, and one that is wrong says so before anything runs.
+// TestSimRunFaultsAndModel checks that --faults and --model take effect, and that invalid values
+// are rejected before the run.
 func TestSimRunFaultsAndModel(t *testing.T) {
 	text, err := (&model.Model{Version: model.Version, Cores: 2, Disk: model.Disk{BytesPerSecond: 1e9},
-		Methods: map[string]model.Method{model.Other: {}}, Operations: map[string]model.Operation{model.Other: {ServerNs: 50e6}}}).Encode()
+		Methods:    map[string]model.Method{model.Other: {}},
+		Operations: map[string]model.Operation{model.Other: {ServerNs: 50e6}}}).Encode()
 	if err != nil {
 		t.Fatal(err)
 	}
-	run := []string{"sim", "run", "--scenario", tiny(t, tinyText), "--json", "--quiet", "--duration", "16s"}
-	out, _, err := separate(t.Context(), append(run, "--model", tiny(t, string(text)), "--faults", "drift")...)
+	run := []string{"sim", "run", "--scenario", scenarioFile(t, tinyScenario), "--json", "--quiet", "--duration", "16s"}
+	out, _, err := runSplit(t.Context(), append(run, "--model", scenarioFile(t, string(text)), "--faults", "drift")...)
 	var r scenario.Report
 	if err != nil || json.Unmarshal([]byte(out), &r) != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
 	if r.Faults == 0 || r.Kinds["read"].Median < 40*time.Millisecond {
-		t.Errorf("%d faults; reads take %v where a status costs 50 ms", r.Faults, r.Kinds["read"].Median)
+		t.Errorf("%d faults; median read takes %v although a stat costs 50 ms", r.Faults, r.Kinds["read"].Median)
 	}
 	for flag, want := range map[string]string{"--faults": "no kind of fault", "--model": "forebay-lab calibrate"} {
-		if out, _, err := separate(t.Context(), append(run, flag, "nonsense")...); err == nil || out != "" || !strings.Contains(err.Error(), want) {
+		if out, _, err := runSplit(t.Context(), append(run, flag, "nonsense")...); err == nil || out != "" ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", flag, err, want)
 		}
 	}
 }
 
-// TestSimScenariosAsJSON: scripts choose scenarios by their size.
+// TestSimScenariosAsJSON checks that the JSON listing includes names and sizes.
 func TestSimScenariosAsJSON(t *testing.T) {
-	out, _, err := separate(t.Context(), "sim", "scenarios", "--json")
+	out, _, err := runSplit(t.Context(), "sim", "scenarios", "--json")
 	var all []struct {
 		Name    string
 		Workers int
 	}
-	if err != nil || json.Unmarshal([]byte(out), &all) != nil || len(all) != len(scenario.Names()) || all[0].Name == "" || all[0].Workers == 0 {
+	if err != nil || json.Unmarshal([]byte(out), &all) != nil || len(all) != len(scenario.Names()) ||
+		all[0].Name == "" || all[0].Workers == 0 {
 		t.Errorf("%v:\n%s", err, out)
 	}
 }

@@ -15,46 +15,49 @@ import (
 	"github.com/forebay/forebay/sim/trace"
 )
 
-// recordFlags say what of a run is recorded, and where it goes.
-// The record is kept in memory while the run goes on, keep events at most, and written when it has ended: writing must
-// not cost the run anything, and a failure is mostly explained by what came last.
+// recordFlags selects which events of a run are recorded and where they are written. The last
+// maxEvents events are buffered in memory and written after the run, so that output does not slow
+// it down.
 type recordFlags struct {
 	trace, timeline string
 	from, to        time.Duration
 	nodes, match    string
-	keep            int
+	maxEvents       int
 }
 
-// add adds the flags to a command. timeline is where it goes when nothing is said.
+// add adds the flags to cmd. timeline is the default for --timeline.
 func (r *recordFlags) add(cmd *cobra.Command, timeline string) {
 	f := cmd.Flags()
-	f.StringVar(&r.timeline, "timeline", timeline, "write what happened for people, in the order of time, to a `file`; - is standard output")
-	f.StringVar(&r.trace, "trace", "", "write what happened to a `file` that opens in Perfetto (ui.perfetto.dev), and from which sim replay has the run again")
-	f.DurationVar(&r.from, "from", 0, "of timeline and trace: only what was under way at this time of the run or later")
-	f.DurationVar(&r.to, "to", 0, "and at this time or earlier; 0: to the end")
-	f.StringVar(&r.nodes, "node", "", "only what is at, from or to these nodes: m1 and so on are masters, w1 workers, c1 clients; a list with commas")
-	f.StringVar(&r.match, "grep", "", "only what this regular expression matches, such as a path or a method")
-	f.IntVar(&r.keep, "keep", trace.DefaultKeep, "keep this many events, the last ones")
+	f.StringVar(&r.timeline, "timeline", timeline,
+		"write a text timeline of events to `file`, or - for standard output")
+	f.StringVar(&r.trace, "trace", "", "write a trace to `file`, for Perfetto (ui.perfetto.dev) and 'sim replay'")
+	f.DurationVar(&r.from, "from", 0, "record only events in progress at or after this simulated time")
+	f.DurationVar(&r.to, "to", 0, "record only events in progress at or before this simulated time; 0 means the end")
+	f.StringVar(&r.nodes, "node", "",
+		"record only events involving these comma-separated nodes, such as m1 (master), w1 (worker), c1 (client)")
+	f.StringVar(&r.match, "grep", "", "record only events that match this regular expression, such as a path or method")
+	f.IntVar(&r.maxEvents, "max-events", trace.DefaultKeep, "keep only this many of the most recent events")
 }
 
-// recorder is for what the flags ask for; nil when they ask for nothing.
-// The files are made here already, though empty: a path that cannot be written is told before a run of an hour, and not
-// after it. What they held before is gone then. All that is wrong is told at once.
+// recorder returns a recorder for the flags, or nil if they request no output. It reports all flag
+// errors together. It also creates or truncates the output files, so that an unwritable path fails
+// before a long run.
 func (r *recordFlags) recorder(stdoutTaken bool) (*trace.Recorder, error) {
 	filter, err := trace.ParseFilter(r.from, r.to, r.nodes, r.match)
-	if r.keep < 1 {
-		err = errors.Join(err, fmt.Errorf("--keep %d: want at least 1", r.keep))
+	if r.maxEvents < 1 {
+		err = errors.Join(err, fmt.Errorf("--max-events %d: want at least 1", r.maxEvents))
 	}
 	if r.timeline == "-" && stdoutTaken {
-		err = errors.Join(err, errors.New("--json and --timeline - both write to standard output: give the timeline a file"))
+		err = errors.Join(err,
+			errors.New("--json and --timeline - both write to standard output: write the timeline to a file"))
 	}
 	if r.trace == "" && r.timeline == "" {
 		if r.from != 0 || r.to != 0 || r.nodes != "" || r.match != "" {
-			err = errors.Join(err, errors.New("--from, --to, --node and --grep choose what goes into --timeline or --trace: give one of them"))
+			err = errors.Join(err, errors.New("--from, --to, --node and --grep require --timeline or --trace"))
 		}
 		return nil, err
 	}
-	for _, path := range []string{r.trace, r.timeline} { // before a long run, and not after it
+	for _, path := range []string{r.trace, r.timeline} {
 		if path != "" && path != "-" {
 			err = errors.Join(err, toFile(path, nil, func(io.Writer) error { return nil }))
 		}
@@ -62,12 +65,12 @@ func (r *recordFlags) recorder(stdoutTaken bool) (*trace.Recorder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return trace.New(r.keep, filter), nil
+	return trace.New(r.maxEvents, filter), nil
 }
 
-// writeOf writes what is asked for of a run that has just ended.
-// Its origin is saved with it, by which sim replay has the run again: a trace is all that one has to pass on.
-func (r *recordFlags) writeOf(cmd *cobra.Command, recorder *trace.Recorder, o scenario.Outcome) error {
+// writeOutcome writes the requested outputs for a finished run. The trace embeds the scenario and
+// seed, so it is enough for sim replay.
+func (r *recordFlags) writeOutcome(cmd *cobra.Command, recorder *trace.Recorder, o scenario.Outcome) error {
 	if recorder == nil {
 		return nil
 	}
@@ -78,11 +81,13 @@ func (r *recordFlags) writeOf(cmd *cobra.Command, recorder *trace.Recorder, o sc
 	return r.write(cmd.OutOrStdout(), recorder.Record(o.Report.Simulated), origin)
 }
 
-// write writes what is asked for. origin is the run that it is the record of.
-// The first line of a timeline is a comment that names the run, for whoever finds the file later.
+// write writes the trace and timeline of the run origin. The timeline starts with a comment that
+// identifies the run.
 func (r *recordFlags) write(stdout io.Writer, record trace.Record, origin saved.Run) error {
 	if r.trace != "" {
-		if err := toFile(r.trace, stdout, func(w io.Writer) error { return trace.Chrome(w, record, origin) }); err != nil {
+		if err := toFile(r.trace, stdout, func(w io.Writer) error {
+			return trace.Chrome(w, record, origin)
+		}); err != nil {
 			return fmt.Errorf("write trace: %w", err)
 		}
 	}
@@ -90,7 +95,8 @@ func (r *recordFlags) write(stdout io.Writer, record trace.Record, origin saved.
 		return nil
 	}
 	err := toFile(r.timeline, stdout, func(w io.Writer) error {
-		if _, err := fmt.Fprintf(w, "# scenario %s, seed %d, history %s, forebay-lab %s\n", origin.Name, origin.Seed, origin.History, origin.Version); err != nil {
+		if _, err := fmt.Fprintf(w, "# scenario %s, seed %d, history %s, forebay-lab %s\n",
+			origin.Name, origin.Seed, origin.History, origin.Version); err != nil {
 			return err
 		}
 		return trace.Timeline(w, record)
@@ -101,7 +107,8 @@ func (r *recordFlags) write(stdout io.Writer, record trace.Record, origin saved.
 	return nil
 }
 
-// toFile has write fill a file, or standard output for "-". An error leaves the file as far as it is.
+// toFile calls write with a new file at path, or with stdout if path is "-". An error leaves a
+// partial file.
 func toFile(path string, stdout io.Writer, write func(io.Writer) error) error {
 	if path == "-" {
 		return write(stdout)

@@ -15,8 +15,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// simResultsCommand makes what results/sim-* holds. A scenario that breaks a promise has no results: its figures would be of a
-// cluster that is wrong. The others are still made, so that one does not cost the rest.
+// simResultsCommand returns the sim results command, which generates results/sim-*. A scenario with
+// violations gets no results, but the remaining scenarios still run.
 func simResultsCommand() *cobra.Command {
 	var out string
 	var names []string
@@ -24,10 +24,10 @@ func simResultsCommand() *cobra.Command {
 	var seed uint64
 	cmd := &cobra.Command{
 		Use:   "results",
-		Short: "run scenarios and write their reports, raw data and plots",
-		Long: `Runs scenarios, one after the other, and writes a folder sim-NAME for each: report.json and manifest.json, the raw data
-as CSV, and plots of throughput, latencies, hits, the master and the network over simulated time. With --blocks the folder's
-name has them, too.`,
+		Short: "Run scenarios and write their reports, raw data and plots",
+		Long: `Run scenarios in sequence and write a directory sim-NAME for each. It holds report.json,
+manifest.json, raw data as CSV, and plots of throughput, latency, cache hits, master load and
+network traffic over simulated time. With --blocks, the directory is sim-NAME-BLOCKS.`,
 		Example: `  forebay-lab sim results --out results
   forebay-lab sim results --scenario registration-storm --blocks 1000000`,
 		Args: cobra.NoArgs,
@@ -46,15 +46,15 @@ name has them, too.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&out, "out", "results", "the `folder` that the results' folders are in")
-	f.StringSliceVar(&names, "scenario", nil, "the `names` of scenarios, or files; all that come with it when none is given")
-	f.IntVar(&blocks, "blocks", 0, "that workers report besides those that they hold, instead of the scenario's")
-	f.Uint64Var(&seed, "seed", 1, "of everything random")
+	f.StringVar(&out, "out", "results", "parent `directory` of the results")
+	f.StringSliceVar(&names, "scenario", nil,
+		"`names` or files of the scenarios to run (default: all built-in scenarios)")
+	f.IntVar(&blocks, "blocks", 0, "override the number of synthetic blocks that workers report")
+	f.Uint64Var(&seed, "seed", 1, "random seed")
 	return cmd
 }
 
-// simResult makes one scenario's.
-// The folder is written when the run has ended and held. What was there of an earlier run is replaced file by file.
+// simResult runs one scenario and, if it passes, writes its results over any earlier ones.
 func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) error {
 	s, err := scenario.Load(name)
 	if err != nil {
@@ -65,16 +65,17 @@ func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) er
 		s.Blocks = blocks
 		dir += fmt.Sprintf("-%d", blocks)
 	}
-	// Made before the run, so that its time is that of the beginning.
+	// Create the manifest before the run so that it records the start time.
 	manifest := record.New(dir, io.Discard).Manifest
-	manifest.Notes = []string{fmt.Sprintf("seed %d; all times but wallNs are simulated", seed)}
-	tune(s)
+	manifest.Notes = []string{fmt.Sprintf("seed %d; all times except wallNs are simulated", seed)}
+	tuneRuntime(s)
 	report, err := scenario.Run(cmd.Context(), s, scenario.Options{Seed: seed, Progress: cmd.ErrOrStderr()})
 	if err != nil {
 		return fmt.Errorf("results of %s: %w", name, err)
 	}
 	if report.ViolationCount > 0 {
-		return fmt.Errorf("results of %s: not written: %d violations, the first: %s", name, report.ViolationCount, report.Violations[0])
+		return fmt.Errorf("results of %s: not written because of %d violations; first: %s",
+			name, report.ViolationCount, report.Violations[0])
 	}
 	dir = filepath.Join(out, dir)
 	if err := plot.Write(dir, report); err != nil {
@@ -84,6 +85,7 @@ func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) er
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "manifest.json"), append(text, '\n'), 0o644)
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%s: %v simulated in %v, history %s\n", dir, report.Simulated, report.Wall.Round(time.Millisecond), report.History)
+	fmt.Fprintf(cmd.OutOrStdout(), "%s: %v simulated in %v, history %s\n",
+		dir, report.Simulated, report.Wall.Round(time.Millisecond), report.History)
 	return err
 }

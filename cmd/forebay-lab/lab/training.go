@@ -11,31 +11,38 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// trainingCommand trains models through a mount.
-// Which Python has a framework is for the caller to say: none of them is part of this build. At least one is needed, and
-// what the other would have trained is left out.
-// What is compared is what the models learned, and not only how fast: a mount that mixes up two files would show in
-// the loss.
+// trainingCommand returns the training command. The user supplies a Python interpreter for PyTorch,
+// TensorFlow or both. The command compares the loss as well as the speed, because a FUSE mount that
+// returned wrong data would change the loss.
 func trainingCommand() *cobra.Command {
 	cfg := training.Config{S3Server: s3server.Find()}
 	var out string
 	cmd := &cobra.Command{
 		Use:   "training",
-		Short: "train models through the mount, from S3 and from the local disk, and compare what they learned",
-		Long: `Runs the training loops of workloads/ml on a data set in an S3 store of its own: PyTorch on JPEG files and on a table of clicks with embeddings,
-TensorFlow on JPEG files and on TFRecords. Every epoch is a process that goes on from the last checkpoint. The samples, their bytes and the loss must
-be the same on every target. An accelerator of MLPerf Storage's configurations is emulated; its share of the time stands in the manifest.
-` + "`make validate-ml`" + ` installs the frameworks and runs this. The machine must let this process mount.`,
-		Example: "  forebay-lab training --torch /usr/bin/python3 --samples 200\n  forebay-lab training --torch ~/torch/bin/python --tensorflow ~/tf/bin/python --out results",
-		Args:    cobra.NoArgs,
+		Short: "Train models through the FUSE mount, from S3 and from local disk, and compare",
+		Long: `Start an S3 server with a generated data set and run the training loops in workloads/ml:
+PyTorch on JPEG files and on a click table with embeddings, and TensorFlow on JPEG files and on
+TFRecords. Each epoch is a new process that resumes from the last checkpoint. The samples,
+their bytes and the loss must be identical on every target.
+
+An accelerator from the MLPerf Storage configurations is emulated, and its utilization is
+recorded in the manifest. The command needs permission to mount FUSE file systems.
+
+` + "`make validate-ml`" + " installs the frameworks and runs this command.",
+		Example: "  forebay-lab training --torch /usr/bin/python3 --samples 200\n  forebay-lab training --torch " +
+			"~/torch/bin/python --tensorflow ~/tf/bin/python --out results",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case cfg.Torch == "" && cfg.TensorFlow == "":
-				return errors.New("training: nothing to train with: name a Python that has PyTorch (--torch) or TensorFlow (--tensorflow), or run `make validate-ml`")
+				return errors.New("training: no framework given: set --torch or --tensorflow to a Python " +
+					"interpreter, or run `make validate-ml`")
 			case cfg.S3Server == "":
-				return errors.New("training: versitygw was not found: run `make validate-ml`, which installs it, or name it with --s3-server")
+				return errors.New(
+					"training: versitygw not found: set --s3-server, or run `make validate-ml`, which installs it")
 			case cfg.Samples < 1 || cfg.Epochs < 1:
-				return fmt.Errorf("training: %d epochs of %d samples teach nothing: want at least 1 of each", cfg.Epochs, cfg.Samples)
+				return fmt.Errorf("training: --epochs %d, --samples %d: want at least 1 of each",
+					cfg.Epochs, cfg.Samples)
 			}
 			cfg.Rec = record.New("training", cmd.ErrOrStderr())
 			if err := training.Run(cmd.Context(), cfg); err != nil {
@@ -51,12 +58,13 @@ be the same on every target. An accelerator of MLPerf Storage's configurations i
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
-	cmd.Flags().StringVar(&cfg.S3Server, "s3-server", cfg.S3Server, "the versitygw binary")
-	cmd.Flags().StringVar(&cfg.Scripts, "scripts", "workloads/ml", "folder of the training loops")
-	cmd.Flags().StringVar(&cfg.Torch, "torch", "", "a `python` that has PyTorch, torchvision and boto3")
-	cmd.Flags().StringVar(&cfg.TensorFlow, "tensorflow", "", "a `python` that has TensorFlow and Pillow")
-	cmd.Flags().IntVar(&cfg.Samples, "samples", 1000, "pictures in the data set; there are a hundred times as many clicks")
-	cmd.Flags().IntVar(&cfg.Epochs, "epochs", 3, "epochs of each loop on each target")
-	cmd.Flags().StringVar(&out, "out", "", "folder to write the manifest, raw data and table into (default: print only)")
+	cmd.Flags().StringVar(&cfg.S3Server, "s3-server", cfg.S3Server, "path of the versitygw binary")
+	cmd.Flags().StringVar(&cfg.Scripts, "scripts", "workloads/ml", "directory of the training scripts")
+	cmd.Flags().StringVar(&cfg.Torch, "torch", "", "`python` interpreter with PyTorch, torchvision and boto3")
+	cmd.Flags().StringVar(&cfg.TensorFlow, "tensorflow", "", "`python` interpreter with TensorFlow and Pillow")
+	cmd.Flags().IntVar(&cfg.Samples, "samples", 1000,
+		"number of images in the data set; the click table has 100 times as many rows")
+	cmd.Flags().IntVar(&cfg.Epochs, "epochs", 3, "number of epochs per training loop and target")
+	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
 	return cmd
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/forebay/forebay/bench/fuse"
 )
 
-// TestParsePeers: a peer gets the daemons that have its name; one that would be counted for nobody is refused.
+// TestParsePeers checks that PIDs are assigned to peers by name, and that malformed values and
+// unknown peers are rejected.
 func TestParsePeers(t *testing.T) {
 	peers := []string{"a=/mnt/a", "b=/mnt/b=c"}
 	got, err := parsePeers(peers, []string{"b=7", "b=8"})
@@ -23,26 +24,26 @@ func TestParsePeers(t *testing.T) {
 	}
 	for _, bad := range []string{"a", "=/mnt", "a=mnt"} {
 		if _, err := parsePeers([]string{bad}, nil); err == nil {
-			t.Errorf("%s is taken for a peer", bad)
+			t.Errorf("invalid peer %s was accepted", bad)
 		}
 	}
 }
 
-// TestSizesRefused: what would measure nothing, or hang, is refused in words before a process is started.
-func TestSizesRefused(t *testing.T) {
+// TestInvalidSizes checks that out-of-range counts are rejected before any process starts.
+func TestInvalidSizes(t *testing.T) {
 	for args, want := range map[string]string{
-		"fuse --names 0":           "0 names",
-		"fuse --entries -1":        "-1 entries",
+		"fuse --metadata-files 0":  "--metadata-files 0",
+		"fuse --entries -1":        "--entries -1",
 		"fuse --masters 2":         "1, 3 or 5",
 		"fuse --peer-pid a=1":      "name of a --peer",
 		"clients --stragglers -1":  "want 0 to 200",
 		"clients --stragglers 300": "want 0 to 200",
 	} {
-		words, cmd := strings.Fields(args), fuseCommand()
-		if words[0] == "clients" {
+		fields, cmd := strings.Fields(args), fuseCommand()
+		if fields[0] == "clients" {
 			cmd = clientsCommand()
 		}
-		if err := cmd.ParseFlags(words[1:]); err != nil {
+		if err := cmd.ParseFlags(fields[1:]); err != nil {
 			t.Fatal(err)
 		}
 		if err := cmd.RunE(cmd, nil); err == nil || !strings.Contains(err.Error(), want) {
@@ -51,8 +52,8 @@ func TestSizesRefused(t *testing.T) {
 	}
 }
 
-// TestLoopbackOfNothing: the daemon names the folder that it cannot serve, which is all that the fuse command can tell of its end.
-func TestLoopbackOfNothing(t *testing.T) {
+// TestLoopbackMissingDirectory checks that the loopback daemon's error names the missing directory.
+func TestLoopbackMissingDirectory(t *testing.T) {
 	cmd := loopbackCommand()
 	cmd.SetContext(t.Context())
 	err := cmd.RunE(cmd, []string{"/does/not/exist", t.TempDir()})
