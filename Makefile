@@ -72,9 +72,9 @@ test-crash: build
 ## soak: ten minutes of writes, renames, removals and evictions while workers lose their disks: what was acknowledged arrives in the under store
 .PHONY: soak
 soak: build
-	$(BIN)/forebay-lab crash --forebay $(BIN)/forebay --lose-disks --for 10m --kills 1
+	$(BIN)/forebay-lab crash --forebay $(BIN)/forebay --lose-disks --duration 10m --kills 1
 
-## failover: 100 leaders killed under load, and how long writes stood still: results/failover (FAILOVER="--how pause" for silent ones)
+## failover: 100 leaders killed under load, and how long writes stood still: results/failover (FAILOVER="--method pause" for silent ones)
 .PHONY: failover
 failover: build
 	$(BIN)/forebay-lab failover --forebay $(BIN)/forebay --out results $(FAILOVER)
@@ -168,7 +168,7 @@ clean:
 SEEDS ?= 120
 .PHONY: sim
 sim: build
-	$(BIN)/forebay-lab sim sweep --seeds $(SEEDS) --faults all --few
+	$(BIN)/forebay-lab sim sweep --seeds $(SEEDS) --faults all --allow-unreached
 	$(BIN)/forebay-lab sim run --scenario training-epoch --workers 3000 --clients 30000 --duration 15s --rate 0.1 --seed 7
 
 mutants:
@@ -190,12 +190,12 @@ results-sim: build
 .PHONY: lincheck
 LINCHECK ?= --seed 1
 lincheck: build
-	$(BIN)/forebay-lab check run --duration 65s --least 20000 --witness=false $(LINCHECK)
+	$(BIN)/forebay-lab check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
 
 ## lincheck-long: the same with 5 masters and at least a million operations, which takes 15 minutes
 .PHONY: lincheck-long
 lincheck-long: build
-	$(BIN)/forebay-lab check run --masters 5 --groups 8 --duration 15m --least 1000000 --timeout 5m $(LINCHECK)
+	$(BIN)/forebay-lab check run --masters 5 --groups 8 --duration 15m --min-operations 1000000 --timeout 5m $(LINCHECK)
 
 ## lincheck-mutants: plant the bugs of linearizability/mutants, one by one: forebay-lab check must find each (MUTANTS="-only name")
 .PHONY: lincheck-mutants

@@ -5,7 +5,7 @@ import (
 )
 
 // TestKeepingClients: under all faults, clients that keep statuses break none of the promises that a cluster makes to those that ask each
-// time. The seeds are two that notice when changes do not wait for them; `forebay-lab sim sweep --keep-statuses` runs more.
+// time. The seeds are two that notice when changes do not wait for them; `forebay-lab sim sweep --metadata-cache` runs more.
 func TestKeepingClients(t *testing.T) {
 	told := func(o Outcome) {
 		if o.Failure != (Failure{}) {
