@@ -24,6 +24,7 @@ var layers = [][]string{
 		"system/ufs/ufstest", "system/worker/tier", "system/master/namespace", "system/master/inodestore/inodestoretest"},
 	{"system/ufs/drivers", "system/worker/blockstore", "system/master/metasync"},
 	{"system/client", "system/worker/dataserver"},
+	{"system/client/admin"},
 	{"system/master", "system/worker", "system/job/executor"},
 	{"system/gateway", "fuse"},
 	{"system/node"},

@@ -3,311 +3,231 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
-	pb "github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/client/admin"
 )
 
-// adminCommand holds the operators' commands. They ask the configured masters themselves, by the Admin service, and need neither
-// a leader nor a session: they are for when something is wrong.
-func (a *app) adminCommand() *cobra.Command {
-	journal := group(&cobra.Command{Use: "journal", Short: "The masters' replicated log"}, a.quorumCommand(), a.checkpointCommand())
-	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"}, a.reportCommand(), a.doctorCommand(), a.backupCommand(), a.restoreCommand(),
-		a.recoverCommand(), a.upgradeCommand(), journal)
+// adminCommand groups the commands for operators. They contact each master directly and need
+// neither a leader nor a session.
+func adminCommand(a *app) *cobra.Command {
+	journal := group(&cobra.Command{Use: "journal", Short: "Manage the masters' Raft journal"},
+		quorumCommand(a), checkpointCommand(a))
+	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"},
+		reportCommand(a), doctorCommand(a), backupCommand(a), restoreCommand(a), recoverCommand(a),
+		upgradeCommand(a), journal)
 }
 
-// masterAnswer is what one master said, or why it did not: either report or err is set.
-type masterAnswer struct {
-	address string
-	report  *pb.ReportResponse
-	err     error
-}
-
-// masterDoor is one configured master, and how long it has to answer.
-//
-// Each master is asked at its own address and not through the client, which would look for the leader: an operator wants
-// to hear from those that do not lead, and most of all when none does.
-type masterDoor struct {
-	address string
-	admin   pb.AdminClient
-	timeout time.Duration
-}
-
-// withMasters calls use with a door to each configured master. Nothing is asked yet, so none of them needs to be there.
-func (a *app) withMasters(use func([]masterDoor) error) error {
-	loaded, err := a.load(nil)
-	if err != nil {
-		return err
-	}
-	pool := rpc.NewPool(a.h, 0)
-	defer func() { _ = pool.Close() }() // it has no state to lose
-	var doors []masterDoor
-	for _, address := range loaded.Config.Client.Masters {
-		conn, err := pool.Get(address)
+// onMasters returns a RunE function that calls do with the configured masters.
+func (a *app) onMasters(do func(ctx context.Context, m *admin.Masters, args []string) error) runFunc {
+	return func(cmd *cobra.Command, args []string) error {
+		loaded, err := a.load(nil)
 		if err != nil {
 			return err
 		}
-		doors = append(doors, masterDoor{address, pb.NewAdminClient(conn), loaded.Config.Client.Timeout})
+		m := admin.NewMasters(a.h, loaded.Config.Client.Masters, loaded.Config.Client.Timeout)
+		defer m.Close()
+		return do(cmd.Context(), m, args)
 	}
-	return use(doors)
 }
 
-// eachMaster runs call for each configured master, one after the other, and stops at the first error.
-// Each has the client's timeout for itself, so that several that do not answer add up: for looking at a cluster there is
-// reports.
-func (a *app) eachMaster(ctx context.Context, call func(ctx context.Context, address string, admin pb.AdminClient) error) error {
-	return a.withMasters(func(doors []masterDoor) error {
-		for _, m := range doors {
-			bounded, cancel := a.h.WithTimeout(ctx, m.timeout)
-			err := call(bounded, m.address, m.admin)
-			cancel()
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// reports asks every configured master, all at the same time: an operator asks when something is wrong, and several that
-// do not answer must not add up. One that does not answer is part of the answer, not an error of the command. The answers
-// are in the order of the configuration.
-func (a *app) reports(ctx context.Context) ([]masterAnswer, error) {
-	return a.reportsFor(ctx, &pb.ReportRequest{})
-}
-
-// reportsFor sends request to every configured master and returns their answers.
-func (a *app) reportsFor(ctx context.Context, request *pb.ReportRequest) (answers []masterAnswer, err error) {
-	err = a.withMasters(func(doors []masterDoor) error {
-		answers = make([]masterAnswer, len(doors))
-		g := host.NewGroup(a.h, 0)
-		for i, m := range doors {
-			ask := func() error {
-				bounded, cancel := a.h.WithTimeout(ctx, m.timeout)
-				defer cancel()
-				report, err := m.admin.Report(bounded, request)
-				answers[i] = masterAnswer{m.address, report, dfs.Wrap(rpc.FromStatus(err), "ask master", m.address)}
-				return nil
-			}
-			if err := g.Go(ctx, "report", ask); err != nil {
-				answers[i] = masterAnswer{address: m.address, err: err}
-			}
-		}
-		return g.Wait(context.WithoutCancel(ctx)) // each ends with its own timeout
-	})
-	return answers, err
-}
-
-// serving is the leader's report, or any there is; the error of one of those asked when there is none. A master that was cut off
-// may believe that it leads for a while: of two the first is taken.
-func serving(answers []masterAnswer) (*pb.ReportResponse, error) {
-	var any *pb.ReportResponse
-	var failed error
-	for _, m := range answers {
-		switch {
-		case m.err != nil:
-			failed = m.err
-		case m.report.Serving:
-			return m.report, nil
-		default:
-			any = m.report
-		}
-	}
-	if any == nil {
-		return nil, failed
-	}
-	return any, nil
-}
-
-// reportCommand prints the leader's view; without a leader that of any master which answers, since operators need it most
-// then.
-func (a *app) reportCommand() *cobra.Command {
+func reportCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "report", Short: "Summarize the cluster", Args: cobra.NoArgs, Example: "  forebay admin report\n  forebay admin report --json",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			answers, err := a.reports(cmd.Context())
-			if err != nil {
-				return err
-			}
-			r, err := serving(answers)
+		Use: "report", Short: "Summarize the state of the masters and workers", Args: cobra.NoArgs,
+		Long:    "Print the leader's summary of the cluster. If there is no leader, print that of any master.",
+		Example: "  forebay admin report\n  forebay admin report --json",
+		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
+			r, err := m.Report(ctx)
 			if err != nil {
 				return err
 			}
 			if a.asJSON() {
 				return a.printJSON(r)
 			}
-			return a.printReport(r)
-		},
+			return printReport(a, r)
+		}),
 	}
 }
 
-// printReport is for people; scripts take --json, which is the protocol's message.
-func (a *app) printReport(r *pb.ReportResponse) error {
-	if err := a.table("MASTER\t"+r.Node, func(row func(...any)) { a.masterRows(r, row) }); err != nil {
+func printReport(a *app, r *admin.Report) error {
+	if err := a.table("MASTER\t"+r.Node, func(row func(...any)) { masterRows(r, row) }); err != nil {
 		return err
 	}
 	a.printf("\n")
-	if err := a.table("WORKER\tADDRESS\tSTATE\tBLOCKS\tUSED\tCAPACITY\tLAST HEARTBEAT", func(row func(...any)) {
+	err := a.table("WORKER\tADDRESS\tSTATE\tBLOCKS\tUSED\tCAPACITY\tLAST HEARTBEAT", func(row func(...any)) {
 		for _, w := range r.Workers {
-			var used, capacity int64
-			for _, t := range w.Tiers {
-				used += t.UsedBytes
-				capacity += t.CapacityBytes
-			}
-			row(w.Id, w.Address, workerState(w), w.Blocks, bytesText(used, true), bytesText(capacity, true),
+			row(w.ID, w.Address, w.State, w.Blocks, bytesText(w.UsedBytes, true), bytesText(w.CapacityBytes, true),
 				a.ago(w.LastHeartbeat))
 		}
-	}); err != nil {
-		return err
-	}
+	})
 	for _, p := range r.Problems {
 		a.printf("\nproblem: %s\n", escape(p))
 	}
-	return nil
+	return err
 }
 
-// masterRows prints journal indexes in the order in which an entry passes them: committed >= applied >= flushed.
-// What lies between the first two is still to be done here, and what lies between the last two a restart would replay.
-func (a *app) masterRows(r *pb.ReportResponse, row func(...any)) {
+func masterRows(r *admin.Report, row func(...any)) {
 	state := "follower"
 	if r.Serving {
 		state = "leader, serving"
 	}
 	hits := 0.0
-	if asked := r.CacheHits + r.CacheMisses; asked > 0 {
-		hits = 100 * float64(r.CacheHits) / float64(asked)
+	if lookups := r.InodeCacheHits + r.InodeCacheMisses; lookups > 0 {
+		hits = 100 * float64(r.InodeCacheHits) / float64(lookups)
 	}
 	row("state", state)
 	row("leader", r.Leader)
-	row("cluster", rpc.ClusterFromProto(r.Cluster))
+	row("cluster", r.Cluster)
 	row("version", r.Version)
-	row("cluster version", fmt.Sprintf("%d; this build knows up to %d", max(r.ClusterVersion, 1), max(r.LatestVersion, 1)))
-	row("started", time.Unix(0, r.Started).Local().Format(time.DateTime))
+	row("cluster version", fmt.Sprintf("%d; this build supports up to %d", r.ClusterVersion, r.LatestClusterVersion))
+	row("started", r.Started.Local().Format(time.DateTime))
 	row("inodes", r.Inodes)
 	row("blocks", r.Blocks)
 	row("sessions", r.Sessions)
-	row("to persist", r.ToPersist)
-	row("store", bytesText(r.StoreBytes, true))
-	row("cache", fmt.Sprintf("%s, %.1f%% hits", bytesText(r.CacheBytes, true), hits))
+	row("files to persist", r.FilesToPersist)
+	row("inode store", bytesText(r.InodeStoreBytes, true))
+	row("inode cache", fmt.Sprintf("%s, %.1f%% hits", bytesText(r.InodeCacheBytes, true), hits))
 	row("journal", fmt.Sprintf("%s, from index %d", bytesText(r.JournalBytes, true), r.FirstLogIndex))
 	row("committed / applied / flushed", fmt.Sprintf("%d / %d / %d", r.CommitIndex, r.AppliedIndex, r.FlushedIndex))
-	row("mounts", len(r.Mounts))
+	row("mounts", r.Mounts)
 }
 
-// workerState is LOST when the master has not heard of it for master.worker.lost.timeout; a worker that registers serves
-// already, but the master does not know all that it holds.
-func workerState(w *pb.WorkerInfo) string {
-	switch {
-	case !w.Live && w.Leaving:
-		return "stopped"
-	case !w.Live:
-		return "LOST"
-	case !w.Registered:
-		return "registering"
-	case w.Leaving:
-		return "leaving"
-	}
-	return "live"
-}
-
-// ago is how long ago a stamp of Unix nanoseconds was.
-// The stamp is a master's and now is this machine's: when their clocks differ it shows here, also as a negative time.
-func (a *app) ago(nanos int64) string {
-	if nanos == 0 {
+// ago formats the time elapsed since t. If t is from a master's clock, clock skew can make the
+// result negative.
+func (a *app) ago(t time.Time) string {
+	if t.IsZero() {
 		return "never"
 	}
-	return a.h.Now().Sub(time.Unix(0, nanos)).Round(100*time.Millisecond).String() + " ago"
+	return a.h.Now().Sub(t).Round(100*time.Millisecond).String() + " ago"
 }
 
-// doctorCommand's code is 1 for problems of the cluster, as test's is for false; what kept it from asking has its own code.
-func (a *app) doctorCommand() *cobra.Command {
+func doctorCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "doctor", Short: "Look for problems: exit code 1 if there are any", Args: cobra.NoArgs,
-		Long:    "Ask every master what is wrong, each problem with its remedy. Exit code 1 when there are problems.",
+		Use: "doctor", Short: "Check the cluster for problems", Args: cobra.NoArgs,
+		Long: `Check every master, worker and under store, and print each problem with its remedy.
+The exit code is 1 if there are any problems.`,
 		Example: "  forebay admin doctor",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			answers, err := a.probingReports(cmd.Context())
-			if err != nil {
+		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
+			d, err := m.Doctor(ctx)
+			switch {
+			case err != nil:
 				return err
-			}
-			if err := cmd.Context().Err(); err != nil { // that masters did not answer is then no problem of theirs
-				return dfs.Wrap(err, "look for problems", "")
-			}
-			problems := diagnose(answers)
-			problems = append(problems, a.diagnoseNodes(cmd.Context(), answers)...)
-			problems = append(problems, a.diagnoseStores(cmd.Context(), answers)...)
-			if a.asJSON() {
-				if err := a.printJSON(map[string][]string{"problems": problems}); err != nil {
-					return err
-				}
-			} else {
-				for _, p := range problems {
+			case a.asJSON():
+				err = a.printJSON(d)
+			case len(d.Problems) == 0:
+				a.printf("no problems: %d masters answered\n", d.Masters)
+			default:
+				for _, p := range d.Problems {
 					a.printf("%s\n", escape(p))
 				}
 			}
-			if len(problems) > 0 {
+			if err == nil && len(d.Problems) > 0 {
 				return errFalse
 			}
-			if !a.asJSON() {
-				a.printf("no problems: %d masters answered\n", len(answers))
-			}
-			return nil
-		},
+			return err
+		}),
 	}
 }
 
-// diagnose lists problems, each with the master that told of it. A master that does not answer is one; that none leads is
-// another, which the others' own reports cannot tell.
-//
-// Each master tells of what it sees itself, and two may tell of the same. They are not merged: that one master does not
-// see a lost worker is a finding.
-func diagnose(answers []masterAnswer) []string {
-	problems := []string{}
-	leaders := 0
-	for _, m := range answers {
-		if m.err != nil {
-			problems = append(problems, m.err.Error())
-			continue
-		}
-		if m.report.Serving {
-			leaders++
-		}
-		for _, p := range m.report.Problems {
-			problems = append(problems, m.report.Node+": "+p)
-		}
-	}
-	if leaders == 0 {
-		problems = append(problems, "no master serves: wait for an election, or see that most masters run and reach each other")
-	}
-	return problems
-}
-
-// checkpointCommand goes on after a master that cannot: each has a log and a disk of its own.
-func (a *app) checkpointCommand() *cobra.Command {
+func checkpointCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "checkpoint", Short: "Take a checkpoint on each named master and trim its log", Args: cobra.NoArgs,
+		Use: "checkpoint", Short: "Take a checkpoint on each master and trim its journal", Args: cobra.NoArgs,
 		Example: "  forebay admin journal checkpoint",
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
 			out := &listing{a: a}
 			defer out.end()
 			var failed failures
-			err := a.eachMaster(cmd.Context(), func(ctx context.Context, address string, admin pb.AdminClient) error {
-				r, err := admin.Checkpoint(ctx, &pb.CheckpointRequest{})
-				if err != nil {
-					failed.add(a, dfs.Wrap(rpc.FromStatus(err), "checkpoint", address))
-					return nil
+			for _, address := range m.Addresses() {
+				index, err := m.Checkpoint(ctx, address)
+				if err == nil {
+					err = out.add(map[string]any{"master": address, "index": index}, func(w io.Writer) {
+						fmt.Fprintf(w, "%s: checkpoint at index %d\n", address, index)
+					})
 				}
-				return out.add(map[string]any{"master": address, "index": r.Index}, checkpointLine(address, r.Index))
-			})
-			if err != nil {
-				return err
+				failed.add(a, err)
 			}
 			return failed.result()
-		},
+		}),
+	}
+}
+
+func quorumCommand(a *app) *cobra.Command {
+	type action func(ctx context.Context, m *admin.Masters, args []string) (*admin.Membership, error)
+	command := func(use, short string, args int, do action) *cobra.Command {
+		return &cobra.Command{
+			Use: use, Short: short, Args: cobra.ExactArgs(args),
+			RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, args []string) error {
+				membership, err := do(ctx, m, args)
+				if err != nil {
+					return err
+				}
+				return printMembership(a, membership)
+			}),
+		}
+	}
+	quorum := command("quorum", "List, add or remove the members of the masters' Raft group", 0,
+		func(ctx context.Context, m *admin.Masters, _ []string) (*admin.Membership, error) {
+			return m.Membership(ctx)
+		})
+	quorum.Args = cobra.NoArgs
+	quorum.Example = `  forebay admin journal quorum
+  forebay admin journal quorum add master-4 10.0.0.4:19997
+  forebay admin journal quorum remove master-1
+  forebay admin journal quorum transfer any`
+	quorum.AddCommand(
+		command("add ID JOURNAL-ADDRESS", "Add a master", 2,
+			func(ctx context.Context, m *admin.Masters, args []string) (*admin.Membership, error) {
+				return m.AddMember(ctx, args[0], args[1])
+			}),
+		command("remove ID", "Remove a master", 1,
+			func(ctx context.Context, m *admin.Masters, args []string) (*admin.Membership, error) {
+				return m.RemoveMember(ctx, args[0])
+			}),
+		command("transfer ID|any", "Make another master the leader", 1,
+			func(ctx context.Context, m *admin.Masters, args []string) (*admin.Membership, error) {
+				return m.TransferLeadership(ctx, args[0])
+			}),
+	)
+	return quorum
+}
+
+func printMembership(a *app, q *admin.Membership) error {
+	if a.asJSON() {
+		return a.printJSON(q)
+	}
+	a.printf("term %d, leader for clients %s\n", q.Term, q.Leader)
+	return a.table("ID\tJOURNAL ADDRESS\tVOTER\tLEADER", func(row func(...any)) {
+		for _, m := range q.Members {
+			row(m.ID, m.JournalAddress, m.Voter, m.Leader)
+		}
+	})
+}
+
+func upgradeCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use: "upgrade", Short: "Finish a rolling upgrade by enabling the new build's features", Args: cobra.NoArgs,
+		Long: `Raise the cluster version to the latest that the masters' build supports.
+
+Until you do, operations that older masters cannot apply are refused, and any master can be
+rolled back to the older build. Afterwards, rollback is impossible. Nothing changes unless
+every master responds and runs the new build.`,
+		Example: "  forebay admin backup before.backup && forebay admin upgrade",
+		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
+			from, to, err := m.Upgrade(ctx)
+			switch {
+			case err != nil:
+				return err
+			case a.asJSON():
+				return a.printJSON(map[string]uint32{"from": from, "to": to})
+			case from == to:
+				a.printf("the cluster version is already %d\n", to)
+			default:
+				a.printf("raised the cluster version from %d to %d\n", from, to)
+			}
+			return nil
+		}),
 	}
 }

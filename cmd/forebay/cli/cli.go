@@ -113,8 +113,8 @@ func (a *app) root() *cobra.Command {
 	f.BoolVar(&a.flags.json, "json", false, "the same as -o json")
 	f.BoolVarP(&a.flags.quiet, "quiet", "q", false, "no progress bars")
 	f.DurationVar(&a.flags.timeout, "timeout", 0, "give up an operation of the master after this `time` (default client.timeout)")
-	root.AddCommand(a.fsCommand(), a.jobCommand(), a.policyCommand(), a.adminCommand(), a.configCommand(), a.versionCommand(), a.posixCommand(), exitCodesTopic())
-	root.AddCommand(a.nodeCommands()...)
+	root.AddCommand(fsCommand(a), jobCommand(a), policyCommand(a), adminCommand(a), configCommand(a), versionCommand(a), posixCommand(a), exitCodesTopic())
+	root.AddCommand(nodeCommands(a)...)
 	return root
 }
 
@@ -225,7 +225,7 @@ func identity(c config.Client) dfs.Identity {
 }
 
 // run makes a command's RunE from a function that needs the client.
-func (a *app) run(do func(ctx context.Context, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
+func (a *app) run(do func(ctx context.Context, c *client.Client, args []string) error) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := a.connect()
 		if err != nil {
@@ -237,7 +237,7 @@ func (a *app) run(do func(ctx context.Context, c *client.Client, args []string) 
 
 // onPaths makes a command's RunE that does something for each path, going on after errors, one after the other and in their
 // order: what is printed for one is not mixed with that of another.
-func (a *app) onPaths(do func(ctx context.Context, c *client.Client, path dfs.Path) error) func(*cobra.Command, []string) error {
+func (a *app) onPaths(do func(ctx context.Context, c *client.Client, path dfs.Path) error) runFunc {
 	return a.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var failed failures
 		for _, text := range args {
@@ -299,3 +299,6 @@ func wasPrinted(err error) bool {
 	var p printed
 	return errors.As(err, &p)
 }
+
+// runFunc is the type of cobra.Command.RunE.
+type runFunc = func(*cobra.Command, []string) error

@@ -87,7 +87,7 @@ func TestUnavailable(t *testing.T) {
 // TestHelp: every command has a one-line summary and, unless it only groups others, runs; those of fs have an example.
 func TestHelp(t *testing.T) {
 	a := &app{}
-	for _, cmd := range a.fsCommand().Commands() {
+	for _, cmd := range fsCommand(a).Commands() {
 		if cmd.Short == "" || cmd.Example == "" || !cmd.Runnable() {
 			t.Errorf("%s: summary %q, example %q", cmd.Name(), cmd.Short, cmd.Example)
 		}

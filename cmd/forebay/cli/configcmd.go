@@ -12,7 +12,7 @@ import (
 
 // configCommand shows the configuration as any other command with the same flags, environment and file would have it. Neither of
 // its commands needs a cluster.
-func (a *app) configCommand() *cobra.Command {
+func configCommand(a *app) *cobra.Command {
 	var origin bool
 	show := &cobra.Command{
 		Use: "show", Short: "Print every key and its value", Args: cobra.NoArgs,
@@ -23,7 +23,7 @@ func (a *app) configCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printSettings(loaded.Settings(), origin)
+			return printSettings(a, loaded.Settings(), origin)
 		},
 	}
 	show.Flags().BoolVar(&origin, "origin", false, "where each value came from")
@@ -45,7 +45,7 @@ func (a *app) configCommand() *cobra.Command {
 }
 
 // printSettings prints values as they could be set again. JSON has origins and meanings always: a script picks what it wants.
-func (a *app) printSettings(all []config.Setting, origin bool) error {
+func printSettings(a *app, all []config.Setting, origin bool) error {
 	if a.asJSON() {
 		return a.printJSON(all)
 	}
@@ -66,7 +66,7 @@ func (a *app) printSettings(all []config.Setting, origin bool) error {
 
 // versionCommand names the release, which the linker sets, and the commit, which the toolchain notes: a build of one's own has
 // only the latter.
-func (a *app) versionCommand() *cobra.Command {
+func versionCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {

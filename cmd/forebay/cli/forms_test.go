@@ -1,11 +1,11 @@
 package cli
 
 import (
-	"context"
 	"math"
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -51,7 +51,7 @@ func TestForms(t *testing.T) {
 		}
 	}
 	for want, w := range map[string]*pb.WorkerInfo{"LOST": {Registered: true}, "registering": {Live: true}, "live": {Live: true, Registered: true}} {
-		if got := workerState(w); got != want {
+		if got := string(admin.StateOf(w.Live, w.Registered, w.Leaving)); got != want {
 			t.Errorf("%v: %s", w, got)
 		}
 	}
@@ -86,33 +86,5 @@ func TestIdentity(t *testing.T) {
 	}
 	if id := identity(config.Client{Groups: []string{"only"}}); len(id.Groups) != 1 || id.Groups[0] != "only" {
 		t.Errorf("%+v", id)
-	}
-}
-
-// TestDiagnose: what is a problem, and what is not.
-func TestDiagnose(t *testing.T) {
-	leader, follower := &pb.ReportResponse{Serving: true, Node: "m1"}, &pb.ReportResponse{Node: "m2", Problems: []string{"its disk is full"}}
-	down := dfs.Errorf(dfs.Unavailable, "ask master", "m3", "it is away")
-	for name, tt := range map[string]struct {
-		answers []masterAnswer
-		want    int
-	}{
-		"all well": {[]masterAnswer{{report: leader}}, 0}, "a follower's problem": {[]masterAnswer{{report: leader}, {report: follower}}, 1},
-		"one is away": {[]masterAnswer{{err: down}, {report: leader}}, 1}, "none leads": {[]masterAnswer{{report: follower}}, 2},
-		"all are away": {[]masterAnswer{{err: down}, {err: down}}, 3}, "nobody was asked": {nil, 1},
-	} {
-		if got := diagnose(tt.answers); len(got) != tt.want {
-			t.Errorf("%s: %q, want %d", name, got, tt.want)
-		}
-	}
-	if r, err := serving([]masterAnswer{{err: down}, {report: follower}, {report: leader}}); err != nil || r != leader {
-		t.Errorf("the report is %v, %v, want the leader's", r, err)
-	}
-	if _, err := serving([]masterAnswer{{err: down}}); !dfs.IsKind(err, dfs.Unavailable) {
-		t.Errorf("no master: %v", err)
-	}
-	hinted := withHint(&dfs.Error{Kind: dfs.NotLeader, Leader: "x:1"})
-	if dfs.KindOf(hinted) != dfs.NotLeader || dfs.DetailOf(hinted) == "" || withHint(context.Canceled) != context.Canceled {
-		t.Errorf("the hint: %v", hinted)
 	}
 }

@@ -11,31 +11,32 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // fsCommand holds the users' commands: looking, reading, copying and changing names, attributes, the cache, mounts.
-func (a *app) fsCommand() *cobra.Command {
+func fsCommand(a *app) *cobra.Command {
 	fs := &cobra.Command{
 		Use:   "fs",
 		Short: "Work with files and directories",
 		Long: "Work with files and directories. Paths are absolute paths of the namespace: /a/b. Names with control\n" +
 			"characters are printed escaped; JSON has them exactly.",
 	}
-	group(fs, a.lsCommand(), a.statCommand(), a.duCommand(), a.countCommand(), a.testCommand(), a.locationCommand())
-	fs.AddCommand(a.catCommand(), a.headCommand(), a.tailCommand(), a.checksumCommand())
-	fs.AddCommand(a.putCommand(), a.getCommand(), a.cpCommand(), a.mvCommand(), a.lnCommand(), a.rmCommand(), a.mkdirCommand(), a.touchCommand())
-	fs.AddCommand(a.chmodCommand(), a.chownCommand(), a.chgrpCommand(), a.pinCommand(true), a.pinCommand(false), a.ttlCommand())
-	fs.AddCommand(a.getXattrCommand(), a.setXattrCommand(), a.locksCommand())
-	fs.AddCommand(a.freeCommand(), a.loadCommand(), a.persistCommand(), a.replicationCommand())
-	fs.AddCommand(a.mountCommand(), a.migrateCommand(), a.unmountCommand(), a.mountsCommand())
+	group(fs, lsCommand(a), statCommand(a), duCommand(a), countCommand(a), testCommand(a), locationCommand(a))
+	fs.AddCommand(catCommand(a), headCommand(a), tailCommand(a), checksumCommand(a))
+	fs.AddCommand(putCommand(a), getCommand(a), cpCommand(a), mvCommand(a), lnCommand(a), rmCommand(a), mkdirCommand(a), touchCommand(a))
+	fs.AddCommand(chmodCommand(a), chownCommand(a), chgrpCommand(a), pinCommand(a, true), pinCommand(a, false), ttlCommand(a))
+	fs.AddCommand(getXattrCommand(a), setXattrCommand(a), locksCommand(a))
+	fs.AddCommand(freeCommand(a), loadCommand(a), persistCommand(a), replicationCommand(a))
+	fs.AddCommand(mountCommand(a), migrateCommand(a), unmountCommand(a), mountsCommand(a))
 	return fs
 }
 
 // lsCommand lists as entries come: a directory of any size takes constant memory here, and what was printed before an
 // error stays printed. Locations are asked for since the share cached is what people look for in a cache.
 // All paths share one JSON array, also when one of them fails: its end comes last, whatever happens.
-func (a *app) lsCommand() *cobra.Command {
+func lsCommand(a *app) *cobra.Command {
 	var recursive, human, directory bool
 	var sync time.Duration
 	cmd := &cobra.Command{
@@ -137,7 +138,7 @@ func cachedShare(s *dfs.FileStatus) int64 {
 }
 
 // statCommand prints one object for each path in JSON, since each has everything about one thing; jq reads them as they come.
-func (a *app) statCommand() *cobra.Command {
+func statCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "stat PATH...", Short: "Tell everything about paths", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs stat /dataset/train.tar\n  forebay fs stat --json /dataset | jq .mountPoint",
@@ -159,8 +160,9 @@ func statRows(i fileInfo, row func(...any)) {
 	for _, pair := range [][2]any{
 		{"path", i.Path}, {"type", i.Type}, {"length", i.Length}, {"id", i.ID}, {"version", i.Version},
 		{"completed", i.Completed}, {"blockSize", i.BlockSize}, {"mode", i.Mode}, {"owner", i.Owner}, {"group", i.Group},
-		{"modTime", i.ModTime.Local().Format(time.RFC3339Nano)}, {"persist", i.Persist}, {"cachedBytes", i.CachedBytes}, {"hotCopies", i.HotCopies},
-		{"pinned", i.Pinned}, {"replication min/max/durable", i.Replication}, {"ttl", i.TTL}, {"ttlAction", i.TTLAction},
+		{"modTime", i.ModTime.Local().Format(time.RFC3339Nano)}, {"persist", i.Persist}, {"cachedBytes", i.CachedBytes}, {"hotReplicas", i.HotCopies},
+		{"pinned", i.Pinned}, {"replicationMin", i.ReplicationMin}, {"replicationMax", i.ReplicationMax},
+		{"replicationDurable", i.ReplicationDurable}, {"ttl", i.TTL}, {"ttlAction", i.TTLAction},
 		{"links", i.Links}, {"mountId", i.MountID}, {"mountPoint", i.MountPoint}, {"ufsPath", i.UfsPath}, {"fingerprint", i.Fingerprint},
 		{"xattrs", len(i.Xattr)},
 	} {
@@ -171,69 +173,40 @@ func statRows(i fileInfo, row func(...any)) {
 	}
 }
 
-// usage is what lies at and below a path.
-// Bytes are the files' lengths, not what disks hold for them. cachedBytes is 0 where it was not asked for.
-type usage struct {
-	Path        string `json:"path"`
-	Files       int64  `json:"files"`
-	Directories int64  `json:"directories"`
-	Bytes       int64  `json:"bytes"`
-	CachedBytes int64  `json:"cachedBytes"`
-}
-
-// measure sums up a tree. It fails at what it cannot list, since a sum that leaves something out is wrong.
-func measure(ctx context.Context, c *client.Client, path dfs.Path, opts ...client.Option) (usage, error) {
-	u := usage{Path: string(path)}
-	err := c.WalkDir(ctx, path, func(_ dfs.Path, s *dfs.FileStatus, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case s.IsDir():
-			u.Directories++
-		default:
-			u.Files++
-			u.Bytes += s.Length
-			u.CachedBytes += s.CachedBytes
-		}
-		return nil
-	}, opts...)
-	return u, err
-}
-
 // duCommand asks for locations, which count has no use for: they make the master look up every block.
-func (a *app) duCommand() *cobra.Command {
+func duCommand(a *app) *cobra.Command {
 	var human bool
 	cmd := &cobra.Command{
 		Use: "du PATH...", Short: "Sum up lengths and cached bytes", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs du -H /dataset /models",
 	}
 	cmd.Flags().BoolVarP(&human, "human", "H", false, "sizes with units")
-	cmd.RunE = a.usageCommand([]client.Option{client.WithLocations()}, func(u usage, w io.Writer) {
+	cmd.RunE = usageCommand(a, []client.Option{client.WithLocations()}, func(u admin.Usage, w io.Writer) {
 		fmt.Fprintf(w, "%14s %14s cached  %s\n", bytesText(u.Bytes, human), bytesText(u.CachedBytes, human), escape(u.Path))
 	})
 	return cmd
 }
 
 // countCommand is du without locations, which cost the master a look at every block.
-func (a *app) countCommand() *cobra.Command {
+func countCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "count PATH...", Short: "Count directories, files and bytes", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs count /dataset",
-		RunE: a.usageCommand(nil, func(u usage, w io.Writer) {
+		RunE: usageCommand(a, nil, func(u admin.Usage, w io.Writer) {
 			fmt.Fprintf(w, "%10d dirs %10d files %16d bytes  %s\n", u.Directories, u.Files, u.Bytes, escape(u.Path))
 		}),
 	}
 }
 
 // usageCommand measures each path by itself: a tree that is named twice, or lies in another, counts each time.
-func (a *app) usageCommand(opts []client.Option, line func(usage, io.Writer)) func(*cobra.Command, []string) error {
+func usageCommand(a *app, opts []client.Option, line func(admin.Usage, io.Writer)) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		out := &listing{a: a}
 		defer out.end()
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			var unmappable failures
 			report := reportUnmappable(func(err error) { unmappable.add(a, err) })
-			u, err := measure(ctx, c, path, append(slices.Clip(opts), report)...)
+			u, err := admin.DiskUsage(ctx, c, path, append(slices.Clip(opts), report)...)
 			if err != nil {
 				return err
 			}
@@ -244,7 +217,7 @@ func (a *app) usageCommand(opts []client.Option, line func(usage, io.Writer)) fu
 
 // testCommand speaks by its exit code alone: 0 or 1, so that it fits a shell's if. A path that cannot exist (below a file)
 // is false; an error, such as no master, is neither and has its own code. Several flags must all hold.
-func (a *app) testCommand() *cobra.Command {
+func testCommand(a *app) *cobra.Command {
 	tests := map[string]*bool{}
 	cmd := &cobra.Command{
 		Use: "test [-e|-d|-f|-s|-z] PATH", Short: "Test a path: exit code 0 or 1", Args: cobra.ExactArgs(1),
@@ -255,7 +228,7 @@ func (a *app) testCommand() *cobra.Command {
 		"z": "it is an empty file",
 	} {
 		tests[name] = cmd.Flags().BoolP(map[string]string{
-			"e": "exists", "d": "dir", "f": "file", "s": "some", "z": "zero",
+			"e": "exists", "d": "dir", "f": "file", "s": "non-empty", "z": "zero",
 		}[name], name, false, what)
 	}
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
@@ -294,7 +267,7 @@ func (a *app) testCommand() *cobra.Command {
 
 // locationCommand tells what the master last heard from workers; a block that nobody caches has none. Empty files and
 // directories have no blocks.
-func (a *app) locationCommand() *cobra.Command {
+func locationCommand(a *app) *cobra.Command {
 	type location struct {
 		Block   uint32         `json:"block"`
 		Workers []dfs.WorkerID `json:"workers"`

@@ -29,7 +29,7 @@ func parseMode(text string) (uint32, error) {
 // attributeCommand makes a command that changes attributes of paths; its first argument says how.
 // The first argument is read before anybody is asked. With -R the master goes through the tree, and not this process; an
 // error leaves a part changed, and the same command goes through all of it again, which does no harm.
-func (a *app) attributeCommand(use, short, example string, change func(text string) (client.Attributes, error)) *cobra.Command {
+func attributeCommand(a *app, use, short, example string, change func(text string) (client.Attributes, error)) *cobra.Command {
 	var recursive bool
 	cmd := &cobra.Command{Use: use, Short: short, Example: example, Args: cobra.MinimumNArgs(2)}
 	cmd.Flags().BoolVarP(&recursive, "recursive", "R", false, "everything below directories too")
@@ -47,8 +47,8 @@ func (a *app) attributeCommand(use, short, example string, change func(text stri
 }
 
 // chmodCommand sets all twelve bits: what is not in MODE is off afterwards.
-func (a *app) chmodCommand() *cobra.Command {
-	return a.attributeCommand("chmod MODE PATH...", "Change permission bits (octal)", "  forebay fs chmod -R 750 /private",
+func chmodCommand(a *app) *cobra.Command {
+	return attributeCommand(a, "chmod MODE PATH...", "Change permission bits (octal)", "  forebay fs chmod -R 750 /private",
 		func(text string) (client.Attributes, error) {
 			mode, err := parseMode(text)
 			return client.Attributes{Mode: &mode}, err
@@ -56,8 +56,8 @@ func (a *app) chmodCommand() *cobra.Command {
 }
 
 // chownCommand changes owner and group in one operation: both or none.
-func (a *app) chownCommand() *cobra.Command {
-	return a.attributeCommand("chown USER[:GROUP] PATH...", "Change the owner", "  forebay fs chown -R ann:research /dataset",
+func chownCommand(a *app) *cobra.Command {
+	return attributeCommand(a, "chown USER[:GROUP] PATH...", "Change the owner", "  forebay fs chown -R ann:research /dataset",
 		func(text string) (client.Attributes, error) {
 			owner, group, both := strings.Cut(text, ":")
 			var change client.Attributes
@@ -75,14 +75,14 @@ func (a *app) chownCommand() *cobra.Command {
 }
 
 // chgrpCommand leaves the check whether the group exists to the cluster: this machine may not know it.
-func (a *app) chgrpCommand() *cobra.Command {
-	return a.attributeCommand("chgrp GROUP PATH...", "Change the group", "  forebay fs chgrp -R research /dataset",
+func chgrpCommand(a *app) *cobra.Command {
+	return attributeCommand(a, "chgrp GROUP PATH...", "Change the group", "  forebay fs chgrp -R research /dataset",
 		func(text string) (client.Attributes, error) { return client.Attributes{Group: &text}, nil })
 }
 
 // pinCommand makes pin and unpin, which differ in words alone. Pinning caches nothing: what is not cached yet is pinned when it
 // comes.
-func (a *app) pinCommand(pin bool) *cobra.Command {
+func pinCommand(a *app, pin bool) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "pin PATH...", Short: "Keep cached pages from eviction", Args: cobra.MinimumNArgs(1),
 		Long:    "Keep cached pages of files, and of everything below directories, from eviction. Use `fs load` to cache them.",
@@ -101,10 +101,10 @@ func (a *app) pinCommand(pin bool) *cobra.Command {
 }
 
 // ttlCommand takes "0" for none, which time.ParseDuration reads without a unit.
-func (a *app) ttlCommand() *cobra.Command {
+func ttlCommand(a *app) *cobra.Command {
 	var action string
-	cmd := a.attributeCommand("setTtl DURATION PATH...", "Give paths a time to live (0: none)",
-		"  forebay fs setTtl 72h /scratch/run-17\n  forebay fs setTtl --action free 24h /dataset   # drop cached copies only\n  forebay fs setTtl 0 /scratch/keep",
+	cmd := attributeCommand(a, "set-ttl DURATION PATH...", "Give paths a time to live (0: none)",
+		"  forebay fs set-ttl 72h /scratch/run-17\n  forebay fs set-ttl --action free 24h /dataset   # drop cached copies only\n  forebay fs set-ttl 0 /scratch/keep",
 		func(text string) (client.Attributes, error) {
 			ttl, err := time.ParseDuration(text)
 			if err != nil || ttl < 0 {
@@ -113,13 +113,13 @@ func (a *app) ttlCommand() *cobra.Command {
 			at, err := dfs.ParseTTLAction(action)
 			return client.Attributes{TTL: &ttl, TTLAction: &at}, err
 		})
-	cmd.Aliases = []string{"set-ttl"}
+	cmd.Aliases = []string{"setTtl"}
 	cmd.Flags().StringVar(&action, "action", "delete", "what happens at the end: delete, or free the cached copies")
 	return cmd
 }
 
 // getXattrCommand quotes values: they are bytes. JSON has them in base64, exactly.
-func (a *app) getXattrCommand() *cobra.Command {
+func getXattrCommand(a *app) *cobra.Command {
 	var name string
 	cmd := &cobra.Command{
 		Use: "getfattr PATH...", Short: "Print extended attributes", Args: cobra.MinimumNArgs(1),
@@ -165,7 +165,7 @@ type lockInfo struct {
 }
 
 // locksCommand lists what the masters know. A client that decides alone is not asked: that would take the decision from it.
-func (a *app) locksCommand() *cobra.Command {
+func locksCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "locks PATH...", Short: "List who holds locks of files", Args: cobra.MinimumNArgs(1),
 		Long: "List who holds locks of files (flock, fcntl): the kind, the bytes, the process and its client. While one client alone\n" +
@@ -228,7 +228,7 @@ func lockLine(path dfs.Path, h dfs.HeldLock) string {
 
 // setXattrCommand checks its flags before it connects: a value may be empty, a name may not.
 // An attribute that exists is replaced, and one that does not is made.
-func (a *app) setXattrCommand() *cobra.Command {
+func setXattrCommand(a *app) *cobra.Command {
 	var name, value, remove string
 	cmd := &cobra.Command{
 		Use: "setfattr (-n NAME -v VALUE | -x NAME) PATH...", Short: "Set or remove extended attributes", Args: cobra.MinimumNArgs(1),

@@ -3,18 +3,20 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // mountCommand passes options on as they are: which exist is the under store's to say. An option without "=" is quoted up
 // to nothing but its name, since what follows may be a secret.
-func (a *app) mountCommand() *cobra.Command {
+func mountCommand(a *app) *cobra.Command {
 	var m client.Mount
 	var options []string
 	cmd := &cobra.Command{
@@ -32,7 +34,7 @@ func (a *app) mountCommand() *cobra.Command {
 	f.StringArrayVarP(&options, "option", "O", nil, "`key=value` for the under store; may be repeated")
 	m.SyncInterval = dfs.DefaultSyncInterval
 	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
-	cmd.AddCommand(a.mountUpdateCommand())
+	cmd.AddCommand(mountUpdateCommand(a))
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
 			return err
@@ -63,7 +65,7 @@ func (f *syncFlag) Set(text string) error {
 	return nil
 }
 
-func (a *app) mountUpdateCommand() *cobra.Command {
+func mountUpdateCommand(a *app) *cobra.Command {
 	var u client.MountUpdate
 	var options []string
 	var sync time.Duration
@@ -120,7 +122,7 @@ func storeOptions(path dfs.Path, options []string) (map[string]string, error) {
 	return out, nil
 }
 
-func (a *app) unmountCommand() *cobra.Command {
+func unmountCommand(a *app) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use: "unmount PATH...", Aliases: []string{"umount"}, Short: "Remove mounts from the namespace", Args: cobra.MinimumNArgs(1),
@@ -151,7 +153,7 @@ type mountInfo struct {
 }
 
 // mountsCommand shows options as the master gives them, with secrets masked there.
-func (a *app) mountsCommand() *cobra.Command {
+func mountsCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "mounts", Short: "List the mounts", Args: cobra.NoArgs, Example: "  forebay fs mounts --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
@@ -181,4 +183,50 @@ func syncText(d time.Duration) string {
 		return "never"
 	}
 	return d.String()
+}
+
+const skipUnmappableUsage = "only warn about under-store entries that no path can name, such as the key a//b, instead of failing"
+
+// migrateCommand moves a mount's files to another store under the eyes of its readers.
+func migrateCommand(a *app) *cobra.Command {
+	var options []string
+	var readOnly bool
+	m := admin.Migration{Warnf: func(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }}
+	cmd := &cobra.Command{
+		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is being read", Args: cobra.ExactArgs(2),
+		Long: `Move an under-store mount to another store while applications keep reading it.
+
+All files are copied to URI, which must be empty. The mount then becomes read-only while a
+second pass copies what has changed, and finally the new store replaces the old one
+atomically. Paths do not change, and open files stay open.
+
+The old store is left untouched and mounted read-only at PATH.migration. Unmount it once none
+of its files are open. If the command is interrupted, run it again to resume.`,
+		Example: `  forebay fs migrate /data s3://bucket/data -O access_key=K -O secret_key=S
+  forebay fs unmount /data.migration`,
+	}
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "`key=value` for the new under store; may be repeated")
+	cmd.Flags().BoolVar(&m.Verify, "verify", false, "compare the checksums of both stores before the new one takes over")
+	cmd.Flags().BoolVar(&m.SkipUnmappable, "skip-unmappable", false, skipUnmappableUsage)
+	cmd.Flags().BoolVar(&readOnly, "read-only", false, "refuse every change below PATH afterwards (default: as it is now)")
+	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
+			return err
+		}
+		if m.Options, err = storeOptions(m.Path, options); err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("read-only") {
+			m.ReadOnly = &readOnly
+		}
+		m.URI = args[1]
+		m.WaitForJob = func(ctx context.Context, id uint64) error { return watchJob(ctx, a, c, id) }
+		if err := m.Run(ctx, a.h, c); err != nil {
+			return err
+		}
+		a.printf("%s is now stored in %s. The old store is at %s until you unmount it.\n",
+			m.Path, m.URI, m.Path+admin.MigrationSuffix)
+		return nil
+	})
+	return cmd
 }

@@ -42,7 +42,7 @@ func TestPersistStatusCodes(t *testing.T) {
 		var out strings.Builder
 		a := testApp(io.Discard)
 		a.out, a.flags.output = bufio.NewWriter(&out), want.output
-		code := a.exit(a.printPending("/", func(yield func(*pb.PendingFile, error) bool) {
+		code := a.exit(printPending(a, "/", func(yield func(*pb.PendingFile, error) bool) {
 			for _, f := range files[:n] {
 				yield(f, nil)
 			}

@@ -16,12 +16,12 @@ import (
 )
 
 // catCommand goes on with the next file after an error, as cat does; the exit code tells.
-func (a *app) catCommand() *cobra.Command {
+func catCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "cat PATH...", Short: "Print files", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs cat /logs/today | grep error",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			return a.copyOut(ctx, c, path, 0, -1)
+			return copyOut(ctx, a, c, path, 0, -1)
 		}),
 	}
 }
@@ -30,7 +30,7 @@ func (a *app) catCommand() *cobra.Command {
 //
 // The length is that of the version that was opened. A file that is replaced meanwhile is printed as it was, to its end.
 // What was printed before an error stays printed; the exit code says that it is not all.
-func (a *app) copyOut(ctx context.Context, c *client.Client, path dfs.Path, offset, length int64) error {
+func copyOut(ctx context.Context, a *app, c *client.Client, path dfs.Path, offset, length int64) error {
 	f, err := c.Open(ctx, path)
 	if err != nil {
 		return err
@@ -53,16 +53,16 @@ func (a *app) copyOut(ctx context.Context, c *client.Client, path dfs.Path, offs
 }
 
 // headCommand stops to read when it has enough: of a large file that nobody has cached little is fetched for it.
-func (a *app) headCommand() *cobra.Command {
-	return a.partCommand(&cobra.Command{
+func headCommand(a *app) *cobra.Command {
+	return partCommand(a, &cobra.Command{
 		Use: "head PATH...", Short: "Print the beginning of files",
 		Example: "  forebay fs head -c 4KiB /dataset/train.csv",
 	}, func(n int64) (offset, length int64) { return 0, n })
 }
 
 // tailCommand counts from the length that the file had when it was opened; it does not follow.
-func (a *app) tailCommand() *cobra.Command {
-	return a.partCommand(&cobra.Command{
+func tailCommand(a *app) *cobra.Command {
+	return partCommand(a, &cobra.Command{
 		Use: "tail PATH...", Short: "Print the end of files",
 		Example: "  forebay fs tail -c 64KiB /logs/today",
 	}, func(n int64) (offset, length int64) {
@@ -74,7 +74,7 @@ func (a *app) tailCommand() *cobra.Command {
 }
 
 // partCommand prints a part of each file, as copyOut takes it, for so many bytes as are asked for.
-func (a *app) partCommand(cmd *cobra.Command, part func(n int64) (offset, length int64)) *cobra.Command {
+func partCommand(a *app, cmd *cobra.Command, part func(n int64) (offset, length int64)) *cobra.Command {
 	var size string
 	cmd.Args = cobra.MinimumNArgs(1)
 	cmd.Flags().StringVarP(&size, "bytes", "c", "1KiB", "how much, as a `size`")
@@ -84,7 +84,7 @@ func (a *app) partCommand(cmd *cobra.Command, part func(n int64) (offset, length
 			return err
 		}
 		offset, length := part(n)
-		return a.copyOut(ctx, c, path, offset, length)
+		return copyOut(ctx, a, c, path, offset, length)
 	})
 	return cmd
 }
@@ -102,7 +102,7 @@ func newHash(algorithm string) (hash.Hash, error) {
 
 // checksumCommand reads the bytes as any reader would, through the workers: it tests the whole way, not what some server
 // has noted.
-func (a *app) checksumCommand() *cobra.Command {
+func checksumCommand(a *app) *cobra.Command {
 	var algorithm string
 	cmd := &cobra.Command{
 		Use: "checksum PATH...", Short: "Print checksums of files' content", Args: cobra.MinimumNArgs(1),

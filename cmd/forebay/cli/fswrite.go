@@ -28,7 +28,7 @@ func twoPaths(ctx context.Context, c *client.Client, args []string) (source, tar
 
 // cpCommand refuses to copy a directory into itself, which would go on for as long as there are names, and with -f a file
 // onto itself, which would replace it while it is read.
-func (a *app) cpCommand() *cobra.Command {
+func cpCommand(a *app) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
 		Use: "cp SOURCE TARGET", Short: "Copy within the namespace", Args: cobra.ExactArgs(2),
@@ -139,7 +139,7 @@ func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, 
 // mvCommand refuses a target that exists unless forced: the master decides, in one step with the rename, and not an earlier
 // look of ours.
 // With -f it replaces as rename(2) does: a file by a file, and an empty directory by a directory.
-func (a *app) mvCommand() *cobra.Command {
+func mvCommand(a *app) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use: "mv SOURCE TARGET", Short: "Rename", Args: cobra.ExactArgs(2),
@@ -161,7 +161,7 @@ func (a *app) mvCommand() *cobra.Command {
 }
 
 // lnCommand makes links as ln(1) does.
-func (a *app) lnCommand() *cobra.Command {
+func lnCommand(a *app) *cobra.Command {
 	var symbolic bool
 	cmd := &cobra.Command{
 		Use: "ln SOURCE TARGET", Short: "Give a file one more name", Args: cobra.ExactArgs(2),
@@ -189,7 +189,7 @@ func (a *app) lnCommand() *cobra.Command {
 
 // rmCommand removes. A path that is not there is an error without -f. A retry after a failover is none: the master knows
 // it by its session and gives the first answer.
-func (a *app) rmCommand() *cobra.Command {
+func rmCommand(a *app) *cobra.Command {
 	var o client.RemoveOptions
 	cmd := &cobra.Command{
 		Use: "rm PATH...", Short: "Remove", Args: cobra.MinimumNArgs(1),
@@ -213,7 +213,7 @@ func (a *app) rmCommand() *cobra.Command {
 }
 
 // mkdirCommand gives the mode to PATH alone: parents that are made on the way have 755, and those that exist keep theirs.
-func (a *app) mkdirCommand() *cobra.Command {
+func mkdirCommand(a *app) *cobra.Command {
 	var parents bool
 	var mode string
 	cmd := &cobra.Command{
@@ -238,7 +238,7 @@ func (a *app) mkdirCommand() *cobra.Command {
 
 // touchCommand looks before it creates, so that touching a file never makes a new version of its content. Between the two
 // another may come first; then its time is set.
-func (a *app) touchCommand() *cobra.Command {
+func touchCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "touch PATH...", Short: "Make empty files, or set their modification time to now", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs touch /dataset/_SUCCESS",

@@ -15,10 +15,10 @@ import (
 
 // getCommand goes by what LOCAL is when it begins. With "-" the files are printed one after the other, and -r is not looked at:
 // a tree has no form on one stream.
-func (a *app) getCommand() *cobra.Command {
+func getCommand(a *app) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use: "get PATH... LOCAL", Short: "Copy files out", Args: cobra.MinimumNArgs(2),
+		Use: "get PATH... LOCAL", Aliases: []string{"copyToLocal"}, Short: "Copy files out", Args: cobra.MinimumNArgs(2),
 		Long: "Copy files to the local disk. When LOCAL is a directory, they go into it under their names. A file appears\n" +
 			"under its name when it is whole. LOCAL - is standard output.",
 		Example: "  forebay fs get /dataset/train.tar .\n  forebay fs get -r -j 8 /dataset ./copy",
@@ -35,7 +35,7 @@ func (a *app) getCommand() *cobra.Command {
 		for _, text := range sources {
 			source, err := dfs.ParsePath(text)
 			if err == nil && target == "-" {
-				err = a.copyOut(ctx, c, source, 0, -1)
+				err = copyOut(ctx, a, c, source, 0, -1)
 			} else if err == nil {
 				at := target
 				if into {

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/schollz/progressbar/v3"
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
@@ -17,17 +19,17 @@ import (
 )
 
 // jobCommand holds what concerns jobs. They run on the cluster: a command that ends, or is interrupted, changes nothing about them.
-func (a *app) jobCommand() *cobra.Command {
+func jobCommand(a *app) *cobra.Command {
 	return group(&cobra.Command{
 		Use: "job", Short: "Have the cluster work in the background",
 		Long: "A job is work on whole trees that workers do in the background: it goes on when this command has ended, when workers\n" +
 			"die, and when another master takes over. What a job has done it does not do again.",
 		Example: "  forebay job submit load /dataset --replicas 2\n  forebay job ls\n  forebay job watch 1",
-	}, a.jobSubmitCommand(), a.jobListCommand("ls", "List jobs that have not ended", false), a.jobListCommand("history", "List jobs that have ended", true),
-		a.jobStatCommand(), a.jobWatchCommand(),
-		a.jobControlCommand("cancel", "End jobs; what they have done stays", pb.ControlJobRequest_CANCEL),
-		a.jobControlCommand("pause", "Have jobs stand still until they are resumed", pb.ControlJobRequest_PAUSE),
-		a.jobControlCommand("resume", "Let paused jobs go on", pb.ControlJobRequest_RESUME))
+	}, jobSubmitCommand(a), jobListCommand(a, "ls", "List jobs that have not ended", false), jobListCommand(a, "history", "List jobs that have ended", true),
+		jobStatCommand(a), jobWatchCommand(a),
+		jobControlCommand(a, "cancel", "End jobs; what they have done stays", pb.ControlJobRequest_CANCEL),
+		jobControlCommand(a, "pause", "Have jobs stand still until they are resumed", pb.ControlJobRequest_PAUSE),
+		jobControlCommand(a, "resume", "Let paused jobs go on", pb.ControlJobRequest_RESUME))
 }
 
 // jobInfo is a job as JSON has it. Scripts depend on its names: append only. Times are null before they come.
@@ -56,7 +58,7 @@ type jobInfo struct {
 	Running    int32      `json:"running"`
 	Problems   []string   `json:"problems,omitempty"`
 	Removed    int64      `json:"removed"`
-	Mended     int64      `json:"mended,omitempty"` // differences, by a check that repairs
+	Mended     int64      `json:"repaired,omitempty"` // differences, by a check that repairs
 	Priority   int32      `json:"priority"`
 	After      uint64     `json:"after,omitempty"`
 	Planned    []string   `json:"planned,omitempty"` // by a dry run: the first things
@@ -89,7 +91,7 @@ func describeJob(j *pb.Job) jobInfo {
 func jobState(j *pb.Job) string { return strings.ToLower(strings.TrimPrefix(j.State.String(), "JOB_")) }
 
 // jobSubmitCommand has a command for each kind, so that each explains itself and refuses what it has no use for.
-func (a *app) jobSubmitCommand() *cobra.Command {
+func jobSubmitCommand(a *app) *cobra.Command {
 	submit := &cobra.Command{
 		Use: "submit", Short: "Submit a job, and print its number",
 		Long: "Submit a job. Paths are files, directories with everything below them, or patterns in quotes: * and ? match within a name,\n" +
@@ -98,10 +100,10 @@ func (a *app) jobSubmitCommand() *cobra.Command {
 	var kinds []*cobra.Command
 	for _, k := range job.Kinds {
 		if !k.Own {
-			kinds = append(kinds, a.jobKindCommand(k))
+			kinds = append(kinds, jobKindCommand(a, k))
 		}
 	}
-	return group(submit, append(kinds, a.jobKindCommand(syncKind))...)
+	return group(submit, append(kinds, jobKindCommand(a, syncKind))...)
 }
 
 // syncKind is a kind for people alone: to the cluster it is a copy that deletes.
@@ -133,7 +135,7 @@ var deleteHelp = map[string]string{
 // Flags write into the job as they are read. What none of them sets is 0, and left to the cluster. Whether the paths
 // exist, and whether the user may do this to them, the master says before there is a job, so that its error is the
 // command's.
-func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
+func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 	spec := &pb.JobSpec{Kind: k.Name}
 	if k == syncKind {
 		spec.Kind, spec.Delete = job.Copy, true
@@ -194,7 +196,7 @@ func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 			return err
 		}
 		if watch {
-			return a.watchJob(ctx, c, j.Id)
+			return watchJob(ctx, a, c, j.Id)
 		}
 		if a.asJSON() {
 			return a.printJSON(describeJob(j))
@@ -203,7 +205,7 @@ func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 		return nil
 	})
 	if k.Name == job.Load {
-		a.takeList(cmd)
+		takeList(a, cmd)
 	}
 	return cmd
 }
@@ -211,7 +213,7 @@ func (a *app) jobKindCommand(k job.Kind) *cobra.Command {
 // jobListCommand prints jobs as they come, the newest first.
 // It goes from the newest down, so that jobs which are submitted meanwhile do not shift what is still to come. Users see
 // their own jobs alone, and the superuser all.
-func (a *app) jobListCommand(use, short string, ended bool) *cobra.Command {
+func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs, Example: "  forebay job " + use + " --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
@@ -253,7 +255,7 @@ func jobLine(w io.Writer, j *pb.Job) {
 
 // onJobs makes a command's RunE that does something for each job, going on after errors.
 // An argument that is no number is that argument's error: the others are done all the same.
-func (a *app) onJobs(do func(ctx context.Context, c *client.Client, id uint64) error) func(*cobra.Command, []string) error {
+func (a *app) onJobs(do func(ctx context.Context, c *client.Client, id uint64) error) runFunc {
 	return a.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var failed failures
 		for _, text := range args {
@@ -271,7 +273,7 @@ func (a *app) onJobs(do func(ctx context.Context, c *client.Client, id uint64) e
 
 // jobStatCommand looks once. Its exit code says whether there is such a job, and not how that went: for this there is
 // watch.
-func (a *app) jobStatCommand() *cobra.Command {
+func jobStatCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "stat ID...", Short: "Tell all about jobs", Args: cobra.MinimumNArgs(1), Example: "  forebay job stat 12",
 		RunE: a.onJobs(func(ctx context.Context, c *client.Client, id uint64) error {
@@ -279,13 +281,13 @@ func (a *app) jobStatCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printJob(j)
+			return printJob(a, j)
 		}),
 	}
 }
 
 // jobControlCommand says how each job is after it.
-func (a *app) jobControlCommand(use, short string, action pb.ControlJobRequest_Action) *cobra.Command {
+func jobControlCommand(a *app, use, short string, action pb.ControlJobRequest_Action) *cobra.Command {
 	return &cobra.Command{
 		Use: use + " ID...", Short: short, Args: cobra.MinimumNArgs(1), Example: "  forebay job " + use + " 12",
 		RunE: a.onJobs(func(ctx context.Context, c *client.Client, id uint64) error {
@@ -300,4 +302,219 @@ func (a *app) jobControlCommand(use, short string, action pb.ControlJobRequest_A
 			return nil
 		}),
 	}
+}
+
+// maxListBytes bounds what is read of a list: about a million paths.
+const maxListBytes = 64 << 20
+
+// takeList gives a command --from-file, whose lines come behind its arguments. The command is run for one job's worth of them after the other; an error of one
+// keeps none of the others from running, unless there is no cluster to ask.
+func takeList(a *app, cmd *cobra.Command) {
+	name := cmd.Flags().String("from-file", "", "take paths from this local `file` too, one a line; each thousand is a job of its own; -: standard input")
+	check, run := cmd.Args, cmd.RunE
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if *name != "" {
+			return nil
+		}
+		return check(cmd, args)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *name == "" {
+			return run(cmd, args)
+		}
+		listed, err := readList(a, *name)
+		if err != nil {
+			return dfs.Wrap(err, "read --from-file", *name)
+		}
+		var failed failures
+		for paths := append(args, listed...); ; {
+			n := oneJob(paths)
+			err := run(cmd, paths[:n])
+			failed.add(a, err)
+			if paths = paths[n:]; len(paths) == 0 || cmd.Context().Err() != nil || dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
+				return failed.result()
+			}
+		}
+	}
+}
+
+// oneJob is how many of the first paths a job takes.
+func oneJob(paths []string) (n int) {
+	for bytes := 0; n < min(len(paths), job.MaxPaths); n++ {
+		if bytes += len(paths[n]); bytes > job.MaxPathBytes && n > 0 {
+			break
+		}
+	}
+	return n
+}
+
+// readList gives the lines of a file that are not empty. Spaces belong to the names.
+func readList(a *app, name string) ([]string, error) {
+	in := a.In
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, localError("open", name, err)
+		}
+		defer func() { _ = f.Close() }() // only read from
+		in = f
+	}
+	text, err := io.ReadAll(io.LimitReader(in, maxListBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(text) > maxListBytes {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "read list", name, "it is too long: split it, or name directories or patterns")
+	}
+	paths := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' })
+	for _, p := range paths {
+		if _, err := dfs.ParsePath(p); err != nil {
+			return nil, err
+		}
+	}
+	return paths, nil
+}
+
+// watchPause is between two questions about a job.
+// Somebody who watches costs the master about three questions a second, and is told of an end with hardly a delay.
+const watchPause = 300 * time.Millisecond
+
+// jobWatchCommand waits for one job after the other: the last end is known when all have ended, whatever their order is.
+func jobWatchCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use: "watch ID...", Short: "Wait for jobs to end: exit code 1 if one has failed", Args: cobra.MinimumNArgs(1),
+		Long: "Wait for jobs to end, with a bar on a terminal, and print what became of them. Exit code 1 when one failed or was cancelled.\n" +
+			"Ctrl-C ends the wait, not the job.",
+		Example: "  forebay job watch 12 && ./train",
+		RunE: a.onJobs(func(ctx context.Context, c *client.Client, id uint64) error {
+			return watchJob(ctx, a, c, id)
+		}),
+	}
+}
+
+// watchJob follows a job to its end. Masters that are away for a while do not end it: the client asks until its time is over, and
+// then there is a reason to tell.
+// Without a terminal, with --quiet and with JSON it says nothing before the end. An interrupt has the exit code of one,
+// and its message says that the job goes on: who types Ctrl-C may believe to have ended it.
+func watchJob(ctx context.Context, a *app, c *client.Client, id uint64) error {
+	var bar *progressbar.ProgressBar
+	for {
+		j, err := c.Job(ctx, id)
+		if err != nil {
+			return err
+		}
+		if j.Finished != 0 {
+			if bar != nil {
+				_ = bar.Clear() // a bar that cannot be drawn is no reason to fail
+			}
+			return jobEnded(a, j)
+		}
+		if bar == nil && !a.flags.quiet && !a.asJSON() && isTerminal(a.Err) {
+			bar = progressbar.NewOptions64(max(j.Counts.Found, 1), progressbar.OptionSetWriter(a.Err), progressbar.OptionClearOnFinish(),
+				progressbar.OptionFullWidth(), progressbar.OptionShowCount(), progressbar.OptionShowIts(), progressbar.OptionSetItsString("files"),
+				progressbar.OptionSetPredictTime(true))
+		}
+		if bar != nil {
+			bar.Describe(barText(j))
+			bar.ChangeMax64(max(j.Counts.Found, j.Counts.Done+j.Counts.Failed, 1))
+			_ = bar.Set64(min(j.Counts.Done+j.Counts.Failed, max(j.Counts.Found-1, 0))) // a full bar would be wiped before the end
+		}
+		if err := a.h.Sleep(ctx, watchPause); err != nil {
+			return dfs.Errorf(dfs.Canceled, "watch job", "", "job %d goes on: `forebay job cancel %d` ends it", id, id)
+		}
+	}
+}
+
+// barText stands before a bar: what bytes are moved, and whether it stands still.
+func barText(j *pb.Job) string {
+	text := fmt.Sprintf("%s %s", j.Spec.Kind, bytesText(j.Counts.Bytes, true))
+	if j.State != pb.JobState_JOB_RUNNING {
+		text += " (" + jobState(j) + ")"
+	} else if n := j.Counts.Retries; n > 0 {
+		text += fmt.Sprintf(" (retries: %d, see job stat %d)", n, j.Id)
+	}
+	return text
+}
+
+// jobEnded prints a job that has ended. One that did not succeed is what a script would stop at.
+func jobEnded(a *app, j *pb.Job) error {
+	if err := printJob(a, j); err != nil {
+		return err
+	}
+	if j.State != pb.JobState_JOB_DONE {
+		// Marked as printed, since failures.add would print the word "false" for it. exit finds errFalse behind the
+		// mark.
+		return printed{errFalse}
+	}
+	return nil
+}
+
+// printJob tells all about one job.
+// The counts of a running job have in them what its tasks have reported so far, and may go down again when one of these
+// is lost.
+func printJob(a *app, j *pb.Job) error {
+	if a.asJSON() {
+		return a.printJSON(describeJob(j))
+	}
+	n := j.Counts
+	a.printf("job %d: %s %s", j.Id, escape(j.Spec.Kind), escape(strings.Join(j.Spec.Paths, " ")))
+	if j.Spec.Target != "" {
+		a.printf(" -> %s", escape(j.Spec.Target))
+	}
+	a.printf("\n  %s", jobState(j))
+	if j.Reason != "" {
+		a.printf(": %s", escape(j.Reason))
+	}
+	if j.Started != 0 {
+		end := j.Finished
+		if end == 0 {
+			end = a.h.Now().UnixNano()
+		}
+		a.printf(", %v", time.Duration(end-j.Started).Round(time.Millisecond))
+	}
+	done, moved := "done", "moved"
+	if j.Spec.DryRun {
+		done, moved = "looked at", "to be moved"
+	}
+	if j.Spec.Kind == job.Consistency {
+		a.printf("\n  %d of %d files agree, %d paths differ, %d were mended; %s of cached data compared\n", n.Done, n.Found, n.Failed, n.Mended, bytesText(n.Bytes, true))
+	} else {
+		a.printf("\n  %d of %d files %s, %d of them were so before, %d failed; %s %s\n", n.Done, n.Found, done, n.Unchanged, n.Failed, bytesText(n.Bytes, true), moved)
+	}
+	if j.LastRetry != "" {
+		a.printf("  retries of tasks: %d, the last one for: %s\n", n.Retries, escape(j.LastRetry))
+	}
+	if limits := limitsText(j.Spec); limits != "" {
+		a.printf("  at most %s\n", limits)
+	}
+	if j.Spec.Delete {
+		gone := "removed"
+		if j.Spec.DryRun {
+			gone = "to be removed"
+		}
+		a.printf("  %s from the target: %d\n", gone, n.Removed)
+	}
+	for _, p := range j.Planned {
+		a.printf("  would %s\n", escape(p))
+	}
+	for _, p := range j.Problems {
+		if text, mended := strings.CutPrefix(p, "mended: "); mended {
+			a.printf("  mended: %s\n", escape(text))
+			continue
+		}
+		a.printf("  problem: %s\n", escape(p))
+	}
+	return nil
+}
+
+// limitsText is what a job may move and ask for; "" when it has no limit.
+func limitsText(spec *pb.JobSpec) string {
+	var parts []string
+	if spec.MaxRate > 0 {
+		parts = append(parts, bytesText(spec.MaxRate, true)+" a second")
+	}
+	if spec.MaxRequests > 0 {
+		parts = append(parts, fmt.Sprintf("%d requests a second to under stores", spec.MaxRequests))
+	}
+	return strings.Join(parts, ", ")
 }

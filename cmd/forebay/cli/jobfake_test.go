@@ -245,7 +245,7 @@ func TestWatchInterrupted(t *testing.T) {
 	defer func() { _ = c.Close() }() // it has no session
 	ctx, cancel := context.WithCancel(t.Context())
 	a.h = impatient{a.h, cancel}
-	code := a.exit(a.watchJob(ctx, c, 1))
+	code := a.exit(watchJob(ctx, a, c, 1))
 	if code != exitInterrupted || !strings.Contains(errs.String(), "job 1 goes on") || !strings.Contains(errs.String(), "forebay job cancel 1") {
 		t.Errorf("code %d: %s", code, errs.String())
 	}

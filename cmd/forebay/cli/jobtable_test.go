@@ -51,7 +51,7 @@ func TestPrintJob(t *testing.T) {
 		var out strings.Builder
 		a := testApp(&out)
 		a.out = bufio.NewWriter(&out)
-		err := a.printJob(test.job)
+		err := printJob(a, test.job)
 		_ = a.out.Flush() // a strings.Builder does not fail
 		if err != nil || out.String() != test.want {
 			t.Errorf("%v\n%q\nwant\n%q", err, out.String(), test.want)

@@ -17,18 +17,18 @@ import (
 
 // nodeCommands run the roles of a cluster, in the foreground: what keeps them running, and starts them again, is the machine's
 // supervisor.
-func (a *app) nodeCommands() []*cobra.Command {
-	worker := a.roleCommand("worker", "Run a worker", node.RunWorker,
+func nodeCommands(a *app) []*cobra.Command {
+	worker := roleCommand(a, "worker", "Run a worker", node.RunWorker,
 		"  forebay worker --config /etc/forebay/forebay.yaml\n"+
 			"  forebay worker --set worker.tiers=MEM:/dev/shm/forebay:8GiB,SSD:/ssd/forebay:200GiB")
-	worker.AddCommand(a.workerCommands()...)
+	worker.AddCommand(workerCommands(a)...)
 	return []*cobra.Command{
-		a.upCommand(),
-		a.roleCommand("master", "Run a master", node.RunMaster,
+		upCommand(a),
+		roleCommand(a, "master", "Run a master", node.RunMaster,
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
 				"  FOREBAY_MASTER_JOURNAL_DIR=/fast/journal forebay master --set master.address=10.0.0.1:19998"),
 		worker,
-		a.roleCommand("job-worker", "Run a process that does the tasks of jobs and holds no data", node.RunJobWorker,
+		roleCommand(a, "job-worker", "Run a process that does the tasks of jobs and holds no data", node.RunJobWorker,
 			"  forebay job-worker --master 10.0.0.1:19998 --set executor.tasks=16\n"+
 				"  forebay worker --set executor.tasks=0   # a worker that leaves jobs to such processes"),
 	}
@@ -45,7 +45,7 @@ type runRole func(ctx context.Context, h host.Host, cfg *config.Config, log *slo
 // roleCommand runs one process of a cluster until it is told to stop.
 // A mistake in the configuration is told before anything is opened, with the exit code of usage, by which a supervisor
 // can tell it from a crash.
-func (a *app) roleCommand(name, short string, run runRole, example string) *cobra.Command {
+func roleCommand(a *app, name, short string, run runRole, example string) *cobra.Command {
 	var set []string
 	cmd := &cobra.Command{
 		Use: name, Short: short, Example: example, Args: cobra.NoArgs,
@@ -87,7 +87,7 @@ func settings(set []string) (map[string]config.Flag, error) {
 
 // upCommand runs a whole cluster in this process. It takes no configuration file: what its nodes need follows from --dir, so
 // that the same --dir is the same cluster. Its log goes to standard error, what users need to know to standard output.
-func (a *app) upCommand() *cobra.Command {
+func upCommand(a *app) *cobra.Command {
 	cfg := node.UpConfig{}
 	level := ""
 	cmd := &cobra.Command{

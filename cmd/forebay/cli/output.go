@@ -17,33 +17,35 @@ import (
 // fileInfo is a file status as JSON has it. Lengths are bytes, times RFC 3339, durations as Go writes them, mode octal text;
 // xattr's values are base64. cachedBytes is as the master last heard of it from workers, and 0 unless it was asked for.
 type fileInfo struct {
-	Path        string            `json:"path"`
-	Name        string            `json:"name"`
-	Type        string            `json:"type"`
-	Length      int64             `json:"length"`
-	ID          uint64            `json:"id"`
-	Version     uint32            `json:"version"`
-	Completed   bool              `json:"completed"`
-	BlockSize   int64             `json:"blockSize"`
-	Mode        string            `json:"mode"`
-	Owner       string            `json:"owner"`
-	Group       string            `json:"group"`
-	ModTime     time.Time         `json:"modTime"`
-	Persist     string            `json:"persist"`
-	MountID     uint64            `json:"mountId"`
-	MountPoint  bool              `json:"mountPoint"`
-	UfsPath     string            `json:"ufsPath"`
-	Pinned      bool              `json:"pinned"`
-	Replication [3]int32          `json:"replicationMinMaxDurable"`
-	TTL         string            `json:"ttl"`
-	TTLAction   string            `json:"ttlAction"`
-	Xattr       map[string][]byte `json:"xattr,omitempty"`
-	Fingerprint string            `json:"fingerprint"`
-	CachedBytes int64             `json:"cachedBytes"`
-	HotCopies   int32             `json:"hotCopies"`            // workers that serve it now, since it is read much; 0: as always
-	Target      string            `json:"target,omitempty"`     // of a symlink
-	AccessTime  *time.Time        `json:"accessTime,omitempty"` // what counts as its last reading, to a day; missing where it was not asked for
-	Links       int               `json:"links"`                // names that the file has
+	Path               string            `json:"path"`
+	Name               string            `json:"name"`
+	Type               string            `json:"type"`
+	Length             int64             `json:"length"`
+	ID                 uint64            `json:"id"`
+	Version            uint32            `json:"version"`
+	Completed          bool              `json:"completed"`
+	BlockSize          int64             `json:"blockSize"`
+	Mode               string            `json:"mode"`
+	Owner              string            `json:"owner"`
+	Group              string            `json:"group"`
+	ModTime            time.Time         `json:"modTime"`
+	Persist            string            `json:"persist"`
+	MountID            uint64            `json:"mountId"`
+	MountPoint         bool              `json:"mountPoint"`
+	UfsPath            string            `json:"ufsPath"`
+	Pinned             bool              `json:"pinned"`
+	ReplicationMin     int32             `json:"replicationMin"`
+	ReplicationMax     int32             `json:"replicationMax"`
+	ReplicationDurable int32             `json:"replicationDurable"`
+	TTL                string            `json:"ttl"`
+	TTLAction          string            `json:"ttlAction"`
+	Xattr              map[string][]byte `json:"xattr,omitempty"`
+	Fingerprint        string            `json:"fingerprint"`
+	CachedBytes        int64             `json:"cachedBytes"`
+	HotCopies          int32             `json:"hotReplicas"`          // workers that serve it now, since it is read much; 0: as always
+	Target             string            `json:"target,omitempty"`     // of a symlink
+	AccessTime         *time.Time        `json:"accessTime,omitempty"` // what counts as its last reading, to a day; missing where it was not asked for
+	Links              int               `json:"links"`                // names that the file has
 }
 
 // describe is the JSON form of a status. Scripts depend on its names: append only.
@@ -53,7 +55,8 @@ func describe(s *dfs.FileStatus) fileInfo {
 		Completed: s.Completed, BlockSize: s.BlockSize, Mode: fmt.Sprintf("%04o", s.Mode), Owner: s.Owner, Group: s.Group,
 		ModTime: s.ModTime, Persist: s.Persist.String(), MountID: uint64(s.MountID), MountPoint: s.MountPoint,
 		UfsPath: s.UfsPath, Pinned: s.Pinned,
-		Replication: [3]int32{s.ReplicationMin, s.ReplicationMax, s.ReplicationDurable}, TTL: s.TTL.String(),
+		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
+		TTL:       s.TTL.String(),
 		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes, HotCopies: s.HotCopies,
 		Target: s.Symlink(), Links: s.Links,
 	}

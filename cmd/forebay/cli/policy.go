@@ -15,7 +15,7 @@ import (
 )
 
 // policyCommand holds what concerns rules that files are held to.
-func (a *app) policyCommand() *cobra.Command {
+func policyCommand(a *app) *cobra.Command {
 	return group(&cobra.Command{
 		Use: "policy", Short: "Say once what shall be true of files, and have the cluster see to it",
 		Long: "A policy says what shall be true of the files that fit it. The cluster goes through them again and again, in jobs of its own\n" +
@@ -23,7 +23,7 @@ func (a *app) policyCommand() *cobra.Command {
 			"upper one in the list counts.",
 		Example: "  forebay policy add models /models --pin --replicas 2\n" +
 			"  forebay policy add cold '/logs/*' --older-than 30d --free\n  forebay policy explain /logs/2026/a.log",
-	}, a.policyAddCommand(), a.policyListCommand(), a.policyRemoveCommand(), a.policyExplainCommand(), a.policyRunCommand())
+	}, policyAddCommand(a), policyListCommand(a), policyRemoveCommand(a), policyExplainCommand(a), policyRunCommand(a))
 }
 
 // policyInfo is a policy as JSON has it: append only. What it does not speak of is missing.
@@ -86,7 +86,7 @@ func ageFlag(name, text string) (int64, error) {
 // policyAddCommand has three answers for each matter: yes, no (--pin=false), and nothing said.
 // policyAddCommand replaces a policy as a whole: what a former one of that name said, and the new one does not, is not said any more. What makes no
 // sense together is refused by the cluster (job.CheckPolicy), so that all doors refuse the same.
-func (a *app) policyAddCommand() *cobra.Command {
+func policyAddCommand(a *app) *cobra.Command {
 	var older, younger, unread, read, larger, smaller, before, moveTo string
 	var pin, free, persist, expire bool
 	var replicas, hotReplicas, hotReads int32
@@ -156,7 +156,7 @@ func (a *app) policyAddCommand() *cobra.Command {
 
 // The order is the cluster's, and decides between policies that speak of the same matter.
 // policyListCommand prints the policies as they stand, and does not tell which files they touch: that is for explain, one file at a time.
-func (a *app) policyListCommand() *cobra.Command {
+func policyListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Short: "List policies, the one that counts most first", Args: cobra.NoArgs, Example: "  forebay policy ls --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
@@ -171,7 +171,7 @@ func (a *app) policyListCommand() *cobra.Command {
 				}
 				return a.printJSON(all)
 			}
-			return a.table("NAME\tPATTERN\tONLY\tSHALL", func(row func(...any)) {
+			return a.table("NAME\tPATTERN\tCONDITIONS\tACTIONS", func(row func(...any)) {
 				for _, p := range set.Policies {
 					row(p.Name, p.Pattern, conditionsText(p), job.Says(p))
 				}
@@ -204,7 +204,7 @@ func conditionsText(p *pb.Policy) string {
 
 // policyRemoveCommand undoes nothing: a file that a policy has pinned stays pinned until somebody, or another policy,
 // unpins it.
-func (a *app) policyRemoveCommand() *cobra.Command {
+func policyRemoveCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "rm NAME...", Short: "Remove policies; what they did to files stays", Args: cobra.MinimumNArgs(1), Example: "  forebay policy rm cold",
 		RunE: a.run(func(ctx context.Context, c *client.Client, args []string) error {
@@ -222,15 +222,15 @@ func (a *app) policyRemoveCommand() *cobra.Command {
 // Shall is what the policy says to all files that it fits, also where an upper one has decided the matter already.
 type explanation struct {
 	Policy string `json:"policy"`
-	Fits   bool   `json:"fits"`
-	Why    string `json:"why"`
-	Shall  string `json:"shall"`
+	Fits   bool   `json:"matches"`
+	Why    string `json:"reason"`
+	Shall  string `json:"actions"`
 }
 
 // policyExplainCommand judges by the same functions as the cluster does.
 // Only ages are by this machine's clock and not by a worker's. That a file shall be something does not say that it is so
 // yet: a round has to come to it first.
-func (a *app) policyExplainCommand() *cobra.Command {
+func policyExplainCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "explain PATH...", Short: "Tell which policies touch a file, and why", Args: cobra.MinimumNArgs(1), Example: "  forebay policy explain /logs/2026/a.log",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
@@ -258,7 +258,7 @@ func (a *app) policyExplainCommand() *cobra.Command {
 				all = append(all, explanation{p.Name, fits, why, job.Says(p)})
 			}
 			if a.asJSON() {
-				return a.printJSON(map[string]any{"path": path, "shall": together, "policies": all})
+				return a.printJSON(map[string]any{"path": path, "actions": together, "policies": all})
 			}
 			if together == "" {
 				together = "no policy says anything"
@@ -278,7 +278,7 @@ func (a *app) policyExplainCommand() *cobra.Command {
 
 // Its exit code is that of watching the round: 1 unless all was done.
 // policyRunCommand is for people who have just changed a policy and do not want to wait for the next round.
-func (a *app) policyRunCommand() *cobra.Command {
+func policyRunCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "run", Short: "Go through all files now, and wait for the end", Args: cobra.NoArgs, Example: "  forebay policy run",
 		Long: "Go through all files now, and wait for the end. When a round is under way already another one follows it; the wait is for the first.",
@@ -294,7 +294,7 @@ func (a *app) policyRunCommand() *cobra.Command {
 				a.printf("no policy needs a round: heat is looked at all the time\n")
 				return nil
 			}
-			return a.watchJob(ctx, c, set.Job)
+			return watchJob(ctx, a, c, set.Job)
 		}),
 	}
 }

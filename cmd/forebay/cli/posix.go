@@ -17,7 +17,7 @@ import (
 // posixCommand mounts the namespace until it is told to stop, or somebody unmounts it.
 // There may be three processes, which run the same command with one flag more each: --background starts one that nobody
 // waits for, --restart (which is the default) keeps one alive, and the last one serves.
-func (a *app) posixCommand() *cobra.Command {
+func posixCommand(a *app) *cobra.Command {
 	var o fuse.Options
 	root, profile, size, restart, background, passthrough := "/", string(fuse.General), "", true, false, "auto"
 	cmd := &cobra.Command{

@@ -61,10 +61,10 @@ func (f *copyFlags) options() ([]client.Option, error) {
 // putCommand looks once whether the target is a directory, and then goes by that. Its sources are done in their order; an error
 // of one does not keep the others from being copied.
 // Should a directory come into being at the target meanwhile, the copy fails as it does over any name that is taken.
-func (a *app) putCommand() *cobra.Command {
+func putCommand(a *app) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use: "put LOCAL... PATH", Short: "Copy local files in", Args: cobra.MinimumNArgs(2),
+		Use: "put LOCAL... PATH", Aliases: []string{"copyFromLocal"}, Short: "Copy local files in", Args: cobra.MinimumNArgs(2),
 		Long: "Copy local files in. When PATH is a directory, they go into it under their names; otherwise one file or, with\n" +
 			"-r, one directory becomes PATH. LOCAL - is standard input.",
 		Example: "  forebay fs put train.tar /dataset/train.tar\n  forebay fs put -r -j 8 ./images /dataset\n  tar c . | forebay fs put - /backup/today.tar",

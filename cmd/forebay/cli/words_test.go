@@ -102,7 +102,7 @@ func TestTell(t *testing.T) {
 		var out strings.Builder
 		a := testApp(&out)
 		a.out, a.flags.output = bufio.NewWriter(&out), test.form
-		if err := a.tell(test.done, "freed"); err != nil || a.out.Flush() != nil || out.String() != test.want {
+		if err := printAffected(a, test.done, "freed"); err != nil || a.out.Flush() != nil || out.String() != test.want {
 			t.Errorf("%+v: %q, %v, want %q", test.done, out.String(), err, test.want)
 		}
 	}

@@ -10,28 +10,29 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
 // workerCommands are what `forebay worker` has beside running one.
-func (a *app) workerCommands() []*cobra.Command {
-	return []*cobra.Command{a.workerListCommand(), a.decommissionCommand()}
+func workerCommands(a *app) []*cobra.Command {
+	return []*cobra.Command{workerListCommand(a), decommissionCommand(a)}
 }
 
 // workerInfo is a worker as JSON has it. Scripts depend on its names: append only.
 // A worker that leaves has the state of its leaving. "stopped" says only that it is away, and not that it could be stopped by then: what it
 // alone had is lost for as long as it does not come back.
 type workerInfo struct {
-	ID            string       `json:"id"`
-	Address       string       `json:"address"`
-	State         string       `json:"state"` // live, registering, leaving, can be stopped, stopped, LOST
-	Blocks        int64        `json:"blocks"`
-	UsedBytes     int64        `json:"usedBytes"`
-	CapacityBytes int64        `json:"capacityBytes"`
-	LastHeartbeat time.Time    `json:"lastHeartbeat"`
-	Version       string       `json:"version"`
-	Leaving       *leavingInfo `json:"leaving,omitempty"`
+	ID            string            `json:"id"`
+	Address       string            `json:"address"`
+	State         admin.WorkerState `json:"state"` // live, registering, leaving, can be stopped, stopped, LOST
+	Blocks        int64             `json:"blocks"`
+	UsedBytes     int64             `json:"usedBytes"`
+	CapacityBytes int64             `json:"capacityBytes"`
+	LastHeartbeat time.Time         `json:"lastHeartbeat"`
+	Version       string            `json:"version"`
+	Leaving       *leavingInfo      `json:"decommission,omitempty"`
 }
 
 // leavingInfo is how far a worker is that was told to leave. The counts are of the last look, which may be some seconds old.
@@ -49,7 +50,7 @@ type leavingInfo struct {
 // leave, which outlives them. leaving is nil for one that stays.
 func describeWorker(w *client.Worker, leaving *pb.LeavingWorker) workerInfo {
 	info := workerInfo{
-		ID: string(w.ID), Address: w.Address, State: workerState(&pb.WorkerInfo{Live: w.Live, Registered: w.Registered}), Blocks: w.Blocks,
+		ID: string(w.ID), Address: w.Address, State: admin.StateOf(w.Live, w.Registered, false), Blocks: w.Blocks,
 		UsedBytes: w.UsedBytes(), CapacityBytes: w.CapacityBytes(), LastHeartbeat: w.LastHeartbeat.UTC(), Version: w.Version,
 	}
 	if leaving == nil {
@@ -60,11 +61,11 @@ func describeWorker(w *client.Worker, leaving *pb.LeavingWorker) workerInfo {
 	}
 	switch {
 	case !w.Live:
-		info.State = "stopped"
+		info.State = admin.WorkerStopped
 	case leaving.Ready:
-		info.State = "can be stopped"
+		info.State = admin.WorkerDecommissioned
 	default:
-		info.State = "leaving"
+		info.State = admin.WorkerDecommissioning
 	}
 	return info
 }
@@ -88,11 +89,11 @@ func (l *leavingInfo) waitsFor() string {
 
 // workerColumns has room for ids of 36 characters, as UUIDs have, and for an IPv4 address with its port. What is longer pushes the rest of
 // its line aside and is never cut: both are copied into commands.
-const workerColumns = "%-36v  %-21v  %-14v  %-7v  %-9v  %-9v  %-14v  %v\n"
+const workerColumns = "%-36v  %-21v  %-15v  %-7v  %-9v  %-9v  %-14v  %v\n"
 
 // workerListCommand asks twice, for the workers and for those that leave. One that comes or goes in between is shown as the first answer has
 // it. A worker that the registry has forgotten is not listed, though it may still be noted as leaving.
-func (a *app) workerListCommand() *cobra.Command {
+func workerListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Short: "List workers, and how far those are that leave", Args: cobra.NoArgs, Example: "  forebay worker ls --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
@@ -101,19 +102,19 @@ func (a *app) workerListCommand() *cobra.Command {
 				return err
 			}
 			leaving, err := c.Decommission(ctx)
-			if err != nil && !dfs.IsKind(err, dfs.UnsupportedFeature) { // a master of a former version: nobody leaves
+			if err != nil {
 				return err
 			}
 			out := &listing{a: a}
 			defer out.end()
 			if !a.asJSON() {
-				a.printf(workerColumns, "ID", "ADDRESS", "STATE", "BLOCKS", "USED", "CAPACITY", "HEARD", "WAITS FOR")
+				a.printf(workerColumns, "ID", "ADDRESS", "STATE", "BLOCKS", "USED", "CAPACITY", "LAST HEARTBEAT", "WAITING FOR")
 			}
 			for i := range workers {
 				info := describeWorker(&workers[i], leavingOf(leaving, string(workers[i].ID)))
 				if err := out.add(info, func(w io.Writer) {
 					fmt.Fprintf(w, workerColumns, escape(info.ID), escape(info.Address), info.State, info.Blocks, bytesText(info.UsedBytes, true),
-						bytesText(info.CapacityBytes, true), a.ago(workers[i].LastHeartbeat.UnixNano()), escape(info.Leaving.waitsFor()))
+						bytesText(info.CapacityBytes, true), a.ago(workers[i].LastHeartbeat), escape(info.Leaving.waitsFor()))
 				}); err != nil {
 					return err
 				}
@@ -136,7 +137,7 @@ func leavingOf(all []*pb.LeavingWorker, name string) *pb.LeavingWorker {
 
 // decommissionCommand changes all workers that are named or none. Whoever waits for it may give up: the cluster goes on.
 // It returns as soon as the decision is on record, which outlives leaders and restarts of the workers.
-func (a *app) decommissionCommand() *cobra.Command {
+func decommissionCommand(a *app) *cobra.Command {
 	watch, cancel := false, false
 	cmd := &cobra.Command{
 		Use: "decommission ID|ADDRESS...", Short: "Have workers give up what only they have, so that they can be stopped for good", Args: cobra.MinimumNArgs(1),
@@ -160,7 +161,7 @@ func (a *app) decommissionCommand() *cobra.Command {
 		}
 		all, err := c.Decommission(ctx, args...)
 		if err == nil && watch {
-			all, err = a.awaitLeaving(ctx, c, args)
+			all, err = awaitLeaving(ctx, a, c, args)
 		}
 		if err != nil {
 			return err
@@ -174,7 +175,7 @@ func (a *app) decommissionCommand() *cobra.Command {
 				continue // somebody has just cancelled it
 			}
 			info := describeWorker(&client.Worker{Live: true}, w)
-			if err := out.add(map[string]any{"id": w.Id, "address": w.Address, "state": info.State, "leaving": info.Leaving}, func(out io.Writer) {
+			if err := out.add(map[string]any{"id": w.Id, "address": w.Address, "state": info.State, "decommission": info.Leaving}, func(out io.Writer) {
 				fmt.Fprintf(out, "%s at %s: %s\n", escape(w.Id), escape(w.Address), info.State)
 			}); err != nil {
 				return err
@@ -189,7 +190,7 @@ func (a *app) decommissionCommand() *cobra.Command {
 // never come that far: Conflict.
 // What they wait for goes to the error stream: the other one has the outcome alone, which scripts read. A change of leader shows as a worker
 // that is not ready for some seconds more, and ends nothing.
-func (a *app) awaitLeaving(ctx context.Context, c *client.Client, names []string) ([]*pb.LeavingWorker, error) {
+func awaitLeaving(ctx context.Context, a *app, c *client.Client, names []string) ([]*pb.LeavingWorker, error) {
 	for said := ""; ; {
 		all, err := c.Decommission(ctx)
 		if err != nil {

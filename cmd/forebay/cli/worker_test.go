@@ -87,7 +87,7 @@ func TestWorkerStates(t *testing.T) {
 		{client.Worker{Live: true}, &pb.LeavingWorker{Ready: true, Problem: "of before"}, "can be stopped", ""},
 	} {
 		info := describeWorker(&test.worker, test.leaving)
-		if info.State != test.state || info.Leaving.waitsFor() != test.waits {
+		if string(info.State) != test.state || info.Leaving.waitsFor() != test.waits {
 			t.Errorf("%+v, %v: %q waits for %q", test.worker, test.leaving, info.State, info.Leaving.waitsFor())
 		}
 	}
