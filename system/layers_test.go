@@ -12,16 +12,19 @@ import (
 
 const module = "github.com/forebay/forebay/"
 
-// layers lists packages bottom up: a package may import its own layer only when it is named in the same row's siblings,
-// and every lower row. The longest prefix decides.
+// layers lists packages from the bottom up. A package may import packages of lower rows, and those
+// under its own entry. The longest matching prefix selects the entry.
 var layers = [][]string{
 	{"system/dfs", "system/host"},
 	{"system/config", "system/metrics", "system/proto"},
 	{"system/rpc", "system/access"},
 	{"system/journal", "system/ufs", "system/master/inodestore", "system/master/mounttable", "system/master/blockmap",
-		"system/master/workerregistry", "system/master/promise", "system/worker/eviction", "system/worker/heat", "system/job"},
-	{"system/journal/raftjournal", "system/journal/memjournal", "system/journal/journaltest", "system/ufs/local", "system/ufs/s3", "system/ufs/mem",
-		"system/ufs/ufstest", "system/worker/tier", "system/master/namespace", "system/master/inodestore/inodestoretest"},
+		"system/master/workerregistry", "system/master/promise", "system/worker/eviction",
+		"system/worker/heat", "system/job"},
+	{"system/journal/raftjournal", "system/journal/memjournal", "system/journal/journaltest", "system/ufs/local",
+		"system/ufs/s3", "system/ufs/mem",
+		"system/ufs/ufstest", "system/worker/tier", "system/master/namespace",
+		"system/master/inodestore/inodestoretest"},
 	{"system/ufs/drivers", "system/worker/blockstore", "system/master/metasync"},
 	{"system/client", "system/worker/dataserver"},
 	{"system/client/admin"},
@@ -33,8 +36,8 @@ var layers = [][]string{
 	{"cmd"},
 }
 
-// outside says where the research side may be linked: the production binary must not carry it.
-var outside = []string{"bench", "sim", "linearizability", "workloads", "results", "paper"}
+// researchDirs are the top-level directories that production code must not import.
+var researchDirs = []string{"bench", "sim", "linearizability", "workloads", "results", "paper"}
 
 func layerOf(pkg string) (level int, row string) {
 	level = -1
@@ -48,7 +51,7 @@ func layerOf(pkg string) (level int, row string) {
 	return level, row
 }
 
-// imports lists each package folder of the repository with the Forebay packages that its production code imports.
+// imports maps each package directory to the Forebay packages that its non-test files import.
 func imports(t *testing.T) map[string][]string {
 	t.Helper()
 	out := map[string][]string{}
@@ -84,7 +87,7 @@ func imports(t *testing.T) map[string][]string {
 	return out
 }
 
-// TestLayers: imports point down.
+// TestLayers checks that no package imports a higher layer.
 func TestLayers(t *testing.T) {
 	all := imports(t)
 	if len(all) < 15 {
@@ -104,14 +107,16 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-// TestProductionIsFreeOfResearch: system/ and cmd/forebay link neither the simulator nor checkers nor plots.
+// TestProductionIsFreeOfResearch checks that production code does not link the simulator, checkers
+// or benchmarks.
 func TestProductionIsFreeOfResearch(t *testing.T) {
 	for pkg, deps := range imports(t) {
-		if !strings.HasPrefix(pkg, "system/") && !strings.HasPrefix(pkg, "cmd/forebay/") && pkg != "cmd/forebay" && pkg != "fuse" {
+		if !strings.HasPrefix(pkg, "system/") && !strings.HasPrefix(pkg, "cmd/forebay/") && pkg != "cmd/forebay" &&
+			!strings.HasPrefix(pkg, "fuse") {
 			continue
 		}
 		for _, dep := range deps {
-			for _, o := range outside {
+			for _, o := range researchDirs {
 				if dep == o || strings.HasPrefix(dep, o+"/") {
 					t.Errorf("%s imports %s, which belongs to forebay-lab", pkg, dep)
 				}

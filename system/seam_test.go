@@ -12,29 +12,39 @@ import (
 	"testing"
 )
 
-// forbidden lists, by import path, what production code takes from system/host instead. "*" is every function.
+// forbidden lists, by import path, the functions that production code must replace with package
+// host. "*" means all functions.
 var forbidden = map[string][]string{
-	"time":         {"Now", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Since", "Until"},
-	"context":      {"WithTimeout", "WithDeadline", "WithTimeoutCause", "WithDeadlineCause", "WithCancel", "WithCancelCause", "AfterFunc"},
-	"math/rand":    {"*"},
-	"math/rand/v2": {"Int", "IntN", "Int64", "Int64N", "Uint32", "Uint64", "Uint64N", "Float64", "Perm", "Shuffle", "N"},
-	"crypto/rand":  {"*"},
-	"net":          {"Listen", "Dial", "DialTimeout"},
-	"os":           {"Open", "OpenFile", "Create", "ReadFile", "WriteFile", "Remove", "RemoveAll", "Rename", "Mkdir", "MkdirAll", "ReadDir", "Stat", "Exit"},
-	"sync":         {"NewCond"},
+	"time": {"Now", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Since", "Until"},
+	"context": {
+		"WithTimeout", "WithDeadline", "WithTimeoutCause", "WithDeadlineCause", "WithCancel",
+		"WithCancelCause", "AfterFunc",
+	},
+	"math/rand": {"*"},
+	"math/rand/v2": {
+		"Int", "IntN", "Int64", "Int64N", "Uint32", "Uint64", "Uint64N", "Float64", "Perm", "Shuffle", "N",
+	},
+	"crypto/rand": {"*"},
+	"net":         {"Listen", "Dial", "DialTimeout"},
+	"os": {
+		"Open", "OpenFile", "Create", "ReadFile", "WriteFile", "Remove", "RemoveAll", "Rename", "Mkdir", "MkdirAll",
+		"ReadDir", "Stat", "Exit",
+	},
+	"sync": {"NewCond"},
 }
 
-// exempt lists packages that touch the world by nature, and why.
+// exempt lists the packages that may bypass package host, with the reason.
 var exempt = map[string]string{
-	"system/host":                "it is the seam",
-	"system/journal/raftjournal": "hashicorp/raft has its own time, tasks and network; the simulator has a journal of its own",
-	"system/ufs/local":           "the under store is the machine's file system, reached as os.Root confines it",
-	"system/ufs/s3":              "the under store is another system, reached by a library with its own connections",
-	"fuse":                       "it serves the machine's kernel, which is no part of the simulated world",
-	"system/config":              "configuration is read from files and the environment before there is a host",
-	"system/metrics":             "the HTTP server for probes serves the machine's operators, not the simulated world",
-	"system/proto":               "generated",
-	"system/node":                "it builds processes on the machine: signals, lock files, HTTP",
+	"system/host": "it implements the interface",
+	"system/journal/raftjournal": "hashicorp/raft uses its own clock, goroutines and network; the simulator " +
+		"replaces it",
+	"system/ufs/local": "it wraps the local file system",
+	"system/ufs/s3":    "it wraps minio-go, which manages its own connections",
+	"fuse":             "it serves the kernel, which is not simulated",
+	"system/config":    "configuration is read from files and the environment before there is a host",
+	"system/metrics":   "its HTTP server is not simulated",
+	"system/proto":     "generated",
+	"system/node":      "it handles signals, lock files and HTTP for real processes",
 }
 
 func isExempt(pkg string) bool {
@@ -46,7 +56,7 @@ func isExempt(pkg string) bool {
 	return false
 }
 
-// testOnly tells whether a package serves tests alone, by its name: conformance suites and what they start.
+// testOnly reports whether a package's name marks it as test support.
 func testOnly(pkg string) bool {
 	for part := range strings.SplitSeq(pkg, "/") {
 		if strings.HasSuffix(part, "test") || strings.HasPrefix(part, "test") {
@@ -56,13 +66,14 @@ func testOnly(pkg string) bool {
 	return false
 }
 
-// TestSeam: time, tasks, randomness, network and disk only through system/host.
+// TestSeam checks that production code uses package host for time, goroutines, randomness, network
+// and disk.
 func TestSeam(t *testing.T) {
 	files := 0
 	for _, root := range []string{".", "../fuse"} {
 		_ = filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 			if err != nil {
-				return nil // a folder that does not exist yet
+				return nil // The directory does not exist.
 			}
 			pkg := strings.TrimPrefix(filepath.ToSlash(filepath.Join("system", filepath.Dir(path))), "../")
 			if d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") ||
@@ -75,7 +86,7 @@ func TestSeam(t *testing.T) {
 				t.Error(err)
 				return nil
 			}
-			for _, fault := range aroundTheSeam(src) {
+			for _, fault := range hostBypasses(src) {
 				t.Errorf("%s: %s: take it from system/host", path, fault)
 			}
 			return nil
@@ -86,8 +97,8 @@ func TestSeam(t *testing.T) {
 	}
 }
 
-// aroundTheSeam names what a file does past the host.
-func aroundTheSeam(f *ast.File) []string {
+// hostBypasses lists the statements and calls in f that bypass package host.
+func hostBypasses(f *ast.File) []string {
 	names := map[string]string{} // local name -> import path
 	for _, spec := range f.Imports {
 		path, err := strconv.Unquote(spec.Path.Value)
@@ -129,8 +140,8 @@ func refuses(path, name string) bool {
 	return false
 }
 
-// TestSeamSees: the lint finds each kind of bypass.
-func TestSeamSees(t *testing.T) {
+// TestHostBypasses checks that each kind of bypass is detected.
+func TestHostBypasses(t *testing.T) {
 	const source = `package p
 import ("context"; "time"; clock "time"; "math/rand/v2"; "os")
 func f(c chan int) {
@@ -148,7 +159,7 @@ func f(c chan int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := aroundTheSeam(f); len(got) != 7 {
+	if got := hostBypasses(f); len(got) != 7 {
 		t.Errorf("found %d of 7 bypasses: %q", len(got), got)
 	}
 }

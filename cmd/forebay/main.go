@@ -1,5 +1,5 @@
-// Command forebay is a distributed caching file system: every role of a cluster, and the tools of its users and
-// operators, in one binary. Package cli holds the commands; this one only hands over what a process has.
+// Command forebay runs the servers of a Forebay cluster and provides the commands for its users and
+// operators. Package cli implements them.
 package main
 
 import (
@@ -13,10 +13,10 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli"
 )
 
-// main is mount(8)'s helper, too, when it is called by a name that begins with "mount.".
+// main acts as a mount(8) helper if the program's name starts with "mount.".
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second Ctrl-C ends the process at once
+	context.AfterFunc(ctx, stop) // A second Ctrl-C kills the process.
 	args := os.Args[1:]
 	if strings.HasPrefix(filepath.Base(os.Args[0]), "mount.") {
 		args = cli.MountHelper(args)

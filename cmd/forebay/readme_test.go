@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-// asForebay makes this test binary be the forebay command, so that the walkthrough runs in real processes without a build.
+// asForebay is an environment variable that makes the test binary act as the forebay command.
 const asForebay = "README_TEST_IS_FOREBAY"
 
 func TestMain(m *testing.M) {
@@ -27,14 +27,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// readme is one run of the walkthrough, in a folder of its own.
+// readme is one run of the README's quick start, in a temporary directory.
 type readme struct {
-	t       *testing.T
-	dir     string // stands for /tmp/forebay
-	environ []string
-	results map[string]string // the output of each line, the last run of it
-	up      *exec.Cmd
-	said    *bytes.Buffer // what up printed
+	t        *testing.T
+	dir      string // replaces /tmp/forebay
+	environ  []string
+	results  map[string]string // the latest output of each line
+	up       *exec.Cmd
+	upOutput *bytes.Buffer // the output of forebay up
 }
 
 const readmeDir = "/tmp/forebay"
@@ -52,7 +52,7 @@ func newReadme(t *testing.T) *readme {
 		t.Fatal(err)
 	}
 	r.file(filepath.Join(bin, "forebay"), 0o755, fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", self))
-	// The ports are the only thing that the reader's cluster has and ours cannot: a second start takes them from here.
+	// Make forebay up use free ports, by recording them as those of an earlier run.
 	layout, _ := json.Marshal(map[string]any{"masters": 1, "workers": 3, "port": port, "capacity": "4GiB"})
 	r.file(filepath.Join(r.dir, "cluster.json"), 0o644, string(layout))
 	for _, entry := range os.Environ() {
@@ -60,7 +60,8 @@ func newReadme(t *testing.T) *readme {
 			r.environ = append(r.environ, entry)
 		}
 	}
-	r.environ = append(r.environ, "PATH="+bin+":"+os.Getenv("PATH"), asForebay+"=1", fmt.Sprintf("FOREBAY_MASTERS=127.0.0.1:%d", port))
+	r.environ = append(r.environ, "PATH="+bin+":"+os.Getenv("PATH"), asForebay+"=1",
+		fmt.Sprintf("FOREBAY_MASTERS=127.0.0.1:%d", port))
 	return r
 }
 
@@ -75,16 +76,16 @@ func (r *readme) file(path string, mode os.FileMode, text string) {
 	}
 }
 
-// walkthrough is the command lines of the README's section, in order.
-func walkthrough(t *testing.T) (lines []string) {
+// quickStart returns the command lines in the README's "Quick start" section.
+func quickStart(t *testing.T) (lines []string) {
 	t.Helper()
 	text, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, ok := strings.Cut(string(text), "\n## Walkthrough\n")
+	_, section, ok := strings.Cut(string(text), "\n## Quick start\n")
 	if !ok {
-		t.Fatal("README.md has no section Walkthrough")
+		t.Fatal("README.md has no section \"Quick start\"")
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	for line := range strings.SplitSeq(section, "\n") {
@@ -128,7 +129,7 @@ func (r *readme) ok(line string) string {
 	return out
 }
 
-// until runs a line until its output is as it should be; the README promises it within a second on an idle machine.
+// until repeats a line until right accepts its output.
 func (r *readme) until(line string, right func(out string) bool) {
 	r.t.Helper()
 	for range 150 {
@@ -137,13 +138,13 @@ func (r *readme) until(line string, right func(out string) bool) {
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	r.t.Fatalf("%s does not come right:\n%s", line, r.results[line])
+	r.t.Fatalf("%s never printed the expected output:\n%s", line, r.results[line])
 }
 
-// start runs the line of `forebay up` until it says that it is up.
+// start runs forebay up in the background and waits until it is ready.
 func (r *readme) start(line string) {
 	r.t.Helper()
-	r.said = &bytes.Buffer{}
+	r.upOutput = &bytes.Buffer{}
 	r.up = r.command(context.Background(), "exec "+line)
 	out, err := r.up.StdoutPipe()
 	if err != nil {
@@ -156,21 +157,21 @@ func (r *readme) start(line string) {
 	stuck := time.AfterFunc(time.Minute, func() { _ = r.up.Process.Kill() })
 	defer stuck.Stop()
 	part := make([]byte, 4096)
-	for !strings.Contains(r.said.String(), "Ctrl-C stops it") {
+	for !strings.Contains(r.upOutput.String(), "Ctrl-C stops it") {
 		n, err := out.Read(part)
-		r.said.Write(part[:n])
+		r.upOutput.Write(part[:n])
 		if err != nil {
-			r.t.Fatalf("%s ended early: %v\n%s", line, err, r.said)
+			r.t.Fatalf("%s ended early: %v\n%s", line, err, r.upOutput)
 		}
 	}
-	go func() { // so that its farewell does not block it
+	go func() { // Drain the output so that the process never blocks on it.
 		for err == nil {
 			_, err = out.Read(part)
 		}
 	}()
 }
 
-// interrupt is Ctrl-C in the first terminal.
+// interrupt sends Ctrl-C to forebay up and waits for it to exit.
 func (r *readme) interrupt() {
 	r.t.Helper()
 	if r.up == nil {
@@ -185,7 +186,7 @@ func (r *readme) interrupt() {
 	r.up = nil
 }
 
-// cached is the figures of a line of du: all bytes, and those cached.
+// cached parses a line of du output into the total and cached bytes.
 func cached(out string) (all, in string) {
 	f := strings.Fields(out)
 	if len(f) != 4 || f[2] != "cached" {
@@ -196,7 +197,7 @@ func cached(out string) (all, in string) {
 
 func allCached(out string) bool { all, in := cached(out); return all == in && all != "0" }
 
-// contains is a check that a line prints the parts.
+// contains returns a check that a line's output contains all of parts.
 func contains(parts ...string) func(r *readme, line string) {
 	return func(r *readme, line string) {
 		out := r.ok(line)
@@ -208,16 +209,17 @@ func contains(parts ...string) func(r *readme, line string) {
 	}
 }
 
-// TestWalkthrough runs the README's walkthrough word for word, with another folder and other ports, and holds it to what
-// the README says of each line. A line that it does not know fails it: the README cannot change without this test.
-func TestWalkthrough(t *testing.T) {
+// TestQuickStart runs every command in the README's quick start and checks its effect. An unknown
+// line fails the test, so the README cannot change unnoticed.
+func TestQuickStart(t *testing.T) {
 	r := newReadme(t)
 	defer r.interrupt()
-	const read = "for i in $(seq 25); do FOREBAY_CLIENT_LOCAL=false forebay fs cat $(yes /go/src/net/net.go | head) > /dev/null; sleep 0.4; done"
+	const read = "for i in $(seq 25); do FOREBAY_CLIENT_LOCAL=false forebay fs cat $(yes /go/src/net/net.go | head) " +
+		"> /dev/null; sleep 0.4; done"
 	const upLine, du = "forebay up --dir " + readmeDir + " --workers 3", "forebay fs du /go/src/net"
 	seen := map[string]int{}
 	checks := map[string]func(r *readme, line string){
-		"make build":                       func(*readme, string) {}, // this test binary is the command
+		"make build":                       func(*readme, string) {}, // The test binary stands in for the command.
 		"export PATH=$PWD/.bin:$PATH":      func(*readme, string) {},
 		upLine:                             (*readme).checkUp,
 		"forebay fs put README.md /readme": contains(),
@@ -235,7 +237,9 @@ func TestWalkthrough(t *testing.T) {
 				t.Errorf("before load: %s of %s bytes are cached, want none", in, all)
 			}
 		},
-		"forebay fs load /go/src/net":                 func(r *readme, line string) { contains("/go/src/net: ", "files loaded")(r, line) },
+		"forebay fs load /go/src/net": func(r *readme, line string) {
+			contains("/go/src/net: ", "files loaded")(r, line)
+		},
 		"forebay fs checksum /go/src/net/net.go":      contains("/go/src/net/net.go"),
 		"sha256sum $(go env GOROOT)/src/net/net.go":   (*readme).checkSum,
 		"forebay fs rm /go/VERSION":                   (*readme).checkRefused,
@@ -247,14 +251,17 @@ func TestWalkthrough(t *testing.T) {
 		"forebay policy add shared /go --hot-replicas 3 --hot-reads 1": contains(),
 		read: contains(),
 		"forebay fs location /go/src/net/net.go": func(r *readme, line string) {
-			for tries := 0; strings.Count(r.ok(line), "worker-") != 3; tries++ { // each reader chooses one of three by chance
+			// Each reader picks a replica at random.
+			for tries := 0; strings.Count(r.ok(line), "worker-") != 3; tries++ {
 				if tries == 4 {
 					r.t.Fatalf("a hot file is not on three workers:\n%s", r.results[line])
 				}
 				r.ok(read)
 			}
 		},
-		"while forebay fs location /go/src/net/net.go | grep 'worker-.*worker-'; do sleep 5; done": func(r *readme, line string) {
+		"while forebay fs location /go/src/net/net.go | grep 'worker-.*worker-'; do sleep 5; done": func(
+			r *readme, line string,
+		) {
 			r.ok(line)
 			if out := r.ok("forebay fs location /go/src/net/net.go"); strings.Count(out, "worker-") != 1 {
 				t.Errorf("a file that has cooled is not on one worker:\n%s", out)
@@ -271,7 +278,7 @@ func TestWalkthrough(t *testing.T) {
 		"forebay admin doctor":                 contains("no problems"),
 		"forebay config show --origin":         contains("ORIGIN", "master.address", "environment FOREBAY_MASTERS"),
 	}
-	for _, line := range walkthrough(t) {
+	for _, line := range quickStart(t) {
 		check, known := checks[line]
 		if !known {
 			t.Fatalf("the README has a line that this test does not know: %s", line)
@@ -287,7 +294,7 @@ func TestWalkthrough(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	// "Stop it with Ctrl-C and start it again: ls shows the same files, du the same cached bytes."
+	// After a restart, ls and du must show the same files and cached bytes.
 	r.until("forebay fs ls /", func(out string) bool { return strings.Contains(out, "PERSISTED 100%") })
 	files, bytes := r.results["forebay fs ls /"], r.results[du]
 	r.interrupt()
@@ -296,17 +303,17 @@ func TestWalkthrough(t *testing.T) {
 	r.until(du, func(out string) bool { return out == bytes })
 }
 
-// checkUp: "it prints where its state and its under store lie".
+// checkUp checks that forebay up prints its state directory and under store.
 func (r *readme) checkUp(line string) {
 	r.start(line)
 	for _, part := range []string{r.dir, filepath.Join(r.dir, "under")} {
-		if !strings.Contains(r.said.String(), part) {
-			r.t.Errorf("up does not say %q:\n%s", part, r.said)
+		if !strings.Contains(r.upOutput.String(), part) {
+			r.t.Errorf("up does not say %q:\n%s", part, r.upOutput)
 		}
 	}
 }
 
-// checkList: "lists /readme as PERSISTED: the under store has it, and ls /tmp/forebay/under shows the file".
+// checkList checks that /readme is listed as persisted and is in the under store.
 func (r *readme) checkList(line string) {
 	contains("PERSISTED", "/readme")(r, line)
 	contains("readme")(r, "ls "+readmeDir+"/under")
@@ -315,7 +322,7 @@ func (r *readme) checkList(line string) {
 	}
 }
 
-// checkSum: the original's checksum is the one that Forebay gave.
+// checkSum compares Forebay's checksum with that of the original file.
 func (r *readme) checkSum(line string) {
 	want, _, _ := strings.Cut(r.ok(line), " ")
 	got, _, _ := strings.Cut(r.results["forebay fs checksum /go/src/net/net.go"], " ")
@@ -324,7 +331,7 @@ func (r *readme) checkSum(line string) {
 	}
 }
 
-// checkRefused: "writing to a read-only mount is refused, with exit code 5 (forebay help exit-codes lists them all)".
+// checkRefused checks that a write to a read-only mount fails with the documented exit code 5.
 func (r *readme) checkRefused(line string) {
 	out, code := r.run(line)
 	if code != 5 || !strings.Contains(out, "read-only") {

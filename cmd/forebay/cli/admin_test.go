@@ -16,7 +16,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// fakeMaster answers the Admin service as a test wants. A method without a function is one that this master does not have.
+// fakeMaster implements the Admin service with functions that the test provides.
 type fakeMaster struct {
 	pb.UnimplementedAdminServer
 	address    string
@@ -27,20 +27,20 @@ type fakeMaster struct {
 	backup     func(*pb.BackupRequest, pb.Admin_BackupServer) error
 
 	mu    sync.Mutex
-	asked int
+	calls int
 }
 
 func (f *fakeMaster) count() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asked++
+	f.calls++
 }
 
-// Asked is how many calls came.
-func (f *fakeMaster) Asked() int {
+// Calls returns the number of RPCs received.
+func (f *fakeMaster) Calls() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.asked
+	return f.calls
 }
 
 // Report implements pb.AdminServer.
@@ -77,7 +77,7 @@ func (f *fakeMaster) Backup(r *pb.BackupRequest, stream pb.Admin_BackupServer) e
 	return rpc.ToStatus(f.backup(r, stream))
 }
 
-// masters serves fakes on loopback and returns the environment of a command that asks them, in this order.
+// masters serves the fakes on loopback and returns an environment that lists them in order.
 func masters(t *testing.T, fakes ...*fakeMaster) (environ []string) {
 	t.Helper()
 	h := host.NewReal()
@@ -96,13 +96,14 @@ func masters(t *testing.T, fakes ...*fakeMaster) (environ []string) {
 	return []string{"FOREBAY_MASTERS=" + strings.Join(addresses, ",")}
 }
 
-// reporter is a master whose report is always the same.
+// reporter returns a master that always responds with the report r.
 func reporter(r *pb.ReportResponse) *fakeMaster {
 	return &fakeMaster{report: func(context.Context) (*pb.ReportResponse, error) { return r, nil }}
 }
 
-// TestReportAsksAllAtOnce: each master answers only when all were asked, which one after the other would never be.
-func TestReportAsksAllAtOnce(t *testing.T) {
+// TestReportQueriesMastersConcurrently uses masters that respond only once all three have been
+// queried.
+func TestReportQueriesMastersConcurrently(t *testing.T) {
 	var all sync.WaitGroup
 	all.Add(3)
 	meet := func(name string, serving bool) *fakeMaster {
@@ -114,7 +115,7 @@ func TestReportAsksAllAtOnce(t *testing.T) {
 			case <-met:
 				return &pb.ReportResponse{Node: name, Serving: serving}, nil
 			case <-ctx.Done():
-				return nil, dfs.Errorf(dfs.Unavailable, "report", name, "the others were not asked meanwhile")
+				return nil, dfs.Errorf(dfs.Unavailable, "report", name, "the other masters were not queried")
 			}
 		}}
 	}
@@ -125,15 +126,18 @@ func TestReportAsksAllAtOnce(t *testing.T) {
 	}
 }
 
-// TestReportForms: what a report tells, to people and to scripts, of a cluster that has everything in it.
+// TestReportForms checks the text and JSON output for a report with every field set.
 func TestReportForms(t *testing.T) {
 	full := &pb.ReportResponse{
 		Node: "m1", Serving: true, Leader: "10.0.0.1:19998", Inodes: 12_345, Blocks: 678, Sessions: 9, ToPersist: 3,
-		StoreBytes: 5 << 30, CacheBytes: 3 << 20, CacheHits: 3, CacheMisses: 1, JournalBytes: 7 << 20, FirstLogIndex: 100,
-		CommitIndex: 300, AppliedIndex: 299, FlushedIndex: 200, Problems: []string{"worker w3\x1b[2J is lost"},
+		StoreBytes: 5 << 30, CacheBytes: 3 << 20, CacheHits: 3, CacheMisses: 1, JournalBytes: 7 << 20,
+		FirstLogIndex: 100,
+		CommitIndex:   300, AppliedIndex: 299, FlushedIndex: 200, Problems: []string{"worker w3\x1b[2J is lost"},
 		Workers: []*pb.WorkerInfo{
 			{Id: "w1", Address: "a:1", Live: true, Registered: true, Blocks: 5, LastHeartbeat: time.Now().UnixNano(),
-				Tiers: []*pb.TierInfo{{UsedBytes: 1 << 30, CapacityBytes: 2 << 30}, {UsedBytes: 1 << 29, CapacityBytes: 2 << 30}}},
+				Tiers: []*pb.TierInfo{
+					{UsedBytes: 1 << 30, CapacityBytes: 2 << 30}, {UsedBytes: 1 << 29, CapacityBytes: 2 << 30},
+				}},
 			{Id: "w2", Address: "a:2", Live: true},
 			{Id: "w3", Address: "a:3"},
 		},
@@ -144,8 +148,9 @@ func TestReportForms(t *testing.T) {
 		t.Fatalf("code %d, %s", code, errs)
 	}
 	for _, want := range []string{
-		"leader, serving", "10.0.0.1:19998", "12345", "678", "5.0GiB", "3.0MiB, 75.0% hits", "7.0MiB, from index 100", "300 / 299 / 200",
-		"1.5GiB", "4.0GiB", "live", "registering", "LOST", "never", `problem: worker w3\x1b[2J is lost`,
+		"leader, serving", "10.0.0.1:19998", "12345", "678", "5.0GiB", "3.0MiB, 75.0% hits", "7.0MiB, from index 100",
+		"300 / 299 / 200",
+		"1.5GiB", "4.0GiB", "live", "registering", "lost", "never", `problem: worker w3\x1b[2J is lost`,
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the report does not say %q:\n%s", want, out)
@@ -159,27 +164,31 @@ func TestReportForms(t *testing.T) {
 		Node    string
 		Workers []struct{ Id string }
 	}
-	if err := json.Unmarshal([]byte(out), &got); code != exitOK || err != nil || got.Node != "m1" || len(got.Workers) != 3 {
+	if err := json.Unmarshal([]byte(out), &got); code != exitOK || err != nil || got.Node != "m1" ||
+		len(got.Workers) != 3 {
 		t.Errorf("code %d, %v, %s", code, err, out)
 	}
 }
 
-// TestReportWithoutLeader: any master's view is better than none; that of one which is away is no view.
+// TestReportWithoutLeader checks that report falls back to a follower, and fails if no master
+// responds.
 func TestReportWithoutLeader(t *testing.T) {
 	away := &fakeMaster{report: func(context.Context) (*pb.ReportResponse, error) {
 		return nil, dfs.Errorf(dfs.Unavailable, "report", "", "it is stopping")
 	}}
 	environ := masters(t, away, reporter(&pb.ReportResponse{Node: "m2"}))
-	if code, out, errs := forebay(t, environ, "admin", "report"); code != exitOK || !strings.Contains(out, "m2") || !strings.Contains(out, "follower") {
+	if code, out, errs := forebay(t, environ, "admin", "report"); code != exitOK || !strings.Contains(out, "m2") ||
+		!strings.Contains(out, "follower") {
 		t.Errorf("code %d, %s%s", code, out, errs)
 	}
 	environ = masters(t, away)
-	if code, out, errs := forebay(t, environ, "admin", "report"); code != exitUnavailable || out != "" || !strings.Contains(errs, "it is stopping") {
-		t.Errorf("nobody answers: code %d, %q, %q", code, out, errs)
+	if code, out, errs := forebay(t, environ, "admin", "report"); code != exitUnavailable || out != "" ||
+		!strings.Contains(errs, "it is stopping") {
+		t.Errorf("no master responds: code %d, %q, %q", code, out, errs)
 	}
 }
 
-// TestDoctor: every problem of every master is told, in the order of the masters, and the code says that there are any.
+// TestDoctor checks that doctor prints all problems in the order of the masters and exits with 1.
 func TestDoctor(t *testing.T) {
 	one := reporter(&pb.ReportResponse{Node: "m1", Serving: true, Problems: []string{"first", "second"}})
 	two := reporter(&pb.ReportResponse{Node: "m2", Problems: []string{"third"}})
@@ -195,12 +204,12 @@ func TestDoctor(t *testing.T) {
 	}
 	well := masters(t, reporter(&pb.ReportResponse{Node: "m1", Serving: true}))
 	code, out, _ = forebay(t, well, "--json", "admin", "doctor")
-	if want := "{\n  \"problems\": []\n}\n"; code != exitOK || out != want {
+	if want := "{\n  \"masters\": 1,\n  \"problems\": []\n}\n"; code != exitOK || out != want {
 		t.Errorf("code %d, %q, want %q", code, out, want)
 	}
 }
 
-// TestDoctorInterrupted: that masters did not answer because the user gave up is no problem of theirs.
+// TestDoctorInterrupted checks that an interrupt is not reported as a problem of the masters.
 func TestDoctorInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	environ := masters(t, &fakeMaster{report: func(call context.Context) (*pb.ReportResponse, error) {
@@ -215,35 +224,45 @@ func TestDoctorInterrupted(t *testing.T) {
 	}
 }
 
-// notLeader refuses and names the leader.
+// notLeader returns a NotLeader error with a leader hint.
 func notLeader(leader string) error {
 	return &dfs.Error{Kind: dfs.NotLeader, Op: "quorum", Leader: leader, Detail: "this master follows"}
 }
 
-// TestQuorumFindsTheLeader: masters that do not lead or are away are passed over, and nobody is asked after the leader.
+// TestQuorumFindsTheLeader checks that followers and unavailable masters are skipped, and that the
+// search stops at the leader.
 func TestQuorumFindsTheLeader(t *testing.T) {
 	follower := &fakeMaster{quorum: func() (*pb.QuorumResponse, error) { return nil, notLeader("x:1") }}
-	away := &fakeMaster{quorum: func() (*pb.QuorumResponse, error) { return nil, dfs.Errorf(dfs.Unavailable, "quorum", "", "starting") }}
+	away := &fakeMaster{quorum: func() (*pb.QuorumResponse, error) {
+		return nil, dfs.Errorf(dfs.Unavailable, "quorum", "", "starting")
+	}}
 	leads := func() (*pb.QuorumResponse, error) {
-		return &pb.QuorumResponse{Term: 7, Leader: "x:1", Members: []*pb.QuorumMember{{Id: "m1", Address: "x:2", Voter: true, Leader: true}, {Id: "m2", Address: "y:2"}}}, nil
+		return &pb.QuorumResponse{
+			Term: 7, Leader: "x:1", Members: []*pb.QuorumMember{
+				{Id: "m1", Address: "x:2", Voter: true, Leader: true}, {Id: "m2", Address: "y:2"},
+			},
+		}, nil
 	}
 	leader, last := &fakeMaster{quorum: leads}, &fakeMaster{quorum: leads}
 	environ := masters(t, follower, away, leader, last)
 	code, out, errs := forebay(t, environ, "admin", "journal", "quorum")
-	if code != exitOK || errs != "" || !strings.Contains(out, "term 7, leader for clients x:1") || strings.Count(out, "\n") != 4 {
+	if code != exitOK || errs != "" || !strings.Contains(out, "term 7, leader for clients x:1") ||
+		strings.Count(out, "\n") != 4 {
 		t.Errorf("code %d, %s%s", code, out, errs)
 	}
-	if follower.Asked() != 1 || away.Asked() != 1 || leader.Asked() != 1 || last.Asked() != 0 {
-		t.Errorf("asked %d, %d, %d, %d times, want 1, 1, 1, 0", follower.Asked(), away.Asked(), leader.Asked(), last.Asked())
+	if follower.Calls() != 1 || away.Calls() != 1 || leader.Calls() != 1 || last.Calls() != 0 {
+		t.Errorf("asked %d, %d, %d, %d times, want 1, 1, 1, 0",
+			follower.Calls(), away.Calls(), leader.Calls(), last.Calls())
 	}
 	environ = masters(t, follower)
 	code, _, errs = forebay(t, environ, "admin", "journal", "quorum")
-	if code != exitUnavailable || !strings.Contains(errs, "the leader is x:1: name it with -m") {
+	if code != exitUnavailable || !strings.Contains(errs, "the leader is x:1: add it to the list of masters") {
 		t.Errorf("only a follower: code %d, %s", code, errs)
 	}
 }
 
-// TestQuorumChanges: each form sends what it says; a refusal is final: the next master is not asked, which might do it.
+// TestQuorumChanges checks the request of each subcommand, and that a refused change is not retried
+// on another master.
 func TestQuorumChanges(t *testing.T) {
 	var got *pb.ChangeQuorumRequest
 	refusal := error(nil)
@@ -259,7 +278,8 @@ func TestQuorumChanges(t *testing.T) {
 		code, _, errs := forebay(t, environ, append([]string{"admin", "journal", "quorum"}, args...)...)
 		return code, errs
 	}
-	if code, errs := change("add", "m4", "10.0.0.4:19997"); code != exitOK || got.GetAdd().GetId() != "m4" || got.GetAdd().GetAddress() != "10.0.0.4:19997" || !got.GetAdd().GetVoter() {
+	if code, errs := change("add", "m4", "10.0.0.4:19997"); code != exitOK || got.GetAdd().GetId() != "m4" ||
+		got.GetAdd().GetAddress() != "10.0.0.4:19997" || !got.GetAdd().GetVoter() {
 		t.Errorf("add: code %d, %s, sent %v", code, errs, got)
 	}
 	if code, errs := change("remove", "m1"); code != exitOK || got.GetRemove() != "m1" {
@@ -269,21 +289,25 @@ func TestQuorumChanges(t *testing.T) {
 		t.Errorf("transfer: code %d, %s, sent %v", code, errs, got)
 	}
 	refusal = dfs.Errorf(dfs.Conflict, "change quorum", "m9", "it is not a member")
-	if code, errs := change("remove", "m9"); code != exitWrongState || !strings.Contains(errs, "it is not a member") || !strings.Contains(errs, leader.address) {
+	if code, errs := change("remove", "m9"); code != exitWrongState ||
+		!strings.Contains(errs, "it is not a member") || !strings.Contains(errs, leader.address) {
 		t.Errorf("a refusal: code %d, %s", code, errs)
 	}
-	if next.Asked() != 0 {
-		t.Errorf("after an answer the next master was asked, %d times", next.Asked())
+	if next.Calls() != 0 {
+		t.Errorf("after an answer the next master was asked, %d times", next.Calls())
 	}
 	if code, _ := change("add", "m4"); code != exitUsage || got != nil {
 		t.Errorf("add without an address: code %d, sent %v", code, got)
 	}
 }
 
-// TestCheckpointGoesOn: each master has a log of its own: an error of one does not keep the others from theirs.
-func TestCheckpointGoesOn(t *testing.T) {
+// TestCheckpointContinuesAfterError checks that one master's error does not prevent the others'
+// checkpoints.
+func TestCheckpointContinuesAfterError(t *testing.T) {
 	taken := func(index uint64) *fakeMaster {
-		return &fakeMaster{checkpoint: func() (*pb.CheckpointResponse, error) { return &pb.CheckpointResponse{Index: index}, nil }}
+		return &fakeMaster{checkpoint: func() (*pb.CheckpointResponse, error) {
+			return &pb.CheckpointResponse{Index: index}, nil
+		}}
 	}
 	full := &fakeMaster{checkpoint: func() (*pb.CheckpointResponse, error) {
 		return nil, dfs.Errorf(dfs.NoSpace, "checkpoint", "/journal", "no space is left")
@@ -300,13 +324,14 @@ func TestCheckpointGoesOn(t *testing.T) {
 		Master string
 		Index  uint64
 	}
-	if err := json.Unmarshal([]byte(out), &got); code != exitNoSpace || err != nil || len(got) != 2 || got[1].Index != 33 {
+	if err := json.Unmarshal([]byte(out), &got); code != exitNoSpace || err != nil || len(got) != 2 ||
+		got[1].Index != 33 {
 		t.Errorf("code %d, %v, %s", code, err, out)
 	}
 }
 
-// TestOlderMaster: a method that a master does not have is told as that, not as a failure of the cluster.
-func TestOlderMaster(t *testing.T) {
+// TestUnimplementedRPC checks the exit code when a master lacks an RPC.
+func TestUnimplementedRPC(t *testing.T) {
 	s, err := host.NewReal().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -314,19 +339,13 @@ func TestOlderMaster(t *testing.T) {
 	pb.RegisterAdminServer(s, pb.UnimplementedAdminServer{})
 	s.Serve()
 	defer s.Stop(t.Context())
-	for _, args := range [][]string{{"admin", "report"}, {"admin", "journal", "quorum"}, {"admin", "journal", "checkpoint"}} {
-		if code, _, errs := forebay(t, []string{"FOREBAY_MASTERS=" + s.Addr()}, args...); code != exitUnsupported || !strings.Contains(errs, s.Addr()) {
+	for _, args := range [][]string{
+		{"admin", "report"}, {"admin", "journal", "quorum"}, {"admin", "journal", "checkpoint"},
+	} {
+		if code, _, errs := forebay(t, []string{"FOREBAY_MASTERS=" + s.Addr()}, args...); code != exitUnsupported ||
+			!strings.Contains(errs, s.Addr()) {
 			t.Errorf("%q: code %d, %s", args, code, errs)
 		}
-	}
-}
-
-// TestUpgradeWithAnOldMaster: one whose build knows of no cluster versions is named, also when it leads and could not be asked to upgrade.
-func TestUpgradeWithAnOldMaster(t *testing.T) {
-	environ := masters(t, reporter(&pb.ReportResponse{Node: "m1", LatestVersion: 2}), reporter(&pb.ReportResponse{Node: "m2", Version: "v0", Serving: true}))
-	code, _, errs := forebay(t, environ, "admin", "upgrade")
-	if code == exitOK || !strings.Contains(errs, "master m2") || !strings.Contains(errs, "restart it with the new build") {
-		t.Errorf("code %d, %s", code, errs)
 	}
 }
 

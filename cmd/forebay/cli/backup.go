@@ -19,14 +19,15 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// backupCommand saves what the masters know. Files' contents are not in it: those lie in the under stores.
 func backupCommand(a *app) *cobra.Command {
 	anyMaster := false
 	var options []string
 	cmd := &cobra.Command{
-		Use: "backup FILE|URI", Short: "Save the masters' state to a file, or to an under store", Args: cobra.ExactArgs(1),
-		Long: "Saves the namespace, mounts and attributes as they are at this moment, while the cluster goes on. Contents that only\n" +
-			"workers have are not in it. 'forebay admin restore' founds a new cluster from the file.",
+		Use: "backup FILE|URI", Short: "Back up the masters' metadata to a file or an under store",
+		Args: cobra.ExactArgs(1),
+		Long: `Save a consistent snapshot of the namespace, mounts and attributes while the cluster keeps
+running. File contents are not included. 'forebay admin restore' creates a new cluster from
+the backup.`,
 		Example: "  forebay admin backup /backup/forebay-$(date +%F).backup\n" +
 			"  forebay admin backup s3://bucket/forebay-$(date +%F).backup -O access_key=K -O secret_key=S",
 		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, args []string) error {
@@ -38,7 +39,7 @@ func backupCommand(a *app) *cobra.Command {
 				return err
 			}
 			var err error
-			if inStore(args[0]) {
+			if isURI(args[0]) {
 				err = backupToStore(ctx, a, args[0], options, write)
 			} else {
 				err = backupToFile(args[0], write)
@@ -50,12 +51,14 @@ func backupCommand(a *app) *cobra.Command {
 			if a.asJSON() {
 				return a.printJSON(map[string]any{"file": target, "index": info.Index, "bytes": info.SizeBytes})
 			}
-			a.printf("%s: the state at index %d, %d bytes\n", target, info.Index, info.SizeBytes)
+			a.printf("%s: backed up the state at index %d, %d bytes\n", target, info.Index, info.SizeBytes)
 			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&anyMaster, "any", false, "take it from the first master that answers, though it may be behind: for when no leader can be elected")
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "`key=value` for the under store of a URI, as for 'fs mount'; may be repeated")
+	cmd.Flags().BoolVar(&anyMaster, "any", false,
+		"accept a possibly stale backup from any master; use this when no leader can be elected")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
+		"under-store option for a URI, as `key=value` (see 'fs mount'); may be repeated")
 	return cmd
 }
 
@@ -77,27 +80,27 @@ func backupToFile(target string, write func(io.Writer) error) error {
 	if err := write(part); err != nil {
 		return err
 	}
-	return localError(op, target, keep(part, target))
+	return localError(op, target, commitFile(part, target))
 }
 
 func errBackupExists(target string) error {
-	return dfs.Errorf(dfs.AlreadyExists, "back up", target, "a backup never replaces a file: give another name")
+	return dfs.Errorf(dfs.AlreadyExists, "back up", target, "a backup never replaces a file: choose another name")
 }
 
-// keep gives a whole backup its name, step by step: one that the disk did not take has none, since nobody would look at it again
-// before the day on which it is needed; and one of another run that ended first stays.
-func keep(part *os.File, target string) error {
+// commitFile syncs and closes part, and then gives it the name target. It fails if target exists,
+// for example because a concurrent backup finished first.
+func commitFile(part *os.File, target string) error {
 	if err := errors.Join(part.Sync(), part.Close()); err != nil {
 		return err
 	}
-	if err := nameNew(part.Name(), target); err != nil {
+	if err := linkNoReplace(part.Name(), target); err != nil {
 		return err
 	}
-	return syncFolder(filepath.Dir(target))
+	return syncDir(filepath.Dir(target))
 }
 
-// syncFolder makes the names in a folder durable.
-func syncFolder(name string) error {
+// syncDir makes the entries of a directory durable.
+func syncDir(name string) error {
 	d, err := os.Open(name)
 	if err != nil {
 		return err
@@ -105,14 +108,16 @@ func syncFolder(name string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// restoreCommand works on this machine's folders alone, before the master's first start.
 func restoreCommand(a *app) *cobra.Command {
 	var set, options []string
 	cmd := &cobra.Command{
-		Use: "restore FILE|URI", Short: "Give a new master on this machine the state of a backup", Args: cobra.ExactArgs(1),
-		Long: "Fills the empty folders master.journal.dir and master.metadata.dir of this machine's configuration, for a new cluster.\n" +
-			"Run it for each of master.peers with the same file, then start them all. They wait until all of them are restored.",
-		Example: "  forebay admin restore /backup/forebay.backup --config /etc/forebay/forebay.yaml && systemctl start forebay-master",
+		Use: "restore FILE|URI", Short: "Initialize a new master on this machine from a backup",
+		Args: cobra.ExactArgs(1),
+		Long: `Restore a backup into the empty directories master.journal.dir and master.metadata.dir, to
+create a new cluster. Run it with the same backup for each master in master.peers, then start
+them all. The masters wait until every one of them has been restored.`,
+		Example: "  forebay admin restore /backup/forebay.backup --config /etc/forebay/forebay.yaml && systemctl " +
+			"start forebay-master",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			flags, err := settings(set)
 			if err != nil {
@@ -123,18 +128,19 @@ func restoreCommand(a *app) *cobra.Command {
 				return err
 			}
 			restore := func(backup io.Reader, size int64) error { return restoreBackup(a, backup, size, loaded.Config) }
-			if inStore(args[0]) {
+			if isURI(args[0]) {
 				return readFromStore(cmd.Context(), a, args[0], options, restore)
 			}
 			return readFromFile(args[0], restore)
 		},
 	}
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "`key=value` for the under store of a URI, as for 'fs mount'; may be repeated")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
+		"under-store option for a URI, as `key=value` (see 'fs mount'); may be repeated")
 	return cmd
 }
 
-// readFromFile is readFromStore for this machine's files.
+// readFromFile calls use with the contents and size of a local file.
 func readFromFile(file string, use func(io.Reader, int64) error) error {
 	f, err := os.Open(file)
 	if err != nil {
@@ -152,8 +158,8 @@ func readFromFile(file string, use func(io.Reader, int64) error) error {
 	return use(f, info.Size())
 }
 
-// restore reads a backup once; its checksums are compared before anything counts.
-// One that is cut off leaves folders with which a master refuses to start.
+// restoreBackup restores a backup into the configured directories. If the backup is truncated or
+// fails its checksums, the master refuses to start from them.
 func restoreBackup(a *app, backup io.Reader, size int64, cfg *config.Config) error {
 	bar := a.newProgress("restore")
 	bar.expect(size)
@@ -169,17 +175,17 @@ func restoreBackup(a *app, backup io.Reader, size int64, cfg *config.Config) err
 	return nil
 }
 
-// Backups in under stores. The command reaches the store itself, and not through a mount: at a restore there is no cluster.
+// isURI reports whether location is a URI rather than a local path.
+func isURI(place string) bool { return strings.Contains(place, "://") }
 
-// inStore tells a URI from the name of a local file.
-func inStore(place string) bool { return strings.Contains(place, "://") }
-
-// withObject calls use with the store that a URI leads to, and the object's name in it.
-// The store is opened at the folder of the object, with the retries that masters and workers have, and is closed when use returns.
-func withObject(ctx context.Context, a *app, op, uri string, options []string, use func(s ufs.Store, name string) error) error {
+// withObject opens the store that contains the object at uri, and calls use with the store and the
+// object's name. It bypasses the cluster, which does not exist yet during a restore.
+func withObject(
+	ctx context.Context, a *app, op, uri string, options []string, use func(s ufs.Store, name string) error,
+) error {
 	shown, at := config.MaskURI(uri), strings.LastIndex(uri, "/")
-	if shown != uri { // they would be taken for a part of the name, and be shown with it
-		return dfs.Errorf(dfs.InvalidArgument, op, shown, "give credentials with -O, and not in the URI")
+	if shown != uri { // Credentials in the URI would become part of the object's name.
+		return dfs.Errorf(dfs.InvalidArgument, op, shown, "pass credentials with -O, not in the URI")
 	}
 	if at < strings.Index(uri, "://")+len("://") || at == len(uri)-1 {
 		return dfs.Errorf(dfs.InvalidArgument, op, shown, "name the object, as in s3://bucket/forebay.backup")
@@ -196,8 +202,8 @@ func withObject(ctx context.Context, a *app, op, uri string, options []string, u
 	return use(s, uri[at+1:])
 }
 
-// backupToStore streams a backup into an object, which is there only when it is whole. Stores cannot create on condition: of two backups that
-// run at the same time under one name, the later stays.
+// backupToStore streams a backup into a new object, which appears only once it is complete. If two
+// backups to the same name run concurrently, the later one wins.
 func backupToStore(ctx context.Context, a *app, uri string, options []string, write func(io.Writer) error) error {
 	return withObject(ctx, a, "back up", uri, options, func(s ufs.Store, name string) error {
 		if _, err := s.Stat(ctx, name); err == nil {
@@ -205,7 +211,8 @@ func backupToStore(ctx context.Context, a *app, uri string, options []string, wr
 		} else if !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
-		w, err := s.Create(ctx, name, ufs.CreateOptions{Mode: 0o600}) // it has the mounts' credentials
+		// A backup contains under-store credentials.
+		w, err := s.Create(ctx, name, ufs.CreateOptions{Mode: 0o600})
 		if err != nil {
 			return err
 		}
@@ -217,7 +224,7 @@ func backupToStore(ctx context.Context, a *app, uri string, options []string, wr
 	})
 }
 
-// readFromStore calls use with a backup's bytes and their number.
+// readFromStore calls use with the contents and size of the object at uri.
 func readFromStore(ctx context.Context, a *app, uri string, options []string, use func(io.Reader, int64) error) error {
 	return withObject(ctx, a, "restore", uri, options, func(s ufs.Store, name string) error {
 		entry, err := s.Stat(ctx, name)
@@ -233,16 +240,17 @@ func readFromStore(ctx context.Context, a *app, uri string, options []string, us
 	})
 }
 
-// recoverCommand returns the command "admin recover", which operates on the directories of this
-// machine's stopped master.
 func recoverCommand(a *app) *cobra.Command {
 	var set []string
 	cmd := &cobra.Command{
-		Use: "recover", Short: "Continue from a surviving master after the majority is lost for good", Args: cobra.NoArgs,
-		Long: "Makes the stopped master of this machine's configuration the only member of its cluster. Everything in its\n" +
-			"journal is kept; changes that only the lost masters had are gone. Workers keep their data. Run it on one\n" +
-			"master only, start that master, and then add empty masters with 'forebay admin journal quorum add'.\n" +
-			"It refuses if a majority is still available, or if a running master has a more recent journal.",
+		Use: "recover", Short: "Recover a cluster from one surviving master after losing the majority",
+		Args: cobra.NoArgs,
+		Long: `Make the stopped master on this machine the only member of its cluster. Everything in its
+journal is kept, but changes that only the lost masters had are gone. Workers keep their data.
+
+Run this on one master only, start that master, and then add empty masters with
+'forebay admin journal quorum add'. The command refuses to run if a majority is still
+available, or if a running master has a more recent journal.`,
 		Example: "  systemctl stop forebay-master && forebay admin recover --config /etc/forebay/forebay.yaml",
 		RunE: func(*cobra.Command, []string) error {
 			flags, err := settings(set)
@@ -262,9 +270,11 @@ func recoverCommand(a *app) *cobra.Command {
 				return a.printJSON(map[string]any{"master": id, "cluster": r.Cluster.ID.String(),
 					"generation": r.Cluster.Generation, "index": r.Index, "removed": r.Removed})
 			}
-			a.printf("master %s is now the only member of cluster %v, with all entries up to %d: start it\n", id, r.Cluster, r.Index)
+			a.printf("master %s is now the only member of cluster %v, with all entries up to %d: start it\n",
+				id, r.Cluster, r.Index)
 			if len(r.Removed) > 0 {
-				a.printf("removed %s: start each with empty directories, and add it with 'forebay admin journal quorum add'\n",
+				a.printf("removed %s: start each with empty directories, and add it with 'forebay admin journal "+
+					"quorum add'\n",
 					strings.Join(r.Removed, ", "))
 			}
 			return nil

@@ -10,8 +10,9 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// sender is a master whose backup is these pieces of total bytes, and then err.
-func sender(total int64, err error, pieces ...string) *fakeMaster {
+// backupSender returns a master that announces a backup of total bytes, sends the pieces, and then
+// returns err.
+func backupSender(total int64, err error, pieces ...string) *fakeMaster {
 	return &fakeMaster{backup: func(_ *pb.BackupRequest, stream pb.Admin_BackupServer) error {
 		for _, p := range pieces {
 			if err := stream.Send(&pb.BackupChunk{Index: 42, TotalBytes: total, Data: []byte(p)}); err != nil {
@@ -22,8 +23,8 @@ func sender(total int64, err error, pieces ...string) *fakeMaster {
 	}}
 }
 
-// TestBackup: the file is there when it is whole, and otherwise nothing is; a follower is passed over, and a master that broke off is not
-// made up for by another's bytes.
+// TestBackup checks that only a complete backup leaves a file, that followers are skipped, and that
+// a partial stream is not continued from another master.
 func TestBackup(t *testing.T) {
 	follower := dfs.Errorf(dfs.NotLeader, "back up", "", "this master does not lead")
 	unreadable := dfs.Errorf(dfs.Corrupted, "back up", "m1", "a file cannot be read")
@@ -31,40 +32,51 @@ func TestBackup(t *testing.T) {
 		masters []*fakeMaster
 		code    int
 		content string
-		says    string
+		message string
 	}{
-		"whole":           {[]*fakeMaster{sender(3, nil, "ab", "c")}, exitOK, "abc", "index 42, 3 bytes"},
-		"follower first":  {[]*fakeMaster{sender(0, follower), sender(3, nil, "abc")}, exitOK, "abc", "3 bytes"},
-		"followers alone": {[]*fakeMaster{sender(0, follower), sender(0, follower)}, exitUnavailable, "", "does not lead"},
-		"leader's word":   {[]*fakeMaster{sender(0, unreadable), sender(0, follower)}, exitDataLost, "", "a file cannot be read"},
-		"ends early":      {[]*fakeMaster{sender(3, nil, "ab")}, exitUnavailable, "", "ended after 2 bytes"},
-		"sends nothing":   {[]*fakeMaster{sender(0, nil)}, exitUnavailable, "", "ended after 0 bytes"},
-		"breaks off":      {[]*fakeMaster{sender(3, unreadable, "ab"), sender(3, nil, "xyz")}, exitDataLost, "", "a file cannot be read"},
+		"whole": {[]*fakeMaster{backupSender(3, nil, "ab", "c")}, exitOK, "abc", "index 42, 3 bytes"},
+		"follower first": {
+			[]*fakeMaster{backupSender(0, follower), backupSender(3, nil, "abc")}, exitOK, "abc", "3 bytes",
+		},
+		"only followers": {
+			[]*fakeMaster{backupSender(0, follower), backupSender(0, follower)}, exitUnavailable, "", "does not lead",
+		},
+		"leader's error": {
+			[]*fakeMaster{backupSender(0, unreadable), backupSender(0, follower)}, exitDataLost, "",
+			"a file cannot be read",
+		},
+		"ends early":    {[]*fakeMaster{backupSender(3, nil, "ab")}, exitUnavailable, "", "ended after 2 bytes"},
+		"sends nothing": {[]*fakeMaster{backupSender(0, nil)}, exitUnavailable, "", "ended after 0 bytes"},
+		"stream fails": {
+			[]*fakeMaster{backupSender(3, unreadable, "ab"), backupSender(3, nil, "xyz")}, exitDataLost, "",
+			"a file cannot be read",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			environ := masters(t, c.masters...)
 			dir := t.TempDir()
 			target := filepath.Join(dir, "backup")
 			code, out, errs := forebay(t, environ, "admin", "backup", target)
-			if code != c.code || !strings.Contains(out+errs, c.says) {
-				t.Errorf("code %d, want %d; %q should say %q", code, c.code, out+errs, c.says)
+			if code != c.code || !strings.Contains(out+errs, c.message) {
+				t.Errorf("code %d, want %d; %q should say %q", code, c.code, out+errs, c.message)
 			}
 			content, err := os.ReadFile(target)
 			if there := err == nil; there != (c.code == exitOK) || string(content) != c.content {
-				t.Errorf("the file is there: %v, with %q, want %q", there, content, c.content)
+				t.Errorf("file exists: %v, content %q, want %q", there, content, c.content)
 			}
 			entries, err := os.ReadDir(dir)
 			if err != nil || len(entries) > 1 || len(entries) == 1 && c.code != exitOK {
-				t.Errorf("left in the folder: %v, %v", entries, err)
+				t.Errorf("left in the directory: %v, %v", entries, err)
 			}
 		})
 	}
 }
 
-// TestBackupsMeet: of two backups to one name the first one that is whole has it, and the other says so.
-func TestBackupsMeet(t *testing.T) {
+// TestConcurrentBackups checks that the first of two backups to the same name wins and the second
+// fails.
+func TestConcurrentBackups(t *testing.T) {
 	target := filepath.Join(t.TempDir(), "backup")
-	m := sender(3, nil, "abc")
+	m := backupSender(3, nil, "abc")
 	send := m.backup
 	m.backup = func(r *pb.BackupRequest, stream pb.Admin_BackupServer) error {
 		if err := os.WriteFile(target, []byte("first"), 0o600); err != nil {
@@ -77,30 +89,30 @@ func TestBackupsMeet(t *testing.T) {
 		t.Errorf("code %d, %q, %q", code, out, errs)
 	}
 	if got := contents(t, filepath.Dir(target)); len(got) != 1 || got["backup"] != "first" {
-		t.Errorf("the folder has %v", got)
+		t.Errorf("the directory has %v", got)
 	}
 }
 
-// TestBackupThatTheDiskRefused: what could not be synced never gets the name of a backup.
-func TestBackupThatTheDiskRefused(t *testing.T) {
+// TestBackupSyncFails checks that a backup that could not be synced does not get its final name.
+func TestBackupSyncFails(t *testing.T) {
 	dir := t.TempDir()
 	part, err := os.Create(filepath.Join(dir, "part"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = part.Close() // so that Sync fails
-	if err := keep(part, filepath.Join(dir, "backup")); err == nil {
-		t.Error("a backup that was not synced is taken for one")
+	if err := commitFile(part, filepath.Join(dir, "backup")); err == nil {
+		t.Error("commitFile succeeded although Sync failed")
 	}
 	if got := contents(t, dir); len(got) != 1 {
-		t.Errorf("the folder has %v", got)
+		t.Errorf("the directory has %v", got)
 	}
 }
 
-// TestBackupAny: only who asks for it gets a backup that may be behind.
+// TestBackupAny checks that a follower's backup is requested only with --any.
 func TestBackupAny(t *testing.T) {
 	asked := false
-	m := sender(1, nil, "a")
+	m := backupSender(1, nil, "a")
 	send := m.backup
 	m.backup = func(r *pb.BackupRequest, stream pb.Admin_BackupServer) error {
 		asked = r.Any
@@ -108,34 +120,40 @@ func TestBackupAny(t *testing.T) {
 	}
 	environ := masters(t, m)
 	for _, flag := range []string{"--any=false", "--any"} {
-		if code, _, errs := forebay(t, environ, "admin", "backup", flag, filepath.Join(t.TempDir(), "b")); code != exitOK || asked != (flag == "--any") {
+		if code, _, errs := forebay(t, environ, "admin", "backup", flag,
+			filepath.Join(t.TempDir(), "b")); code != exitOK || asked != (flag == "--any") {
 			t.Errorf("%s: code %d, asked for any: %v\n%s", flag, code, asked, errs)
 		}
 	}
 }
 
-// TestRestoreRefuses: what cannot be restored is told before anything is written.
+// TestRestoreRefuses checks that invalid input is rejected before anything is written.
 func TestRestoreRefuses(t *testing.T) {
 	dir := t.TempDir()
 	rubbish := filepath.Join(dir, "rubbish")
 	if err := os.WriteFile(rubbish, []byte(strings.Repeat("not a backup ", 500)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	folders := []string{"--set", "master.journal.dir=" + filepath.Join(dir, "journal"), "--set", "master.metadata.dir=" + filepath.Join(dir, "metadata")}
+	folders := []string{
+		"--set", "master.journal.dir=" + filepath.Join(dir, "journal"), "--set",
+		"master.metadata.dir=" + filepath.Join(dir, "metadata"),
+	}
 	for name, c := range map[string]struct {
-		args []string
-		code int
-		says string
+		args    []string
+		code    int
+		message string
 	}{
-		"no file":       {[]string{filepath.Join(dir, "none")}, exitNotFound, "none"},
-		"no backup":     {[]string{rubbish}, exitDataLost, "no backup"},
-		"joins":         {[]string{rubbish, "--set", "master.join=true"}, exitUsage, "master.join"},
-		"unknown key":   {[]string{rubbish, "--set", "master.dir=/x"}, exitUsage, "master.dir"},
-		"not its peers": {[]string{rubbish, "--set", "master.peers=other=127.0.0.1:1/127.0.0.1:2"}, exitUsage, "not among the peers"},
+		"no file":     {[]string{filepath.Join(dir, "none")}, exitNotFound, "none"},
+		"no backup":   {[]string{rubbish}, exitDataLost, "no backup"},
+		"joins":       {[]string{rubbish, "--set", "master.join=true"}, exitUsage, "master.join"},
+		"unknown key": {[]string{rubbish, "--set", "master.dir=/x"}, exitUsage, "master.dir"},
+		"not its peers": {
+			[]string{rubbish, "--set", "master.peers=other=127.0.0.1:1/127.0.0.1:2"}, exitUsage, "not among the peers",
+		},
 	} {
 		code, out, errs := forebay(t, nil, append(append([]string{"admin", "restore"}, c.args...), folders...)...)
-		if code != c.code || !strings.Contains(errs, c.says) {
-			t.Errorf("%s: code %d, want %d; %q should say %q", name, code, c.code, out+errs, c.says)
+		if code != c.code || !strings.Contains(errs, c.message) {
+			t.Errorf("%s: code %d, want %d; %q should say %q", name, code, c.code, out+errs, c.message)
 		}
 		if entries, err := os.ReadDir(dir); err != nil || len(entries) != 1 {
 			t.Errorf("%s: left behind: %v, %v", name, entries, err)
@@ -143,27 +161,29 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 }
 
-// TestBackupToAStore: an object is there, for its owner alone, when the backup is whole; otherwise the store has nothing new.
+// TestBackupToAStore checks that a complete backup creates an object with mode 0600, and that a
+// failed one leaves nothing.
 func TestBackupToAStore(t *testing.T) {
 	for name, c := range map[string]struct {
-		master *fakeMaster
-		object string
-		more   []string
-		says   string
+		master  *fakeMaster
+		object  string
+		more    []string
+		message string
 	}{
-		"whole":          {sender(3, nil, "ab", "c"), "/backup", nil, "index 42, 3 bytes"},
-		"ends early":     {sender(3, nil, "ab"), "/backup", nil, "ended after 2 bytes"},
-		"no name":        {sender(3, nil, "abc"), "/", nil, "name the object"},
-		"a secret in it": {sender(3, nil, "abc"), "/backup?secret_key=S", nil, "credentials with -O"},
-		"no folder":      {sender(3, nil, "abc"), "/absent/backup", nil, "absent"},
-		"unknown option": {sender(3, nil, "abc"), "/backup", []string{"-O", "colour=blue"}, "colour"},
-		"half an option": {sender(3, nil, "abc"), "/backup", []string{"-O", "colour"}, "key=value"},
+		"whole":          {backupSender(3, nil, "ab", "c"), "/backup", nil, "index 42, 3 bytes"},
+		"ends early":     {backupSender(3, nil, "ab"), "/backup", nil, "ended after 2 bytes"},
+		"no name":        {backupSender(3, nil, "abc"), "/", nil, "name the object"},
+		"a secret in it": {backupSender(3, nil, "abc"), "/backup?secret_key=S", nil, "credentials with -O"},
+		"no folder":      {backupSender(3, nil, "abc"), "/absent/backup", nil, "absent"},
+		"unknown option": {backupSender(3, nil, "abc"), "/backup", []string{"-O", "colour=blue"}, "colour"},
+		"half an option": {backupSender(3, nil, "abc"), "/backup", []string{"-O", "colour"}, "key=value"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			code, out, errs := forebay(t, masters(t, c.master), append([]string{"admin", "backup", "file://" + dir + c.object}, c.more...)...)
-			if (code == exitOK) != (name == "whole") || !strings.Contains(out+errs, c.says) {
-				t.Fatalf("code %d; %q should say %q", code, out+errs, c.says)
+			code, out, errs := forebay(t, masters(t, c.master),
+				append([]string{"admin", "backup", "file://" + dir + c.object}, c.more...)...)
+			if (code == exitOK) != (name == "whole") || !strings.Contains(out+errs, c.message) {
+				t.Fatalf("code %d; %q should say %q", code, out+errs, c.message)
 			}
 			if code != exitOK {
 				if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

@@ -22,7 +22,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Version is the release, which the linker sets in package node.
+// Version names this build. The linker sets it in package node.
 var Version = node.Version
 
 // Streams are a process's standard streams.
@@ -31,23 +31,23 @@ type Streams struct {
 	Out, Err io.Writer
 }
 
-// app is one run of the command. Its methods are called by the command's goroutine, but for those of a transfer: complain is
-// then called under the transfer's lock, and a.out is left to the goroutine that prints.
+// app is the state of one invocation. It is used from the command's goroutine, except that a
+// transfer calls printError from other goroutines while holding its lock.
 type app struct {
 	Streams
-	out     *bufio.Writer // of Out; flushed at the end and before waiting for long
-	args    []string      // as Main got them, for processes that do the same
-	environ []string
-	h       host.Host
-	flags   globalFlags
-	config  *config.Loaded
-	client  *client.Client
-	mounts  bool // the client is to keep statuses: programs ask for the same ones again and again
-	dataset bool // but it may read past the leader instead
-	started bool // a command runs: errors before that are usage errors
+	out        *bufio.Writer // buffers Out; flushed on exit and before long waits
+	args       []string      // the command line, for starting child processes
+	environ    []string
+	h          host.Host
+	flags      globalFlags
+	config     *config.Loaded
+	client     *client.Client
+	servesFUSE bool // the client serves a FUSE mount
+	dataset    bool // that mount has the dataset profile
+	started    bool // set once parsing is over; earlier errors are usage errors
 }
 
-// globalFlags are those that every command has. They come before or after the command's name.
+// globalFlags are the flags that every command accepts.
 type globalFlags struct {
 	config  string
 	masters []string
@@ -58,9 +58,11 @@ type globalFlags struct {
 	timeout time.Duration
 }
 
-// Main runs the command line and returns the exit code. environ is the whole environment that is looked at, as os.Environ gives
-// it; args are those after the program's name. The end of ctx is the user's interrupt: Main returns when what was begun has
-// been dropped. It reads streams.In only for put; a task that waits for input may outlive it, until the process ends.
+// Main runs a command line and returns its exit code. args excludes the program name, and environ
+// has the form of os.Environ.
+//
+// Canceling ctx interrupts the command; Main returns once partial work has been cleaned up. A
+// goroutine that is blocked reading streams.In may outlive the call.
 func Main(ctx context.Context, args []string, streams Streams, environ []string) int {
 	a := &app{Streams: streams, out: bufio.NewWriter(streams.Out), args: args, environ: environ, h: host.NewReal()}
 	root := a.root()
@@ -70,7 +72,7 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 	root.SetErr(streams.Err)
 	err := root.ExecuteContext(ctx)
 	if a.client != nil {
-		_ = a.client.Close() // everything that matters was waited for
+		_ = a.client.Close() // The command has already waited for its writes.
 	}
 	if flushed := a.out.Flush(); err == nil && flushed != nil {
 		err = flushed
@@ -78,8 +80,8 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 	return a.exit(err)
 }
 
-// root is the tree of commands. Its PersistentPreRunE checks what all have in common, and is where a command begins to run:
-// cobra calls it after it has parsed and counted the arguments. No command may have one of its own, which would replace it.
+// root returns the command tree. Subcommands must not set PersistentPreRunE, because cobra would
+// then skip the root's, which validates the global flags.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "forebay",
@@ -87,7 +89,7 @@ func (a *app) root() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Version:       Version,
-		Example: "  forebay up --dir /tmp/forebay                 # a whole cluster in one process, to try it\n" +
+		Example: "  forebay up --dir /tmp/forebay                 # start a local cluster\n" +
 			"  forebay fs put -r ./dataset /dataset          # copy files in\n" +
 			"  forebay fs ls /dataset\n" +
 			"  forebay admin report",
@@ -99,27 +101,32 @@ func (a *app) root() *cobra.Command {
 				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "-o "+a.flags.output, "want table or json")
 			}
 			if a.flags.timeout < 0 {
-				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--timeout", "%v is negative: want a time such as 10s", a.flags.timeout)
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--timeout",
+					"%v is negative: want a duration such as 10s", a.flags.timeout)
 			}
 			a.started = true
 			return nil
 		},
 	}
 	f := root.PersistentFlags()
-	f.StringVar(&a.flags.config, "config", "", "configuration `file` (default FOREBAY_CONFIG, or "+config.DefaultFile+")")
-	f.StringSliceVarP(&a.flags.masters, "master", "m", nil, "`addresses` of the masters (default FOREBAY_MASTERS, or client.masters)")
+	f.StringVar(&a.flags.config, "config", "",
+		"configuration `file` (default FOREBAY_CONFIG, or "+config.DefaultFile+")")
+	f.StringSliceVarP(&a.flags.masters, "master", "m", nil,
+		"`addresses` of the masters (default FOREBAY_MASTERS, or client.masters)")
 	f.StringVar(&a.flags.user, "user", "", "act as this `user`")
-	f.StringVarP(&a.flags.output, "output", "o", "table", "`form` of listings: table or json")
-	f.BoolVar(&a.flags.json, "json", false, "the same as -o json")
-	f.BoolVarP(&a.flags.quiet, "quiet", "q", false, "no progress bars")
-	f.DurationVar(&a.flags.timeout, "timeout", 0, "give up an operation of the master after this `time` (default client.timeout)")
-	root.AddCommand(fsCommand(a), jobCommand(a), policyCommand(a), adminCommand(a), configCommand(a), versionCommand(a), posixCommand(a), exitCodesTopic())
+	f.StringVarP(&a.flags.output, "output", "o", "table", "output `format`: table or json")
+	f.BoolVar(&a.flags.json, "json", false, "shorthand for -o json")
+	f.BoolVarP(&a.flags.quiet, "quiet", "q", false, "do not show progress bars")
+	f.DurationVar(&a.flags.timeout, "timeout", 0,
+		"time limit for each metadata operation, as a `duration` (default client.timeout)")
+	root.AddCommand(fsCommand(a), jobCommand(a), policyCommand(a), adminCommand(a), configCommand(a),
+		versionCommand(a), posixCommand(a), exitCodesTopic())
 	root.AddCommand(nodeCommands(a)...)
 	return root
 }
 
-// group is a command that only holds others. Without Args and RunE of its own cobra would answer an unknown subcommand with
-// its help and exit code 0, which a script takes for success.
+// group makes cmd a parent of the given commands. It rejects unknown subcommands, for which cobra
+// would otherwise print help and exit with 0.
 func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	cmd.AddCommand(commands...)
 	cmd.SuggestionsMinimumDistance = 2
@@ -131,13 +138,14 @@ func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 		if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
 			remedy = "did you mean " + strings.Join(near, " or ") + "?"
 		}
-		return dfs.Errorf(dfs.InvalidArgument, "parse command line", args[0], "%s has no such command: %s", cmd.CommandPath(), remedy)
+		return dfs.Errorf(dfs.InvalidArgument, "parse command line", args[0], "%s has no such command: %s",
+			cmd.CommandPath(), remedy)
 	}
 	return cmd
 }
 
-// load resolves the configuration, once. more are flags of a command, by key; a later call's are not looked at. --master names
-// the masters for whoever needs them, a client or a worker. An error is one of usage, or of a file that cannot be read.
+// load resolves the configuration and caches it. more holds overrides from a command's own flags,
+// by configuration key; it is ignored on later calls.
 func (a *app) load(more map[string]config.Flag) (*config.Loaded, error) {
 	if a.config != nil {
 		return a.config, nil
@@ -159,8 +167,7 @@ func (a *app) load(more map[string]config.Flag) (*config.Loaded, error) {
 	return loaded, err
 }
 
-// connect makes the client, once; Main closes it. Nobody is asked yet. The client carries a name with which operators find its
-// session in the masters' reports.
+// connect creates the client on first use, without contacting the cluster. Main closes it.
 func (a *app) connect() (*client.Client, error) {
 	if a.client != nil {
 		return a.client, nil
@@ -178,30 +185,34 @@ func (a *app) connect() (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	hostname, _ := os.Hostname() // for people who look at sessions and locks; it may be missing
-	other, past := consistencies[c.Consistency]
-	past = past && (!a.mounts || a.dataset) // POSIX rests on the leader's promises
+	hostname, _ := os.Hostname() // The name only labels sessions and locks, so it may be empty.
+	other, relaxed := consistencies[c.Consistency]
+	relaxed = relaxed && (!a.servesFUSE || a.dataset) // POSIX semantics need cache leases from the leader.
 	what, linger := "cli", time.Duration(0)
-	if a.mounts {
+	if a.servesFUSE {
 		what, linger = "mount", rpc.DefaultLinger
 	}
 	a.client, err = client.New(client.Config{
 		Host: a.h, Masters: c.Masters, Identity: identity(c), Name: "forebay " + what + " on " + hostname,
 		Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType, WriteType: writeType,
-		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable), ReadaheadBytes: int64(c.ReadAhead), NotLocal: !c.Local,
-		KeepStatuses: a.mounts && !past, Coalescer: rpc.CoalescerConfig{Linger: linger}, ReadBufferBytes: int64(c.ReadBuffers),
+		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
+		ReadaheadBytes: int64(c.ReadAhead), NotLocal: !c.Local,
+		KeepStatuses: a.servesFUSE && !relaxed, Coalescer: rpc.CoalescerConfig{Linger: linger},
+		ReadBufferBytes: int64(c.ReadBuffers),
 	})
-	if past && err == nil {
+	if relaxed && err == nil {
 		a.client = a.client.Reading(other)
 	}
 	return a.client, err
 }
 
-// consistencies are the values of client.consistency beside its default.
-var consistencies = map[string]client.Consistency{"followers": client.Followers, "lease": client.Lease, "stale": client.Stale}
+// consistencies maps the non-default values of client.consistency.
+var consistencies = map[string]client.Consistency{
+	"followers": client.Followers, "lease": client.Lease, "stale": client.Stale,
+}
 
-// identity is on whose behalf to act: what is configured, or the process's user and its groups. A configured user without
-// groups has none: the process's belong to somebody else. It is a claim; what the cluster makes of it is its affair.
+// identity returns the configured user and groups, or else those of the process. A configured user
+// does not inherit the groups of the process.
 func identity(c config.Client) dfs.Identity {
 	id := dfs.Identity{User: c.User, Groups: c.Groups}
 	if id.User != "" {
@@ -215,7 +226,7 @@ func identity(c config.Client) dfs.Identity {
 	if len(id.Groups) > 0 {
 		return id
 	}
-	numbers, _ := me.GroupIds() // without them the user has no groups
+	numbers, _ := me.GroupIds() // On error, the user has no groups.
 	for _, n := range numbers {
 		if g, err := user.LookupGroupId(n); err == nil {
 			id.Groups = append(id.Groups, g.Name)
@@ -224,7 +235,7 @@ func identity(c config.Client) dfs.Identity {
 	return id
 }
 
-// run makes a command's RunE from a function that needs the client.
+// run returns a RunE function that calls do with the client.
 func (a *app) run(do func(ctx context.Context, c *client.Client, args []string) error) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := a.connect()
@@ -235,14 +246,14 @@ func (a *app) run(do func(ctx context.Context, c *client.Client, args []string) 
 	}
 }
 
-// onPaths makes a command's RunE that does something for each path, going on after errors, one after the other and in their
-// order: what is printed for one is not mixed with that of another.
+// onPaths returns a RunE function that calls do for each path argument in order. It prints errors
+// and continues.
 func (a *app) onPaths(do func(ctx context.Context, c *client.Client, path dfs.Path) error) runFunc {
 	return a.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var failed failures
 		for _, text := range args {
-			if err := ctx.Err(); err != nil { // interrupted between two paths: what was not begun is not done
-				failed.add(a, dfs.Wrap(err, "go on with", text))
+			if err := ctx.Err(); err != nil {
+				failed.add(a, dfs.Wrap(err, "process", text))
 				break
 			}
 			path, err := dfs.ParsePath(text)
@@ -255,17 +266,17 @@ func (a *app) onPaths(do func(ctx context.Context, c *client.Client, path dfs.Pa
 	})
 }
 
-// isTerminal tells whether a stream is one. What a test or another program puts in a stream's place is none.
+// isTerminal reports whether stream is a file that refers to a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// failures collects the errors of a command that goes on after each. It keeps the first alone, however many come. Callers that
-// share one between goroutines lock.
+// failures prints the errors of a command that continues after errors, and remembers the first. It
+// is not safe for concurrent use.
 type failures struct{ first error }
 
-// add prints err, if it is one, and remembers the first.
+// add records and prints err, unless it is nil.
 func (f *failures) add(a *app, err error) {
 	if err == nil {
 		return
@@ -273,14 +284,14 @@ func (f *failures) add(a *app, err error) {
 	if f.first == nil {
 		f.first = err
 	}
-	if wasPrinted(err) { // by a part of the command that goes on after errors itself
+	if wasPrinted(err) {
 		return
 	}
-	_ = a.out.Flush() // so that what was printed before stays before
-	a.complain(err)
+	_ = a.out.Flush() // Keep standard output and standard error in order.
+	a.printError(err)
 }
 
-// result is the first error, marked as printed.
+// result returns the first error, marked as printed, or nil.
 func (f *failures) result() error {
 	if f.first == nil {
 		return nil
@@ -288,13 +299,12 @@ func (f *failures) result() error {
 	return printed{f.first}
 }
 
-// printed is an error that the user has seen.
+// printed wraps an error that has already been shown to the user.
 type printed struct{ error }
 
-// Unwrap gives the error.
 func (p printed) Unwrap() error { return p.error }
 
-// wasPrinted looks through wrappers: a command may add its own words to an error that a transfer has told already.
+// wasPrinted reports whether err or an error that it wraps has been shown to the user.
 func wasPrinted(err error) bool {
 	var p printed
 	return errors.As(err, &p)

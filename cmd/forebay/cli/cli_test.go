@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// forebay runs the command line as a process would, without one.
+// forebay runs a command line in this process.
 func forebay(t *testing.T, environ []string, args ...string) (code int, out, errs string) {
 	t.Helper()
 	var o, e bytes.Buffer
@@ -21,8 +21,8 @@ func forebay(t *testing.T, environ []string, args ...string) (code int, out, err
 	return code, o.String(), e.String()
 }
 
-// TestExitCodes: every kind has a documented code, a kind from a newer cluster has the general one, and what scripts
-// rely on does not move.
+// TestExitCodes checks that every error kind has exactly one exit code, that unknown kinds get 1,
+// and that the documented codes do not change.
 func TestExitCodes(t *testing.T) {
 	seen := make(map[dfs.Kind]bool)
 	for _, m := range exitMeanings {
@@ -40,8 +40,9 @@ func TestExitCodes(t *testing.T) {
 	}
 	for kind, want := range map[dfs.Kind]int{
 		dfs.Unknown: 1, dfs.InvalidArgument: 2, dfs.NotFound: 3, dfs.AlreadyExists: 4, dfs.PermissionDenied: 5,
-		dfs.Unavailable: 6, dfs.DataLost: 7, dfs.NotEmpty: 8, dfs.NoSpace: 9, dfs.UnderStore: 10, dfs.UnsupportedFeature: 11,
-		dfs.Canceled: 130, 999: 1,
+		dfs.Unavailable: 6, dfs.DataLost: 7, dfs.NotEmpty: 8, dfs.NoSpace: 9, dfs.UnderStore: 10,
+		dfs.UnsupportedFeature: 11,
+		dfs.Canceled:           130, 999: 1,
 	} {
 		if got := exitCode(fmt.Errorf("outer: %w", printed{dfs.Errorf(kind, "x", "/", "")})); got != want {
 			t.Errorf("%v: code %d, want %d", kind, got, want)
@@ -52,12 +53,15 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// TestUsageErrors: mistakes on the command line end with code 2 and one line that says what is wrong.
+// TestUsageErrors checks that an invalid command line produces exit code 2 and a one-line message.
 func TestUsageErrors(t *testing.T) {
 	for _, args := range [][]string{
-		{"bogus"}, {"fs", "ls"}, {"fs", "ls", "--bogus", "/"}, {"fs", "ls", "relative"}, {"fs", "ls", "/a/../b"}, {"-o", "xml", "fs", "ls", "/"},
-		{"fs", "chmod", "9", "/a"}, {"fs", "setTtl", "soon", "/a"}, {"fs", "setfattr", "/a"}, {"fs", "head", "-c", "much", "/a"},
-		{"fs", "put", "-w", "SOMETIMES", "x", "/y"}, {"-m", "nowhere", "fs", "ls", "/"}, {"fs", "mount", "-O", "novalue", "/a", "file:///b"},
+		{"bogus"}, {"fs", "ls"}, {"fs", "ls", "--bogus", "/"}, {"fs", "ls", "relative"}, {"fs", "ls", "/a/../b"},
+		{"-o", "xml", "fs", "ls", "/"},
+		{"fs", "chmod", "9", "/a"}, {"fs", "setTtl", "soon", "/a"}, {"fs", "setfattr", "/a"},
+		{"fs", "head", "-c", "much", "/a"},
+		{"fs", "put", "-w", "SOMETIMES", "x", "/y"}, {"-m", "nowhere", "fs", "ls", "/"},
+		{"fs", "mount", "-O", "novalue", "/a", "file:///b"},
 		{"fs", "checksum", "-a", "md5", "/a"}, {"fs", "chown", ":", "/a"},
 	} {
 		code, _, errs := forebay(t, nil, args...)
@@ -67,10 +71,12 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-// TestUnavailable: without a cluster, commands end in time with code 6 and a remedy.
+// TestUnavailable checks that commands time out with exit code 6 and a remedy when no cluster is
+// running.
 func TestUnavailable(t *testing.T) {
 	for _, args := range [][]string{
-		{"fs", "ls", "/"}, {"fs", "stat", "/a"}, {"fs", "mkdir", "/a"}, {"fs", "test", "/a"}, {"admin", "report"}, {"admin", "journal", "quorum"},
+		{"fs", "ls", "/"}, {"fs", "stat", "/a"}, {"fs", "mkdir", "/a"}, {"fs", "test", "/a"}, {"admin", "report"},
+		{"admin", "journal", "quorum"},
 		{"admin", "journal", "checkpoint"},
 	} {
 		code, _, errs := forebay(t, nil, append([]string{"-m", "127.0.0.1:1", "--timeout", "100ms"}, args...)...)
@@ -79,12 +85,13 @@ func TestUnavailable(t *testing.T) {
 		}
 	}
 	code, out, _ := forebay(t, nil, "-m", "127.0.0.1:1", "--timeout", "100ms", "admin", "doctor")
-	if code != exitError || !strings.Contains(out, "no master serves") {
+	if code != exitError || !strings.Contains(out, "no master is serving") {
 		t.Errorf("doctor: code %d, %q", code, out)
 	}
 }
 
-// TestHelp: every command has a one-line summary and, unless it only groups others, runs; those of fs have an example.
+// TestHelp checks that every fs command has a summary and an example, and that the exit-codes topic
+// and shell completion work.
 func TestHelp(t *testing.T) {
 	a := &app{}
 	for _, cmd := range fsCommand(a).Commands() {
@@ -103,9 +110,10 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestConfigShow: the origin of each key is told, in both forms.
+// TestConfigShow checks that the text and JSON output show the origin of each key.
 func TestConfigShow(t *testing.T) {
-	code, out, errs := forebay(t, []string{"FOREBAY_CLIENT_TIMEOUT=7s"}, "--user", "ann", "config", "show", "--origin", "--json")
+	code, out, errs := forebay(t, []string{"FOREBAY_CLIENT_TIMEOUT=7s"}, "--user", "ann", "config", "show",
+		"--origin", "--json")
 	var all []config.Setting
 	if err := json.Unmarshal([]byte(out), &all); err != nil || code != 0 {
 		t.Fatalf("code %d, %v, %s", code, err, errs)
@@ -129,10 +137,11 @@ func TestConfigShow(t *testing.T) {
 	}
 }
 
-// TestEscape: what would break a line or a terminal is printed escaped, and nothing else is touched.
+// TestEscape checks that only unprintable characters are escaped.
 func TestEscape(t *testing.T) {
 	for text, want := range map[string]string{
-		"plain name": "plain name", "日本 é": "日本 é", "a\nb": `a\nb`, "\x1b[31mred": `\x1b[31mred`, "tab\t": `tab\t`, "bad\xff": `bad\ufffd`,
+		"plain name": "plain name", "日本 é": "日本 é", "a\nb": `a\nb`, "\x1b[31mred": `\x1b[31mred`, "tab\t": `tab\t`,
+		"bad\xff": `bad\ufffd`,
 	} {
 		if got := escape(text); got != want {
 			t.Errorf("%q: got %q, want %q", text, got, want)
@@ -140,7 +149,6 @@ func TestEscape(t *testing.T) {
 	}
 }
 
-// TestSizesAndModes: figures as people read them.
 func TestSizesAndModes(t *testing.T) {
 	for n, want := range map[int64]string{0: "0B", 1023: "1023B", 1536: "1.5KiB", 1 << 40: "1.0TiB"} {
 		if got := bytesText(n, true); got != want {

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// echoMaster finds nothing, and says in its error how it was asked.
+// echoMaster fails every operation with an error that describes the requested consistency.
 type echoMaster struct{ pb.UnimplementedMetadataServer }
 
 func (echoMaster) Stream(stream rpc.OperationStream) error {
@@ -22,7 +22,7 @@ func (echoMaster) Stream(stream rpc.OperationStream) error {
 	})
 }
 
-// TestConsistencyReachesTheMaster: each value of client.consistency is what a command's reads ask for.
+// TestConsistencyReachesTheMaster checks that client.consistency determines what reads request.
 func TestConsistencyReachesTheMaster(t *testing.T) {
 	var addresses []any
 	for range 2 {

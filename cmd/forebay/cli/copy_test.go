@@ -16,14 +16,15 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestPutTrees: what a local tree may hold: links to files and to directories, links that lead nowhere and around, pipes, empty
-// directories, permissions. Everything that is a file arrives, everything else is told of, once, by its name.
+// TestPutTrees checks that put -r copies regular files, empty directories and permissions, and
+// reports each pipe, dangling link, link loop and link to a directory once.
 func TestPutTrees(t *testing.T) {
 	s, at := shared(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"real": "r", "sub/deep/file": "d", "outside/x": "o"})
 	for _, err := range []error{
-		os.Mkdir(filepath.Join(dir, "empty"), 0o750), os.Symlink("real", filepath.Join(dir, "link")), os.Symlink("../real", filepath.Join(dir, "sub", "up")),
+		os.Mkdir(filepath.Join(dir, "empty"), 0o750), os.Symlink("real", filepath.Join(dir, "link")),
+		os.Symlink("../real", filepath.Join(dir, "sub", "up")),
 		os.Chmod(filepath.Join(dir, "real"), 0o604),
 	} {
 		if err != nil {
@@ -34,16 +35,18 @@ func TestPutTrees(t *testing.T) {
 	back := filepath.Join(t.TempDir(), "back")
 	s.ok("fs", "get", "-r", at+"/good", back)
 	want := map[string]string{
-		"real": "r", "link": "r", "sub": "dir", "sub/deep": "dir", "sub/deep/file": "d", "sub/up": "r", "outside": "dir", "outside/x": "o", "empty": "dir",
+		"real": "r", "link": "r", "sub": "dir", "sub/deep": "dir", "sub/deep/file": "d", "sub/up": "r",
+		"outside": "dir", "outside/x": "o", "empty": "dir",
 	}
 	if got := contents(t, back); !maps.Equal(got, want) {
-		t.Errorf("came back as %v, want %v", got, want)
+		t.Errorf("got %v after the round trip, want %v", got, want)
 	}
 	if info, err := os.Stat(filepath.Join(back, "real")); err != nil || info.Mode().Perm() != 0o604 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
 	for _, err := range []error{
-		os.Symlink("nowhere", filepath.Join(dir, "sub", "dangling")), os.Symlink(".", filepath.Join(dir, "sub", "around")),
+		os.Symlink("nowhere", filepath.Join(dir, "sub", "dangling")),
+		os.Symlink(".", filepath.Join(dir, "sub", "around")),
 		os.Symlink("loop", filepath.Join(dir, "sub", "loop")), syscall.Mkfifo(filepath.Join(dir, "sub", "pipe"), 0o600),
 	} {
 		if err != nil {
@@ -52,7 +55,7 @@ func TestPutTrees(t *testing.T) {
 	}
 	code, _, errs := forebay(t, s.environ, "fs", "put", "-r", dir, at+"/bad")
 	if code == exitOK || strings.Count(errs, "\n") != 4 {
-		t.Errorf("code %d: four things cannot be put:\n%s", code, errs)
+		t.Errorf("code %d, want four errors:\n%s", code, errs)
 	}
 	for _, name := range []string{"dangling", "around", "loop", "pipe"} {
 		if n := strings.Count(errs, "/"+name+`"`); n != 1 {
@@ -60,14 +63,14 @@ func TestPutTrees(t *testing.T) {
 		}
 	}
 	if !strings.Contains(errs, "link to a directory") {
-		t.Errorf("a link to a directory is told of as something else:\n%s", errs)
+		t.Errorf("no error mentions a link to a directory:\n%s", errs)
 	}
 	if got := s.array("fs", "count", at+"/bad"); got[0]["files"] != 5.0 || got[0]["directories"] != 5.0 {
-		t.Errorf("of the rest arrived %v", got)
+		t.Errorf("the remaining files were copied as %v", got)
 	}
 }
 
-// TestPutNames: where sources land: into a directory under their names, or as the target; also by links and by "..".
+// TestPutNames checks the target path for each form of source, including symbolic links and "..".
 func TestPutNames(t *testing.T) {
 	s, at := shared(t)
 	dir := t.TempDir()
@@ -85,7 +88,8 @@ func TestPutNames(t *testing.T) {
 		{line: "fs put LOCAL/f AT/d", code: exitExists, errs: "AT/d/f"},
 		{line: "fs put -r LOCAL/tree/../tree AT/d"}, {line: "fs cat AT/d/tree/h", out: "h"},
 		{line: "fs put -r LOCAL/tree AT/as"}, {line: "fs cat AT/as/h", out: "h"},
-		{line: "fs put -r LOCAL/linked AT/d"}, {line: "fs cat AT/d/linked/h", out: "h"}, // a source is what it leads to
+		// A source that is a link is followed.
+		{line: "fs put -r LOCAL/linked AT/d"}, {line: "fs cat AT/d/linked/h", out: "h"},
 		{line: "fs put -r LOCAL/linked/ AT/d/slash"}, {line: "fs cat AT/d/slash/h", out: "h"},
 		{line: "fs put LOCAL/tree AT/d", code: exitWrongState, errs: "-r"},
 		{line: "fs put -r LOCAL/tree AT/new", code: exitExists, errs: "AT/new"},
@@ -98,11 +102,14 @@ func TestPutNames(t *testing.T) {
 	})
 }
 
-// TestGetNames: where files land on the disk, what is refused, and that nothing is overwritten or left half.
+// TestGetNames checks the local target paths of get, and that it leaves no partial file and
+// overwrites nothing without -f.
 func TestGetNames(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", at+"/d", at+"/e")
-	s.play(at, "", []step{{line: "fs put - AT/d/f", in: "first"}, {line: "fs put - AT/e/f", in: "second"}, {line: "fs touch AT/d/zero"}})
+	s.play(at, "", []step{
+		{line: "fs put - AT/d/f", in: "first"}, {line: "fs put - AT/e/f", in: "second"}, {line: "fs touch AT/d/zero"},
+	})
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"taken": "mine"})
 	if err := os.Symlink("taken", filepath.Join(dir, "link")); err != nil {
@@ -121,28 +128,31 @@ func TestGetNames(t *testing.T) {
 		{line: "fs get AT/d -", code: exitWrongState, errs: "AT/d"},
 		{line: "fs get -r AT/d AT/e LOCAL"},
 	})
-	want := map[string]string{"taken": "mine", "link": "-> taken", "f": "first", "zero": "", "d": "dir", "d/f": "first", "d/zero": "", "e": "dir", "e/f": "second"}
+	want := map[string]string{
+		"taken": "mine", "link": "-> taken", "f": "first", "zero": "", "d": "dir", "d/f": "first", "d/zero": "",
+		"e": "dir", "e/f": "second",
+	}
 	if got := contents(t, dir); !maps.Equal(got, want) {
-		t.Errorf("the folder holds %v, want %v", got, want)
+		t.Errorf("the directory holds %v, want %v", got, want)
 	}
 	s.play(at, dir, []step{
-		{line: "fs get -f AT/e/f LOCAL/link"}, // the link is replaced, and not what it leads to
+		{line: "fs get -f AT/e/f LOCAL/link"}, // replaces the link, not its target
 		{line: "fs get -rf AT/e LOCAL"},
-		{line: "fs get -f AT/e/f LOCAL/d", code: exitOK}, // a directory takes the file
+		{line: "fs get -f AT/e/f LOCAL/d", code: exitOK}, // copies into the directory
 	})
 	want["link"], want["d/f"] = "second", "second"
 	if got := contents(t, dir); !maps.Equal(got, want) {
-		t.Errorf("with -f the folder holds %v, want %v", got, want)
+		t.Errorf("with -f the directory holds %v, want %v", got, want)
 	}
-	// Two sources of one name: without -f the second is an error, and either is whole.
+	// Without -f, the second of two sources with the same name fails.
 	clash := t.TempDir()
 	s.play(at, clash, []step{{line: "fs get AT/d/f AT/e/f LOCAL", code: exitExists, errs: "LOCAL/f"}})
 	if got := contents(t, clash); len(got) != 1 || got["f"] != "first" && got["f"] != "second" {
-		t.Errorf("the folder holds %v", got)
+		t.Errorf("the directory holds %v", got)
 	}
 }
 
-// TestCpTable: copies within the namespace: targets, overwriting, modes, itself.
+// TestCpTable checks cp's targets, overwriting, modes and refusal to copy a path onto itself.
 func TestCpTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e", at+"/into", "--mode", "750")
@@ -153,7 +163,8 @@ func TestCpTable(t *testing.T) {
 		{line: "fs cp -f AT/d/f AT/g"}, {line: "fs cat AT/g", out: "first"},
 		{line: "fs cp AT/g AT/into"}, {line: "fs cat AT/into/g", out: "first"},
 		{line: "fs cp AT/d AT/into", code: exitWrongState, errs: "-r"},
-		{line: "fs cp -r AT/d AT/into"}, {line: "fs cat AT/into/d/f", out: "first"}, {line: "fs ls -d AT/into/d/e", has: "drwxr-x---"},
+		{line: "fs cp -r AT/d AT/into"}, {line: "fs cat AT/into/d/f", out: "first"},
+		{line: "fs ls -d AT/into/d/e", has: "drwxr-x---"},
 		{line: "fs cp -r AT/d AT/into", code: exitExists, errs: "AT/into/d/f"},
 		{line: "fs cp -rf AT/d AT/into"},
 		{line: "fs cp -r AT/d AT/d/e", code: exitUsage, errs: "itself"},
@@ -168,7 +179,7 @@ func TestCpTable(t *testing.T) {
 	})
 }
 
-// failing gives some bytes and then an error that is none of the end.
+// failing is a reader that returns left bytes and then an error.
 type failing struct{ left int }
 
 func (f *failing) Read(p []byte) (int, error) {
@@ -180,7 +191,8 @@ func (f *failing) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestBrokenInput: standard input that breaks off is an error, and half a file is none, for every way to write.
+// TestBrokenInput checks, for each write type, that a read error on standard input fails put and
+// leaves no partial file.
 func TestBrokenInput(t *testing.T) {
 	s, at := shared(t)
 	for _, w := range []string{"MUST_CACHE", "CACHE_THROUGH", "THROUGH", "ASYNC_THROUGH"} {
@@ -199,7 +211,7 @@ func TestBrokenInput(t *testing.T) {
 	}
 }
 
-// TestPipes: a named pipe as a source is read as a file would be, and waiting for its writer ends with Ctrl-C.
+// TestPipes checks that put reads a named pipe, and that an interrupt ends the wait for its writer.
 func TestPipes(t *testing.T) {
 	s, at := shared(t)
 	pipe := filepath.Join(t.TempDir(), "pipe")
@@ -224,18 +236,19 @@ func TestPipes(t *testing.T) {
 	select {
 	case code := <-ended:
 		if code == exitOK {
-			t.Error("a pipe without a writer was put")
+			t.Error("put succeeded on a pipe without a writer")
 		}
 	case <-time.After(20 * time.Second):
-		t.Fatal("a pipe on which nobody writes holds up the interrupt")
+		t.Fatal("put ignored the interrupt while waiting for the pipe")
 	}
-	if f, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil { // let go who still waits
+	if f, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil { // Unblock the reader.
 		_ = f.Close()
 	}
 	s.play(at, "", []step{{line: "fs test AT/silent", code: exitError}})
 }
 
-// TestManyFilesInParallel: more files than copies at a time, in and out, and each is itself.
+// TestManyFilesInParallel copies more files than the concurrency limit in, within and out of the
+// namespace.
 func TestManyFilesInParallel(t *testing.T) {
 	s, at := shared(t)
 	dir, want := t.TempDir(), map[string]string{}
@@ -250,28 +263,30 @@ func TestManyFilesInParallel(t *testing.T) {
 		s.ok("fs", "cp", "-r", "-j", jobs, at+"/in"+jobs, at+"/cp"+jobs)
 		s.ok("fs", "get", "-r", "-j", jobs, at+"/cp"+jobs, back)
 		if got := contents(t, back); !maps.Equal(got, want) {
-			t.Errorf("-j %s: the tree came back otherwise: %d entries of %d", jobs, len(got), len(want))
+			t.Errorf("-j %s: the tree differs after the round trip: %d entries, want %d", jobs, len(got), len(want))
 		}
 		s.play(at, "", []step{{line: "fs load -j " + jobs + " AT/cp" + jobs, has: "120 files loaded"}})
 	}
 }
 
-// TestInterruptedGet leaves no file that is not whole, under any name.
+// TestInterruptedGet checks that an interrupted get leaves no partial file.
 func TestInterruptedGet(t *testing.T) {
 	s, at := shared(t)
 	big := strings.Repeat("x", 6<<20)
-	s.play(at, "", []step{{line: "fs put - AT/a", in: big}, {line: "fs put - AT/b", in: big}, {line: "fs put - AT/c", in: big}})
+	s.play(at, "",
+		[]step{{line: "fs put - AT/a", in: big}, {line: "fs put - AT/b", in: big}, {line: "fs put - AT/c", in: big}})
 	for i := range 6 {
 		dir := t.TempDir()
 		ctx, interrupt := context.WithCancel(t.Context())
 		go func() {
-			for part := 0; part == 0 && ctx.Err() == nil; { // until the first bytes are on the disk
+			for part := 0; part == 0 && ctx.Err() == nil; { // Wait for the first temporary file.
 				names, _ := filepath.Glob(filepath.Join(dir, "out", ".forebay-*"))
 				part = len(names)
 			}
 			interrupt()
 		}()
-		code, _, errs := s.with(ctx, strings.NewReader(""), "fs", "get", "-r", "-j", fmt.Sprint(1+i%2), at, filepath.Join(dir, "out"))
+		code, _, errs := s.with(ctx, strings.NewReader(""), "fs", "get", "-r", "-j", fmt.Sprint(1+i%2), at,
+			filepath.Join(dir, "out"))
 		interrupt()
 		if code != exitOK && code != exitInterrupted {
 			t.Errorf("code %d, %s", code, errs)
@@ -284,8 +299,8 @@ func TestInterruptedGet(t *testing.T) {
 	}
 }
 
-// TestTransferHelpers: a directory that cannot be made is told of and passed over, but not after an interrupt: then the walk
-// ends, or every file below would be an error of its own.
+// TestTransferHelpers checks that a walk skips a directory that cannot be created, but stops after
+// an interrupt.
 func TestTransferHelpers(t *testing.T) {
 	var out strings.Builder
 	a := testApp(&out)

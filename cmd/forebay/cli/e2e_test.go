@@ -24,7 +24,7 @@ type shell struct {
 	environ []string
 }
 
-// newShell starts a cluster of one master and two workers, for tests that need one of their own.
+// newShell starts a private cluster of one master and two workers for the test.
 func newShell(t *testing.T) *shell {
 	t.Helper()
 	s, stop := startShell(t, t.TempDir())
@@ -36,7 +36,7 @@ func newShell(t *testing.T) *shell {
 	return s
 }
 
-// startShell starts a cluster with its state in dir, on ports that are free. The caller stops it.
+// startShell starts a cluster on free ports with its state in dir. The caller must stop it.
 func startShell(t *testing.T, dir string) (*shell, func() error) {
 	t.Helper()
 	h := host.NewReal()
@@ -50,7 +50,7 @@ func startShell(t *testing.T, dir string) (*shell, func() error) {
 		}
 		c, err := node.StartCluster(h, node.UpConfig{Dir: dir, Masters: 1, Workers: 2, Port: port, Capacity: "256MiB"})
 		if err != nil {
-			last = err // a port was taken
+			last = err // A port was taken.
 			continue
 		}
 		stop := func() error {
@@ -62,16 +62,18 @@ func startShell(t *testing.T, dir string) (*shell, func() error) {
 			_ = stop()
 			t.Fatal(err)
 		}
-		return &shell{t: t, environ: []string{"FOREBAY_MASTERS=" + strings.Join(c.Masters(), ","), "FOREBAY_CLIENT_USER=root"}}, stop
+		return &shell{
+			t: t, environ: []string{"FOREBAY_MASTERS=" + strings.Join(c.Masters(), ","), "FOREBAY_CLIENT_USER=root"},
+		}, stop
 	}
 	t.Fatal(last)
 	return nil, nil
 }
 
-// clusterPorts is how many ports from the first on an embedded cluster may use.
+// clusterPorts is the number of consecutive ports that an embedded cluster may use.
 const clusterPorts = 82
 
-// fails runs a command that must end with the code, and returns its output and errors.
+// fails runs a command that must exit with code, and returns its standard output and error.
 func (s *shell) fails(code int, args ...string) (out, errs string) {
 	s.t.Helper()
 	got, out, errs := forebay(s.t, s.environ, args...)
@@ -88,7 +90,7 @@ func (s *shell) ok(args ...string) string {
 	return out
 }
 
-// prints runs a command that must succeed and print the parts.
+// prints runs a command that must succeed and print all of parts.
 func (s *shell) prints(parts []string, args ...string) {
 	s.t.Helper()
 	out := s.ok(args...)
@@ -99,8 +101,8 @@ func (s *shell) prints(parts []string, args ...string) {
 	}
 }
 
-// waits runs a command until it prints the part, for 20 s at most. That nobody answers yet is what it waits out, too; every other
-// failure is one.
+// waits repeats a command for up to 20 s until its output contains part. Errors other than an
+// unavailable cluster fail the test.
 func (s *shell) waits(part string, args ...string) {
 	s.t.Helper()
 	code, out, errs := 0, "", ""
@@ -114,7 +116,7 @@ func (s *shell) waits(part string, args ...string) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	s.t.Fatalf("forebay %q does not come to print %q: code %d\n%s%s", args, part, code, out, errs)
+	s.t.Fatalf("forebay %q never printed %q: code %d\n%s%s", args, part, code, out, errs)
 }
 
 func localTree(t *testing.T) (dir string) {
@@ -155,7 +157,7 @@ func sameTree(t *testing.T, a, b string) {
 	}
 }
 
-// TestTransfers: trees go in, around and out unchanged; nothing is overwritten unless it is asked for.
+// TestTransfers checks that put, cp and get preserve a tree, and overwrite only with -f.
 func TestTransfers(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)
@@ -181,7 +183,7 @@ func TestTransfers(t *testing.T) {
 	s.fails(exitUsage, "fs", "cp", "-r", "/in-THROUGH", "/in-THROUGH/sub")
 }
 
-// TestReading: the commands that print content and what is known of it.
+// TestReading checks the commands that print contents and metadata.
 func TestReading(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)
@@ -189,25 +191,29 @@ func TestReading(t *testing.T) {
 	if got := s.ok("fs", "cat", "/t/a.txt", "/t/a.txt"); got != "xxxxxxxxxx" {
 		t.Errorf("cat: %q", got)
 	}
-	if h, l := s.ok("fs", "head", "-c", "3", "/t/a.txt"), s.ok("fs", "tail", "-c", "2MiB", "/t/sub/b.bin"); h != "xxx" || len(l) != 2<<20 {
+	if h, l := s.ok("fs", "head", "-c", "3", "/t/a.txt"),
+		s.ok("fs", "tail", "-c", "2MiB", "/t/sub/b.bin"); h != "xxx" || len(l) != 2<<20 {
 		t.Errorf("head %q, tail of %d bytes", h, len(l))
 	}
 	s.prints([]string{fmt.Sprintf("%x", sha256.Sum256([]byte("xxxxx"))), "/t/a.txt"}, "fs", "checksum", "/t/a.txt")
 	s.prints([]string{"-rw-r-----", `/t/line\nbreak`, "/t/sub"}, "fs", "ls", "/t")
 	s.prints([]string{"/t/sub/deep/empty"}, "fs", "ls", "-R", "/t")
 	var infos []fileInfo
-	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "ls", "-R", "/t")), &infos); err != nil || len(infos) != 6 || infos[1].Path != "/t/line\nbreak" {
+	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "ls", "-R", "/t")), &infos); err != nil || len(infos) != 6 ||
+		infos[1].Path != "/t/line\nbreak" {
 		t.Errorf("ls --json: %v, %+v", err, infos)
 	}
 	s.prints([]string{"length", "3145728", "blockSize"}, "fs", "stat", "/t/sub/b.bin")
 	s.prints([]string{"3145740", "/t"}, "fs", "du", "/t")
 	s.prints([]string{"3 dirs", "4 files", "3145740 bytes"}, "fs", "count", "/t")
 	var blocks []struct{ Workers []dfs.WorkerID }
-	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "location", "/t/sub/b.bin")), &blocks); err != nil || len(blocks) != 1 || len(blocks[0].Workers) == 0 {
+	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "location", "/t/sub/b.bin")), &blocks); err != nil ||
+		len(blocks) != 1 || len(blocks[0].Workers) == 0 {
 		t.Errorf("location: %v, %+v", err, blocks)
 	}
 	for args, code := range map[string]int{
-		"/t": 0, "-d /t": 0, "-f /t": 1, "-s /t": 0, "-z /t": 1, "-f /t/a.txt": 0, "-s /t/a.txt": 0, "-z /t/a.txt": 1, "-e /t/none": 1,
+		"/t": 0, "-d /t": 0, "-f /t": 1, "-s /t": 0, "-z /t": 1, "-f /t/a.txt": 0, "-s /t/a.txt": 0,
+		"-z /t/a.txt": 1, "-e /t/none": 1,
 		"-z /t/sub/deep/empty": 0, "-d /t/a.txt/x": 1,
 	} {
 		s.fails(code, append([]string{"fs", "test"}, strings.Fields(args)...)...)
@@ -218,7 +224,7 @@ func TestReading(t *testing.T) {
 	}
 }
 
-// TestChanging: the commands that change names and attributes.
+// TestChanging checks the commands that change names and attributes.
 func TestChanging(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "-p", "/a/b")
@@ -247,14 +253,15 @@ func TestChanging(t *testing.T) {
 	s.ok("fs", "rm", "-f", "/a")
 }
 
-// TestCacheAndMounts: mounting, loading, freeing and persisting.
+// TestCacheAndMounts checks mount, load, free and persist.
 func TestCacheAndMounts(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)
 	s.ok("fs", "mount", "--read-only", "/m", "file://"+dir)
 	s.prints([]string{"/m", "file://" + dir, "true"}, "fs", "mounts")
 	s.prints([]string{"/m: ", "4 files loaded"}, "fs", "load", "-j", "2", "/m")
-	s.waits(" PERSISTED 100%", "fs", "ls", "/m/sub/b.bin") // workers report what they cached in their next heartbeat
+	// Workers report cached blocks in their next heartbeat.
+	s.waits(" PERSISTED 100%", "fs", "ls", "/m/sub/b.bin")
 	s.fails(exitPermission, "fs", "touch", "/m/new")
 	s.ok("fs", "free", "-r", "/m")
 	if got := s.ok("fs", "cat", "/m/a.txt"); got != "xxxxx" {
@@ -267,7 +274,7 @@ func TestCacheAndMounts(t *testing.T) {
 	s.waits(" PERSISTED", "fs", "ls", "/p")
 }
 
-// TestAdmin: what operators see of a healthy cluster.
+// TestAdmin checks the admin commands on a healthy cluster.
 func TestAdmin(t *testing.T) {
 	s := newShell(t)
 	s.prints([]string{"leader, serving", "WORKER", "live"}, "admin", "report")

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// The exit codes. Scripts depend on them: append only.
+// Exit codes. Scripts depend on them, so existing values must not change.
 const (
 	exitOK          = 0
 	exitError       = 1
@@ -26,42 +26,45 @@ const (
 	exitNoSpace     = 9
 	exitUnderStore  = 10
 	exitUnsupported = 11
-	// As shells have it for a process that SIGINT ended: 128 and the signal's number.
+	// 128 + SIGINT, as in shells.
 	exitInterrupted = 130
 )
 
-// exitMeanings gives every kind of error its code. A kind is in it once; a test holds that none is missing. New kinds join the
-// code that asks the same of a script, and get a new one only when a script would do something else.
+// exitMeanings maps each error kind to an exit code, and is the source of the help topic. Give a
+// new kind its own code only if scripts would handle it differently.
 var exitMeanings = []struct {
 	code    int
 	meaning string
 	kinds   []dfs.Kind
 }{
-	{exitOK, "done; with `fs test`: true", nil},
-	{exitError, "any other error; with `fs test`: false; with `admin doctor`: problems were found; with `job watch`: a job failed; with `fs persist --status`: files wait", []dfs.Kind{dfs.Unknown}},
-	{exitUsage, "the command line or the configuration is wrong", []dfs.Kind{dfs.InvalidArgument, dfs.NameTooLong}},
+	{exitOK, "success; for `fs test`, true", nil},
+	{exitError,
+		"other error, or a negative result of `fs test`, `admin doctor`, `job watch` or `fs persist --status`",
+		[]dfs.Kind{dfs.Unknown}},
+	{exitUsage, "invalid command line or configuration", []dfs.Kind{dfs.InvalidArgument, dfs.NameTooLong}},
 	{exitNotFound, "the path does not exist", []dfs.Kind{dfs.NotFound}},
-	{exitExists, "the target exists", []dfs.Kind{dfs.AlreadyExists}},
+	{exitExists, "the target already exists", []dfs.Kind{dfs.AlreadyExists}},
 	{exitPermission, "permission denied, or read-only", []dfs.Kind{dfs.PermissionDenied, dfs.ReadOnly}},
-	{exitUnavailable, "the cluster did not answer in time: try again", []dfs.Kind{
+	{exitUnavailable, "the cluster did not respond in time; try again", []dfs.Kind{
 		dfs.Unavailable, dfs.NotLeader, dfs.DeadlineExceeded, dfs.ResourceExhausted, dfs.SessionExpired,
 	}},
 	{exitDataLost, "data is lost or corrupted", []dfs.Kind{dfs.DataLost, dfs.Corrupted}},
-	{exitWrongState, "the object is not what the command needs (a directory, not empty, incomplete, changed)", []dfs.Kind{
-		dfs.NotDirectory, dfs.IsDirectory, dfs.NotEmpty, dfs.Incomplete, dfs.CrossMount, dfs.Conflict, dfs.Stale,
-	}},
+	{exitWrongState,
+		"the path is in the wrong state (is or is not a directory, not empty, incomplete, changed)", []dfs.Kind{
+			dfs.NotDirectory, dfs.IsDirectory, dfs.NotEmpty, dfs.Incomplete, dfs.CrossMount, dfs.Conflict, dfs.Stale,
+		}},
 	{exitNoSpace, "no space is left", []dfs.Kind{dfs.NoSpace}},
-	{exitUnderStore, "the under store answered with an error", []dfs.Kind{dfs.UnderStore}},
-	{exitUnsupported, "this build or store cannot do it", []dfs.Kind{dfs.UnsupportedFeature}},
+	{exitUnderStore, "the under store returned an error", []dfs.Kind{dfs.UnderStore}},
+	{exitUnsupported, "not supported by this build or under store", []dfs.Kind{dfs.UnsupportedFeature}},
 	{exitInterrupted, "interrupted", []dfs.Kind{dfs.Canceled}},
 }
 
-// errFalse is the outcome of a test that is not true: exit code 1 without a word.
+// errFalse produces exit code 1 without a message.
 var errFalse = errors.New("false")
 
-// exit prints err, unless it was printed already, and returns the exit code. An error from before the command ran that is none of
-// ours is cobra's or the flags' own, about the command line: it has no kind yet.
-// Of a process that did the work (childExit) the code is passed on alone, since it has printed its error itself.
+// exit prints err, unless it has been printed, and returns the exit code. Errors from cobra's
+// parsing are treated as usage errors. A child process has printed its own error, so only its code
+// is passed on.
 func (a *app) exit(err error) int {
 	switch {
 	case err == nil:
@@ -77,19 +80,18 @@ func (a *app) exit(err error) int {
 		err = dfs.Errorf(dfs.InvalidArgument, "parse command line", "", "%v; see `forebay help`", err)
 	}
 	if !wasPrinted(err) {
-		a.complain(err)
+		a.printError(err)
 	}
 	return exitCode(err)
 }
 
-// isDFS tells our errors, which have a kind and a remedy, from those of libraries.
-// It looks through wrappers, as most errors of the client come with words of the command around them.
+// isDFS reports whether err wraps a *dfs.Error.
 func isDFS(err error) bool {
 	var e *dfs.Error
 	return errors.As(err, &e)
 }
 
-// exitCode is the code of err's kind; a kind from a newer cluster has the general one.
+// exitCode returns the exit code for err's kind, or exitError for an unknown kind.
 func exitCode(err error) int {
 	kind := dfs.KindOf(err)
 	for _, m := range exitMeanings {
@@ -102,16 +104,15 @@ func exitCode(err error) int {
 	return exitError
 }
 
-// complain prints one line to standard error: control characters of names in it are escaped. An interrupt reads as one, and not
-// as the library's "context canceled".
-func (a *app) complain(err error) {
+// printError prints err as one escaped line to standard error.
+func (a *app) printError(err error) {
 	if errors.Is(err, context.Canceled) && !isDFS(err) {
 		err = errors.New("interrupted")
 	}
 	fmt.Fprintf(a.Err, "forebay: %s\n", escape(err.Error()))
 }
 
-// exitCodesTopic makes `forebay help exit-codes` from the table that decides them, so that the two cannot differ.
+// exitCodesTopic returns the help topic "exit-codes".
 func exitCodesTopic() *cobra.Command {
 	var text strings.Builder
 	text.WriteString("Exit codes of all commands. They are stable: scripts may rely on them.\n\n")
@@ -119,7 +120,7 @@ func exitCodesTopic() *cobra.Command {
 	for _, m := range exitMeanings {
 		fmt.Fprintf(table, "  %d\t%s\n", m.code, m.meaning)
 	}
-	_ = table.Flush() // a strings.Builder does not fail
-	text.WriteString("\nA command with several paths goes on after an error and exits with the code of the first one.")
-	return &cobra.Command{Use: "exit-codes", Short: "What exit codes mean", Long: text.String()}
+	_ = table.Flush() // A strings.Builder never fails.
+	text.WriteString("\nA command with several paths continues after an error and exits with the code of the first.")
+	return &cobra.Command{Use: "exit-codes", Short: "Meaning of the exit codes", Long: text.String()}
 }

@@ -15,42 +15,46 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// fsCommand holds the users' commands: looking, reading, copying and changing names, attributes, the cache, mounts.
+// fsCommand groups the commands that work on the namespace.
 func fsCommand(a *app) *cobra.Command {
 	fs := &cobra.Command{
 		Use:   "fs",
 		Short: "Work with files and directories",
-		Long: "Work with files and directories. Paths are absolute paths of the namespace: /a/b. Names with control\n" +
-			"characters are printed escaped; JSON has them exactly.",
+		Long: `Work with files and directories. Paths are absolute paths in the namespace, such as /a/b.
+Control characters in names are escaped in text output and preserved in JSON.`,
 	}
 	group(fs, lsCommand(a), statCommand(a), duCommand(a), countCommand(a), testCommand(a), locationCommand(a))
 	fs.AddCommand(catCommand(a), headCommand(a), tailCommand(a), checksumCommand(a))
-	fs.AddCommand(putCommand(a), getCommand(a), cpCommand(a), mvCommand(a), lnCommand(a), rmCommand(a), mkdirCommand(a), touchCommand(a))
-	fs.AddCommand(chmodCommand(a), chownCommand(a), chgrpCommand(a), pinCommand(a, true), pinCommand(a, false), ttlCommand(a))
+	fs.AddCommand(putCommand(a), getCommand(a), cpCommand(a), mvCommand(a), lnCommand(a), rmCommand(a),
+		mkdirCommand(a), touchCommand(a))
+	fs.AddCommand(chmodCommand(a), chownCommand(a), chgrpCommand(a), pinCommand(a, true),
+		pinCommand(a, false), ttlCommand(a))
 	fs.AddCommand(getXattrCommand(a), setXattrCommand(a), locksCommand(a))
 	fs.AddCommand(freeCommand(a), loadCommand(a), persistCommand(a), replicationCommand(a))
 	fs.AddCommand(mountCommand(a), migrateCommand(a), unmountCommand(a), mountsCommand(a))
 	return fs
 }
 
-// lsCommand lists as entries come: a directory of any size takes constant memory here, and what was printed before an
-// error stays printed. Locations are asked for since the share cached is what people look for in a cache.
-// All paths share one JSON array, also when one of them fails: its end comes last, whatever happens.
+// lsCommand streams entries, so it needs constant memory for a directory of any size. With --json,
+// all paths share one array.
 func lsCommand(a *app) *cobra.Command {
 	var recursive, human, directory bool
 	var sync time.Duration
 	cmd := &cobra.Command{
 		Use: "ls PATH...", Short: "List directories", Args: cobra.MinimumNArgs(1),
-		Long: "List directories: mode, owner, group, length, where it is (persistence and share cached), modification\n" +
-			"time and path of each entry.\n\n" +
-			"An under store can hold entries that no path can name, such as the key a//b. Each is reported as an error.",
-		Example: "  forebay fs ls /dataset\n  forebay fs ls -R --json / | jq -r '.[].path'\n  forebay fs ls --sync 0s /bucket   # compare with the under store first",
+		Long: `List directories. Each line shows the mode, owner, group, length, persistence state, cached
+percentage, modification time and path.
+
+An under store can hold entries that have no valid path, such as the S3 key a//b. Each one is
+reported as an error.`,
+		Example: "  forebay fs ls /dataset\n  forebay fs ls -R --json / | jq -r '.[].path'\n  forebay fs ls --sync " +
+			"0s /bucket   # compare with the under store first",
 	}
 	f := cmd.Flags()
-	f.BoolVarP(&recursive, "recursive", "R", false, "list everything below")
-	f.BoolVarP(&human, "human", "H", false, "lengths with units")
-	f.BoolVarP(&directory, "directory", "d", false, "the directory itself instead of its entries")
-	f.Var((*syncFlag)(&sync), "sync", syncUsage+" (default: the mount's)")
+	f.BoolVarP(&recursive, "recursive", "R", false, "list subdirectories recursively")
+	f.BoolVarP(&human, "human", "H", false, "print lengths with units")
+	f.BoolVarP(&directory, "directory", "d", false, "list the directory itself, not its entries")
+	f.Var((*syncFlag)(&sync), "sync", syncUsage+" (default: the under-store mount's interval)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		opts := []client.Option{client.WithLocations()}
 		if cmd.Flags().Changed("sync") {
@@ -64,14 +68,15 @@ func lsCommand(a *app) *cobra.Command {
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			var unmappable failures
 			report := reportUnmappable(func(err error) { unmappable.add(a, err) })
-			return cmp.Or(list(ctx, c, path, recursive, directory, append(slices.Clip(opts), report), show), unmappable.result())
+			return cmp.Or(list(ctx, c, path, recursive, directory, append(slices.Clip(opts), report), show),
+				unmappable.result())
 		})(cmd, args)
 	}
 	return cmd
 }
 
-// reportUnmappable returns the option that passes to fail an error for each under-store entry that a
-// listing omits, so that a command that skips such entries names them and does not exit with 0.
+// reportUnmappable returns an option that calls fail for each under-store entry that a listing
+// omits because it has no valid path.
 func reportUnmappable(fail func(error)) client.Option {
 	return client.WithUnmappable(func(u dfs.Unmappable) {
 		for _, err := range u.Errors() {
@@ -80,9 +85,12 @@ func reportUnmappable(fail func(error)) client.Option {
 	})
 }
 
-// list shows path's entries, everything below it, or itself. Unlike du it stops at the first directory that cannot be
-// listed: a listing with holes looks whole.
-func list(ctx context.Context, c *client.Client, path dfs.Path, recursive, self bool, opts []client.Option, show func(*dfs.FileStatus) error) error {
+// list calls show for the entries of path, for all of its descendants (recursive), or for path
+// itself (self). It stops at the first error.
+func list(
+	ctx context.Context, c *client.Client, path dfs.Path, recursive, self bool, opts []client.Option,
+	show func(*dfs.FileStatus) error,
+) error {
 	if self {
 		s, err := c.Stat(ctx, path, opts...)
 		if err != nil {
@@ -92,8 +100,7 @@ func list(ctx context.Context, c *client.Client, path dfs.Path, recursive, self 
 	}
 	if recursive {
 		return c.WalkDir(ctx, path, func(at dfs.Path, s *dfs.FileStatus, err error) error {
-			// The walk begins with path itself. A directory is not its own entry; a file that was named is all there
-			// is to list.
+			// Skip the root of the walk if it is a directory.
 			if err != nil || (at == path && s.IsDir()) {
 				return err
 			}
@@ -111,11 +118,11 @@ func list(ctx context.Context, c *client.Client, path dfs.Path, recursive, self 
 	return nil
 }
 
-// printLong prints one line, always: names and owners are escaped, so that lines can be counted and cut.
+// printLong prints a status as exactly one line, in the style of ls -l.
 func printLong(w io.Writer, s *dfs.FileStatus, human bool) {
 	where := "dir"
 	if !s.IsDir() {
-		where = fmt.Sprintf("%s %d%%", s.Persist, cachedShare(s))
+		where = fmt.Sprintf("%s %d%%", s.Persist, cachedPercent(s))
 		if !s.Completed {
 			where = "INCOMPLETE"
 		}
@@ -128,19 +135,19 @@ func printLong(w io.Writer, s *dfs.FileStatus, human bool) {
 		bytesText(s.Length, human), where, s.ModTime.Local().Format("2006-01-02 15:04:05"), name)
 }
 
-// cachedShare is a percentage; an empty file has nothing that could be missing.
-// It is rounded down, so that 100 means all.
-func cachedShare(s *dfs.FileStatus) int64 {
+// cachedPercent returns the cached percentage of a file, rounded down. An empty file counts as
+// fully cached.
+func cachedPercent(s *dfs.FileStatus) int64 {
 	if s.Length == 0 {
 		return 100
 	}
 	return 100 * s.CachedBytes / s.Length
 }
 
-// statCommand prints one object for each path in JSON, since each has everything about one thing; jq reads them as they come.
+// statCommand prints one JSON object per path rather than an array.
 func statCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "stat PATH...", Short: "Tell everything about paths", Args: cobra.MinimumNArgs(1),
+		Use: "stat PATH...", Short: "Show all metadata of files and directories", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs stat /dataset/train.tar\n  forebay fs stat --json /dataset | jq .mountPoint",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			s, err := c.Stat(ctx, path, client.WithLocations(), client.WithAccess())
@@ -155,51 +162,54 @@ func statCommand(a *app) *cobra.Command {
 	}
 }
 
-// statRows prints what JSON has, under the same names, for people to look up one in the other.
+// statRows emits the fields of i under their JSON names.
 func statRows(i fileInfo, row func(...any)) {
 	for _, pair := range [][2]any{
 		{"path", i.Path}, {"type", i.Type}, {"length", i.Length}, {"id", i.ID}, {"version", i.Version},
-		{"completed", i.Completed}, {"blockSize", i.BlockSize}, {"mode", i.Mode}, {"owner", i.Owner}, {"group", i.Group},
-		{"modTime", i.ModTime.Local().Format(time.RFC3339Nano)}, {"persist", i.Persist}, {"cachedBytes", i.CachedBytes}, {"hotReplicas", i.HotCopies},
+		{"completed", i.Completed}, {"blockSize", i.BlockSize}, {"mode", i.Mode}, {"owner", i.Owner},
+		{"group", i.Group},
+		{"modTime", i.ModTime.Local().Format(time.RFC3339Nano)}, {"persist", i.Persist},
+		{"cachedBytes", i.CachedBytes}, {"hotReplicas", i.HotReplicas},
 		{"pinned", i.Pinned}, {"replicationMin", i.ReplicationMin}, {"replicationMax", i.ReplicationMax},
 		{"replicationDurable", i.ReplicationDurable}, {"ttl", i.TTL}, {"ttlAction", i.TTLAction},
-		{"links", i.Links}, {"mountId", i.MountID}, {"mountPoint", i.MountPoint}, {"ufsPath", i.UfsPath}, {"fingerprint", i.Fingerprint},
+		{"links", i.Links}, {"mountId", i.MountID}, {"mountPoint", i.MountPoint}, {"ufsPath", i.UfsPath},
+		{"fingerprint", i.Fingerprint},
 		{"xattrs", len(i.Xattr)},
 	} {
 		row(pair[0], pair[1])
 	}
 	if i.AccessTime != nil {
-		row("accessTime", "not read since "+i.AccessTime.Local().Format("2006-01-02")+", as far as policies go")
+		row("accessTime", "not read since "+i.AccessTime.Local().Format("2006-01-02")+" (tracked to within a day)")
 	}
 }
 
-// duCommand asks for locations, which count has no use for: they make the master look up every block.
 func duCommand(a *app) *cobra.Command {
 	var human bool
 	cmd := &cobra.Command{
-		Use: "du PATH...", Short: "Sum up lengths and cached bytes", Args: cobra.MinimumNArgs(1),
+		Use: "du PATH...", Short: "Show the total and cached size of directory trees", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs du -H /dataset /models",
 	}
-	cmd.Flags().BoolVarP(&human, "human", "H", false, "sizes with units")
-	cmd.RunE = usageCommand(a, []client.Option{client.WithLocations()}, func(u admin.Usage, w io.Writer) {
-		fmt.Fprintf(w, "%14s %14s cached  %s\n", bytesText(u.Bytes, human), bytesText(u.CachedBytes, human), escape(u.Path))
+	cmd.Flags().BoolVarP(&human, "human", "H", false, "print sizes with units")
+	cmd.RunE = runUsage(a, []client.Option{client.WithLocations()}, func(u admin.Usage, w io.Writer) {
+		fmt.Fprintf(w, "%14s %14s cached  %s\n",
+			bytesText(u.Bytes, human), bytesText(u.CachedBytes, human), escape(u.Path))
 	})
 	return cmd
 }
 
-// countCommand is du without locations, which cost the master a look at every block.
+// countCommand is cheaper than du because it does not request block locations.
 func countCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "count PATH...", Short: "Count directories, files and bytes", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs count /dataset",
-		RunE: usageCommand(a, nil, func(u admin.Usage, w io.Writer) {
+		RunE: runUsage(a, nil, func(u admin.Usage, w io.Writer) {
 			fmt.Fprintf(w, "%10d dirs %10d files %16d bytes  %s\n", u.Directories, u.Files, u.Bytes, escape(u.Path))
 		}),
 	}
 }
 
-// usageCommand measures each path by itself: a tree that is named twice, or lies in another, counts each time.
-func usageCommand(a *app, opts []client.Option, line func(admin.Usage, io.Writer)) runFunc {
+// runUsage returns a RunE function that prints the usage of each path separately.
+func runUsage(a *app, opts []client.Option, line func(admin.Usage, io.Writer)) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		out := &listing{a: a}
 		defer out.end()
@@ -215,17 +225,20 @@ func usageCommand(a *app, opts []client.Option, line func(admin.Usage, io.Writer
 	}
 }
 
-// testCommand speaks by its exit code alone: 0 or 1, so that it fits a shell's if. A path that cannot exist (below a file)
-// is false; an error, such as no master, is neither and has its own code. Several flags must all hold.
+// testCommand exits with 0 if all given conditions hold and with 1 otherwise. Other errors, such as
+// an unavailable cluster, have their usual exit codes.
 func testCommand(a *app) *cobra.Command {
 	tests := map[string]*bool{}
 	cmd := &cobra.Command{
-		Use: "test [-e|-d|-f|-s|-z] PATH", Short: "Test a path: exit code 0 or 1", Args: cobra.ExactArgs(1),
-		Example: "  forebay fs test -f /dataset/_SUCCESS && train\n  forebay fs test -d /dataset || forebay fs mkdir /dataset",
+		Use: "test [-e|-d|-f|-s|-z] PATH", Short: "Check a path's existence, type or size; exit with 0 or 1",
+		Args: cobra.ExactArgs(1),
+		Example: "  forebay fs test -f /dataset/_SUCCESS && train\n  forebay fs test -d /dataset || forebay fs " +
+			"mkdir /dataset",
 	}
 	for name, what := range map[string]string{
-		"e": "it exists (the default)", "d": "it is a directory", "f": "it is a file", "s": "it is a file and not empty, or a directory with entries",
-		"z": "it is an empty file",
+		"e": "true if the path exists (default)", "d": "true if the path is a directory",
+		"f": "true if the path is a file", "s": "true if the path is a non-empty file or directory",
+		"z": "true if the path is an empty file",
 	} {
 		tests[name] = cmd.Flags().BoolP(map[string]string{
 			"e": "exists", "d": "dir", "f": "file", "s": "non-empty", "z": "zero",
@@ -245,7 +258,7 @@ func testCommand(a *app) *cobra.Command {
 		}
 		some := !s.IsDir() && s.Length > 0
 		if s.IsDir() && *tests["s"] {
-			// One entry answers: a large directory is not listed to its end.
+			// One entry is enough.
 			for _, err := range c.List(ctx, path) {
 				if err != nil {
 					return err
@@ -254,7 +267,9 @@ func testCommand(a *app) *cobra.Command {
 				break
 			}
 		}
-		holds := map[string]bool{"e": true, "d": s.IsDir(), "f": !s.IsDir(), "s": some, "z": !s.IsDir() && s.Length == 0}
+		holds := map[string]bool{
+			"e": true, "d": s.IsDir(), "f": !s.IsDir(), "s": some, "z": !s.IsDir() && s.Length == 0,
+		}
 		for name, asked := range tests {
 			if *asked && !holds[name] {
 				return errFalse
@@ -265,15 +280,13 @@ func testCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// locationCommand tells what the master last heard from workers; a block that nobody caches has none. Empty files and
-// directories have no blocks.
 func locationCommand(a *app) *cobra.Command {
 	type location struct {
 		Block   uint32         `json:"block"`
 		Workers []dfs.WorkerID `json:"workers"`
 	}
 	return &cobra.Command{
-		Use: "location PATH", Short: "Tell which workers cache a file's blocks", Args: cobra.ExactArgs(1),
+		Use: "location PATH", Short: "Show which workers cache each block of a file", Args: cobra.ExactArgs(1),
 		Example: "  forebay fs location /dataset/train.tar",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			blocks, err := c.Locate(ctx, path)

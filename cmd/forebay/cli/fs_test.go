@@ -11,12 +11,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestNamesTable: the commands that make, move and remove names: flags, codes, and that an error says what it is about.
+// TestNamesTable checks the flags, exit codes and error messages of mkdir, touch, mv and rm.
 func TestNamesTable(t *testing.T) {
 	s, at := shared(t)
 	s.play(at, "", []step{
 		{line: "fs mkdir AT/a AT/b"},
-		{line: "fs mkdir AT/a AT/c", code: exitExists, errs: "AT/a"}, // and c is made
+		{line: "fs mkdir AT/a AT/c", code: exitExists, errs: "AT/a"}, // c is still created
 		{line: "fs test -d AT/c"},
 		{line: "fs mkdir -p AT/a"},
 		{line: "fs mkdir AT/x/y", code: exitNotFound, errs: "AT/x"},
@@ -29,12 +29,12 @@ func TestNamesTable(t *testing.T) {
 		{line: "fs touch AT/f AT/a/g"},
 		{line: "fs mkdir -p AT/f", code: exitExists, errs: "AT/f"},
 		{line: "fs mkdir AT/f/z", code: exitWrongState, errs: "AT/f"},
-		{line: "fs touch AT/none/f AT/h", code: exitNotFound, errs: "AT/none"}, // and h is made
+		{line: "fs touch AT/none/f AT/h", code: exitNotFound, errs: "AT/none"}, // h is still created
 		{line: "fs test -z AT/h"},
 		{line: "fs mv AT/f AT/h", code: exitExists, errs: "AT/h"},
 		{line: "fs mv -f AT/f AT/h"},
 		{line: "fs test AT/f", code: exitError},
-		{line: "fs mv AT/h AT/a"}, // into it
+		{line: "fs mv AT/h AT/a"}, // moves into the directory
 		{line: "fs test -f AT/a/h"},
 		{line: "fs mv AT/a AT/a/inside", code: exitUsage, errs: "AT/a"},
 		{line: "fs mv AT/none AT/q", code: exitNotFound, errs: "AT/none"},
@@ -42,23 +42,25 @@ func TestNamesTable(t *testing.T) {
 		{line: "fs mv AT/a AT/moved"},
 		{line: "fs ls AT/moved", has: "AT/moved/g\n"},
 		{line: "fs rm AT/moved", code: exitWrongState, errs: "AT/moved"},
-		{line: "fs rm AT/none AT/moved/g", code: exitNotFound, errs: "AT/none"}, // and g is removed
+		{line: "fs rm AT/none AT/moved/g", code: exitNotFound, errs: "AT/none"}, // g is still removed
 		{line: "fs test AT/moved/g", code: exitError},
 		{line: "fs rm -f AT/none AT/moved/h"},
-		{line: "fs rm AT/moved"}, // empty by now
+		{line: "fs rm AT/moved"}, // now empty
 		{line: "fs rm -rf AT/moved AT/x"},
 		{line: "fs rm -r /", code: exitUsage, errs: "/"},
 		{line: "fs count AT", out: fmt.Sprintf("%10d dirs %10d files %16d bytes  AT\n", 4, 0, 0)},
 	})
 }
 
-// TestPredicates: each flag of test over each sort of path, alone and together; an error is no "false".
+// TestPredicates checks each flag of "fs test", alone and combined, on each type of path.
 func TestPredicates(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", at+"/empty", at+"/full")
 	s.ok("fs", "touch", at+"/full/zero")
 	s.play(at, "", []step{{line: "fs put - AT/some", in: "x"}})
-	for path, holds := range map[string]string{"/empty": "ed", "/full": "eds", "/full/zero": "efz", "/some": "efs", "/none": "", "/some/below": ""} {
+	for path, holds := range map[string]string{
+		"/empty": "ed", "/full": "eds", "/full/zero": "efz", "/some": "efs", "/none": "", "/some/below": "",
+	} {
 		for _, flags := range []string{"e", "d", "f", "s", "z", "ed", "fs", "fz", "ds", "df", "sz"} {
 			want := exitOK
 			for _, f := range flags {
@@ -81,28 +83,33 @@ func TestPredicates(t *testing.T) {
 	}
 }
 
-// TestAttributesTable: each attribute, one path and recursive, in text and JSON, and what is refused.
+// TestAttributesTable checks the commands that set attributes, with and without -R, and their
+// errors.
 func TestAttributesTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 	s.ok("fs", "touch", at+"/d/f", at+"/d/e/g")
 	s.play(at, "", []step{
-		{line: "fs chmod 600 AT/d/f AT/none AT/d/e/g", code: exitNotFound, errs: "AT/none"}, // goes on
+		// Continues after the error.
+		{line: "fs chmod 600 AT/d/f AT/none AT/d/e/g", code: exitNotFound, errs: "AT/none"},
 		{line: "fs ls AT/d/e", has: "-rw-------"},
 		{line: "fs chmod 711 AT/d"},
 		{line: "fs ls -d AT/d/e", has: "drwxr-xr-x"}, // not recursive
 		{line: "fs chmod -R 4750 AT/d"},
 		{line: "fs ls -R AT/d", has: "-rwsr-x---"},
 		{line: "fs chown daemon AT/d/f"}, {line: "fs chown :bin AT/d/f"}, {line: "fs ls AT/d", has: "daemon     bin "},
-		{line: "fs chown bin: AT/d/f"}, {line: "fs ls AT/d", has: "bin        bin "}, // the group stays
+		{line: "fs chown bin: AT/d/f"}, {line: "fs ls AT/d", has: "bin        bin "}, // keeps the group
 		{line: "fs chown -R daemon:sys AT/d"}, {line: "fs ls AT/d/e", has: "daemon     sys "},
-		{line: "fs chgrp -R bin AT/d/e"}, {line: "fs ls AT/d/e", has: "daemon     bin "}, {line: "fs ls AT/d", has: "daemon     sys "},
+		{line: "fs chgrp -R bin AT/d/e"}, {line: "fs ls AT/d/e", has: "daemon     bin "},
+		{line: "fs ls AT/d", has: "daemon     sys "},
 		{line: "fs chown no-such-user-here AT/d/f", code: exitUsage, errs: "no-such-user-here"},
-		{line: "fs setTtl 90m AT/d/f"}, {line: "fs stat AT/d/f", has: "1h30m0s"}, {line: "fs stat AT/d/f", has: "DELETE"},
+		{line: "fs set-ttl 90m AT/d/f"}, {line: "fs stat AT/d/f", has: "1h30m0s"},
+		{line: "fs stat AT/d/f", has: "DELETE"},
 		{line: "fs set-ttl --action free 24h AT/d/f"}, {line: "fs stat AT/d/f", has: "FREE"},
-		{line: "fs setTtl 0 AT/d/f"}, {line: "fs stat AT/d/f", has: "0s"},
-		{line: "fs setTtl -- -5s AT/d/f", code: exitUsage, errs: "duration"}, {line: "fs setTtl 5 AT/d/f", code: exitUsage, errs: "duration"},
-		{line: "fs setTtl --action burn 5s AT/d/f", code: exitUsage, errs: "burn"},
+		{line: "fs set-ttl 0 AT/d/f"}, {line: "fs stat AT/d/f", has: "0s"},
+		{line: "fs set-ttl -- -5s AT/d/f", code: exitUsage, errs: "duration"},
+		{line: "fs setTtl 5 AT/d/f", code: exitUsage, errs: "duration"},
+		{line: "fs set-ttl --action burn 5s AT/d/f", code: exitUsage, errs: "burn"},
 		{line: "fs pin AT/d AT/none", code: exitNotFound, errs: "AT/none"},
 		{line: "fs unpin AT/d AT/none", code: exitNotFound, errs: "AT/none"},
 		{line: "--user eve fs chmod 777 AT/d/f", code: exitPermission, errs: "AT/d/f"},
@@ -111,7 +118,8 @@ func TestAttributesTable(t *testing.T) {
 	})
 	got := s.object("fs", "stat", at+"/d/f")
 	for key, want := range map[string]any{
-		"mode": "0750" /* the set-uid bit went with the owner */, "owner": "daemon", "group": "sys", "ttl": "0s", "type": "file", "length": 0.0, "completed": true, "pinned": false, "name": "f",
+		"mode": "0750" /* the set-uid bit went with the owner */, "owner": "daemon", "group": "sys", "ttl": "0s",
+		"type": "file", "length": 0.0, "completed": true, "pinned": false, "name": "f",
 		"path": at + "/d/f", "mountPoint": false,
 	} {
 		if got[key] != want {
@@ -120,7 +128,7 @@ func TestAttributesTable(t *testing.T) {
 	}
 }
 
-// TestTouchKeepsContent: touching a file sets its time and nothing else.
+// TestTouchKeepsContent checks that touch changes only the modification time.
 func TestTouchKeepsContent(t *testing.T) {
 	s, at := shared(t)
 	s.play(at, "", []step{{line: "fs put - AT/f", in: "text"}})
@@ -129,12 +137,14 @@ func TestTouchKeepsContent(t *testing.T) {
 	after := s.object("fs", "stat", at+"/f")
 	older, err1 := time.Parse(time.RFC3339, before["modTime"].(string))
 	newer, err2 := time.Parse(time.RFC3339, after["modTime"].(string))
-	if err1 != nil || err2 != nil || !newer.After(older) || after["id"] != before["id"] || s.ok("fs", "cat", at+"/f") != "text" {
+	if err1 != nil || err2 != nil || !newer.After(older) || after["id"] != before["id"] ||
+		s.ok("fs", "cat", at+"/f") != "text" {
 		t.Errorf("%v, %v: before %v, after %v", err1, err2, before, after)
 	}
 }
 
-// TestXattrTable: values are bytes: quoted for people, exact in JSON; attributes are printed sorted by name.
+// TestXattrTable checks that attributes are sorted by name, quoted in text output and exact in
+// JSON.
 func TestXattrTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "touch", at+"/f", at+"/g")
@@ -158,7 +168,7 @@ func TestXattrTable(t *testing.T) {
 	}
 }
 
-// TestLocksTable: who decides alone is one line, and files without locks none.
+// TestLocksTable checks the output of "fs locks" for each type of lock and for a delegation.
 func TestLocksTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "touch", at+"/f")
@@ -170,9 +180,11 @@ func TestLocksTable(t *testing.T) {
 	h := dfs.HeldLock{Lock: dfs.Lock{Exclusive: true, PID: 7, Start: 5, End: dfs.LockEnd}, Session: 9, Client: "db1"}
 	for want, change := range map[string]func(){
 		"/f  fcntl  exclusive  bytes 5 to the end  process 7 of db1 (session 9)": func() {},
-		"/f  fcntl  shared  bytes 5 to 9  process 7 of db1 (session 9)":          func() { h.Exclusive, h.End = false, 9 },
-		"/f  flock  exclusive  process 7 of db1 (session 9)":                     func() { h.Flock = true },
-		"/f  any  decided by db1 (session 9)":                                    func() { h.Alone = true },
+		"/f  fcntl  shared  bytes 5 to 9  process 7 of db1 (session 9)": func() {
+			h.Exclusive, h.End = false, 9
+		},
+		"/f  flock  exclusive  process 7 of db1 (session 9)": func() { h.Flock = true },
+		"/f  any  delegated to db1 (session 9)":              func() { h.Alone = true },
 	} {
 		before := h
 		change()
@@ -188,13 +200,15 @@ func TestLocksTable(t *testing.T) {
 	} {
 		h := h
 		change(&h)
-		if got := describeLock("/f", h); got.Kind != kind || got.Client != "db1" || got.Session != 9 || (got.Start != nil) != (kind == "fcntl") {
+		if got := describeLock("/f", h); got.Kind != kind || got.Client != "db1" || got.Session != 9 ||
+			(got.Start != nil) != (kind == "fcntl") {
 			t.Errorf("%s in JSON: %+v", kind, got)
 		}
 	}
 }
 
-// TestReadingTable: the edges of head, tail, cat, checksum, and that an error of one path keeps none of the others from theirs.
+// TestReadingTable checks edge cases of cat, head, tail and checksum, and that they continue after
+// an error.
 func TestReadingTable(t *testing.T) {
 	s, at := shared(t)
 	text := strings.Repeat("0123456789", 300)
@@ -203,12 +217,14 @@ func TestReadingTable(t *testing.T) {
 		{line: "fs cat AT/f AT/none AT/zero AT/f", code: exitNotFound, out: text + text, errs: "AT/none"},
 		{line: "fs head AT/f", out: text[:1024]}, {line: "fs tail AT/f", out: text[3000-1024:]},
 		{line: "fs head -c 0 AT/f"}, {line: "fs head -c 1 AT/f", out: "0"}, {line: "fs tail -c 1 AT/f", out: "9"},
-		{line: "fs head -c 3000 AT/f", out: text}, {line: "fs tail -c 3000 AT/f", out: text}, {line: "fs tail -c 2999 AT/f", out: text[1:]},
+		{line: "fs head -c 3000 AT/f", out: text}, {line: "fs tail -c 3000 AT/f", out: text},
+		{line: "fs tail -c 2999 AT/f", out: text[1:]},
 		{line: "fs head -c 1TiB AT/f", out: text}, {line: "fs tail -c 1TiB AT/f", out: text},
 		{line: "fs head -c -1 AT/f", code: exitUsage, errs: "size"},
 		{line: "fs head AT/zero"}, {line: "fs tail AT/zero"},
 		{line: "fs head -c 2 AT/f AT/d AT/f", code: exitWrongState, out: "0101", errs: "AT/d"},
-		{line: "fs checksum -a crc32c AT/f", out: fmt.Sprintf("%08x  AT/f\n", crc32.Checksum([]byte(text), crc32.MakeTable(crc32.Castagnoli)))},
+		{line: "fs checksum -a crc32c AT/f",
+			out: fmt.Sprintf("%08x  AT/f\n", crc32.Checksum([]byte(text), crc32.MakeTable(crc32.Castagnoli)))},
 		{line: "fs checksum AT/d AT/zero", code: exitWrongState, errs: "AT/d",
 			out: "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  AT/zero\n"},
 		{line: "fs location AT/zero", out: "BLOCK  WORKERS\n"},
@@ -222,18 +238,21 @@ func TestReadingTable(t *testing.T) {
 	}
 }
 
-// TestListingTable: ls, du and count over the same tree, as lines and as JSON.
+// TestListingTable checks the text and JSON output of ls, du and count.
 func TestListingTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 	s.play(at, "", []step{
-		{line: "fs put -w MUST_CACHE - AT/d/two", in: strings.Repeat("x", 2048)}, {line: "fs put - AT/d/e/three", in: "xxx"},
+		{line: "fs put -w MUST_CACHE - AT/d/two", in: strings.Repeat("x", 2048)},
+		{line: "fs put - AT/d/e/three", in: "xxx"},
 		{line: "fs ls -H AT/d", has: "2.0KiB NOT_PERSISTED 100%"},
 		{line: "fs ls AT/d/two AT/none AT/d/e", code: exitNotFound, errs: "AT/none", has: "AT/d/e/three\n"},
 		{line: "fs ls -d AT/d", has: "  AT/d\n"},
 		{line: "fs ls --sync 0s AT/d", has: "AT/d/two"}, {line: "fs ls --sync never AT/d", has: "AT/d/two"},
 		{line: "fs ls --sync soon AT/d", code: exitUsage, errs: "soon"},
-		{line: "fs count AT/d AT/d/two", out: fmt.Sprintf("%10d dirs %10d files %16d bytes  AT/d\n%10d dirs %10d files %16d bytes  AT/d/two\n", 2, 2, 2051, 0, 1, 2048)},
+		{line: "fs count AT/d AT/d/two",
+			out: fmt.Sprintf("%10d dirs %10d files %16d bytes  AT/d\n%10d dirs %10d files %16d bytes  AT/d/two\n",
+				2, 2, 2051, 0, 1, 2048)},
 		{line: "fs du -H AT/d/two", has: "2.0KiB"},
 		{line: "fs du AT/none AT/d", code: exitNotFound, errs: "AT/none", has: "2051 "},
 		{line: "--json fs count AT/none", code: exitNotFound, errs: "AT/none", out: "[]\n"},
@@ -255,13 +274,14 @@ func TestListingTable(t *testing.T) {
 			t.Errorf("ls %v: %s, want %s", args, got, want)
 		}
 	}
-	if sums := s.array("fs", "du", at+"/d"); len(sums) != 1 || sums[0]["bytes"] != 2051.0 || sums[0]["files"] != 2.0 || sums[0]["directories"] != 2.0 {
+	if sums := s.array("fs", "du", at+"/d"); len(sums) != 1 || sums[0]["bytes"] != 2051.0 ||
+		sums[0]["files"] != 2.0 || sums[0]["directories"] != 2.0 {
 		t.Errorf("du: %v", sums)
 	}
 }
 
-// TestMountTable: mounts are told as they are set, and what cannot be mounted is refused with what is wrong; an option's
-// value, which may be a secret, is not repeated.
+// TestMountTable checks mount and unmount, and that errors never echo an option's value, which may
+// be a secret.
 func TestMountTable(t *testing.T) {
 	s, at := shared(t)
 	dir := t.TempDir()
@@ -276,11 +296,12 @@ func TestMountTable(t *testing.T) {
 		{line: "fs mv AT/m/f AT/f", code: exitWrongState, errs: "cp"},
 		{line: "fs cp AT/m/f AT/f"}, {line: "fs cat AT/f", out: "text"},
 		{line: "fs load --metadata-only AT/m", out: "AT/m: 2 files known\n"},
-		{line: "fs load AT/m/f AT/missing", code: exitNotFound, errs: "AT/missing", has: "AT/m/f: 1 files loaded, 4B\n"},
+		{line: "fs load AT/m/f AT/missing", code: exitNotFound, errs: "AT/missing",
+			has: "AT/m/f: 1 files loaded, 4B\n"},
 		{line: "fs free AT/m", code: exitWrongState, errs: "AT/m"},
 		{line: "fs free -r AT/m", has: "AT/m: "},
 		{line: "fs persist AT/none", code: exitNotFound, errs: "AT/none"},
-		{line: "fs unmount AT/m/f AT/m", code: exitNotFound, errs: "AT/m/f"}, // and m is unmounted
+		{line: "fs unmount AT/m/f AT/m", code: exitNotFound, errs: "AT/m/f"}, // m is still unmounted
 		{line: "fs ls AT", has: "AT/f\n"},
 		{line: "fs umount AT/m", code: exitNotFound, errs: "AT/m"},
 	})
@@ -293,14 +314,17 @@ func TestMountTable(t *testing.T) {
 	}
 }
 
-// TestOutputFails: when standard output cannot take what is printed, the code says so: a script must not take half for all.
+// TestOutputFails checks that a write error on standard output produces a nonzero exit code.
 func TestOutputFails(t *testing.T) {
 	s, at := shared(t)
 	s.play(at, "", []step{{line: "fs put - AT/f", in: strings.Repeat("x", 100_000)}})
-	for _, args := range [][]string{{"fs", "ls", at}, {"fs", "cat", at + "/f"}, {"--json", "fs", "stat", at + "/f"}, {"config", "keys"}, {"fs", "get", at + "/f", "-"}, {"version"}} {
-		w := &stuck{room: 10}
-		var errs stuck
-		errs.room = 1 << 20
+	for _, args := range [][]string{
+		{"fs", "ls", at}, {"fs", "cat", at + "/f"}, {"--json", "fs", "stat", at + "/f"}, {"config", "keys"},
+		{"fs", "get", at + "/f", "-"}, {"version"},
+	} {
+		w := &limitedWriter{capacity: 10}
+		var errs limitedWriter
+		errs.capacity = 1 << 20
 		code := Main(t.Context(), args, Streams{In: strings.NewReader(""), Out: w, Err: &errs}, s.environ)
 		if code == exitOK || !strings.HasPrefix(errs.String(), "forebay: ") {
 			t.Errorf("%q: code %d, %q", args, code, errs.String())

@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// parseMode takes octal bits only. Symbolic modes (u+x) depend on the mode before, which only the master could apply in
-// one step.
+// parseMode parses an octal mode. Symbolic modes such as u+x are not supported, because only the
+// master could apply them atomically.
 func parseMode(text string) (uint32, error) {
 	mode, err := strconv.ParseUint(text, 8, 32)
 	if err != nil || mode > 0o7777 {
@@ -26,13 +26,15 @@ func parseMode(text string) (uint32, error) {
 	return uint32(mode), nil
 }
 
-// attributeCommand makes a command that changes attributes of paths; its first argument says how.
-// The first argument is read before anybody is asked. With -R the master goes through the tree, and not this process; an
-// error leaves a part changed, and the same command goes through all of it again, which does no harm.
-func attributeCommand(a *app, use, short, example string, change func(text string) (client.Attributes, error)) *cobra.Command {
+// attributeCommand returns a command that sets attributes on paths. change parses the first
+// argument. With -R the master walks the tree; an error can leave it partly changed, and repeating
+// the command is safe.
+func attributeCommand(
+	a *app, use, short, example string, change func(text string) (client.Attributes, error),
+) *cobra.Command {
 	var recursive bool
 	cmd := &cobra.Command{Use: use, Short: short, Example: example, Args: cobra.MinimumNArgs(2)}
-	cmd.Flags().BoolVarP(&recursive, "recursive", "R", false, "everything below directories too")
+	cmd.Flags().BoolVarP(&recursive, "recursive", "R", false, "apply to everything below directories")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		attributes, err := change(args[0])
 		if err != nil {
@@ -46,18 +48,18 @@ func attributeCommand(a *app, use, short, example string, change func(text strin
 	return cmd
 }
 
-// chmodCommand sets all twelve bits: what is not in MODE is off afterwards.
 func chmodCommand(a *app) *cobra.Command {
-	return attributeCommand(a, "chmod MODE PATH...", "Change permission bits (octal)", "  forebay fs chmod -R 750 /private",
+	return attributeCommand(a, "chmod MODE PATH...", "Change permission bits (octal)",
+		"  forebay fs chmod -R 750 /private",
 		func(text string) (client.Attributes, error) {
 			mode, err := parseMode(text)
 			return client.Attributes{Mode: &mode}, err
 		})
 }
 
-// chownCommand changes owner and group in one operation: both or none.
 func chownCommand(a *app) *cobra.Command {
-	return attributeCommand(a, "chown USER[:GROUP] PATH...", "Change the owner", "  forebay fs chown -R ann:research /dataset",
+	return attributeCommand(a, "chown USER[:GROUP] PATH...", "Change the owner",
+		"  forebay fs chown -R ann:research /dataset",
 		func(text string) (client.Attributes, error) {
 			owner, group, both := strings.Cut(text, ":")
 			var change client.Attributes
@@ -74,25 +76,25 @@ func chownCommand(a *app) *cobra.Command {
 		})
 }
 
-// chgrpCommand leaves the check whether the group exists to the cluster: this machine may not know it.
 func chgrpCommand(a *app) *cobra.Command {
 	return attributeCommand(a, "chgrp GROUP PATH...", "Change the group", "  forebay fs chgrp -R research /dataset",
 		func(text string) (client.Attributes, error) { return client.Attributes{Group: &text}, nil })
 }
 
-// pinCommand makes pin and unpin, which differ in words alone. Pinning caches nothing: what is not cached yet is pinned when it
-// comes.
+// pinCommand returns the pin or the unpin command.
 func pinCommand(a *app, pin bool) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "pin PATH...", Short: "Keep cached pages from eviction", Args: cobra.MinimumNArgs(1),
-		Long:    "Keep cached pages of files, and of everything below directories, from eviction. Use `fs load` to cache them.",
+		Use: "pin PATH...", Short: "Protect files' cached data from eviction", Args: cobra.MinimumNArgs(1),
+		Long: "Protect the cached data of files, and of everything below directories, from eviction.\nPinning " +
+			"does not load anything: use `fs load` for that.",
 		Example: "  forebay fs pin /models/current && forebay fs load /models/current",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			return c.Pin(ctx, path)
 		}),
 	}
 	if !pin {
-		cmd.Use, cmd.Short, cmd.Long, cmd.Example = "unpin PATH...", "Undo pin", "", "  forebay fs unpin /models/old"
+		cmd.Use, cmd.Short, cmd.Long, cmd.Example = "unpin PATH...", "Allow files' cached data to be evicted again",
+			"", "  forebay fs unpin /models/old"
 		cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			return c.Unpin(ctx, path)
 		})
@@ -100,32 +102,33 @@ func pinCommand(a *app, pin bool) *cobra.Command {
 	return cmd
 }
 
-// ttlCommand takes "0" for none, which time.ParseDuration reads without a unit.
 func ttlCommand(a *app) *cobra.Command {
 	var action string
-	cmd := attributeCommand(a, "set-ttl DURATION PATH...", "Give paths a time to live (0: none)",
-		"  forebay fs set-ttl 72h /scratch/run-17\n  forebay fs set-ttl --action free 24h /dataset   # drop cached copies only\n  forebay fs set-ttl 0 /scratch/keep",
+	cmd := attributeCommand(a, "set-ttl DURATION PATH...", "Set the time to live of paths (0 removes it)",
+		"  forebay fs set-ttl 72h /scratch/run-17\n  forebay fs set-ttl --action free 24h /dataset   # drop cached "+
+			"copies only\n  forebay fs set-ttl 0 /scratch/keep",
 		func(text string) (client.Attributes, error) {
 			ttl, err := time.ParseDuration(text)
 			if err != nil || ttl < 0 {
-				return client.Attributes{}, dfs.Errorf(dfs.InvalidArgument, "set TTL", text, "want a duration such as 90m or 72h, or 0")
+				return client.Attributes{}, dfs.Errorf(dfs.InvalidArgument, "set TTL", text,
+					"want a duration such as 90m or 72h, or 0")
 			}
 			at, err := dfs.ParseTTLAction(action)
 			return client.Attributes{TTL: &ttl, TTLAction: &at}, err
 		})
 	cmd.Aliases = []string{"setTtl"}
-	cmd.Flags().StringVar(&action, "action", "delete", "what happens at the end: delete, or free the cached copies")
+	cmd.Flags().StringVar(&action, "action", "delete", "what to do on expiry: delete the path, or free its cached data")
 	return cmd
 }
 
-// getXattrCommand quotes values: they are bytes. JSON has them in base64, exactly.
+// getXattrCommand prints values quoted in text output and in base64 in JSON.
 func getXattrCommand(a *app) *cobra.Command {
 	var name string
 	cmd := &cobra.Command{
 		Use: "getfattr PATH...", Short: "Print extended attributes", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs getfattr /dataset\n  forebay fs getfattr -n user.origin /dataset",
 	}
-	cmd.Flags().StringVarP(&name, "name", "n", "", "only the attribute of this `name`; an error when there is none")
+	cmd.Flags().StringVarP(&name, "name", "n", "", "print only the attribute with this `name`; fail if it is missing")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		out := &listing{a: a}
 		defer out.end()
@@ -152,10 +155,11 @@ func getXattrCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// lockInfo is a lock as JSON has it. end is the last byte; start and end are left out of a flock, which is of the whole file, and of a client that decides alone.
+// lockInfo is the JSON form of a lock. Start and End are inclusive, and are set only for fcntl
+// locks.
 type lockInfo struct {
 	Path      string  `json:"path"`
-	Kind      string  `json:"kind"` // flock, fcntl; any: the client decides by itself who of its programs gets a lock
+	Kind      string  `json:"kind"` // "flock", "fcntl", or "any" for a delegation
 	Exclusive bool    `json:"exclusive"`
 	Start     *uint64 `json:"start,omitempty"`
 	End       *uint64 `json:"end,omitempty"`
@@ -164,12 +168,15 @@ type lockInfo struct {
 	Session   uint64  `json:"session"`
 }
 
-// locksCommand lists what the masters know. A client that decides alone is not asked: that would take the decision from it.
+// locksCommand lists the locks that the master knows of. It does not query a client that holds a
+// delegation, because that would revoke it.
 func locksCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "locks PATH...", Short: "List who holds locks of files", Args: cobra.MinimumNArgs(1),
-		Long: "List who holds locks of files (flock, fcntl): the kind, the bytes, the process and its client. While one client alone\n" +
-			"locks a file, it decides by itself, and the masters know no more than that.",
+		Use: "locks PATH...", Short: "List the holders of file locks", Args: cobra.MinimumNArgs(1),
+		Long: `List the flock and fcntl locks on files: the type, byte range, process and client.
+
+While only one client locks a file, the master delegates its locks to that client, and only
+the delegation is listed.`,
 		Example: "  forebay fs locks /db/app.sqlite",
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -181,7 +188,9 @@ func locksCommand(a *app) *cobra.Command {
 				return err
 			}
 			for _, h := range all {
-				if err := out.add(describeLock(path, h), func(w io.Writer) { fmt.Fprintln(w, lockLine(path, h)) }); err != nil {
+				if err := out.add(describeLock(path, h), func(w io.Writer) {
+					fmt.Fprintln(w, lockLine(path, h))
+				}); err != nil {
 					return err
 				}
 			}
@@ -191,9 +200,11 @@ func locksCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// describeLock is the JSON form of a lock. A range is told of fcntl locks alone: flock has the whole file, and whoever decides about it has any of them.
 func describeLock(path dfs.Path, h dfs.HeldLock) lockInfo {
-	i := lockInfo{Path: string(path), Kind: "fcntl", Exclusive: h.Exclusive, PID: h.PID, Client: h.Client, Session: uint64(h.Session)}
+	i := lockInfo{
+		Path: string(path), Kind: "fcntl", Exclusive: h.Exclusive, PID: h.PID, Client: h.Client,
+		Session: uint64(h.Session),
+	}
 	switch {
 	case h.Alone:
 		i.Kind = "any"
@@ -205,11 +216,11 @@ func describeLock(path dfs.Path, h dfs.HeldLock) lockInfo {
 	return i
 }
 
-// lockLine is a lock for people. A range to the end is said in words, since its number means nothing to them.
+// lockLine formats a lock for text output.
 func lockLine(path dfs.Path, h dfs.HeldLock) string {
 	client := fmt.Sprintf("%s (session %d)", escape(h.Client), h.Session)
 	if h.Alone {
-		return fmt.Sprintf("%s  any  decided by %s", escape(string(path)), client)
+		return fmt.Sprintf("%s  any  delegated to %s", escape(string(path)), client)
 	}
 	mode, bytes := "shared", ""
 	if h.Exclusive {
@@ -226,18 +237,18 @@ func lockLine(path dfs.Path, h dfs.HeldLock) string {
 	return fmt.Sprintf("%s  fcntl  %s  %s  process %d of %s", escape(string(path)), mode, bytes, h.PID, client)
 }
 
-// setXattrCommand checks its flags before it connects: a value may be empty, a name may not.
-// An attribute that exists is replaced, and one that does not is made.
 func setXattrCommand(a *app) *cobra.Command {
 	var name, value, remove string
 	cmd := &cobra.Command{
-		Use: "setfattr (-n NAME -v VALUE | -x NAME) PATH...", Short: "Set or remove extended attributes", Args: cobra.MinimumNArgs(1),
-		Example: "  forebay fs setfattr -n user.origin -v sensor-7 /dataset\n  forebay fs setfattr -x user.origin /dataset",
+		Use: "setfattr (-n NAME -v VALUE | -x NAME) PATH...", Short: "Set or remove extended attributes",
+		Args: cobra.MinimumNArgs(1),
+		Example: "  forebay fs setfattr -n user.origin -v sensor-7 /dataset\n  forebay fs setfattr -x " +
+			"user.origin /dataset",
 	}
 	f := cmd.Flags()
-	f.StringVarP(&name, "name", "n", "", "set the attribute of this `name`")
-	f.StringVarP(&value, "value", "v", "", "to this `value`")
-	f.StringVarP(&remove, "remove", "x", "", "remove the attribute of this `name`")
+	f.StringVarP(&name, "name", "n", "", "`name` of the attribute to set")
+	f.StringVarP(&value, "value", "v", "", "`value` to set")
+	f.StringVarP(&remove, "remove", "x", "", "`name` of the attribute to remove")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if (name == "") == (remove == "") {
 			return dfs.Errorf(dfs.InvalidArgument, "setfattr", "", "give either -n NAME and -v VALUE, or -x NAME")

@@ -14,24 +14,28 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// mountCommand passes options on as they are: which exist is the under store's to say. An option without "=" is quoted up
-// to nothing but its name, since what follows may be a secret.
+// mountCommand passes options to the under-store driver, which validates them.
 func mountCommand(a *app) *cobra.Command {
 	var m client.Mount
 	var options []string
 	cmd := &cobra.Command{
-		Use: "mount PATH URI", Short: "Add an under store to the namespace", Args: cobra.ExactArgs(2),
-		Long: "Add an under store to the namespace: a directory that every master and worker sees at the same path, or an S3 bucket.\n" +
-			"Changes that other programs make in the store appear within the sync interval.",
-		Example: "  forebay fs mount /nfs file:///mnt/nfs\n" +
-			"  forebay fs mount --read-only --sync never -O follow_symlinks=true /imagenet /data/imagenet   # immutable, made of links\n" +
-			"  forebay fs mount -O max_requests=500 -O max_rate=100MiB /gentle /mnt/busy   # a second, of each master and worker\n" +
-			"  forebay fs mount --read-only -O endpoint=http://127.0.0.1:9000 -O access_key=K -O secret_key=S /bucket s3://bucket/prefix",
+		Use: "mount PATH URI", Short: "Mount an under store in the namespace", Args: cobra.ExactArgs(2),
+		Long: `Mount an under store in the namespace. The store is an S3 bucket, or a directory that every
+master and worker sees at the same path. Changes that other programs make in the store appear
+within the sync interval.`,
+		Example: `  forebay fs mount /nfs file:///mnt/nfs
+  forebay fs mount /bucket s3://bucket/prefix -O access_key=K -O secret_key=S
+
+  # An immutable data set that consists of symbolic links
+  forebay fs mount --read-only --sync never -O follow_symlinks=true /imagenet /data/imagenet
+
+  # Limit the requests and bytes per second of each master and worker
+  forebay fs mount -O max_requests=500 -O max_rate=100MiB /busy /mnt/busy`,
 	}
 	f := cmd.Flags()
-	f.BoolVar(&m.ReadOnly, "read-only", false, "refuse every change below it")
-	f.BoolVar(&m.Shared, "shared", false, "every user may see the mount")
-	f.StringArrayVarP(&options, "option", "O", nil, "`key=value` for the under store; may be repeated")
+	f.BoolVar(&m.ReadOnly, "read-only", false, "reject all changes below the mount point")
+	f.BoolVar(&m.Shared, "shared", false, "make the mount visible to all users")
+	f.StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
 	m.SyncInterval = dfs.DefaultSyncInterval
 	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
 	cmd.AddCommand(mountUpdateCommand(a))
@@ -48,7 +52,8 @@ func mountCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-const syncUsage = "compare metadata with the under store when it is older than this `interval`: a duration, 0s for every access, or never"
+const syncUsage = "compare metadata with the under store when it is older than this `interval`: a duration, 0s for " +
+	"every access, or never"
 
 // syncFlag is a sync interval as a flag value.
 type syncFlag time.Duration
@@ -70,9 +75,11 @@ func mountUpdateCommand(a *app) *cobra.Command {
 	var options []string
 	var sync time.Duration
 	cmd := &cobra.Command{
-		Use: "update PATH", Short: "Change a mount's credentials, options or sync interval", Args: cobra.ExactArgs(1),
-		Long: "Change the settings of an under-store mount in place. Its metadata and cached data stay, and settings that are not given\n" +
-			"keep their values. New options are tried on the store first: if they do not work, nothing changes.",
+		Use: "update PATH", Short: "Change an under-store mount's credentials, options or sync interval",
+		Args: cobra.ExactArgs(1),
+		Long: `Change the settings of an under-store mount in place. Its metadata and cached data are kept,
+as are the settings that you do not specify. New options are tested against the store first;
+if they do not work, nothing changes.`,
 		Example: "  forebay fs mount update -O access_key=K2 -O secret_key=S2 /bucket   # rotate credentials\n" +
 			"  forebay fs mount update --sync never /imagenet\n" +
 			"  forebay fs mount update --accept-store /nfs   # the share was replaced on purpose",
@@ -81,10 +88,11 @@ func mountUpdateCommand(a *app) *cobra.Command {
 	f.StringArrayVarP(&options, "option", "O", nil, "set the under store's option `key=value`; may be repeated")
 	f.StringArrayVar(&u.UnsetOptions, "unset", nil, "remove the option `key`; may be repeated")
 	f.Var((*syncFlag)(&sync), "sync", syncUsage)
-	readOnly := f.Bool("read-only", false, "refuse every change below it; --read-only=false makes it writable")
-	shared := f.Bool("shared", false, "every user may see the mount; --shared=false hides it")
+	readOnly := f.Bool("read-only", false,
+		"reject all changes below the mount point; --read-only=false makes it writable")
+	shared := f.Bool("shared", false, "make the mount visible to all users; --shared=false hides it")
 	f.BoolVar(&u.AcceptStore, "accept-store", false,
-		"accept another directory at the mount's URI, or another endpoint; files that it lacks leave the namespace at the next sync")
+		"accept a replaced directory or a new endpoint; files missing there disappear at the next sync")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if f.Changed("sync") {
 			u.SyncInterval = &sync
@@ -95,8 +103,10 @@ func mountUpdateCommand(a *app) *cobra.Command {
 		if f.Changed("shared") {
 			u.Shared = shared
 		}
-		if len(options)+len(u.UnsetOptions) == 0 && u.SyncInterval == nil && u.ReadOnly == nil && u.Shared == nil && !u.AcceptStore {
-			return dfs.Errorf(dfs.InvalidArgument, "update mount", "", "give at least one setting to change: see --help")
+		if len(options)+len(u.UnsetOptions) == 0 && u.SyncInterval == nil && u.ReadOnly == nil &&
+			u.Shared == nil && !u.AcceptStore {
+			return dfs.Errorf(dfs.InvalidArgument, "update mount", "",
+				"give at least one setting to change: see --help")
 		}
 		return nil
 	}
@@ -109,13 +119,14 @@ func mountUpdateCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// storeOptions takes key=value apart. An error does not repeat the value, which may be a secret.
+// storeOptions parses key=value pairs. Errors never include a value, which may be a secret.
 func storeOptions(path dfs.Path, options []string) (map[string]string, error) {
 	out := make(map[string]string)
 	for _, option := range options {
 		key, value, ok := strings.Cut(option, "=")
 		if !ok || key == "" {
-			return nil, dfs.Errorf(dfs.InvalidArgument, "read the options of", string(path), "an option is key=value, not %q", key)
+			return nil, dfs.Errorf(dfs.InvalidArgument, "read the options of", string(path),
+				"an option is key=value, not %q", key)
 		}
 		out[key] = value
 	}
@@ -125,9 +136,10 @@ func storeOptions(path dfs.Path, options []string) (map[string]string, error) {
 func unmountCommand(a *app) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "unmount PATH...", Aliases: []string{"umount"}, Short: "Remove mounts from the namespace", Args: cobra.MinimumNArgs(1),
-		Long: "Remove mounts from the namespace. Under stores stay as they are.\n" +
-			"A mount that has files which are not in its under store is refused.",
+		Use: "unmount PATH...", Aliases: []string{"umount"}, Short: "Unmount under stores from the namespace",
+		Args: cobra.MinimumNArgs(1),
+		Long: `Remove under-store mounts from the namespace. The stores themselves are not changed. A mount
+with unpersisted files is refused.`,
 		Example: "  forebay fs unmount /bucket",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			if force {
@@ -136,12 +148,11 @@ func unmountCommand(a *app) *cobra.Command {
 			return c.Unmount(ctx, path)
 		}),
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "discard MUST_CACHE files, and skip the search for them")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "discard MUST_CACHE files instead of searching for them")
 	return cmd
 }
 
-// mountInfo is a mount as JSON has it.
-// Scripts depend on its names: append only. syncInterval is "never", or as Go writes durations.
+// mountInfo is the JSON form of an under-store mount. SyncInterval is "never" or a Go duration.
 type mountInfo struct {
 	Path         string            `json:"path"`
 	URI          string            `json:"uri"`
@@ -152,10 +163,10 @@ type mountInfo struct {
 	Options      map[string]string `json:"options,omitempty"`
 }
 
-// mountsCommand shows options as the master gives them, with secrets masked there.
+// mountsCommand lists mounts. The master has already masked secrets in their options.
 func mountsCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "mounts", Short: "List the mounts", Args: cobra.NoArgs, Example: "  forebay fs mounts --json",
+		Use: "mounts", Short: "List under-store mounts", Args: cobra.NoArgs, Example: "  forebay fs mounts --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
 			mounts, err := c.Mounts(ctx)
 			if err != nil {
@@ -163,7 +174,9 @@ func mountsCommand(a *app) *cobra.Command {
 			}
 			infos := make([]mountInfo, len(mounts))
 			for i, m := range mounts {
-				infos[i] = mountInfo{string(m.Path), m.URI, uint64(m.ID), m.ReadOnly, m.Shared, syncText(m.SyncInterval), m.Options}
+				infos[i] = mountInfo{
+					string(m.Path), m.URI, uint64(m.ID), m.ReadOnly, m.Shared, syncText(m.SyncInterval), m.Options,
+				}
 			}
 			if a.asJSON() {
 				return a.printJSON(infos)
@@ -177,7 +190,7 @@ func mountsCommand(a *app) *cobra.Command {
 	}
 }
 
-// syncText is the interval as the flag --sync takes it; all negative ones mean never.
+// syncText formats an interval in the syntax of --sync. Negative values mean never.
 func syncText(d time.Duration) string {
 	if d < 0 {
 		return "never"
@@ -185,15 +198,15 @@ func syncText(d time.Duration) string {
 	return d.String()
 }
 
-const skipUnmappableUsage = "only warn about under-store entries that no path can name, such as the key a//b, instead of failing"
+const skipUnmappableUsage = "warn about store entries that have no valid path, such as the key a//b, instead of failing"
 
-// migrateCommand moves a mount's files to another store under the eyes of its readers.
 func migrateCommand(a *app) *cobra.Command {
 	var options []string
 	var readOnly bool
 	m := admin.Migration{Warnf: func(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }}
 	cmd := &cobra.Command{
-		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is being read", Args: cobra.ExactArgs(2),
+		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is in use",
+		Args: cobra.ExactArgs(2),
 		Long: `Move an under-store mount to another store while applications keep reading it.
 
 All files are copied to URI, which must be empty. The mount then becomes read-only while a
@@ -205,10 +218,12 @@ of its files are open. If the command is interrupted, run it again to resume.`,
 		Example: `  forebay fs migrate /data s3://bucket/data -O access_key=K -O secret_key=S
   forebay fs unmount /data.migration`,
 	}
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, "`key=value` for the new under store; may be repeated")
-	cmd.Flags().BoolVar(&m.Verify, "verify", false, "compare the checksums of both stores before the new one takes over")
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
+		"option for the new under store, as `key=value`; may be repeated")
+	cmd.Flags().BoolVar(&m.Verify, "verify", false, "compare checksums in both stores before switching")
 	cmd.Flags().BoolVar(&m.SkipUnmappable, "skip-unmappable", false, skipUnmappableUsage)
-	cmd.Flags().BoolVar(&readOnly, "read-only", false, "refuse every change below PATH afterwards (default: as it is now)")
+	cmd.Flags().BoolVar(&readOnly, "read-only", false,
+		"make the mount read-only afterwards (default: keep the current setting)")
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
 			return err

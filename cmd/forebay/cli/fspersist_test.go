@@ -9,7 +9,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestPersistStatusCommand: the forms of the command, on a cluster where nothing waits.
+// TestPersistStatusCommand checks the arguments of "fs persist --status" when no file is pending.
 func TestPersistStatusCommand(t *testing.T) {
 	s, dir := shared(t)
 	s.play(dir, "", []step{
@@ -19,11 +19,12 @@ func TestPersistStatusCommand(t *testing.T) {
 		{line: "fs persist --status AT AT", code: exitUsage, errs: "at most 1"},
 		{line: "fs persist", code: exitUsage, errs: "at least 1"},
 		{line: "fs chmod 700 AT"},
-		{line: "--user somebody fs persist --status AT", code: exitPermission, errs: "somebody"},
+		{line: "--user eve fs persist --status AT", code: exitPermission, errs: "eve"},
 	})
 }
 
-// TestPersistStatusCodes: the worst file decides the exit code, and each is told with its reason.
+// TestPersistStatusCodes checks that the worst state determines the exit code and that reasons are
+// printed.
 func TestPersistStatusCodes(t *testing.T) {
 	files := []*pb.PendingFile{
 		{Path: "/a\n"},

@@ -15,7 +15,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// catCommand goes on with the next file after an error, as cat does; the exit code tells.
 func catCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "cat PATH...", Short: "Print files", Args: cobra.MinimumNArgs(1),
@@ -26,16 +25,15 @@ func catCommand(a *app) *cobra.Command {
 	}
 }
 
-// copyOut prints length bytes from offset on (a negative length: all; a negative offset: from the end).
-//
-// The length is that of the version that was opened. A file that is replaced meanwhile is printed as it was, to its end.
-// What was printed before an error stays printed; the exit code says that it is not all.
+// copyOut writes length bytes of a file, starting at offset, to standard output. A negative length
+// means all, and a negative offset counts from the end. It reads the version that it opened, even
+// if the file is replaced meanwhile.
 func copyOut(ctx context.Context, a *app, c *client.Client, path dfs.Path, offset, length int64) error {
 	f, err := c.Open(ctx, path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read from
+	defer func() { _ = f.Close() }()
 	if offset < 0 {
 		offset = max(f.Size()+offset, 0)
 	}
@@ -52,7 +50,6 @@ func copyOut(ctx context.Context, a *app, c *client.Client, path dfs.Path, offse
 	return err
 }
 
-// headCommand stops to read when it has enough: of a large file that nobody has cached little is fetched for it.
 func headCommand(a *app) *cobra.Command {
 	return partCommand(a, &cobra.Command{
 		Use: "head PATH...", Short: "Print the beginning of files",
@@ -60,24 +57,23 @@ func headCommand(a *app) *cobra.Command {
 	}, func(n int64) (offset, length int64) { return 0, n })
 }
 
-// tailCommand counts from the length that the file had when it was opened; it does not follow.
 func tailCommand(a *app) *cobra.Command {
 	return partCommand(a, &cobra.Command{
 		Use: "tail PATH...", Short: "Print the end of files",
 		Example: "  forebay fs tail -c 64KiB /logs/today",
 	}, func(n int64) (offset, length int64) {
-		if n == 0 { // an offset of 0 would be the beginning
+		if n == 0 { // An offset of 0 would mean the beginning.
 			return 0, 0
 		}
 		return -n, -1
 	})
 }
 
-// partCommand prints a part of each file, as copyOut takes it, for so many bytes as are asked for.
+// partCommand completes cmd as head or tail. part converts the byte count to copyOut's arguments.
 func partCommand(a *app, cmd *cobra.Command, part func(n int64) (offset, length int64)) *cobra.Command {
 	var size string
 	cmd.Args = cobra.MinimumNArgs(1)
-	cmd.Flags().StringVarP(&size, "bytes", "c", "1KiB", "how much, as a `size`")
+	cmd.Flags().StringVarP(&size, "bytes", "c", "1KiB", "number of bytes to print, as a `size`")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		n, err := sizeFlag(size)
 		if err != nil {
@@ -89,7 +85,6 @@ func partCommand(a *app, cmd *cobra.Command, part func(n int64) (offset, length 
 	return cmd
 }
 
-// newHash offers the checksum that people compare with (sha256sum) and the one that Forebay's pages carry.
 func newHash(algorithm string) (hash.Hash, error) {
 	switch strings.ToLower(algorithm) {
 	case "sha256":
@@ -100,12 +95,11 @@ func newHash(algorithm string) (hash.Hash, error) {
 	return nil, dfs.Errorf(dfs.InvalidArgument, "checksum", algorithm, "want sha256 or crc32c")
 }
 
-// checksumCommand reads the bytes as any reader would, through the workers: it tests the whole way, not what some server
-// has noted.
+// checksumCommand reads the file through the workers, so it verifies the whole read path.
 func checksumCommand(a *app) *cobra.Command {
 	var algorithm string
 	cmd := &cobra.Command{
-		Use: "checksum PATH...", Short: "Print checksums of files' content", Args: cobra.MinimumNArgs(1),
+		Use: "checksum PATH...", Short: "Compute checksums of file contents", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs checksum /dataset/train.tar\n  forebay fs checksum -a crc32c /dataset/train.tar",
 	}
 	cmd.Flags().StringVarP(&algorithm, "algorithm", "a", "sha256", "sha256 or crc32c")
@@ -121,7 +115,7 @@ func checksumCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			defer func() { _ = f.Close() }() // only read from
+			defer func() { _ = f.Close() }()
 			if _, err := f.WriteTo(h); err != nil {
 				return err
 			}

@@ -11,8 +11,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// twoPaths parses a source and a target; a target that is a directory takes the source's name.
-func twoPaths(ctx context.Context, c *client.Client, args []string) (source, target dfs.Path, err error) {
+// sourceAndTarget parses two path arguments. If the target is a directory, it appends the source's
+// name.
+func sourceAndTarget(ctx context.Context, c *client.Client, args []string) (source, target dfs.Path, err error) {
 	if source, err = dfs.ParsePath(args[0]); err != nil {
 		return "", "", err
 	}
@@ -26,13 +27,12 @@ func twoPaths(ctx context.Context, c *client.Client, args []string) (source, tar
 	return source, target, err
 }
 
-// cpCommand refuses to copy a directory into itself, which would go on for as long as there are names, and with -f a file
-// onto itself, which would replace it while it is read.
 func cpCommand(a *app) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use: "cp SOURCE TARGET", Short: "Copy within the namespace", Args: cobra.ExactArgs(2),
-		Long:    "Copy within the namespace, across mounts too. The bytes pass through this process.",
+		Use: "cp SOURCE TARGET", Short: "Copy files within the namespace", Args: cobra.ExactArgs(2),
+		Long: "Copy files within the namespace, including between under-store mounts. The data passes\nthrough " +
+			"this process.",
 		Example: "  forebay fs cp /dataset/a.tar /archive/a.tar\n  forebay fs cp -r -j 8 /dataset /archive",
 	}
 	flags.register(cmd, true)
@@ -41,7 +41,7 @@ func cpCommand(a *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		source, target, err := twoPaths(ctx, c, args)
+		source, target, err := sourceAndTarget(ctx, c, args)
 		if err != nil {
 			return err
 		}
@@ -50,10 +50,10 @@ func cpCommand(a *app) *cobra.Command {
 		case err != nil:
 			return err
 		case status.IsDir() && !flags.recursive:
-			return dfs.Errorf(dfs.IsDirectory, "cp", string(source), "add -r to copy it with everything below")
+			return dfs.Errorf(dfs.IsDirectory, "cp", string(source), "use -r to copy a directory")
 		case status.IsDir() && source.Contains(target):
 			return dfs.Errorf(dfs.InvalidArgument, "cp", string(source), "a directory cannot be copied into itself")
-		case source == target && flags.force: // without -f the target exists, which is error enough
+		case source == target && flags.force: // Without -f, this fails with AlreadyExists.
 			return dfs.Errorf(dfs.InvalidArgument, "cp", string(source), "a file cannot be copied onto itself")
 		}
 		t := a.newTransfer(ctx, "cp", flags.parallel)
@@ -63,8 +63,8 @@ func cpCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// copyTree copies a file, or a directory with everything below it. Links are copied as links, but for those of files that a policy has moved.
-// A directory that the target has already is filled further, and keeps what only it has.
+// copyTree copies a file or a directory tree, merging into existing directories. Symbolic links are
+// copied as links, except for the stubs of archived files, whose content is copied.
 func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.Option) error {
 	return c.WalkDir(t.ctx, source, func(path dfs.Path, s *dfs.FileStatus, err error) error {
 		if err != nil {
@@ -95,17 +95,17 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 	}, reportUnmappable(t.fail))
 }
 
-// copyLink makes a link. One cannot be written over a file, as a file can: it is made beside it, and renamed over it. What an interrupted
-// copy left there is replaced.
+// copyLink creates a symbolic link. With force, it replaces an existing file by creating the link
+// under a temporary name and renaming it.
 func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, force bool) error {
 	err := c.Symlink(ctx, link, at)
 	if !force || !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
-	// The name follows from the target's, so that a copy which is repeated finds what an interrupted one left, and two
-	// targets in one directory do not meet.
+	// The temporary name depends only on the target, so a repeated copy finds and removes what an
+	// interrupted one left.
 	name := fnv.New64a()
-	_, _ = name.Write([]byte(at)) // it cannot fail
+	_, _ = name.Write([]byte(at)) // Hashes never fail.
 	part := at.Parent().Join(fmt.Sprintf(".forebay-%x.part", name.Sum64()))
 	if err := c.Remove(ctx, part, client.RemoveOptions{FileOnly: true}); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
@@ -115,20 +115,22 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 	}
 	err = c.Rename(ctx, part, at)
 	if err != nil {
-		_ = c.Remove(context.WithoutCancel(ctx), part, client.RemoveOptions{FileOnly: true}) // the rename's error says more
+		// Report the rename's error.
+		_ = c.Remove(context.WithoutCancel(ctx), part, client.RemoveOptions{FileOnly: true})
 	}
 	return err
 }
 
-// copyOne copies the version that the walk has seen: a file that is replaced meanwhile is copied as it was, or fails as
-// stale, and is never a mixture.
+// copyOne copies the version described by s. If the file is replaced meanwhile, it copies the old
+// version or fails with Stale.
 func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, opts []client.Option) error {
 	f, err := c.OpenStatus(t.ctx, s)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read from
-	w, err := c.Create(t.ctx, target, append([]client.Option{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
+	defer func() { _ = f.Close() }()
+	w, err := c.Create(t.ctx, target,
+		append([]client.Option{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
 	if err != nil {
 		return err
 	}
@@ -136,19 +138,18 @@ func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, 
 	return w.CloseWithError(err)
 }
 
-// mvCommand refuses a target that exists unless forced: the master decides, in one step with the rename, and not an earlier
-// look of ours.
-// With -f it replaces as rename(2) does: a file by a file, and an empty directory by a directory.
+// mvCommand relies on the master to check atomically that the target does not exist. With -f it
+// behaves like rename(2).
 func mvCommand(a *app) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "mv SOURCE TARGET", Short: "Rename", Args: cobra.ExactArgs(2),
-		Long:    "Rename a file or a directory. Between mounts it cannot be done: copy and remove instead.",
+		Use: "mv SOURCE TARGET", Short: "Rename a file or directory", Args: cobra.ExactArgs(2),
+		Long:    "Rename a file or directory. To move between under-store mounts, copy and remove instead.",
 		Example: "  forebay fs mv /dataset/.tmp /dataset/ready",
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "replace a target that exists")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "replace the target if it exists")
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
-		source, target, err := twoPaths(ctx, c, args)
+		source, target, err := sourceAndTarget(ctx, c, args)
 		switch {
 		case err != nil:
 			return err
@@ -160,16 +161,17 @@ func mvCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// lnCommand makes links as ln(1) does.
 func lnCommand(a *app) *cobra.Command {
 	var symbolic bool
 	cmd := &cobra.Command{
-		Use: "ln SOURCE TARGET", Short: "Give a file one more name", Args: cobra.ExactArgs(2),
-		Long: "Makes TARGET one more name of the file SOURCE: it is one file by each of them, until the last is removed. Both have to lie in one mount,\n" +
-			"whose under store has the file once, at the name that it had first.\n\nWith -s TARGET is a symbolic link, which leads to whatever is at SOURCE.",
+		Use: "ln SOURCE TARGET", Short: "Create a hard or symbolic link", Args: cobra.ExactArgs(2),
+		Long: `Make TARGET a hard link to the file SOURCE. Both must be in the same under-store mount. The
+store holds the file once, under its original name.
+
+With -s, make TARGET a symbolic link to SOURCE.`,
 		Example: "  forebay fs ln /models/v7/weights.bin /models/current.bin\n  forebay fs ln -s v7 /models/current",
 	}
-	cmd.Flags().BoolVarP(&symbolic, "symbolic", "s", false, "make a symbolic link")
+	cmd.Flags().BoolVarP(&symbolic, "symbolic", "s", false, "create a symbolic link")
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
 		if symbolic {
 			target, err := dfs.ParsePath(args[1])
@@ -178,7 +180,7 @@ func lnCommand(a *app) *cobra.Command {
 			}
 			return c.Symlink(ctx, args[0], target)
 		}
-		source, target, err := twoPaths(ctx, c, args)
+		source, target, err := sourceAndTarget(ctx, c, args)
 		if err == nil {
 			_, err = c.Link(ctx, source, target)
 		}
@@ -187,21 +189,23 @@ func lnCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// rmCommand removes. A path that is not there is an error without -f. A retry after a failover is none: the master knows
-// it by its session and gives the first answer.
 func rmCommand(a *app) *cobra.Command {
 	var o client.RemoveOptions
 	cmd := &cobra.Command{
-		Use: "rm PATH...", Short: "Remove", Args: cobra.MinimumNArgs(1),
-		Long: "Remove files and directories, from the under store too. Symbolic links are removed, never followed.\n\n" +
-			"With -r, nothing is removed if another program has added something to a directory of the tree since Forebay listed it,\n" +
-			"unless you give --force.",
-		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17\n  forebay fs rm --cache-only -r /bucket/prefix   # the under store keeps it",
+		Use: "rm PATH...", Short: "Remove files and directories", Args: cobra.MinimumNArgs(1),
+		Long: `Remove files and directories from the namespace and from the under store. Symbolic links are
+removed, never followed.
+
+With -r, nothing is removed if another program has added an entry to the tree since Forebay
+listed it, unless you also pass --force.`,
+		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17\n  forebay fs rm " +
+			"--cache-only -r /bucket/prefix   # the under store keeps it",
 	}
 	f := cmd.Flags()
-	f.BoolVarP(&o.Recursive, "recursive", "r", false, "directories with everything below them")
-	f.BoolVarP(&o.Force, "force", "f", false, "ignore missing paths; with -r, also remove entries that Forebay has not seen")
-	f.BoolVar(&o.CacheOnly, "cache-only", false, "leave the under store as it is")
+	f.BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories and their contents")
+	f.BoolVarP(&o.Force, "force", "f", false,
+		"ignore missing paths; with -r, also remove entries that Forebay has not seen")
+	f.BoolVar(&o.CacheOnly, "cache-only", false, "remove from the namespace and cache, but not from the under store")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		err := c.Remove(ctx, path, o)
 		if o.Force && dfs.IsKind(err, dfs.NotFound) {
@@ -212,16 +216,16 @@ func rmCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// mkdirCommand gives the mode to PATH alone: parents that are made on the way have 755, and those that exist keep theirs.
+// mkdirCommand applies --mode only to the last component. New parents get mode 755.
 func mkdirCommand(a *app) *cobra.Command {
 	var parents bool
 	var mode string
 	cmd := &cobra.Command{
-		Use: "mkdir PATH...", Short: "Make directories", Args: cobra.MinimumNArgs(1),
+		Use: "mkdir PATH...", Short: "Create directories", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs mkdir -p /dataset/2026/01",
 	}
-	cmd.Flags().BoolVarP(&parents, "parents", "p", false, "make missing parents, and no error when it exists")
-	cmd.Flags().StringVar(&mode, "mode", "755", "permission `bits`, octal")
+	cmd.Flags().BoolVarP(&parents, "parents", "p", false, "create missing parents, and succeed if the directory exists")
+	cmd.Flags().StringVar(&mode, "mode", "755", "permission `bits` in octal")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		bits, err := parseMode(mode)
 		if err != nil {
@@ -236,11 +240,10 @@ func mkdirCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// touchCommand looks before it creates, so that touching a file never makes a new version of its content. Between the two
-// another may come first; then its time is set.
 func touchCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "touch PATH...", Short: "Make empty files, or set their modification time to now", Args: cobra.MinimumNArgs(1),
+		Use: "touch PATH...", Short: "Create empty files, or update their modification time",
+		Args:    cobra.MinimumNArgs(1),
 		Example: "  forebay fs touch /dataset/_SUCCESS",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			exists, err := c.Exists(ctx, path)
@@ -251,7 +254,7 @@ func touchCommand(a *app) *cobra.Command {
 				return c.SetAttr(ctx, path, client.Attributes{ModTime: new(a.h.Now())})
 			}
 			w, err := c.Create(ctx, path)
-			if dfs.IsKind(err, dfs.AlreadyExists) { // it came meanwhile
+			if dfs.IsKind(err, dfs.AlreadyExists) { // Another client created it first.
 				return c.SetAttr(ctx, path, client.Attributes{ModTime: new(a.h.Now())})
 			}
 			if err != nil {

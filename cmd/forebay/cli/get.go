@@ -13,14 +13,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// getCommand goes by what LOCAL is when it begins. With "-" the files are printed one after the other, and -r is not looked at:
-// a tree has no form on one stream.
 func getCommand(a *app) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use: "get PATH... LOCAL", Aliases: []string{"copyToLocal"}, Short: "Copy files out", Args: cobra.MinimumNArgs(2),
-		Long: "Copy files to the local disk. When LOCAL is a directory, they go into it under their names. A file appears\n" +
-			"under its name when it is whole. LOCAL - is standard output.",
+		Use: "get PATH... LOCAL", Aliases: []string{"copyToLocal"}, Short: "Copy files to the local disk",
+		Args: cobra.MinimumNArgs(2),
+		Long: `Copy files to the local disk. If LOCAL is a directory, the files are copied into it. Each file
+appears under its name only when it is complete. If LOCAL is -, write to standard output.`,
 		Example: "  forebay fs get /dataset/train.tar .\n  forebay fs get -r -j 8 /dataset ./copy",
 	}
 	flags.register(cmd, false)
@@ -29,7 +28,8 @@ func getCommand(a *app) *cobra.Command {
 		info, err := os.Stat(target)
 		into := err == nil && info.IsDir()
 		if !into && len(sources) > 1 && target != "-" {
-			return dfs.Errorf(dfs.NotDirectory, "get", target, "several files need a directory: make it first")
+			return dfs.Errorf(dfs.NotDirectory, "get", target,
+				"the target of several files must be an existing directory")
 		}
 		g := &getter{t: a.newTransfer(ctx, "get", flags.parallel), c: c, flags: flags}
 		for _, text := range sources {
@@ -50,20 +50,17 @@ func getCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// getter copies files and directories out, with their permission bits. Files with the same name from different sources clash as
-// with any file that is there: without -f one of them gets the name, whole, and the others are errors.
-//
-// Nothing is ever written under a file's own name. A copy that is cut off, by an interrupt, a full disk or a lost
-// cluster, leaves neither a part that looks whole nor a gap where an older file was.
+// getter copies files and directories to the local disk, keeping their permission bits. It writes
+// to temporary files, so an interrupted copy neither leaves a partial file nor destroys an old one.
 type getter struct {
 	t     *transfer
 	c     *client.Client
 	flags copyFlags
 }
 
-// get copies a file, or a tree: directories at once, so that they are there before their files, which come as places
-// come free. Names hold no slash and no "..", which the namespace refuses, and no directory but the one that the user named is entered
-// through a link, which another source may have brought: so nothing lands outside target. inside: target is a name in that one.
+// get copies a file or a tree to target. It never follows a local symbolic link below the directory
+// that the user named, because an earlier source may have created that link. inside is true if
+// target is itself below that directory.
 func (g *getter) get(source dfs.Path, target string, inside bool) error {
 	status, err := g.c.Stat(g.t.ctx, source)
 	switch {
@@ -72,7 +69,7 @@ func (g *getter) get(source dfs.Path, target string, inside bool) error {
 	case !status.IsDir():
 		return g.file(status, target)
 	case !g.flags.recursive:
-		return dfs.Errorf(dfs.IsDirectory, "get", string(source), "add -r to copy it with everything below")
+		return dfs.Errorf(dfs.IsDirectory, "get", string(source), "use -r to copy a directory")
 	}
 	return g.c.WalkDir(g.t.ctx, source, func(path dfs.Path, s *dfs.FileStatus, err error) error {
 		if err != nil {
@@ -84,24 +81,26 @@ func (g *getter) get(source dfs.Path, target string, inside bool) error {
 			return g.file(s, at)
 		}
 		err = os.MkdirAll(at, 0o755)
-		if info, e := os.Lstat(at); (inside || path != source) && e == nil && info.Mode()&os.ModeSymlink != 0 { // no link takes a directory's place later
-			err = dfs.Errorf(dfs.NotDirectory, "get", at, "a link is in the place of a directory: remove it, or choose another target")
+		if info, e := os.Lstat(at); (inside || path != source) && e == nil && info.Mode()&os.ModeSymlink != 0 {
+			// A later copy cannot replace the directory with a link.
+			err = dfs.Errorf(dfs.NotDirectory, "get", at,
+				"it is a symbolic link, not a directory: remove it, or choose another target")
 		}
 		return g.t.directory(localError("get", at, err))
 	}, reportUnmappable(g.t.fail))
 }
 
-// file copies one file when its turn comes.
+// file starts the copy of one file.
 func (g *getter) file(s *dfs.FileStatus, target string) error {
 	g.t.progress.expect(s.Length)
 	return g.t.start(func() error { return g.copy(s, target) })
 }
 
-// copy writes a temporary file beside target, on the same file system, and gives it its name when it is whole (INV-1). The look
-// before it spares reading what cannot be placed; place decides (INV-2). An error, an interrupt included, leaves nothing.
+// copy writes a temporary file next to target and renames it when it is complete. The initial Lstat
+// only avoids a useless download; commit makes the atomic check.
 func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if _, err := os.Lstat(target); err == nil && !g.flags.force {
-		return dfs.Errorf(dfs.AlreadyExists, "get", target, "local file: add -f to overwrite it")
+		return dfs.Errorf(dfs.AlreadyExists, "get", target, "local file: use -f to overwrite it")
 	}
 	s, err := g.c.Content(g.t.ctx, s)
 	if err != nil {
@@ -114,12 +113,12 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read from
+	defer func() { _ = f.Close() }()
 	part, err := os.CreateTemp(filepath.Dir(target), ".forebay-*.part")
 	if err != nil {
 		return localError("get", target, err)
 	}
-	defer func() { _ = os.Remove(part.Name()) }() // fails when it has got its name, as it should
+	defer func() { _ = os.Remove(part.Name()) }() // This fails harmlessly after a rename.
 	_, err = f.WriteTo(g.t.progress.writer(part))
 	if err == nil {
 		err = part.Chmod(os.FileMode(s.PlainMode() & 0o777))
@@ -128,13 +127,13 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 		err = closed
 	}
 	if err == nil {
-		err = g.place(part.Name(), target)
+		err = g.commit(part.Name(), target)
 	}
 	return localError("get", target, err)
 }
 
-// link makes a symbolic link that leads where the one in the namespace does, by way of a folder of its own, since the name of a link
-// cannot be reserved.
+// link creates a local symbolic link. It uses a temporary directory because a temporary name cannot
+// be reserved for a link.
 func (g *getter) link(to, target string) error {
 	dir, err := os.MkdirTemp(filepath.Dir(target), ".forebay-*.part")
 	if err != nil {
@@ -145,23 +144,20 @@ func (g *getter) link(to, target string) error {
 	if err := os.Symlink(to, part); err != nil {
 		return err
 	}
-	return g.place(part, target)
+	return g.commit(part, target)
 }
 
-// place gives a whole file its name.
-//
-// With force the kernel replaces what is there in one step. Without it the name must be free at the moment at which it
-// is taken, which an earlier look cannot promise.
-func (g *getter) place(part, target string) error {
+// commit gives a complete file its final name. It replaces an existing file only with --force.
+func (g *getter) commit(part, target string) error {
 	if g.flags.force {
 		return os.Rename(part, target)
 	}
-	return nameNew(part, target)
+	return linkNoReplace(part, target)
 }
 
-// nameNew gives a whole file a name that nobody has. A link does it, which never replaces a file that came meanwhile; where the
-// file system has no links, a rename must do.
-func nameNew(part, target string) error {
+// linkNoReplace gives part the name target, and fails if target exists. On a file system without
+// hard links it falls back to a rename, which can replace a file.
+func linkNoReplace(part, target string) error {
 	if err := os.Link(part, target); err == nil || errors.Is(err, fs.ErrExist) {
 		return err
 	}

@@ -18,11 +18,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestUnknownCommands: a command that does not exist is a usage error at every level, with the nearest that does; a
-// group alone prints its help.
+// TestUnknownCommands checks that an unknown subcommand is a usage error with a suggestion, and
+// that a bare group prints its help.
 func TestUnknownCommands(t *testing.T) {
 	for _, args := range [][]string{
-		{"fs", "lss", "/"}, {"admin", "bogus"}, {"admin", "journal", "bogus"}, {"admin", "journal", "quorum", "bogus"}, {"config", "shwo"},
+		{"fs", "lss", "/"}, {"admin", "bogus"}, {"admin", "journal", "bogus"},
+		{"admin", "journal", "quorum", "bogus"}, {"config", "shwo"},
 		{"fs", ""}, {"fs", "a\nb"},
 	} {
 		code, out, errs := forebay(t, nil, args...)
@@ -40,7 +41,7 @@ func TestUnknownCommands(t *testing.T) {
 	}
 }
 
-// TestBadGlobalFlags: wrong values of flags that every command has.
+// TestBadGlobalFlags checks the errors for invalid values of global flags.
 func TestBadGlobalFlags(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken.yaml")
 	if err := os.WriteFile(broken, []byte("client:\n  tiemout: 5s\n"), 0o600); err != nil {
@@ -65,7 +66,7 @@ func TestBadGlobalFlags(t *testing.T) {
 	}
 }
 
-// TestRolesRefuse: the commands that run a role say what is wrong before they run anything.
+// TestRolesRefuse checks that server commands reject invalid flags before starting.
 func TestRolesRefuse(t *testing.T) {
 	for _, tt := range []struct {
 		args []string
@@ -90,7 +91,8 @@ func TestRolesRefuse(t *testing.T) {
 	}
 }
 
-// TestEveryFlagIsDocumented: each flag of each command has a description, and each command one line that is no sentence.
+// TestEveryFlagIsDocumented checks that every flag has a description and every command a summary
+// without a final period.
 func TestEveryFlagIsDocumented(t *testing.T) {
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {
@@ -109,30 +111,30 @@ func TestEveryFlagIsDocumented(t *testing.T) {
 	visit((&app{}).root())
 }
 
-// with runs a command with a context and an input of its own.
+// with runs a command with the given context and standard input.
 func (s *shell) with(ctx context.Context, in io.Reader, args ...string) (code int, out, errs string) {
 	var o, e bytes.Buffer
 	code = Main(ctx, args, Streams{In: in, Out: &o, Err: &e}, s.environ)
 	return code, o.String(), e.String()
 }
 
-// endless is an input like a terminal on which nobody types.
-type endless struct{ began, never chan struct{} }
+// blockedReader blocks in Read, like a terminal without input.
+type blockedReader struct{ began, never chan struct{} }
 
-func (e endless) Read([]byte) (int, error) {
+func (e blockedReader) Read([]byte) (int, error) {
 	close(e.began)
 	<-e.never
 	return 0, io.EOF
 }
 
-// TestInterrupts: Ctrl-C ends a command with code 130, in the middle of a wait for input, between two paths, and of a
-// copy; what was begun is dropped.
+// TestInterrupts checks that Ctrl-C exits with 130 and leaves no partial file, whether it arrives
+// before the command, while it waits for input, or during a copy.
 func TestInterrupts(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
 	t.Run("waiting for input", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(context.Background())
-		in := endless{make(chan struct{}), make(chan struct{})}
+		in := blockedReader{make(chan struct{}), make(chan struct{})}
 		defer close(in.never)
 		go func() { <-in.began; interrupt() }()
 		if code, _, errs := s.with(ctx, in, "fs", "put", "-", "/typed"); code != exitInterrupted {
@@ -144,7 +146,8 @@ func TestInterrupts(t *testing.T) {
 		ctx, interrupt := context.WithCancel(context.Background())
 		interrupt()
 		for _, args := range [][]string{
-			{"fs", "ls", "/"}, {"fs", "mkdir", "/a", "/b"}, {"fs", "du", "/"}, {"fs", "load", "/"}, {"admin", "report"}, {"admin", "doctor"},
+			{"fs", "ls", "/"}, {"fs", "mkdir", "/a", "/b"}, {"fs", "du", "/"}, {"fs", "load", "/"},
+			{"admin", "report"}, {"admin", "doctor"},
 			{"fs", "mounts"}, {"fs", "test", "/"}, {"admin", "journal", "quorum"}, {"fs", "get", "-r", "/", dir},
 		} {
 			if code, _, errs := s.with(ctx, strings.NewReader(""), args...); code != exitInterrupted {
@@ -156,7 +159,8 @@ func TestInterrupts(t *testing.T) {
 	t.Run("in a copy", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(context.Background())
 		s.ok("fs", "mkdir", "/in")
-		code, _, errs := s.with(ctx, &cutReader{n: 3 << 20, cut: interrupt}, "fs", "put", "-w", "THROUGH", "-", "/in/cut")
+		code, _, errs := s.with(ctx, &cutReader{n: 3 << 20, cut: interrupt}, "fs", "put", "-w",
+			"THROUGH", "-", "/in/cut")
 		if code != exitInterrupted {
 			t.Errorf("code %d, %s", code, errs)
 		}
@@ -166,7 +170,7 @@ func TestInterrupts(t *testing.T) {
 	})
 }
 
-// cutReader gives n bytes, then calls cut, then gives more.
+// cutReader is an infinite reader that calls cut after n bytes.
 type cutReader struct {
 	n   int
 	cut func()
@@ -180,12 +184,13 @@ func (r *cutReader) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestHostileNames: names with control characters, quotes, markup, of the greatest length, and look-alikes of flags go
-// in, are listed on one line each, and come out again; JSON has them exactly.
+// TestHostileNames checks that names with control characters, quotes, maximum length or leading
+// dashes survive put and get, list as one line each, and are exact in JSON.
 func TestHostileNames(t *testing.T) {
 	s := newShell(t)
 	names := []string{
-		"new\nline", "tab\tstop", "\x1b[31mred", `quote"back\slash`, "<b>&amp;", "-rf", "--help", " lead and trail ", "日本", "%s%d%!",
+		"new\nline", "tab\tstop", "\x1b[31mred", `quote"back\slash`, "<b>&amp;", "-rf", "--help",
+		" lead and trail ", "日本", "%s%d%!",
 		strings.Repeat("n", 255), "...", "a:b;c|d`e$f", "\u202egnp.exe",
 	}
 	dir := t.TempDir()
@@ -218,22 +223,30 @@ func TestHostileNames(t *testing.T) {
 	back := filepath.Join(t.TempDir(), "back")
 	s.ok("fs", "get", "-r", "/h", back)
 	sameTree(t, dir, back)
-	for _, bad := range []string{"/h/" + strings.Repeat("n", 256), "/h/\xff", "/h/..", "/h/../x", "/h/./x", "h", "", "/h/a\x00b", strings.Repeat("/n", dfs.MaxPathBytes)} {
-		for _, args := range [][]string{{"fs", "stat", bad}, {"fs", "put", filepath.Join(dir, "..."), bad}, {"fs", "mv", "/h/...", bad}, {"fs", "test", bad}} {
+	for _, bad := range []string{
+		"/h/" + strings.Repeat("n", 256), "/h/\xff", "/h/..", "/h/../x", "/h/./x", "h", "", "/h/a\x00b",
+		strings.Repeat("/n", dfs.MaxPathBytes),
+	} {
+		for _, args := range [][]string{
+			{"fs", "stat", bad}, {"fs", "put", filepath.Join(dir, "..."), bad}, {"fs", "mv", "/h/...", bad},
+			{"fs", "test", bad},
+		} {
 			if _, errs := s.fails(exitUsage, args...); strings.Count(errs, "\n") != 1 {
 				t.Errorf("%.60q: %q", args, errs)
 			}
 		}
 	}
 	for _, args := range [][]string{
-		{"fs", "chown", "\xff", "/h"}, {"fs", "setfattr", "-n", "\xff", "-v", "x", "/h"}, {"fs", "mount", "/m", "file:///\xff"}, {"--user", "\xff", "fs", "mkdir", "/u"},
+		{"fs", "chown", "\xff", "/h"}, {"fs", "setfattr", "-n", "\xff", "-v", "x", "/h"},
+		{"fs", "mount", "/m", "file:///\xff"}, {"--user", "\xff", "fs", "mkdir", "/u"},
 	} {
 		s.fails(exitUsage, args...)
 	}
 }
 
-// TestTreesGoOn: in a tree, what cannot be copied is told of, once each, and the rest is copied.
-func TestTreesGoOn(t *testing.T) {
+// TestTreeCopyContinuesAfterErrors checks that each entry that cannot be copied is reported once
+// and that the rest is copied.
+func TestTreeCopyContinuesAfterErrors(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
 	for _, name := range []string{"good/a", "taken/b", "zz/c", "bad\xff/d"} {
@@ -249,21 +262,22 @@ func TestTreesGoOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.ok("fs", "mkdir", "/t")
-	s.ok("fs", "touch", "/t/taken")                                   // a file where a directory must be
-	_, errs := s.fails(exitUsage, "fs", "put", "-r", dir+"/.", "/t2") // the first error is that of bad\xff
+	s.ok("fs", "touch", "/t/taken")                                   // a file where a directory is needed
+	_, errs := s.fails(exitUsage, "fs", "put", "-r", dir+"/.", "/t2") // The first error is for bad\xff.
 	if strings.Count(errs, "\n") != 2 {
-		t.Errorf("two things cannot be copied: %q", errs)
+		t.Errorf("want two errors, got %q", errs)
 	}
 	s.ok("fs", "test", "-f", "/t2/zz/c")
 	s.ok("fs", "test", "-f", "/t2/good/a")
 	code, _, errs := forebay(t, s.environ, "fs", "cp", "-r", "/t2", "/t")
-	if code != exitOK { // into /t, as /t/t2
+	if code != exitOK { // copies to /t/t2
 		t.Errorf("cp: code %d, %q", code, errs)
 	}
 	s.ok("fs", "mkdir", "/target")
 	s.ok("fs", "mkdir", "/target/t2")
 	s.ok("fs", "touch", "/target/t2/taken")
-	if _, errs := s.fails(exitWrongStateOrExists(t, s), "fs", "cp", "-r", "/t2", "/target"); strings.Count(errs, "\n") != 1 {
+	if _, errs := s.fails(exitWrongStateOrExists(t, s), "fs", "cp", "-r", "/t2",
+		"/target"); strings.Count(errs, "\n") != 1 {
 		t.Errorf("cp over a file: %q", errs)
 	}
 	s.ok("fs", "test", "-f", "/target/t2/zz/c")
@@ -283,7 +297,7 @@ func TestTreesGoOn(t *testing.T) {
 	}
 }
 
-// exitWrongStateOrExists is the code for a directory that cannot be made since a file has its name.
+// exitWrongStateOrExists returns the exit code of a mkdir over an existing file.
 func exitWrongStateOrExists(t *testing.T, s *shell) int {
 	t.Helper()
 	code, _, _ := forebay(t, s.environ, "fs", "mkdir", "-p", "/target/t2/taken")
@@ -293,7 +307,8 @@ func exitWrongStateOrExists(t *testing.T, s *shell) int {
 	return code
 }
 
-// TestEachErrorOnce: a command that goes on after errors prints each once and ends with the code of the first.
+// TestEachErrorOnce checks that a command prints each error once and exits with the code of the
+// first.
 func TestEachErrorOnce(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/d")
@@ -322,17 +337,22 @@ func TestEachErrorOnce(t *testing.T) {
 	}
 }
 
-// TestJSONShapes: the commands that list give one array, those that tell of one thing one object, also when empty.
+// TestJSONShapes checks that list commands print one array and other commands one object, even when
+// empty.
 func TestJSONShapes(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/d")
 	s.ok("fs", "touch", "/d/f")
 	array, object := func() any { return &[]map[string]any{} }, func() any { return &map[string]any{} }
 	for line, shape := range map[string]func() any{
-		"fs ls /d": array, "fs ls /d/f": array, "fs du /d /d": array, "fs count /d": array, "fs checksum /d/f": array, "fs getfattr /d": array,
-		"fs location /d/f": array, "fs mounts": array, "fs stat /d": object, "fs free -r /d": object, "fs persist -r /d": object,
-		"fs load /d": object, "fs load --metadata-only /d": object, "admin report": object, "admin doctor": object,
-		"admin journal quorum": object, "admin journal checkpoint": array, "version": object, "config show": array, "config keys": array,
+		"fs ls /d": array, "fs ls /d/f": array, "fs du /d /d": array, "fs count /d": array, "fs checksum /d/f": array,
+		"fs getfattr /d":   array,
+		"fs location /d/f": array, "fs mounts": array, "fs stat /d": object, "fs free -r /d": object,
+		"fs persist -r /d": object,
+		"fs load /d":       object, "fs load --metadata-only /d": object, "admin report": object,
+		"admin doctor":         object,
+		"admin journal quorum": object, "admin journal checkpoint": array, "version": object, "config show": array,
+		"config keys": array,
 	} {
 		out := s.ok(append([]string{"-o", "json"}, strings.Fields(line)...)...)
 		if err := json.Unmarshal([]byte(out), shape()); err != nil {
@@ -346,7 +366,7 @@ func TestJSONShapes(t *testing.T) {
 	s.waits(`"cachedBytes":0`, "--json", "fs", "ls", "/d/f")
 }
 
-// TestNoProgressBar: nothing but errors goes to a standard error that is no terminal.
+// TestNoProgressBar checks that no progress bar is written when standard error is not a terminal.
 func TestNoProgressBar(t *testing.T) {
 	s := newShell(t)
 	began := time.Now()
@@ -357,22 +377,23 @@ func TestNoProgressBar(t *testing.T) {
 	if _, errs := s.fails(0, "fs", "load", "/f"); errs != "" {
 		t.Errorf("load: %q", errs)
 	}
-	// What only counts without a terminal passes bytes through unchanged.
+	// Without a bar, progress does not wrap writers.
 	p := &progress{}
 	p.expect(5)
-	p.moved(5)
+	p.advance(5)
 	p.end()
 	if w := (io.Writer)(&bytes.Buffer{}); p.writer(w) != w {
-		t.Error("a writer is wrapped for nothing")
+		t.Error("the writer was wrapped although there is no bar")
 	}
 }
 
-// TestLocalErrors: errors of local files have kinds, and say that they are local.
+// TestLocalErrors checks the kinds and messages of local file errors.
 func TestLocalErrors(t *testing.T) {
 	for _, tt := range []struct {
 		err  error
 		want dfs.Kind
-	}{{os.ErrNotExist, dfs.NotFound}, {os.ErrExist, dfs.AlreadyExists}, {os.ErrPermission, dfs.PermissionDenied}, {io.ErrUnexpectedEOF, dfs.Unknown}} {
+	}{{os.ErrNotExist, dfs.NotFound}, {os.ErrExist, dfs.AlreadyExists}, {os.ErrPermission, dfs.PermissionDenied},
+		{io.ErrUnexpectedEOF, dfs.Unknown}} {
 		got := localError("get", "x", &os.PathError{Op: "open", Path: "x", Err: tt.err})
 		if !dfs.IsKind(got, tt.want) || !strings.Contains(got.Error(), "local file") {
 			t.Errorf("%v: got %v", tt.err, got)

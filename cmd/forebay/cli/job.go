@@ -18,23 +18,24 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// jobCommand holds what concerns jobs. They run on the cluster: a command that ends, or is interrupted, changes nothing about them.
 func jobCommand(a *app) *cobra.Command {
 	return group(&cobra.Command{
-		Use: "job", Short: "Have the cluster work in the background",
-		Long: "A job is work on whole trees that workers do in the background: it goes on when this command has ended, when workers\n" +
-			"die, and when another master takes over. What a job has done it does not do again.",
+		Use: "job", Short: "Submit and manage background jobs",
+		Long: `A job processes whole directory trees on the workers, in the background. It survives the end
+of this command, worker failures and master failover, and does not repeat finished work.`,
 		Example: "  forebay job submit load /dataset --replicas 2\n  forebay job ls\n  forebay job watch 1",
-	}, jobSubmitCommand(a), jobListCommand(a, "ls", "List jobs that have not ended", false), jobListCommand(a, "history", "List jobs that have ended", true),
+	}, jobSubmitCommand(a), jobListCommand(a, "ls", "List queued, running and paused jobs", false),
+		jobListCommand(a, "history", "List finished jobs", true),
 		jobStatCommand(a), jobWatchCommand(a),
-		jobControlCommand(a, "cancel", "End jobs; what they have done stays", pb.ControlJobRequest_CANCEL),
-		jobControlCommand(a, "pause", "Have jobs stand still until they are resumed", pb.ControlJobRequest_PAUSE),
-		jobControlCommand(a, "resume", "Let paused jobs go on", pb.ControlJobRequest_RESUME))
+		jobControlCommand(a, "cancel", "Cancel jobs, keeping the work that they have done",
+			pb.ControlJobRequest_CANCEL),
+		jobControlCommand(a, "pause", "Pause jobs", pb.ControlJobRequest_PAUSE),
+		jobControlCommand(a, "resume", "Resume paused jobs", pb.ControlJobRequest_RESUME))
 }
 
-// jobInfo is a job as JSON has it. Scripts depend on its names: append only. Times are null before they come.
-// Counts are of files, but for foundBytes and bytes (moved, retries included), removed (entries that --delete took from
-// the target) and tasks, which are the open ones. done has the unchanged files in it; found grows until listed is true.
+// jobInfo is the JSON form of a job. Times are null until they occur. Counts are of files unless
+// noted: Bytes includes retries, Done includes Unchanged, Removed counts entries deleted from the
+// target, and Tasks counts unfinished tasks.
 type jobInfo struct {
 	ID         uint64     `json:"id"`
 	Kind       string     `json:"kind"`
@@ -46,7 +47,7 @@ type jobInfo struct {
 	Created    *time.Time `json:"created"`
 	Started    *time.Time `json:"started"`
 	Finished   *time.Time `json:"finished"`
-	Listed     bool       `json:"listed"` // all of its files are found
+	Listed     bool       `json:"listed"` // the walk is over, so Found is final
 	Found      int64      `json:"found"`
 	FoundBytes int64      `json:"foundBytes"`
 	Done       int64      `json:"done"`
@@ -58,16 +59,15 @@ type jobInfo struct {
 	Running    int32      `json:"running"`
 	Problems   []string   `json:"problems,omitempty"`
 	Removed    int64      `json:"removed"`
-	Mended     int64      `json:"repaired,omitempty"` // differences, by a check that repairs
+	Repaired   int64      `json:"repaired,omitempty"` // differences fixed by check --repair
 	Priority   int32      `json:"priority"`
 	After      uint64     `json:"after,omitempty"`
-	Planned    []string   `json:"planned,omitempty"` // by a dry run: the first things
-	MaxRate    int64      `json:"maxRate,omitempty"` // bytes a second
+	Planned    []string   `json:"planned,omitempty"` // the first actions of a dry run
+	MaxRate    int64      `json:"maxRate,omitempty"` // bytes per second
 	MaxReqs    int32      `json:"maxRequests,omitempty"`
-	LastRetry  string     `json:"lastRetry,omitempty"` // why a task was tried again last
+	LastRetry  string     `json:"lastRetry,omitempty"` // the error behind the latest retry
 }
 
-// describeJob is the JSON form of a job. What a master of another version leaves out of one is zero here.
 func describeJob(j *pb.Job) jobInfo {
 	at := func(nanos int64) *time.Time {
 		if nanos == 0 {
@@ -77,25 +77,29 @@ func describeJob(j *pb.Job) jobInfo {
 	}
 	n := j.GetCounts()
 	return jobInfo{
-		ID: j.Id, Kind: j.GetSpec().GetKind(), State: jobState(j), Reason: j.Reason, Paths: j.GetSpec().GetPaths(), Target: j.GetSpec().GetTarget(),
-		User: j.GetOwner().GetUser(), Created: at(j.Created), Started: at(j.Started), Finished: at(j.Finished), Listed: j.Listed,
-		Found: n.GetFound(), FoundBytes: n.GetFoundBytes(), Done: n.GetDone(), Unchanged: n.GetUnchanged(), Failed: n.GetFailed(), Bytes: n.GetBytes(),
-		Retries: n.GetRetries(), Tasks: j.Tasks, Running: j.Running, Problems: j.Problems, Removed: n.GetRemoved(), Mended: n.GetMended(), Planned: j.Planned,
-		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(), MaxReqs: j.GetSpec().GetMaxRequests(),
+		ID: j.Id, Kind: j.GetSpec().GetKind(), State: jobState(j), Reason: j.Reason, Paths: j.GetSpec().GetPaths(),
+		Target: j.GetSpec().GetTarget(),
+		User:   j.GetOwner().GetUser(), Created: at(j.Created), Started: at(j.Started),
+		Finished: at(j.Finished), Listed: j.Listed,
+		Found: n.GetFound(), FoundBytes: n.GetFoundBytes(), Done: n.GetDone(), Unchanged: n.GetUnchanged(),
+		Failed: n.GetFailed(), Bytes: n.GetBytes(),
+		Retries: n.GetRetries(), Tasks: j.Tasks, Running: j.Running, Problems: j.Problems, Removed: n.GetRemoved(),
+		Repaired: n.GetMended(), Planned: j.Planned,
+		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(),
+		MaxReqs:   j.GetSpec().GetMaxRequests(),
 		LastRetry: j.LastRetry,
 	}
 }
 
-// jobState is the state's word, in small letters.
-// A state from a newer master reads as its number.
+// jobState returns the name of the job's state in lower case.
 func jobState(j *pb.Job) string { return strings.ToLower(strings.TrimPrefix(j.State.String(), "JOB_")) }
 
-// jobSubmitCommand has a command for each kind, so that each explains itself and refuses what it has no use for.
+// jobSubmitCommand has one subcommand per job kind, each with only the flags that apply to it.
 func jobSubmitCommand(a *app) *cobra.Command {
 	submit := &cobra.Command{
-		Use: "submit", Short: "Submit a job, and print its number",
-		Long: "Submit a job. Paths are files, directories with everything below them, or patterns in quotes: * and ? match within a name,\n" +
-			"[ab] one of several letters. The job acts with your rights.",
+		Use: "submit", Short: "Submit a job and print its ID",
+		Long: `Submit a job, which runs with your permissions. A path is a file, a directory tree, or a quoted
+glob pattern: * and ? match within one name, and [ab] matches one of several characters.`,
 	}
 	var kinds []*cobra.Command
 	for _, k := range job.Kinds {
@@ -106,35 +110,39 @@ func jobSubmitCommand(a *app) *cobra.Command {
 	return group(submit, append(kinds, jobKindCommand(a, syncKind))...)
 }
 
-// syncKind is a kind for people alone: to the cluster it is a copy that deletes.
-var syncKind = job.Kind{Name: "sync", Short: "make a tree the same as another: copy what differs, and remove what only the target has", Moves: true}
+// syncKind exists only on the command line. It submits a copy job with Delete set.
+var syncKind = job.Kind{Name: "sync", Short: "make one tree identical to another by copying and deleting", Moves: true}
 
-// jobExamples teach by what people want most.
 var jobExamples = map[string]string{
-	job.Load: "  forebay job submit load /dataset --watch\n  forebay job submit load '/logs/2026-*/*.parquet' --replicas 2\n" +
-		"  forebay job submit load --metadata-only /bucket\n  forebay job submit load /bucket --max-rate 100MiB --max-requests 500",
+	job.Load: "  forebay job submit load /dataset --watch\n  forebay job submit load '/logs/2026-*/*.parquet' " +
+		"--replicas 2\n" +
+		"  forebay job submit load --metadata-only /bucket\n  forebay job submit load /bucket --max-rate 100MiB " +
+		"--max-requests 500",
 	job.Free:      "  forebay job submit free /old-dataset",
 	job.Persist:   "  forebay job submit persist /results --watch\n  forebay job submit free /results --after 12",
 	job.Replicate: "  forebay job submit replicate /hot --replicas 3",
 	job.Balance:   "  forebay job submit balance /dataset --max-rate 200MiB --watch",
-	job.Copy: "  forebay job submit copy /bucket/data /nfs/data\n  forebay job submit copy /bucket/data /nfs/data --delete --dry-run --watch\n" +
+	job.Copy: "  forebay job submit copy /bucket/data /nfs/data\n  forebay job submit copy /bucket/data /nfs/data " +
+		"--delete --dry-run --watch\n" +
 		"  forebay job submit copy /bucket/data /nfs/data --delete --verify",
-	syncKind.Name:   "  forebay job submit sync /bucket/data /nfs/data --dry-run --watch\n  forebay job submit sync /bucket/data /nfs/data",
-	job.Consistency: "  forebay job submit check / --watch\n  forebay job submit check /bucket --data --repair --max-rate 200MiB --watch",
-	job.Move:        "  forebay job submit move /nfs/2025 /cold/2025 --watch",
+	syncKind.Name: "  forebay job submit sync /bucket/data /nfs/data --dry-run --watch\n  forebay job submit sync " +
+		"/bucket/data /nfs/data",
+	job.Consistency: "  forebay job submit check / --watch\n  forebay job submit check /bucket --data --repair " +
+		"--max-rate 200MiB --watch",
+	job.Move: "  forebay job submit move /nfs/2025 /cold/2025 --watch",
 }
 
-// deleteHelp says what becomes of what only the target has.
+// deleteHelp describes, per job kind, what happens to files that exist only in the target.
 var deleteHelp = map[string]string{
-	job.Copy:      "; nothing else there is removed without\n--delete, and with it only when every file was copied and the source's store says of each that it has no such file",
-	syncKind.Name: ". What SOURCE has not is removed last,\nwhen every file was copied. It is `copy --delete`, and is listed as a copy",
-	job.Move:      "; nothing else there is removed",
+	job.Copy: "Files that exist only in TARGET are kept. With --delete they are removed, but only after\nevery " +
+		"file was copied and the source's under store confirms that it lacks them.",
+	syncKind.Name: "Files that exist only in TARGET are removed after every file was copied. This is the same " +
+		"as\n`copy --delete`, and the job is listed as a copy.",
+	job.Move: "Files that exist only in TARGET are kept.",
 }
 
-// jobKindCommand makes the command of one kind, with the flags that mean something to it.
-// Flags write into the job as they are read. What none of them sets is 0, and left to the cluster. Whether the paths
-// exist, and whether the user may do this to them, the master says before there is a job, so that its error is the
-// command's.
+// jobKindCommand returns the submit subcommand for one job kind. The master validates paths and
+// permissions before it creates the job.
 func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 	spec := &pb.JobSpec{Kind: k.Name}
 	if k == syncKind {
@@ -142,46 +150,56 @@ func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 	}
 	watch := false
 	cmd := &cobra.Command{
-		Use: k.Name + " PATH...", Short: strings.ToUpper(k.Short[:1]) + k.Short[1:], Args: cobra.MinimumNArgs(1), Example: jobExamples[k.Name],
+		Use: k.Name + " PATH...", Short: strings.ToUpper(k.Short[:1]) + k.Short[1:], Args: cobra.MinimumNArgs(1),
+		Example: jobExamples[k.Name],
 	}
 	f := cmd.Flags()
-	f.BoolVarP(&watch, "watch", "w", false, "wait for its end, as `job watch` does")
-	f.Int32Var(&spec.Priority, "priority", 0, "1: before your other jobs, -1: behind them; other users' turns come all the same")
-	f.Uint64Var(&spec.After, "after", 0, "begin when the job of this `number` is done; if that fails, this one does not begin. Paths need not be there before")
+	f.BoolVarP(&watch, "watch", "w", false, "wait for the job to finish, like 'job watch'")
+	f.Int32Var(&spec.Priority, "priority", 0,
+		"1 runs before your other jobs and -1 after them; other users keep their fair share")
+	f.Uint64Var(&spec.After, "after", 0,
+		"start only after the job with this `ID` has succeeded; the paths need not exist until then")
 	rate := ""
-	if k.Name != job.Free { // which moves nothing
-		f.StringVar(&rate, "max-rate", "", "move at most so many `bytes` a second, over all workers together, such as 100MiB")
-		f.Int32Var(&spec.MaxRequests, "max-requests", 0, "ask under stores for at most so much a second, over all workers together")
+	if k.Name != job.Free { // A free job transfers no data.
+		f.StringVar(&rate, "max-rate", "", "limit the whole job to this many `bytes` per second, such as 100MiB")
+		f.Int32Var(&spec.MaxRequests, "max-requests", 0,
+			"limit the whole job to this many under-store requests per second")
 	}
 	switch k.Name {
 	case job.Load, job.Replicate, job.Balance:
-		f.Int32Var(&spec.Replicas, "replicas", 0, "how many workers shall have each `block` (default: each file's own least number)")
+		f.Int32Var(&spec.Replicas, "replicas", 0,
+			"`number` of workers that should cache each block (default: each file's minimum replication)")
 	case job.Free:
-		f.BoolVarP(&spec.Force, "force", "f", false, "pinned files too")
+		f.BoolVarP(&spec.Force, "force", "f", false, "also free pinned files")
 	}
 	if k.Name == job.Load {
-		f.BoolVar(&spec.MetadataOnly, "metadata-only", false, "leave the files' content where it is")
+		f.BoolVar(&spec.MetadataOnly, "metadata-only", false, "load metadata but not file contents")
 	}
 	if k.Moves {
 		cmd.Use, cmd.Args = k.Name+" SOURCE TARGET", cobra.ExactArgs(2)
-		cmd.Long = cmd.Short + ".\n\nTARGET is where SOURCE itself is afterwards. Files there that differ are replaced" + deleteHelp[k.Name] + ".\n" +
-			"Modes, times and extended attributes go with them, owners if the superuser asks."
-		f.BoolVar(&spec.DryRun, "dry-run", false, "only count what would be done, and tell the first of it")
-		f.BoolVar(&spec.Verify, "verify", false, "read both sides and compare their checksums, also of files that were copied before")
+		cmd.Long = cmd.Short +
+			".\n\nTARGET is the new path of SOURCE itself. Files in TARGET that differ are replaced.\n" +
+			deleteHelp[k.Name] + "\n" +
+			"Modes, times and extended attributes are preserved, and so are owners if you are the superuser."
+		f.BoolVar(&spec.DryRun, "dry-run", false, "change nothing; count the actions and print the first few")
+		f.BoolVar(&spec.Verify, "verify", false,
+			"compare checksums of both sides, including files that were already copied")
 	}
 	if k.Name == job.Consistency {
 		cmd.Long = cmd.Short + ".\n\n" +
-			"Tells of files that one side has and the other has not, or has otherwise; a job that finds any ends as failed, so that `job watch` has\n" +
-			"exit code 1. Files that only workers have yet are no difference. --repair has the namespace follow the under store, and workers drop\n" +
-			"copies with other bytes. A file that the under store has lost stays as long as a worker has anything of it, and is told."
-		f.BoolVar(&spec.Repair, "repair", false, "mend what can be mended without a loss")
-		f.BoolVar(&spec.Data, "data", false, "read all that workers have cached, and compare it with the under store's bytes")
+			`Report files that are missing from one side or differ between the two. If there are any, the
+job fails and 'job watch' exits with 1. Unpersisted files do not count as differences.
+
+With --repair, update the namespace from the under store and drop cached copies that differ. A
+file that the under store has lost is reported, and kept while a worker has any part of it.`
+		f.BoolVar(&spec.Repair, "repair", false, "repair the differences that can be repaired without losing data")
+		f.BoolVar(&spec.Data, "data", false, "also compare all cached data with the under store")
 	}
 	if k.Moves || k.Name == job.Load || k.Name == job.Consistency {
 		f.BoolVar(&spec.SkipUnmappable, "skip-unmappable", false, skipUnmappableUsage)
 	}
 	if k.Name == job.Copy {
-		f.BoolVar(&spec.Delete, "delete", false, "remove from TARGET what SOURCE has not, once everything is copied")
+		f.BoolVar(&spec.Delete, "delete", false, "after copying, remove files that exist only in TARGET")
 	}
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		if spec.MaxRate, err = sizeFlag(rate); err != nil {
@@ -205,14 +223,12 @@ func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 		return nil
 	})
 	if k.Name == job.Load {
-		takeList(a, cmd)
+		addFromFile(a, cmd)
 	}
 	return cmd
 }
 
-// jobListCommand prints jobs as they come, the newest first.
-// It goes from the newest down, so that jobs which are submitted meanwhile do not shift what is still to come. Users see
-// their own jobs alone, and the superuser all.
+// jobListCommand streams jobs, newest first. Only the superuser sees other users' jobs.
 func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs, Example: "  forebay job " + use + " --json",
@@ -220,7 +236,7 @@ func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 			out := &listing{a: a}
 			defer out.end()
 			if !a.asJSON() {
-				a.printf(jobColumns, "ID", "KIND", "STATE", "USER", "DONE/FOUND", "FAILED", "MOVED", "PATHS")
+				a.printf(jobColumns, "ID", "KIND", "STATE", "USER", "DONE/FOUND", "FAILED", "BYTES", "PATHS")
 			}
 			for j, err := range c.Jobs(ctx, ended) {
 				if err != nil {
@@ -235,11 +251,10 @@ func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 	}
 }
 
-// jobColumns are least widths: a long name moves what follows it, and nothing is cut off. Lists come line by line, so
-// that the widest cell is not known when the first line is printed.
+// jobColumns has fixed minimum widths because rows are streamed. Longer values are not truncated.
 const jobColumns = "%-6v  %-9v  %-8v  %-10v  %-16v  %-7v  %-9v  %v\n"
 
-// jobLine is a job in a list. A + says that more files may be found.
+// jobLine writes one row of a job list. A "+" means that more files may still be found.
 func jobLine(w io.Writer, j *pb.Job) {
 	n, more := j.Counts, "+"
 	if j.Listed {
@@ -249,19 +264,20 @@ func jobLine(w io.Writer, j *pb.Job) {
 	if j.Spec.Target != "" {
 		where += " -> " + j.Spec.Target
 	}
-	fmt.Fprintf(w, jobColumns, j.Id, escape(j.Spec.Kind), jobState(j), escape(j.Owner.GetUser()), fmt.Sprintf("%d/%d%s", n.GetDone(), n.GetFound(), more),
+	fmt.Fprintf(w, jobColumns, j.Id, escape(j.Spec.Kind), jobState(j), escape(j.Owner.GetUser()),
+		fmt.Sprintf("%d/%d%s", n.GetDone(), n.GetFound(), more),
 		n.GetFailed(), bytesText(n.GetBytes(), true), escape(where))
 }
 
-// onJobs makes a command's RunE that does something for each job, going on after errors.
-// An argument that is no number is that argument's error: the others are done all the same.
+// onJobs returns a RunE function that calls do for each job ID argument. It prints errors and
+// continues.
 func (a *app) onJobs(do func(ctx context.Context, c *client.Client, id uint64) error) runFunc {
 	return a.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var failed failures
 		for _, text := range args {
 			id, err := strconv.ParseUint(text, 10, 64)
 			if err != nil {
-				err = dfs.Errorf(dfs.InvalidArgument, "read job", text, "want its number: see `forebay job ls`")
+				err = dfs.Errorf(dfs.InvalidArgument, "parse job ID", text, "want a number: see `forebay job ls`")
 			} else {
 				err = do(ctx, c, id)
 			}
@@ -271,11 +287,11 @@ func (a *app) onJobs(do func(ctx context.Context, c *client.Client, id uint64) e
 	})
 }
 
-// jobStatCommand looks once. Its exit code says whether there is such a job, and not how that went: for this there is
-// watch.
+// jobStatCommand succeeds if the job exists, even if the job has failed.
 func jobStatCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "stat ID...", Short: "Tell all about jobs", Args: cobra.MinimumNArgs(1), Example: "  forebay job stat 12",
+		Use: "stat ID...", Short: "Show the state and progress of jobs", Args: cobra.MinimumNArgs(1),
+		Example: "  forebay job stat 12",
 		RunE: a.onJobs(func(ctx context.Context, c *client.Client, id uint64) error {
 			j, err := c.Job(ctx, id)
 			if err != nil {
@@ -286,7 +302,7 @@ func jobStatCommand(a *app) *cobra.Command {
 	}
 }
 
-// jobControlCommand says how each job is after it.
+// jobControlCommand applies action to each job and prints its new state.
 func jobControlCommand(a *app, use, short string, action pb.ControlJobRequest_Action) *cobra.Command {
 	return &cobra.Command{
 		Use: use + " ID...", Short: short, Args: cobra.MinimumNArgs(1), Example: "  forebay job " + use + " 12",
@@ -304,13 +320,15 @@ func jobControlCommand(a *app, use, short string, action pb.ControlJobRequest_Ac
 	}
 }
 
-// maxListBytes bounds what is read of a list: about a million paths.
+// maxListBytes bounds the input of --from-file to about a million paths.
 const maxListBytes = 64 << 20
 
-// takeList gives a command --from-file, whose lines come behind its arguments. The command is run for one job's worth of them after the other; an error of one
-// keeps none of the others from running, unless there is no cluster to ask.
-func takeList(a *app, cmd *cobra.Command) {
-	name := cmd.Flags().String("from-file", "", "take paths from this local `file` too, one a line; each thousand is a job of its own; -: standard input")
+// addFromFile adds --from-file to cmd, which appends a file's lines to the arguments. The paths are
+// split into as many jobs as needed. One failed submission does not stop the rest unless the
+// cluster is unreachable.
+func addFromFile(a *app, cmd *cobra.Command) {
+	name := cmd.Flags().String("from-file", "",
+		"read more paths from this local `file` (- for standard input), one per line; submits one job per 1,000 paths")
 	check, run := cmd.Args, cmd.RunE
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if *name != "" {
@@ -328,18 +346,19 @@ func takeList(a *app, cmd *cobra.Command) {
 		}
 		var failed failures
 		for paths := append(args, listed...); ; {
-			n := oneJob(paths)
+			n := pathsPerJob(paths)
 			err := run(cmd, paths[:n])
 			failed.add(a, err)
-			if paths = paths[n:]; len(paths) == 0 || cmd.Context().Err() != nil || dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
+			if paths = paths[n:]; len(paths) == 0 || cmd.Context().Err() != nil || dfs.IsKind(err, dfs.Unavailable) ||
+				dfs.IsKind(err, dfs.DeadlineExceeded) {
 				return failed.result()
 			}
 		}
 	}
 }
 
-// oneJob is how many of the first paths a job takes.
-func oneJob(paths []string) (n int) {
+// pathsPerJob returns how many of the leading paths fit into one job.
+func pathsPerJob(paths []string) (n int) {
 	for bytes := 0; n < min(len(paths), job.MaxPaths); n++ {
 		if bytes += len(paths[n]); bytes > job.MaxPathBytes && n > 0 {
 			break
@@ -348,7 +367,7 @@ func oneJob(paths []string) (n int) {
 	return n
 }
 
-// readList gives the lines of a file that are not empty. Spaces belong to the names.
+// readList returns the non-empty lines of a file. Spaces are part of the names.
 func readList(a *app, name string) ([]string, error) {
 	in := a.In
 	if name != "-" {
@@ -356,7 +375,7 @@ func readList(a *app, name string) ([]string, error) {
 		if err != nil {
 			return nil, localError("open", name, err)
 		}
-		defer func() { _ = f.Close() }() // only read from
+		defer func() { _ = f.Close() }()
 		in = f
 	}
 	text, err := io.ReadAll(io.LimitReader(in, maxListBytes+1))
@@ -364,7 +383,8 @@ func readList(a *app, name string) ([]string, error) {
 		return nil, err
 	}
 	if len(text) > maxListBytes {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "read list", name, "it is too long: split it, or name directories or patterns")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "read list", name,
+			"it is too long: split it, or name directories or patterns")
 	}
 	paths := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' })
 	for _, p := range paths {
@@ -375,16 +395,14 @@ func readList(a *app, name string) ([]string, error) {
 	return paths, nil
 }
 
-// watchPause is between two questions about a job.
-// Somebody who watches costs the master about three questions a second, and is told of an end with hardly a delay.
-const watchPause = 300 * time.Millisecond
+// pollInterval is the time between status requests while waiting for a job or a worker.
+const pollInterval = 300 * time.Millisecond
 
-// jobWatchCommand waits for one job after the other: the last end is known when all have ended, whatever their order is.
 func jobWatchCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "watch ID...", Short: "Wait for jobs to end: exit code 1 if one has failed", Args: cobra.MinimumNArgs(1),
-		Long: "Wait for jobs to end, with a bar on a terminal, and print what became of them. Exit code 1 when one failed or was cancelled.\n" +
-			"Ctrl-C ends the wait, not the job.",
+		Use: "watch ID...", Short: "Wait for jobs to finish", Args: cobra.MinimumNArgs(1),
+		Long: `Wait for jobs to finish, and print their results. The exit code is 1 if a job failed or was
+canceled. Ctrl-C stops waiting but does not cancel the job.`,
 		Example: "  forebay job watch 12 && ./train",
 		RunE: a.onJobs(func(ctx context.Context, c *client.Client, id uint64) error {
 			return watchJob(ctx, a, c, id)
@@ -392,10 +410,8 @@ func jobWatchCommand(a *app) *cobra.Command {
 	}
 }
 
-// watchJob follows a job to its end. Masters that are away for a while do not end it: the client asks until its time is over, and
-// then there is a reason to tell.
-// Without a terminal, with --quiet and with JSON it says nothing before the end. An interrupt has the exit code of one,
-// and its message says that the job goes on: who types Ctrl-C may believe to have ended it.
+// watchJob polls a job until it finishes, and prints the result. On a terminal it shows a progress
+// bar. The client's retries cover a master failover.
 func watchJob(ctx context.Context, a *app, c *client.Client, id uint64) error {
 	var bar *progressbar.ProgressBar
 	for {
@@ -405,27 +421,31 @@ func watchJob(ctx context.Context, a *app, c *client.Client, id uint64) error {
 		}
 		if j.Finished != 0 {
 			if bar != nil {
-				_ = bar.Clear() // a bar that cannot be drawn is no reason to fail
+				_ = bar.Clear() // Drawing errors are harmless.
 			}
 			return jobEnded(a, j)
 		}
 		if bar == nil && !a.flags.quiet && !a.asJSON() && isTerminal(a.Err) {
-			bar = progressbar.NewOptions64(max(j.Counts.Found, 1), progressbar.OptionSetWriter(a.Err), progressbar.OptionClearOnFinish(),
-				progressbar.OptionFullWidth(), progressbar.OptionShowCount(), progressbar.OptionShowIts(), progressbar.OptionSetItsString("files"),
+			bar = progressbar.NewOptions64(max(j.Counts.Found, 1), progressbar.OptionSetWriter(a.Err),
+				progressbar.OptionClearOnFinish(),
+				progressbar.OptionFullWidth(), progressbar.OptionShowCount(), progressbar.OptionShowIts(),
+				progressbar.OptionSetItsString("files"),
 				progressbar.OptionSetPredictTime(true))
 		}
 		if bar != nil {
 			bar.Describe(barText(j))
 			bar.ChangeMax64(max(j.Counts.Found, j.Counts.Done+j.Counts.Failed, 1))
-			_ = bar.Set64(min(j.Counts.Done+j.Counts.Failed, max(j.Counts.Found-1, 0))) // a full bar would be wiped before the end
+			// A full bar would clear itself early.
+			_ = bar.Set64(min(j.Counts.Done+j.Counts.Failed, max(j.Counts.Found-1, 0)))
 		}
-		if err := a.h.Sleep(ctx, watchPause); err != nil {
-			return dfs.Errorf(dfs.Canceled, "watch job", "", "job %d goes on: `forebay job cancel %d` ends it", id, id)
+		if err := a.h.Sleep(ctx, pollInterval); err != nil {
+			return dfs.Errorf(dfs.Canceled, "watch job", "",
+				"job %d is still running: `forebay job cancel %d` cancels it", id, id)
 		}
 	}
 }
 
-// barText stands before a bar: what bytes are moved, and whether it stands still.
+// barText returns the label of a job's progress bar.
 func barText(j *pb.Job) string {
 	text := fmt.Sprintf("%s %s", j.Spec.Kind, bytesText(j.Counts.Bytes, true))
 	if j.State != pb.JobState_JOB_RUNNING {
@@ -436,22 +456,19 @@ func barText(j *pb.Job) string {
 	return text
 }
 
-// jobEnded prints a job that has ended. One that did not succeed is what a script would stop at.
+// jobEnded prints a finished job, and returns an error unless it succeeded.
 func jobEnded(a *app, j *pb.Job) error {
 	if err := printJob(a, j); err != nil {
 		return err
 	}
 	if j.State != pb.JobState_JOB_DONE {
-		// Marked as printed, since failures.add would print the word "false" for it. exit finds errFalse behind the
-		// mark.
+		// Mark the error as printed, or failures.add would print the word "false".
 		return printed{errFalse}
 	}
 	return nil
 }
 
-// printJob tells all about one job.
-// The counts of a running job have in them what its tasks have reported so far, and may go down again when one of these
-// is lost.
+// printJob prints the details of a job. The counts of a running job can decrease if a task is lost.
 func printJob(a *app, j *pb.Job) error {
 	if a.asJSON() {
 		return a.printJSON(describeJob(j))
@@ -472,17 +489,19 @@ func printJob(a *app, j *pb.Job) error {
 		}
 		a.printf(", %v", time.Duration(end-j.Started).Round(time.Millisecond))
 	}
-	done, moved := "done", "moved"
+	done, moved := "done", "transferred"
 	if j.Spec.DryRun {
-		done, moved = "looked at", "to be moved"
+		done, moved = "examined", "to transfer"
 	}
 	if j.Spec.Kind == job.Consistency {
-		a.printf("\n  %d of %d files agree, %d paths differ, %d were mended; %s of cached data compared\n", n.Done, n.Found, n.Failed, n.Mended, bytesText(n.Bytes, true))
+		a.printf("\n  %d of %d files agree, %d paths differ, %d were repaired; %s of cached data compared\n",
+			n.Done, n.Found, n.Failed, n.Mended, bytesText(n.Bytes, true))
 	} else {
-		a.printf("\n  %d of %d files %s, %d of them were so before, %d failed; %s %s\n", n.Done, n.Found, done, n.Unchanged, n.Failed, bytesText(n.Bytes, true), moved)
+		a.printf("\n  %d of %d files %s, %d unchanged, %d failed; %s %s\n",
+			n.Done, n.Found, done, n.Unchanged, n.Failed, bytesText(n.Bytes, true), moved)
 	}
 	if j.LastRetry != "" {
-		a.printf("  retries of tasks: %d, the last one for: %s\n", n.Retries, escape(j.LastRetry))
+		a.printf("  task retries: %d; latest error: %s\n", n.Retries, escape(j.LastRetry))
 	}
 	if limits := limitsText(j.Spec); limits != "" {
 		a.printf("  at most %s\n", limits)
@@ -507,14 +526,14 @@ func printJob(a *app, j *pb.Job) error {
 	return nil
 }
 
-// limitsText is what a job may move and ask for; "" when it has no limit.
+// limitsText describes a job's rate limits, or returns "" if it has none.
 func limitsText(spec *pb.JobSpec) string {
 	var parts []string
 	if spec.MaxRate > 0 {
-		parts = append(parts, bytesText(spec.MaxRate, true)+" a second")
+		parts = append(parts, bytesText(spec.MaxRate, true)+" per second")
 	}
 	if spec.MaxRequests > 0 {
-		parts = append(parts, fmt.Sprintf("%d requests a second to under stores", spec.MaxRequests))
+		parts = append(parts, fmt.Sprintf("%d under-store requests per second", spec.MaxRequests))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestJobs: a job is submitted, watched, listed and controlled, and what is wrong with one is told before it begins.
+// TestJobs submits, watches, lists and controls jobs, and checks that invalid jobs are rejected at
+// submission.
 func TestJobs(t *testing.T) {
 	s, dir := shared(t)
 	src := localTree(t)
@@ -14,10 +15,10 @@ func TestJobs(t *testing.T) {
 		{line: "job submit load AT/in --watch", has: "done"},
 		{line: "job submit load AT/missing", code: exitNotFound, errs: "AT/missing"},
 		{line: "job submit load AT/in/none*", has: ""},
-		{line: "job submit copy AT/in AT/out --dry-run --watch", has: "to be moved"},
+		{line: "job submit copy AT/in AT/out --dry-run --watch", has: "to transfer"},
 		{line: "fs test -e AT/out", code: exitError},
 		{line: "job submit copy AT/in AT/out -w", has: "done"},
-		{line: "job submit copy AT/in AT/out -w", has: " 0B moved"},
+		{line: "job submit copy AT/in AT/out -w", has: " 0B transferred"},
 		{line: "fs mkdir AT/out/extra"},
 		{line: "job submit copy AT/in AT/out --delete --dry-run -w", has: "would remove AT/out/extra"},
 		{line: "job submit copy AT/in AT/out --delete --verify -w", has: "  removed from the target: 1"},
@@ -35,7 +36,7 @@ func TestJobs(t *testing.T) {
 		{line: "job submit load AT/moved --priority 1 --after 1 -w", has: "done"},
 		{line: "job submit check AT/moved --data -w", has: " 0 paths differ"},
 		{line: "job submit check AT/none", code: exitNotFound, errs: "AT/none"},
-		{line: "job watch x", code: exitUsage, errs: "want its number"},
+		{line: "job watch x", code: exitUsage, errs: "want a number"},
 		{line: "job ls", has: "KIND"},
 		{line: "job history", has: "AT/in -> AT/moved"},
 	})
@@ -54,13 +55,14 @@ func TestJobs(t *testing.T) {
 		t.Errorf("the history is %v", jobs)
 	}
 	s.play(dir, src, []step{
-		{line: "--user somebody job stat " + id, code: exitPermission, errs: "root's"},
-		{line: "--user somebody job cancel " + id, code: exitPermission, errs: "root's"},
-		{line: "--user somebody job history --json", out: "[]\n"},
+		{line: "--user eve job stat " + id, code: exitPermission, errs: "root's"},
+		{line: "--user eve job cancel " + id, code: exitPermission, errs: "root's"},
+		{line: "--user eve job history --json", out: "[]\n"},
 	})
 }
 
-// TestSyncAndLists: sync removes what only the target has, and a load takes its paths from a list, a thousand to a job.
+// TestSyncAndLists checks that sync removes extra files from the target, and that --from-file
+// submits one job per 1,000 paths.
 func TestSyncAndLists(t *testing.T) {
 	s, dir := shared(t)
 	src := t.TempDir()
@@ -74,9 +76,12 @@ func TestSyncAndLists(t *testing.T) {
 		{line: "job submit load AT/in/c --from-file - -w --json", in: dir + "/out\n", has: `"done": 4`},
 		{line: "job submit load --from-file -", code: exitUsage, errs: "names no path"},
 		{line: "job submit load --from-file -", in: "relative", code: exitUsage, errs: "relative"},
-		{line: "job submit load --from-file - -w", in: strings.Repeat(dir+"/out/c\n", 1000) + dir + "/out/a b", has: "out/a b\n  done"},
-		{line: "job submit load --from-file - -w", in: strings.Repeat("/none\n", 1000) + dir + "/out/a b", code: exitNotFound, errs: "/none", has: "out/a b\n  done"},
-		{line: "job submit load --from-file -", in: strings.Repeat("/abcdefg\n", maxListBytes/8), code: exitUsage, errs: "split it"},
+		{line: "job submit load --from-file - -w", in: strings.Repeat(dir+"/out/c\n", 1000) + dir + "/out/a b",
+			has: "out/a b\n  done"},
+		{line: "job submit load --from-file - -w", in: strings.Repeat("/none\n", 1000) + dir + "/out/a b",
+			code: exitNotFound, errs: "/none", has: "out/a b\n  done"},
+		{line: "job submit load --from-file -", in: strings.Repeat("/abcdefg\n", maxListBytes/8), code: exitUsage,
+			errs: "split it"},
 		{line: "job submit load --from-file LOCAL/none", code: exitNotFound, errs: "LOCAL/none"},
 		{line: "job submit load", code: exitUsage, errs: "at least 1"},
 	})

@@ -17,22 +17,21 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// fakeJobs answers the Jobs service as a test wants, and keeps what it was asked for. It lets tests see exactly what a command line asks of a
-// cluster, and answers that a real one gives seldom.
+// fakeJobs implements the Jobs service with canned responses, and records the requests.
 type fakeJobs struct {
 	pb.UnimplementedJobsServer
 	mu       sync.Mutex
-	jobs     []*pb.Job // the newest first; several of one number: what it is at each question
+	jobs     []*pb.Job // newest first; entries with the same ID are returned in turn
 	policies *pb.PolicySet
-	err      error // of every question, if set
-	page     int   // jobs in one answer; 0: all
+	err      error // if set, returned by every RPC
+	page     int   // jobs per List response; 0 means all
 
 	submitted []*pb.JobSpec
 	changed   []*pb.PoliciesRequest
 	listed    int
 
-	leaving [][]*pb.LeavingWorker // what each question is answered, the last one for ever
-	asked   []*pb.DecommissionRequest
+	decommission  [][]*pb.LeavingWorker // successive responses; the last one repeats
+	decommissions []*pb.DecommissionRequest
 }
 
 // Decommission implements pb.JobsServer.
@@ -40,11 +39,11 @@ func (f *fakeJobs) Decommission(_ context.Context, r *pb.DecommissionRequest) (*
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r.Identity = nil
-	f.asked = append(f.asked, r)
+	f.decommissions = append(f.decommissions, r)
 	answer := &pb.DecommissionResponse{}
-	if len(f.leaving) > 0 {
-		answer.Workers = f.leaving[0]
-		f.leaving = f.leaving[min(1, len(f.leaving)-1):]
+	if len(f.decommission) > 0 {
+		answer.Workers = f.decommission[0]
+		f.decommission = f.decommission[min(1, len(f.decommission)-1):]
 	}
 	return answer, rpc.ToStatus(f.err)
 }
@@ -99,7 +98,8 @@ func (f *fakeJobs) Control(_ context.Context, r *pb.ControlJobRequest) (*pb.Job,
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.Conflict, "control job", "", "job 13 has ended"))
 	}
 	state := map[pb.ControlJobRequest_Action]pb.JobState{
-		pb.ControlJobRequest_CANCEL: pb.JobState_JOB_CANCELED, pb.ControlJobRequest_PAUSE: pb.JobState_JOB_PAUSED, pb.ControlJobRequest_RESUME: pb.JobState_JOB_QUEUED,
+		pb.ControlJobRequest_CANCEL: pb.JobState_JOB_CANCELED, pb.ControlJobRequest_PAUSE: pb.JobState_JOB_PAUSED,
+		pb.ControlJobRequest_RESUME: pb.JobState_JOB_QUEUED,
 	}[r.Action]
 	return &pb.Job{Id: r.Id, State: state}, nil
 }
@@ -113,7 +113,7 @@ func (f *fakeJobs) Policies(_ context.Context, r *pb.PoliciesRequest) (*pb.Polic
 	return &pb.PoliciesResponse{Set: f.policies}, rpc.ToStatus(f.err)
 }
 
-// serve lets commands with the environment that it returns ask f.
+// serve starts a server for f and returns an environment that points commands to it.
 func (f *fakeJobs) serve(t *testing.T) (environ []string) {
 	t.Helper()
 	s, err := host.NewReal().Listen("127.0.0.1:0")
@@ -126,19 +126,22 @@ func (f *fakeJobs) serve(t *testing.T) (environ []string) {
 	return []string{"FOREBAY_MASTERS=" + s.Addr()}
 }
 
-// TestWhatIsSubmitted: each flag says what it means and nothing else, and a kind refuses the flags that mean nothing to it before anybody is
-// asked.
+// TestWhatIsSubmitted checks the JobSpec that each flag produces, and that flags of other job kinds
+// are rejected without an RPC.
 func TestWhatIsSubmitted(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
 	for _, test := range []struct {
 		line string
-		want *pb.JobSpec // nil: refused
+		want *pb.JobSpec // nil if the command must be rejected
 	}{
 		{"load /a", &pb.JobSpec{Kind: "load", Paths: []string{"/a"}}},
-		{"load /a /b/* --replicas 2 --priority 1 --after 9", &pb.JobSpec{Kind: "load", Paths: []string{"/a", "/b/*"}, Replicas: 2, Priority: 1, After: 9}},
-		{"load /a --max-rate 1.5MiB --max-requests 500", &pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MaxRate: 3 << 19, MaxRequests: 500}},
-		{"check / --repair --data --max-rate 1KiB", &pb.JobSpec{Kind: "check", Paths: []string{"/"}, Repair: true, Data: true, MaxRate: 1024}},
+		{"load /a /b/* --replicas 2 --priority 1 --after 9",
+			&pb.JobSpec{Kind: "load", Paths: []string{"/a", "/b/*"}, Replicas: 2, Priority: 1, After: 9}},
+		{"load /a --max-rate 1.5MiB --max-requests 500",
+			&pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MaxRate: 3 << 19, MaxRequests: 500}},
+		{"check / --repair --data --max-rate 1KiB",
+			&pb.JobSpec{Kind: "check", Paths: []string{"/"}, Repair: true, Data: true, MaxRate: 1024}},
 		{line: "check"}, {line: "load /a --repair"}, {line: "check / --verify"},
 		{line: "load /a --max-rate fast"}, {line: "free /a --max-rate 1MiB"}, {line: "copy /a /b --max-requests many"},
 		{"load --metadata-only /a", &pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MetadataOnly: true}},
@@ -146,11 +149,14 @@ func TestWhatIsSubmitted(t *testing.T) {
 		{"persist /a --priority -1", &pb.JobSpec{Kind: "persist", Paths: []string{"/a"}, Priority: -1}},
 		{"replicate /a --replicas 3", &pb.JobSpec{Kind: "replicate", Paths: []string{"/a"}, Replicas: 3}},
 		{"copy /a /b", &pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b"}},
-		{"copy /a /b --delete --verify --dry-run", &pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true, Verify: true, DryRun: true}},
+		{"copy /a /b --delete --verify --dry-run",
+			&pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true, Verify: true, DryRun: true}},
 		{"move --verify /a /b", &pb.JobSpec{Kind: "move", Paths: []string{"/a"}, Target: "/b", Verify: true}},
-		{"load -- -x", &pb.JobSpec{Kind: "load", Paths: []string{"-x"}}}, // the cluster's to refuse
-		{line: "load"}, {line: "copy /a"}, {line: "copy /a /b /c"}, {line: "move /a /b --delete"}, {line: "free /a --replicas 2"},
-		{line: "persist /a --force"}, {line: "replicate /a --metadata-only"}, {line: "load /a --after x"}, {line: "load /a --replicas 99999999999"},
+		{"load -- -x", &pb.JobSpec{Kind: "load", Paths: []string{"-x"}}}, // only the master rejects this
+		{line: "load"}, {line: "copy /a"}, {line: "copy /a /b /c"}, {line: "move /a /b --delete"},
+		{line: "free /a --replicas 2"},
+		{line: "persist /a --force"}, {line: "replicate /a --metadata-only"}, {line: "load /a --after x"},
+		{line: "load /a --replicas 99999999999"},
 		{line: "repair /a"}, {line: "policy /a"},
 	} {
 		f.submitted = nil
@@ -160,39 +166,50 @@ func TestWhatIsSubmitted(t *testing.T) {
 			if code != exitUsage || errs == "" || len(f.submitted) != 0 {
 				t.Errorf("%s: code %d, %s%s, submitted %v", test.line, code, out, errs, f.submitted)
 			}
-		case code != exitOK || out != "7\n" || errs != "" || len(f.submitted) != 1 || !gproto.Equal(f.submitted[0], test.want):
+		case code != exitOK || out != "7\n" || errs != "" || len(f.submitted) != 1 ||
+			!gproto.Equal(f.submitted[0], test.want):
 			t.Errorf("%s: code %d, %s%s, submitted %v, want %v", test.line, code, out, errs, f.submitted, test.want)
 		}
 	}
 }
 
-// TestRefusedJobs: what a cluster refuses has its own exit code, and is told once.
+// TestRefusedJobs checks that an error from the master is printed once and determines the exit
+// code.
 func TestRefusedJobs(t *testing.T) {
 	f := &fakeJobs{jobs: []*pb.Job{{Id: 1}}}
 	environ := f.serve(t)
 	for kind, want := range map[dfs.Kind]int{
-		dfs.NotFound: exitNotFound, dfs.PermissionDenied: exitPermission, dfs.Conflict: exitWrongState, dfs.InvalidArgument: exitUsage,
+		dfs.NotFound: exitNotFound, dfs.PermissionDenied: exitPermission, dfs.Conflict: exitWrongState,
+		dfs.InvalidArgument:    exitUsage,
 		dfs.UnsupportedFeature: exitUnsupported, dfs.Corrupted: exitDataLost,
 	} {
 		f.err = dfs.Errorf(kind, "ask", "/a", "as if it were so")
-		for _, line := range []string{"job submit load /a", "job submit load /a --watch", "job ls", "job stat 1", "job watch 1", "policy ls", "policy rm a", "policy run"} {
+		for _, line := range []string{
+			"job submit load /a", "job submit load /a --watch", "job ls", "job stat 1", "job watch 1", "policy ls",
+			"policy rm a", "policy run",
+		} {
 			code, out, errs := forebay(t, environ, strings.Fields(line)...)
-			if code != want || strings.Count(errs, "as if it were so") != 1 || strings.Count(errs, "\n") != 1 || strings.Contains(out, "as if") {
+			if code != want || strings.Count(errs, "as if it were so") != 1 || strings.Count(errs, "\n") != 1 ||
+				strings.Contains(out, "as if") {
 				t.Errorf("%s, %v: code %d, want %d: %s%s", line, kind, code, want, out, errs)
 			}
 		}
 	}
 }
 
-// TestWatchedJobs: a job is followed to its end, whose code a script can go by; of several jobs all ends are told.
+// TestWatchedJobs checks that watch prints the result of every job and exits with 1 if any did not
+// succeed.
 func TestWatchedJobs(t *testing.T) {
 	spec, n := &pb.JobSpec{Kind: "load", Paths: []string{"/a"}}, &pb.JobCounts{Found: 2, Done: 2}
 	ended := func(id uint64, state pb.JobState, reason string) *pb.Job {
-		return &pb.Job{Id: id, Spec: spec, State: state, Reason: reason, Started: 1, Finished: int64(time.Second) + 1, Counts: n}
+		return &pb.Job{
+			Id: id, Spec: spec, State: state, Reason: reason, Started: 1, Finished: int64(time.Second) + 1, Counts: n,
+		}
 	}
 	f := &fakeJobs{jobs: []*pb.Job{
 		{Id: 1, Spec: spec, State: pb.JobState_JOB_RUNNING, Counts: n}, ended(1, pb.JobState_JOB_DONE, ""),
-		ended(2, pb.JobState_JOB_FAILED, "1 of 2 files failed"), ended(3, pb.JobState_JOB_CANCELED, ""), ended(4, pb.JobState_JOB_DONE, ""),
+		ended(2, pb.JobState_JOB_FAILED, "1 of 2 files failed"), ended(3, pb.JobState_JOB_CANCELED, ""),
+		ended(4, pb.JobState_JOB_DONE, ""),
 	}}
 	environ := f.serve(t)
 	for _, test := range []struct {
@@ -205,12 +222,12 @@ func TestWatchedJobs(t *testing.T) {
 		{"job watch 2", exitError, []string{"failed: 1 of 2 files failed, 1s"}},
 		{"job watch 3", exitError, []string{"canceled, 1s"}},
 		{"job watch 2 4 3", exitError, []string{"job 2: ", "job 4: ", "job 3: "}},
-		{"job stat 2", exitOK, []string{"failed: "}}, // to look at a failure is none
+		{"job stat 2", exitOK, []string{"failed: "}}, // stat succeeds for a failed job
 		{"--json job watch 2", exitError, []string{`"state": "failed"`, `"reason": "1 of 2 files failed"`}},
 	} {
 		code, out, errs := forebay(t, environ, strings.Fields(test.line)...)
 		if code != test.code || errs != "" {
-			t.Errorf("%s: code %d, want %d, and no word of it: %s", test.line, code, test.code, errs)
+			t.Errorf("%s: code %d, want %d and no error message: %s", test.line, code, test.code, errs)
 		}
 		for _, part := range test.has {
 			if strings.Count(out, part) != 1 {
@@ -220,21 +237,26 @@ func TestWatchedJobs(t *testing.T) {
 	}
 }
 
-// impatient is a host on which the user types Ctrl-C as soon as something waits.
-type impatient struct {
+// interruptingHost cancels the command as soon as it sleeps.
+type interruptingHost struct {
 	host.Host
 	interrupt context.CancelFunc
 }
 
 // Sleep implements host.Host.
-func (h impatient) Sleep(ctx context.Context, _ time.Duration) error {
+func (h interruptingHost) Sleep(ctx context.Context, _ time.Duration) error {
 	h.interrupt()
 	return ctx.Err()
 }
 
-// TestWatchInterrupted: Ctrl-C ends the wait, says that the job goes on, and has the code of an interrupt.
+// TestWatchInterrupted checks that Ctrl-C exits with 130 and explains that the job is still
+// running.
 func TestWatchInterrupted(t *testing.T) {
-	f := &fakeJobs{jobs: []*pb.Job{{Id: 1, Spec: &pb.JobSpec{Kind: "load"}, State: pb.JobState_JOB_RUNNING, Counts: &pb.JobCounts{}}}}
+	f := &fakeJobs{
+		jobs: []*pb.Job{
+			{Id: 1, Spec: &pb.JobSpec{Kind: "load"}, State: pb.JobState_JOB_RUNNING, Counts: &pb.JobCounts{}},
+		},
+	}
 	var errs strings.Builder
 	a := testApp(&errs)
 	a.environ = f.serve(t)
@@ -242,21 +264,24 @@ func TestWatchInterrupted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = c.Close() }() // it has no session
+	defer func() { _ = c.Close() }()
 	ctx, cancel := context.WithCancel(t.Context())
-	a.h = impatient{a.h, cancel}
+	a.h = interruptingHost{a.h, cancel}
 	code := a.exit(watchJob(ctx, a, c, 1))
-	if code != exitInterrupted || !strings.Contains(errs.String(), "job 1 goes on") || !strings.Contains(errs.String(), "forebay job cancel 1") {
+	if code != exitInterrupted || !strings.Contains(errs.String(), "job 1 is still running") ||
+		!strings.Contains(errs.String(), "forebay job cancel 1") {
 		t.Errorf("code %d: %s", code, errs.String())
 	}
 }
 
-// TestListedJobs: a list that comes in pages is one list, with a line or an object for each job, whatever their names are.
+// TestListedJobs checks that paged responses are joined into one list, with one line or object per
+// job.
 func TestListedJobs(t *testing.T) {
 	f := &fakeJobs{page: 2}
 	for id := uint64(5); id > 0; id-- {
 		f.jobs = append(f.jobs, &pb.Job{
-			Id: id, Spec: &pb.JobSpec{Kind: "copy", Paths: []string{"/a\nb"}, Target: "/t"}, Owner: &pb.Identity{User: "ann"}, State: pb.JobState_JOB_RUNNING,
+			Id: id, Spec: &pb.JobSpec{Kind: "copy", Paths: []string{"/a\nb"}, Target: "/t"},
+			Owner: &pb.Identity{User: "ann"}, State: pb.JobState_JOB_RUNNING,
 			Listed: id%2 == 0, Counts: &pb.JobCounts{Found: 9, Done: 4, Failed: 1, Bytes: 2048},
 		})
 	}
@@ -264,10 +289,11 @@ func TestListedJobs(t *testing.T) {
 	code, out, errs := forebay(t, environ, "job", "ls")
 	lines := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
 	if code != exitOK || errs != "" || len(lines) != 6 || f.listed != 3 {
-		t.Fatalf("code %d, %d questions, %d lines:\n%s%s", code, f.listed, len(lines), out, errs)
+		t.Fatalf("code %d, %d requests, %d lines:\n%s%s", code, f.listed, len(lines), out, errs)
 	}
 	for i, want := range []string{
-		"ID KIND STATE USER DONE/FOUND FAILED MOVED PATHS", `5 copy running ann 4/9+ 1 2.0KiB /a\nb -> /t`, `4 copy running ann 4/9 1 2.0KiB /a\nb -> /t`,
+		"ID KIND STATE USER DONE/FOUND FAILED BYTES PATHS", `5 copy running ann 4/9+ 1 2.0KiB /a\nb -> /t`,
+		`4 copy running ann 4/9 1 2.0KiB /a\nb -> /t`,
 	} {
 		if got := strings.Join(strings.Fields(lines[i]), " "); got != want {
 			t.Errorf("line %d: %q, want %q", i, got, want)
@@ -275,7 +301,8 @@ func TestListedJobs(t *testing.T) {
 	}
 	_, out, _ = forebay(t, environ, "job", "ls", "--json")
 	var all []jobInfo
-	if err := json.Unmarshal([]byte(out), &all); err != nil || len(all) != 5 || all[0].ID != 5 || all[4].ID != 1 || all[0].Paths[0] != "/a\nb" || all[0].Found != 9 {
+	if err := json.Unmarshal([]byte(out), &all); err != nil || len(all) != 5 || all[0].ID != 5 || all[4].ID != 1 ||
+		all[0].Paths[0] != "/a\nb" || all[0].Found != 9 {
 		t.Errorf("%v: %s", err, out)
 	}
 	if _, out, _ = forebay(t, environ, "job", "history", "--json"); out != "[]\n" {
@@ -283,7 +310,8 @@ func TestListedJobs(t *testing.T) {
 	}
 }
 
-// TestControlledJobs: each job is done by itself, what it is then is told, and the first error is the command's.
+// TestControlledJobs checks that each job is handled separately and that the first error determines
+// the exit code.
 func TestControlledJobs(t *testing.T) {
 	environ := (&fakeJobs{}).serve(t)
 	for _, test := range []struct {
@@ -293,19 +321,21 @@ func TestControlledJobs(t *testing.T) {
 		{"pause 1", "job 1: paused\n", "", exitOK},
 		{"resume 1 2", "job 1: queued\njob 2: queued\n", "", exitOK},
 		{"cancel 1 13 2", "job 1: canceled\njob 2: canceled\n", "has ended", exitWrongState},
-		{"cancel x 13 2", "job 2: canceled\n", "want its number", exitUsage},
-		{"cancel 18446744073709551616", "", "want its number", exitUsage},
+		{"cancel x 13 2", "job 2: canceled\n", "want a number", exitUsage},
+		{"cancel 18446744073709551616", "", "want a number", exitUsage},
 		{"cancel", "", "arg", exitUsage},
 	} {
 		code, out, errs := forebay(t, environ, append([]string{"job"}, strings.Fields(test.line)...)...)
-		if code != test.code || out != test.out || !strings.Contains(errs, test.errs) || (errs == "") != (test.errs == "") {
+		if code != test.code || out != test.out || !strings.Contains(errs, test.errs) ||
+			(errs == "") != (test.errs == "") {
 			t.Errorf("%s: code %d, %q, %q", test.line, code, out, errs)
 		}
 	}
 }
 
-// TestWhatPoliciesAsk: flags of a policy become what it says: yes, no, and nothing are three answers.
-func TestWhatPoliciesAsk(t *testing.T) {
+// TestPolicyRequests checks the request that each policy flag produces, distinguishing true, false
+// and unset.
+func TestPolicyRequests(t *testing.T) {
 	f := &fakeJobs{policies: &pb.PolicySet{}}
 	environ := f.serve(t)
 	put := func(before string, p *pb.Policy) *pb.PoliciesRequest {
@@ -315,19 +345,23 @@ func TestWhatPoliciesAsk(t *testing.T) {
 	day := int64(24 * time.Hour)
 	for _, test := range []struct {
 		line string
-		want *pb.PoliciesRequest // nil: refused before anybody is asked
+		want *pb.PoliciesRequest // nil if the command must be rejected without an RPC
 	}{
-		{"add n /p/*", put("", &pb.Policy{})}, // the cluster's to refuse
+		{"add n /p/*", put("", &pb.Policy{})}, // only the master rejects this
 		{"add n /p/* --pin", put("", &pb.Policy{Pin: new(true)})},
 		{"add n /p/* --pin=false --expire=false", put("", &pb.Policy{Pin: new(false), Expire: new(false)})},
 		{"add n /p/* --replicas 0", put("", &pb.Policy{Replicas: new(int32(0))})},
-		{"add n /p/* --replicas 2 --persist --before m", put("m", &pb.Policy{Replicas: new(int32(2)), Persist: new(true)})},
-		{"add n /p/* --free --older-than 2d --younger-than 72h", put("", &pb.Policy{Free: new(true), OlderNs: 2 * day, YoungerNs: 3 * day})},
-		{"add n /p/* --expire --larger-than 1KiB --smaller-than 1MiB", put("", &pb.Policy{Expire: new(true), LargerBytes: 1 << 10, SmallerBytes: 1 << 20})},
+		{"add n /p/* --replicas 2 --persist --before m",
+			put("m", &pb.Policy{Replicas: new(int32(2)), Persist: new(true)})},
+		{"add n /p/* --free --older-than 2d --younger-than 72h",
+			put("", &pb.Policy{Free: new(true), OlderNs: 2 * day, YoungerNs: 3 * day})},
+		{"add n /p/* --expire --larger-than 1KiB --smaller-than 1MiB",
+			put("", &pb.Policy{Expire: new(true), LargerBytes: 1 << 10, SmallerBytes: 1 << 20})},
 		{"add n /p/* --hot-replicas 3 --hot-reads 50", put("", &pb.Policy{HotReplicas: new(int32(3)), HotReads: 50})},
 		{"rm n", &pb.PoliciesRequest{Remove: "n"}},
 		{"ls", &pb.PoliciesRequest{}},
-		{line: "add n"}, {line: "add n /p --older-than soon --pin"}, {line: "add n /p --larger-than much --pin"}, {line: "add n /p --pin=perhaps"},
+		{line: "add n"}, {line: "add n /p --older-than soon --pin"}, {line: "add n /p --larger-than much --pin"},
+		{line: "add n /p --pin=perhaps"},
 		{line: "add n /p --replicas many"}, {line: "rm"}, {line: "ls n"}, {line: "run n"},
 	} {
 		f.changed = nil
@@ -343,10 +377,11 @@ func TestWhatPoliciesAsk(t *testing.T) {
 	}
 }
 
-// TestListedPolicies: the list keeps the cluster's order; JSON has a key for what a policy says, and none for what it does not.
+// TestListedPolicies checks that policies keep their order and that JSON omits unset fields.
 func TestListedPolicies(t *testing.T) {
 	f := &fakeJobs{policies: &pb.PolicySet{Policies: []*pb.Policy{
-		{Name: "z", Pattern: "/z", Pin: new(false), Replicas: new(int32(2))}, {Name: "a", Pattern: "/a", OlderNs: int64(time.Hour), LargerBytes: 1024, Expire: new(true)},
+		{Name: "z", Pattern: "/z", Pin: new(false), Replicas: new(int32(2))},
+		{Name: "a", Pattern: "/a", OlderNs: int64(time.Hour), LargerBytes: 1024, Expire: new(true)},
 	}}}
 	environ := f.serve(t)
 	_, out, _ := forebay(t, environ, "policy", "ls")
@@ -354,7 +389,10 @@ func TestListedPolicies(t *testing.T) {
 	for line := range strings.Lines(out) {
 		rows = append(rows, strings.Join(strings.Fields(line), " "))
 	}
-	if want := []string{"NAME PATTERN ONLY SHALL", "z /z - unpin, 2 replicas", "a /a older than 1h0m0s, larger than 1.0KiB expire"}; !slices.Equal(rows, want) {
+	if want := []string{
+		"NAME PATTERN CONDITIONS ACTIONS", "z /z - unpin, 2 replicas",
+		"a /a older than 1h0m0s, larger than 1.0KiB expire",
+	}; !slices.Equal(rows, want) {
 		t.Errorf("the table is %q, want %q", rows, want)
 	}
 	_, out, _ = forebay(t, environ, "policy", "ls", "--json")
@@ -372,7 +410,8 @@ func TestListedPolicies(t *testing.T) {
 	if _, out, _ = forebay(t, environ, "policy", "ls", "--json"); out != "[]\n" {
 		t.Errorf("no policies: %q", out)
 	}
-	if code, _, errs := forebay(t, environ, "policy", "run"); code != exitNotFound || !strings.Contains(errs, "there are none") {
+	if code, _, errs := forebay(t, environ, "policy", "run"); code != exitNotFound ||
+		!strings.Contains(errs, "there are none") {
 		t.Errorf("a round without policies: code %d, %s", code, errs)
 	}
 }

@@ -11,20 +11,23 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestAgeFlag: ages as people write them; what is none is refused, and never taken for another age.
+// TestAgeFlag checks valid and invalid ages.
 func TestAgeFlag(t *testing.T) {
 	for text, want := range map[string]time.Duration{
-		"": 0, "0": 0, "0d": 0, "12h": 12 * time.Hour, "30d": 720 * time.Hour, "90m30s": 90*time.Minute + 30*time.Second, "1.5h": 90 * time.Minute,
-		"d": -1, "-1d": -1, "-5h": -1, "1.5d": -1, "100001d": -1, "3x": -1, "30": -1, "30D": -1, "1d12h": -1, "99999999999999999999d": -1,
+		"": 0, "0": 0, "0d": 0, "12h": 12 * time.Hour, "30d": 720 * time.Hour,
+		"90m30s": 90*time.Minute + 30*time.Second, "1.5h": 90 * time.Minute,
+		"d": -1, "-1d": -1, "-5h": -1, "1.5d": -1, "100001d": -1, "3x": -1, "30": -1, "30D": -1, "1d12h": -1,
+		"99999999999999999999d": -1,
 	} {
 		got, err := ageFlag("older-than", text)
-		if want < 0 && (!dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "--older-than")) || want >= 0 && (err != nil || got != int64(want)) {
+		if want < 0 && (!dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "--older-than")) ||
+			want >= 0 && (err != nil || got != int64(want)) {
 			t.Errorf("%q: %v, %v", text, time.Duration(got), err)
 		}
 	}
 }
 
-// TestPrintJob: what people are told of jobs in each state, and that names cannot play tricks with their terminal.
+// TestPrintJob checks the text output for jobs in each state, including the escaping of names.
 func TestPrintJob(t *testing.T) {
 	second := int64(time.Second)
 	for _, test := range []struct {
@@ -32,47 +35,70 @@ func TestPrintJob(t *testing.T) {
 		want string
 	}{
 		{&pb.Job{Id: 1, Spec: &pb.JobSpec{Kind: "load", Paths: []string{"/a", "/b"}}, Counts: &pb.JobCounts{}},
-			"job 1: load /a /b\n  queued\n  0 of 0 files done, 0 of them were so before, 0 failed; 0B moved\n"},
-		{&pb.Job{Id: 6, State: pb.JobState_JOB_FAILED, Reason: "2 paths differ", Started: second, Finished: second, Spec: &pb.JobSpec{Kind: "check", Paths: []string{"/"}, Repair: true},
-			Counts: &pb.JobCounts{Found: 9, Done: 7, Failed: 2, Mended: 1, Bytes: 1024}, Problems: []string{"/a: gone", "mended: /b: \n"}},
-			"job 6: check /\n  failed: 2 paths differ, 0s\n  7 of 9 files agree, 2 paths differ, 1 were mended; 1.0KiB of cached data compared\n  problem: /a: gone\n" + `  mended: /b: \n` + "\n"},
-		{&pb.Job{Id: 5, Spec: &pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MaxRate: 3 << 19, MaxRequests: 7}, Counts: &pb.JobCounts{}},
-			"job 5: load /a\n  queued\n  0 of 0 files done, 0 of them were so before, 0 failed; 0B moved\n  at most 1.5MiB a second, 7 requests a second to under stores\n"},
-		{&pb.Job{Id: 2, State: pb.JobState_JOB_DONE, Started: second, Finished: 3 * second, Spec: &pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true},
-			Counts: &pb.JobCounts{Found: 5, Done: 5, Unchanged: 3, Bytes: 2048, Removed: 4}},
-			"job 2: copy /a -> /b\n  done, 2s\n  5 of 5 files done, 3 of them were so before, 0 failed; 2.0KiB moved\n  removed from the target: 4\n"},
-		{&pb.Job{Id: 3, State: pb.JobState_JOB_DONE, Started: second, Finished: 2 * second, Spec: &pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true, DryRun: true},
-			Counts: &pb.JobCounts{Found: 1, Done: 1, Removed: 1}, Planned: []string{"copy /a/x", "remove /b/y"}},
-			"job 3: copy /a -> /b\n  done, 1s\n  1 of 1 files looked at, 0 of them were so before, 0 failed; 0B to be moved\n  to be removed from the target: 1\n  would copy /a/x\n  would remove /b/y\n"},
-		{&pb.Job{Id: 4, State: pb.JobState_JOB_FAILED, Reason: "1 of 2 files failed", Started: second, Finished: second, Spec: &pb.JobSpec{Kind: "free", Paths: []string{"/\x1b[2J"}},
-			Counts: &pb.JobCounts{Found: 2, Done: 1, Failed: 1}, Problems: []string{"/a\n/b: no"}},
-			`job 4: free /\x1b[2J` + "\n  failed: 1 of 2 files failed, 0s\n  1 of 2 files done, 0 of them were so before, 1 failed; 0B moved\n" + `  problem: /a\n/b: no` + "\n"},
+			"job 1: load /a /b\n  queued\n  0 of 0 files done, 0 unchanged, 0 failed; 0B transferred\n"},
+		{&pb.Job{
+			Id: 6, State: pb.JobState_JOB_FAILED, Reason: "2 paths differ", Started: second, Finished: second,
+			Spec:     &pb.JobSpec{Kind: "check", Paths: []string{"/"}, Repair: true},
+			Counts:   &pb.JobCounts{Found: 9, Done: 7, Failed: 2, Mended: 1, Bytes: 1024},
+			Problems: []string{"/a: gone", "mended: /b: \n"},
+		},
+			"job 6: check /\n  failed: 2 paths differ, 0s\n  7 of 9 files agree, 2 paths differ, 1 were repaired; " +
+				"1.0KiB of cached data compared\n  problem: /a: gone\n" + `  mended: /b: \n` + "\n"},
+		{&pb.Job{
+			Id: 5, Spec: &pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MaxRate: 3 << 19, MaxRequests: 7},
+			Counts: &pb.JobCounts{},
+		},
+			"job 5: load /a\n  queued\n  0 of 0 files done, 0 unchanged, 0 failed; 0B transferred\n  at most 1.5MiB " +
+				"per second, 7 under-store requests per second\n"},
+		{&pb.Job{
+			Id: 2, State: pb.JobState_JOB_DONE, Started: second, Finished: 3 * second,
+			Spec:   &pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true},
+			Counts: &pb.JobCounts{Found: 5, Done: 5, Unchanged: 3, Bytes: 2048, Removed: 4},
+		},
+			"job 2: copy /a -> /b\n  done, 2s\n  5 of 5 files done, 3 unchanged, 0 failed; 2.0KiB transferred\n  " +
+				"removed from the target: 4\n"},
+		{&pb.Job{
+			Id: 3, State: pb.JobState_JOB_DONE, Started: second, Finished: 2 * second,
+			Spec:   &pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true, DryRun: true},
+			Counts: &pb.JobCounts{Found: 1, Done: 1, Removed: 1}, Planned: []string{"copy /a/x", "remove /b/y"},
+		},
+			"job 3: copy /a -> /b\n  done, 1s\n  1 of 1 files examined, 0 unchanged, 0 failed; 0B to transfer\n  to " +
+				"be removed from the target: 1\n  would copy /a/x\n  would remove /b/y\n"},
+		{&pb.Job{
+			Id: 4, State: pb.JobState_JOB_FAILED, Reason: "1 of 2 files failed", Started: second, Finished: second,
+			Spec:   &pb.JobSpec{Kind: "free", Paths: []string{"/\x1b[2J"}},
+			Counts: &pb.JobCounts{Found: 2, Done: 1, Failed: 1}, Problems: []string{"/a\n/b: no"},
+		},
+			`job 4: free /\x1b[2J` +
+				"\n  failed: 1 of 2 files failed, 0s\n  1 of 2 files done, 0 unchanged, 1 failed; 0B transferred\n" +
+				`  problem: /a\n/b: no` + "\n"},
 	} {
 		var out strings.Builder
 		a := testApp(&out)
 		a.out = bufio.NewWriter(&out)
 		err := printJob(a, test.job)
-		_ = a.out.Flush() // a strings.Builder does not fail
+		_ = a.out.Flush()
 		if err != nil || out.String() != test.want {
 			t.Errorf("%v\n%q\nwant\n%q", err, out.String(), test.want)
 		}
 	}
 }
 
-// TestDescribeJob: JSON has no time for what has not come, and states in small letters.
+// TestDescribeJob checks that JSON has lower-case states and null for future times.
 func TestDescribeJob(t *testing.T) {
 	for state, want := range map[pb.JobState]string{
-		pb.JobState_JOB_QUEUED: "queued", pb.JobState_JOB_RUNNING: "running", pb.JobState_JOB_PAUSED: "paused", pb.JobState_JOB_DONE: "done",
+		pb.JobState_JOB_QUEUED: "queued", pb.JobState_JOB_RUNNING: "running", pb.JobState_JOB_PAUSED: "paused",
+		pb.JobState_JOB_DONE:   "done",
 		pb.JobState_JOB_FAILED: "failed", pb.JobState_JOB_CANCELED: "canceled",
 	} {
 		got := describeJob(&pb.Job{Id: 7, State: state, Created: 5, Spec: &pb.JobSpec{Priority: -1, After: 3}})
-		if got.State != want || got.Created == nil || got.Created.UnixNano() != 5 || got.Started != nil || got.Finished != nil || got.Priority != -1 || got.After != 3 {
+		if got.State != want || got.Created == nil || got.Created.UnixNano() != 5 || got.Started != nil ||
+			got.Finished != nil || got.Priority != -1 || got.After != 3 {
 			t.Errorf("%v: %+v", state, got)
 		}
 	}
 }
 
-// TestConditionsText: what a policy asks of files, as its list has it.
 func TestConditionsText(t *testing.T) {
 	for want, p := range map[string]*pb.Policy{
 		"-":                                   {Pin: new(true)},
@@ -86,10 +112,14 @@ func TestConditionsText(t *testing.T) {
 	}
 }
 
-// TestJobChains: jobs behind one another from the shell: the exit codes that a script sees when one of them does not end well.
+// TestJobChains checks the exit codes of dependent jobs (--after) and of invalid job arguments.
 func TestJobChains(t *testing.T) {
 	s, at := shared(t)
-	s.play(at, "", []step{{line: "fs put - AT/a/f", in: "x", code: exitNotFound, errs: "AT/a"}, {line: "fs mkdir AT/a"}, {line: "fs put - AT/a/f", in: "x"}})
+	s.play(at, "",
+		[]step{
+			{line: "fs put - AT/a/f", in: "x", code: exitNotFound, errs: "AT/a"}, {line: "fs mkdir AT/a"},
+			{line: "fs put - AT/a/f", in: "x"},
+		})
 	id := func(args ...string) string {
 		t.Helper()
 		return strings.TrimSpace(s.ok(append([]string{"job", "submit"}, args...)...))
@@ -106,13 +136,13 @@ func TestJobChains(t *testing.T) {
 		{line: "job watch " + first + " " + failed, code: exitError, has: "no file matches"},
 		{line: "job cancel " + first, code: exitWrongState, errs: "has ended"},
 		{line: "job cancel 0", code: exitNotFound, errs: "no job 0"},
-		{line: "job cancel -- -1", code: exitUsage, errs: "want its number"},
+		{line: "job cancel -- -1", code: exitUsage, errs: "want a number"},
 		{line: "job submit load AT/a --after -1", code: exitUsage, errs: "after"},
 		{line: "job submit load AT/a --priority high", code: exitUsage, errs: "priority"},
 		{line: "job submit load", code: exitUsage, errs: "arg"},
 		{line: "job submit copy AT/a", code: exitUsage, errs: "arg"},
 		{line: "job submit copy AT/a AT/a", code: exitUsage, errs: "choose"},
 		{line: "job submit free AT/a --dry-run", code: exitUsage, errs: "dry-run"},
-		{line: "--user somebody job submit load AT/a --after " + first, code: exitPermission, errs: "root's"},
+		{line: "--user eve job submit load AT/a --after " + first, code: exitPermission, errs: "root's"},
 	})
 }

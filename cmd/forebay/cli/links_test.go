@@ -21,7 +21,10 @@ func (s *shell) client() *client.Client {
 			masters = value
 		}
 	}
-	c, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{masters}, Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second})
+	c, err := client.New(client.Config{
+		Host: host.NewReal(), Masters: []string{masters}, Identity: dfs.Identity{User: "root"},
+		Timeout: 20 * time.Second,
+	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -29,7 +32,7 @@ func (s *shell) client() *client.Client {
 	return c
 }
 
-// link creates a symbolic link, for which there is no command.
+// link creates a symbolic link through the client.
 func (s *shell) link(to, at string) {
 	s.t.Helper()
 	if err := s.client().Symlink(s.t.Context(), to, dfs.Path(at)); err != nil {
@@ -37,16 +40,18 @@ func (s *shell) link(to, at string) {
 	}
 }
 
-// TestLinks: links that programs made through a mount are shown as links, and are copied as links, within the namespace and out of it:
-// as files they would be empty ones.
+// TestLinks checks that ls shows symbolic links, and that cp and get copy them as links.
 func TestLinks(t *testing.T) {
 	s, dir := shared(t)
 	local := t.TempDir()
-	s.play(dir, local, []step{{line: "fs mkdir AT/d"}, {line: "fs put - AT/d/file", in: "content"}, {line: "fs put - AT/other", in: "x"}})
+	s.play(dir, local, []step{
+		{line: "fs mkdir AT/d"}, {line: "fs put - AT/d/file", in: "content"}, {line: "fs put - AT/other", in: "x"},
+	})
 	s.link("file", dir+"/d/link")
 	s.play(dir, local, []step{
 		{line: "fs ls AT/d", has: dir + "/d/link -> file\n"}, {line: "fs ls AT/d", has: "lrwxrwxrwx"},
-		{line: "fs stat --json AT/d/link", has: `"type": "symlink"`}, {line: "fs stat --json AT/d/link", has: `"target": "file"`},
+		{line: "fs stat --json AT/d/link", has: `"type": "symlink"`},
+		{line: "fs stat --json AT/d/link", has: `"target": "file"`},
 		{line: "fs cp -r AT/d AT/e"}, {line: "fs ls AT/e", has: dir + "/e/link -> file\n"},
 		{line: "fs cp AT/d/link AT/other", code: exitExists, errs: "other"},
 		{line: "fs cp -f AT/d/link AT/other"}, {line: "fs ls -d AT/other", has: dir + "/other -> file\n"},
@@ -54,7 +59,7 @@ func TestLinks(t *testing.T) {
 		{line: "fs get -f AT/d/link LOCAL/out"},
 	})
 	if to, err := os.Readlink(local + "/out/link"); err != nil || to != "file" {
-		t.Errorf("the copy leads to %q: %v", to, err)
+		t.Errorf("the copy points to %q: %v", to, err)
 	}
 	if got, err := os.ReadFile(local + "/out/link"); err != nil || string(got) != "content" {
 		t.Errorf("through the copy: %q, %v", got, err)
@@ -64,37 +69,55 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestHardLinks: ln gives files more names, as ln(1) does, and all commands have one file by each of them.
+// TestHardLinks checks that ln behaves like ln(1) and that all links refer to the same file.
 func TestHardLinks(t *testing.T) {
 	s, dir := shared(t)
 	s.play(dir, "", []step{
-		{line: "fs mkdir AT/d"}, {line: "fs put - AT/f", in: "content"}, {line: "fs stat --json AT/f", has: `"links": 1`},
-		{line: "fs ln AT/f AT/g"}, {line: "fs ln AT/g AT/d"}, // in which it has the name that it was linked by
-		{line: "fs stat --json AT/d/g", has: `"links": 3`}, {line: "fs stat --json AT/f", has: `"links": 3`}, {line: "fs cat AT/d/g", out: "content"},
-		{line: "fs put -f - AT/g", in: "another"}, {line: "fs cat AT/f", out: "another"}, {line: "fs cat AT/d/g", out: "another"},
-		{line: "fs ln AT/f AT/g", code: exitExists, errs: "remove it first"}, {line: "fs ln AT/d AT/e", code: exitPermission, errs: "symbolic link"},
-		{line: "fs ln AT/none AT/e", code: exitNotFound, errs: "none"}, {line: "fs ln AT/f AT/no/where", code: exitNotFound, errs: "no"},
-		{line: "fs ln AT/f", code: exitUsage, errs: "arg"}, {line: "fs ln relative AT/e", code: exitUsage, errs: "relative"},
+		{line: "fs mkdir AT/d"}, {line: "fs put - AT/f", in: "content"},
+		{line: "fs stat --json AT/f", has: `"links": 1`},
+		{line: "fs ln AT/f AT/g"}, {line: "fs ln AT/g AT/d"}, // links into the directory under the same name
+		{line: "fs stat --json AT/d/g", has: `"links": 3`}, {line: "fs stat --json AT/f", has: `"links": 3`},
+		{line: "fs cat AT/d/g", out: "content"},
+		{line: "fs put -f - AT/g", in: "another"}, {line: "fs cat AT/f", out: "another"},
+		{line: "fs cat AT/d/g", out: "another"},
+		{line: "fs ln AT/f AT/g", code: exitExists, errs: "remove it first"},
+		{line: "fs ln AT/d AT/e", code: exitPermission, errs: "symbolic link"},
+		{line: "fs ln AT/none AT/e", code: exitNotFound, errs: "none"},
+		{line: "fs ln AT/f AT/no/where", code: exitNotFound, errs: "no"},
+		{line: "fs ln AT/f", code: exitUsage, errs: "arg"},
+		{line: "fs ln relative AT/e", code: exitUsage, errs: "relative"},
 		{line: "fs rm AT/f"}, {line: "fs cat AT/g", out: "another"}, {line: "fs stat --json AT/g", has: `"links": 2`},
-		{line: "fs mv AT/g AT/h"}, {line: "fs rm AT/d/g"}, {line: "fs cat AT/h", out: "another"}, {line: "fs stat --json AT/h", has: `"links": 1`},
+		{line: "fs mv AT/g AT/h"}, {line: "fs rm AT/d/g"}, {line: "fs cat AT/h", out: "another"},
+		{line: "fs stat --json AT/h", has: `"links": 1`},
 
-		{line: "fs ln -s h AT/s"}, {line: "fs ls -d AT/s", has: dir + "/s -> h\n"}, {line: "fs cat AT/s", out: "another"},
+		{line: "fs ln -s h AT/s"}, {line: "fs ls -d AT/s", has: dir + "/s -> h\n"},
+		{line: "fs cat AT/s", out: "another"},
 		{line: "fs ln -s AT/none AT/dangling"}, {line: "fs cat AT/dangling", code: exitNotFound, errs: "none"},
-		{line: "fs ln -s h AT/s", code: exitExists, errs: "s"}, {line: "fs ln -s h relative", code: exitUsage, errs: "relative"},
+		{line: "fs ln -s h AT/s", code: exitExists, errs: "s"},
+		{line: "fs ln -s h relative", code: exitUsage, errs: "relative"},
 	})
 }
 
-// TestNothingThroughLinks: a link that one source brings does not lead another one out of the target.
-func TestNothingThroughLinks(t *testing.T) {
+// TestGetDoesNotFollowLinks checks that a link copied from one source cannot redirect another
+// source outside the target.
+func TestGetDoesNotFollowLinks(t *testing.T) {
 	s, dir := shared(t)
 	local, outside := t.TempDir(), t.TempDir()
 	s.play(dir, local, []step{{line: "fs mkdir -p AT/a/d AT/b/d/x"}, {line: "fs put - AT/b/d/x/planted", in: "x"}})
 	s.link(outside, dir+"/a/d/x")
-	s.play(dir, local, []step{{line: "fs get -r AT/a/d LOCAL"}, {line: "fs get -r AT/b/d LOCAL", code: exitWrongState, errs: "a link is in the place"}})
-	s.link(outside, dir+"/a/data") // a source itself
-	s.play(dir, local, []step{{line: "fs mkdir AT/b/data"}, {line: "fs put - AT/b/data/planted", in: "x"}, {line: "fs get -r AT/a/data LOCAL"},
-		{line: "fs get -r AT/b/data LOCAL", code: exitWrongState, errs: "a link is in the place"}})
+	s.play(dir, local,
+		[]step{
+			{line: "fs get -r AT/a/d LOCAL"},
+			{line: "fs get -r AT/b/d LOCAL", code: exitWrongState, errs: "it is a symbolic link"},
+		})
+	s.link(outside, dir+"/a/data") // This time the source itself is the link.
+	s.play(dir, local,
+		[]step{
+			{line: "fs mkdir AT/b/data"}, {line: "fs put - AT/b/data/planted", in: "x"},
+			{line: "fs get -r AT/a/data LOCAL"},
+			{line: "fs get -r AT/b/data LOCAL", code: exitWrongState, errs: "it is a symbolic link"},
+		})
 	if planted, err := os.ReadDir(outside); err != nil || len(planted) > 0 {
-		t.Errorf("outside lies %v: %v", planted, err)
+		t.Errorf("written outside the target: %v: %v", planted, err)
 	}
 }

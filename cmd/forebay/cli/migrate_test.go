@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// TestMigrateTable: what cannot be migrated is refused before anything moves, an interrupted migration goes on, and the old store stays readable.
-// (system/node/testcluster has readers and writers on a mount that moves to S3.)
+// TestMigrateTable checks that invalid migrations are rejected before any change, that an
+// interrupted one resumes, and that the old store stays readable. Package testcluster tests
+// migration under load.
 func TestMigrateTable(t *testing.T) {
 	s, dir := shared(t)
 	disk := t.TempDir()
@@ -19,15 +20,15 @@ func TestMigrateTable(t *testing.T) {
 	}
 	s.play(dir, disk, []step{
 		{line: "fs mount AT/m file://LOCAL/old"},
-		{line: "fs migrate / file://LOCAL/new", code: exitUsage, errs: "root has one place"},
-		{line: "fs migrate AT/none file://LOCAL/new", code: exitNotFound, errs: "no mount begins here"},
+		{line: "fs migrate / file://LOCAL/new", code: exitUsage, errs: "root mount cannot be migrated"},
+		{line: "fs migrate AT/none file://LOCAL/new", code: exitNotFound, errs: "not a mount point"},
 		{line: "fs migrate AT/m file://LOCAL/old", code: exitExists, errs: "already"},
 		{line: "fs migrate AT/m file://LOCAL/none", code: exitNotFound, errs: "none"},
 		{line: "fs migrate AT/m file://LOCAL/full", code: exitWrongState, errs: "choose an empty directory"},
 		{line: "fs test -e AT/m.migration", code: exitError},
-		{line: "fs mount --read-only AT/m.migration file://LOCAL/new"}, // as far as an earlier try came
+		{line: "fs mount --read-only AT/m.migration file://LOCAL/new"}, // the state after step 1
 		{line: "fs migrate AT/m file://LOCAL/third", code: exitExists, errs: "unmount it first"},
-		{line: "fs migrate AT/m file://LOCAL/new --verify", has: "AT/m lies in file://LOCAL/new now"},
+		{line: "fs migrate AT/m file://LOCAL/new --verify", has: "AT/m is now stored in file://LOCAL/new"},
 		{line: "fs cat AT/m/d/f", out: "content"},
 		{line: "fs cat AT/m.migration/d/f", out: "content"},
 		{line: "fs rm AT/m.migration/d/f", code: exitPermission, errs: "read-only"},
@@ -35,7 +36,7 @@ func TestMigrateTable(t *testing.T) {
 		{line: "fs unmount AT/m.migration"},
 		{line: "fs unmount AT/m"},
 		{line: "fs mount --read-only --shared --sync 1h AT/m file://LOCAL/old"},
-		{line: "fs mount AT/m.migration file://LOCAL/third"}, // as an interrupted one leaves it
+		{line: "fs mount AT/m.migration file://LOCAL/third"}, // the state after an interrupted last copy
 		{line: "fs migrate AT/m file://LOCAL/third", code: exitUsage, errs: "--read-only=false"},
 		{line: "fs migrate AT/m file://LOCAL/third --read-only=false", has: "now"},
 		{line: "fs put LOCAL/full/f AT/m/d/more"},
@@ -43,7 +44,8 @@ func TestMigrateTable(t *testing.T) {
 		{line: "fs migrate AT/m file://LOCAL/fourth --read-only", has: "now"},
 		{line: "fs put LOCAL/full/f AT/m/d/refused", code: exitPermission, errs: "read-only"},
 	})
-	if got := contents(t, filepath.Join(disk, "new")); got["d/f"] != "content" || got["d/more"] != "another's" || len(got) < 3 {
+	if got := contents(t, filepath.Join(disk, "new")); got["d/f"] != "content" ||
+		got["d/more"] != "another's" || len(got) < 3 {
 		t.Errorf("the new store has %v", got)
 	}
 	if got := contents(t, filepath.Join(disk, "full")); got["f"] != "another's" {

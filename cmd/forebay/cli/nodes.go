@@ -15,8 +15,7 @@ import (
 	"github.com/forebay/forebay/system/node"
 )
 
-// nodeCommands run the roles of a cluster, in the foreground: what keeps them running, and starts them again, is the machine's
-// supervisor.
+// nodeCommands returns the commands that run servers in the foreground.
 func nodeCommands(a *app) []*cobra.Command {
 	worker := roleCommand(a, "worker", "Run a worker", node.RunWorker,
 		"  forebay worker --config /etc/forebay/forebay.yaml\n"+
@@ -28,29 +27,30 @@ func nodeCommands(a *app) []*cobra.Command {
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
 				"  FOREBAY_MASTER_JOURNAL_DIR=/fast/journal forebay master --set master.address=10.0.0.1:19998"),
 		worker,
-		roleCommand(a, "job-worker", "Run a process that does the tasks of jobs and holds no data", node.RunJobWorker,
+		roleCommand(a, "job-worker", "Run a job executor that caches no data", node.RunJobWorker,
 			"  forebay job-worker --master 10.0.0.1:19998 --set executor.tasks=16\n"+
-				"  forebay worker --set executor.tasks=0   # a worker that leaves jobs to such processes"),
+				"  forebay worker --set executor.tasks=0   # a worker that runs no jobs"),
 	}
 }
 
-// logger logs to standard error as the configuration says.
+// logger returns a logger that writes to standard error with the configured level and format.
 func (a *app) logger(c *config.Config) (*slog.Logger, error) {
 	return metrics.NewLogger(a.Err, c.Log.Level, c.Log.Format)
 }
 
-// runRole runs a role until ctx ends, which is a clean stop and no error.
+// runRole runs a server until ctx ends, and returns nil after a clean shutdown.
 type runRole func(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error
 
-// roleCommand runs one process of a cluster until it is told to stop.
-// A mistake in the configuration is told before anything is opened, with the exit code of usage, by which a supervisor
-// can tell it from a crash.
+// roleCommand returns a command that runs one server. Configuration errors are reported before
+// anything is opened and have exit code 2, so a service manager can distinguish them from crashes.
 func roleCommand(a *app, name, short string, run runRole, example string) *cobra.Command {
 	var set []string
 	cmd := &cobra.Command{
 		Use: name, Short: short, Example: example, Args: cobra.NoArgs,
-		Long: short + " until SIGINT or SIGTERM. Keys come from the file, FOREBAY_* variables and --set, in that order;\n" +
-			"'forebay config show --origin' lists them all.",
+		Long: short + ` until it receives SIGINT or SIGTERM.
+
+Settings come from the configuration file, FOREBAY_* variables and --set; later sources
+override earlier ones. 'forebay config show --origin' lists them all.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			flags, err := settings(set)
 			if err != nil {
@@ -71,33 +71,35 @@ func roleCommand(a *app, name, short string, run runRole, example string) *cobra
 	return cmd
 }
 
-// settings reads --set flags. Of two for one key the last wins. Whether a key exists, and takes the value, is told when the
-// configuration is loaded, as for a file's.
+// settings parses --set flags. The last value for a key wins. Keys and values are validated when
+// the configuration is loaded.
 func settings(set []string) (map[string]config.Flag, error) {
 	flags := make(map[string]config.Flag)
 	for _, s := range set {
 		key, value, ok := strings.Cut(s, "=")
 		if !ok || key == "" {
-			return nil, dfs.Errorf(dfs.InvalidArgument, "read --set", s, "want key=value; 'forebay config show' lists the keys")
+			return nil, dfs.Errorf(dfs.InvalidArgument, "read --set", s,
+				"want key=value; 'forebay config show' lists the keys")
 		}
 		flags[key] = config.Flag{Name: "--set", Value: value}
 	}
 	return flags, nil
 }
 
-// upCommand runs a whole cluster in this process. It takes no configuration file: what its nodes need follows from --dir, so
-// that the same --dir is the same cluster. Its log goes to standard error, what users need to know to standard output.
+// upCommand ignores the configuration file, so the same --dir always gives the same cluster.
 func upCommand(a *app) *cobra.Command {
 	cfg := node.UpConfig{}
 	level := ""
 	cmd := &cobra.Command{
-		Use: "up", Short: "Run a whole cluster in one process, to try it", Args: cobra.NoArgs,
-		Long: "Runs masters and workers in this process, on loopback, with a directory of --dir mounted at / as their under\n" +
-			"store, and says how to use them. Ctrl-C stops it; the same --dir finds everything again.",
+		Use: "up", Short: "Run a local cluster in one process", Args: cobra.NoArgs,
+		Long: `Run masters and workers in this process, listening on loopback. The directory DIR/under is
+mounted at / as the under store. Ctrl-C stops the cluster; run the command again with the same
+--dir to resume it.`,
 		Example: "  forebay up --dir /tmp/forebay\n  forebay up --dir /tmp/forebay --masters 3 --workers 2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" {
-				return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "name a folder for its state with --dir")
+				return dfs.Errorf(dfs.InvalidArgument, "start cluster", "",
+					"choose a directory for its state with --dir")
 			}
 			log, err := metrics.NewLogger(a.Err, level, "text")
 			if err != nil {
@@ -108,11 +110,12 @@ func upCommand(a *app) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&cfg.Dir, "dir", "", "`folder` of all state; it is made if missing")
-	f.IntVar(&cfg.Masters, "masters", 0, "1, 3 or 5 (default: as before, or 1)")
-	f.IntVar(&cfg.Workers, "workers", 0, "how many workers (default: as before, or 1)")
-	f.IntVar(&cfg.Port, "port", 0, fmt.Sprintf("port of the first master, others follow (default: as before, or %d)", node.DefaultPort))
-	f.StringVar(&cfg.Capacity, "capacity", "", "cache of each worker (default: as before, or 4GiB)")
-	f.StringVar(&level, "log", "warn", "least level of log lines: debug, info, warn or error")
+	f.StringVar(&cfg.Dir, "dir", "", "`directory` for all state; created if missing")
+	f.IntVar(&cfg.Masters, "masters", 0, "number of masters: 1, 3 or 5 (default: as in the last run, or 1)")
+	f.IntVar(&cfg.Workers, "workers", 0, "number of workers (default: as in the last run, or 1)")
+	f.IntVar(&cfg.Port, "port", 0,
+		fmt.Sprintf("first of the consecutive ports to use (default: as in the last run, or %d)", node.DefaultPort))
+	f.StringVar(&cfg.Capacity, "capacity", "", "cache size of each worker (default: as in the last run, or 4GiB)")
+	f.StringVar(&level, "log", "warn", "minimum log level: debug, info, warn or error")
 	return cmd
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// fileInfo is a file status as JSON has it. Lengths are bytes, times RFC 3339, durations as Go writes them, mode octal text;
-// xattr's values are base64. cachedBytes is as the master last heard of it from workers, and 0 unless it was asked for.
+// fileInfo is the JSON form of a file status. Lengths are in bytes, times in RFC 3339, durations in
+// Go syntax, the mode in octal and xattr values in base64. CachedBytes is zero unless locations
+// were requested.
 type fileInfo struct {
 	Path               string            `json:"path"`
 	Name               string            `json:"name"`
@@ -42,23 +43,25 @@ type fileInfo struct {
 	Xattr              map[string][]byte `json:"xattr,omitempty"`
 	Fingerprint        string            `json:"fingerprint"`
 	CachedBytes        int64             `json:"cachedBytes"`
-	HotCopies          int32             `json:"hotReplicas"`          // workers that serve it now, since it is read much; 0: as always
-	Target             string            `json:"target,omitempty"`     // of a symlink
-	AccessTime         *time.Time        `json:"accessTime,omitempty"` // what counts as its last reading, to a day; missing where it was not asked for
-	Links              int               `json:"links"`                // names that the file has
+	HotReplicas        int32             `json:"hotReplicas"`          // replicas while the file is hot, or 0
+	Target             string            `json:"target,omitempty"`     // of a symbolic link
+	AccessTime         *time.Time        `json:"accessTime,omitempty"` // accurate to a day; set only on request
+	Links              int               `json:"links"`                // number of hard links
 }
 
-// describe is the JSON form of a status. Scripts depend on its names: append only.
+// describe converts a status to its JSON form.
 func describe(s *dfs.FileStatus) fileInfo {
 	i := fileInfo{
 		Path: string(s.Path), Name: s.Name, Type: typeName(s), Length: s.Length, ID: uint64(s.ID), Version: s.Version,
-		Completed: s.Completed, BlockSize: s.BlockSize, Mode: fmt.Sprintf("%04o", s.Mode), Owner: s.Owner, Group: s.Group,
+		Completed: s.Completed, BlockSize: s.BlockSize, Mode: fmt.Sprintf("%04o", s.Mode),
+		Owner: s.Owner, Group: s.Group,
 		ModTime: s.ModTime, Persist: s.Persist.String(), MountID: uint64(s.MountID), MountPoint: s.MountPoint,
 		UfsPath: s.UfsPath, Pinned: s.Pinned,
 		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
 		TTL:       s.TTL.String(),
-		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes, HotCopies: s.HotCopies,
-		Target: s.Symlink(), Links: s.Links,
+		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
+		HotReplicas: s.HotCopies,
+		Target:      s.Symlink(), Links: s.Links,
 	}
 	if !s.AccessTime.IsZero() {
 		i.AccessTime = &s.AccessTime
@@ -66,7 +69,6 @@ func describe(s *dfs.FileStatus) fileInfo {
 	return i
 }
 
-// typeName tells links from files, though to the cluster they are files with an attribute: who reads one finds nothing in it.
 func typeName(s *dfs.FileStatus) string {
 	switch {
 	case s.IsDir():
@@ -79,8 +81,8 @@ func typeName(s *dfs.FileStatus) string {
 	return "file"
 }
 
-// escape makes text safe to print on a line: control characters and what is not printable appear as Go escapes.
-// Bytes that are no UTF-8 all show as \ufffd: two such names may look alike here.
+// escape replaces unprintable characters with Go escape sequences. All invalid UTF-8 bytes become
+// \ufffd, so different names can look the same.
 func escape(text string) string {
 	clean := func(r rune) bool { return unicode.IsPrint(r) && r != unicode.ReplacementChar }
 	if strings.IndexFunc(text, func(r rune) bool { return !clean(r) }) < 0 {
@@ -98,23 +100,22 @@ func escape(text string) string {
 	return out.String()
 }
 
-// asJSON tells whether scripts read the output: then there is no bar, no header and no word beside the JSON.
+// asJSON reports whether the output is JSON, which excludes headers and progress bars.
 func (a *app) asJSON() bool { return a.flags.output == "json" }
 
-// printf prints to standard output. A failure (a full disk, a closed pipe) sticks to the buffer and shows when it is
-// flushed in the end, in the exit code.
+// printf writes to standard output. A write error is kept by the buffer and reported by the final
+// Flush.
 func (a *app) printf(format string, args ...any) { fmt.Fprintf(a.out, format, args...) }
 
-// printJSON prints one value.
-// Map keys come sorted, and fields in the order of their type, so that outputs can be compared as text.
+// printJSON prints one indented JSON value.
 func (a *app) printJSON(v any) error {
 	e := json.NewEncoder(a.out)
 	e.SetIndent("", "  ")
 	return e.Encode(v)
 }
 
-// table prints rows in columns, after a header whose names are separated by tabs. It holds all rows to find the widths: for
-// what may be endless there is listing. Cells are escaped, so that none breaks its row.
+// table prints aligned, escaped rows under a tab-separated header. It buffers all rows; use listing
+// for unbounded output.
 func (a *app) table(header string, rows func(row func(cells ...any))) error {
 	t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, header)
@@ -128,14 +129,14 @@ func (a *app) table(header string, rows func(row func(cells ...any))) error {
 	return t.Flush()
 }
 
-// listing prints items one by one, as lines or as a JSON array, without holding them.
+// listing streams items as lines or as a JSON array.
 type listing struct {
 	a     *app
 	items int
 }
 
-// add prints one item at once: a listing of millions needs no memory, and an error in the middle comes after what was
-// found before it. Whoever adds must end, or the JSON is not closed.
+// add prints one item: asJSON in JSON mode, and otherwise whatever line writes. The caller must
+// call end, even after an error.
 func (l *listing) add(asJSON any, line func(w io.Writer)) error {
 	if !l.a.asJSON() {
 		line(l.a.out)
@@ -154,7 +155,7 @@ func (l *listing) add(asJSON any, line func(w io.Writer)) error {
 	return nil
 }
 
-// end closes the array; an empty one is an array, too. It comes also after an error, so that what was printed is JSON.
+// end closes the JSON array.
 func (l *listing) end() {
 	switch {
 	case !l.a.asJSON():
@@ -165,7 +166,7 @@ func (l *listing) end() {
 	}
 }
 
-// bytesText is a size for people: exact in JSON's number, else short.
+// bytesText formats a size as a plain number, or with a binary unit if human is set.
 func bytesText(n int64, human bool) string {
 	if !human {
 		return strconv.FormatInt(n, 10)
@@ -182,7 +183,7 @@ func bytesText(n int64, human bool) string {
 	return fmt.Sprintf("%.1f%ciB", f, names[i])
 }
 
-// sizeFlag is a size with a unit in bytes; "" is 0, the flag was not given.
+// sizeFlag parses a size such as "4MiB" into bytes. The empty string is 0.
 func sizeFlag(text string) (int64, error) {
 	if text == "" {
 		return 0, nil
@@ -191,8 +192,7 @@ func sizeFlag(text string) (int64, error) {
 	return int64(size), err
 }
 
-// modeText is permission bits as ls prints them.
-// Special files show as files: what they are is an attribute, which stat tells.
+// modeText formats a file's type and permission bits like ls -l.
 func modeText(s *dfs.FileStatus) string {
 	text := []byte("-rwxrwxrwx")
 	if s.IsDir() {
@@ -214,7 +214,7 @@ func modeText(s *dfs.FileStatus) string {
 		case s.Mode&special.bit == 0:
 		case text[special.at] == 'x':
 			text[special.at] = special.letter
-		default: // set without the right to execute, which means nothing: in capitals, as ls has it
+		default: // ls uses a capital letter if the execute bit is clear.
 			text[special.at] = special.letter - 'a' + 'A'
 		}
 	}

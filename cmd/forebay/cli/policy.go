@@ -14,21 +14,20 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// policyCommand holds what concerns rules that files are held to.
 func policyCommand(a *app) *cobra.Command {
 	return group(&cobra.Command{
-		Use: "policy", Short: "Say once what shall be true of files, and have the cluster see to it",
-		Long: "A policy says what shall be true of the files that fit it. The cluster goes through them again and again, in jobs of its own\n" +
-			"('forebay job history' shows them), which take at most a tenth of its time. Of two policies that speak of the same matter the\n" +
-			"upper one in the list counts.",
+		Use: "policy", Short: "Manage caching, replication and tiering policies",
+		Long: `A policy applies actions, such as pinning or expiry, to the files that match a pattern and
+conditions. The cluster enforces policies periodically, in jobs that run at most a tenth of the
+time and appear in 'forebay job history'. If two policies set the same action, the one that is
+listed first wins.`,
 		Example: "  forebay policy add models /models --pin --replicas 2\n" +
 			"  forebay policy add cold '/logs/*' --older-than 30d --free\n  forebay policy explain /logs/2026/a.log",
 	}, policyAddCommand(a), policyListCommand(a), policyRemoveCommand(a), policyExplainCommand(a), policyRunCommand(a))
 }
 
-// policyInfo is a policy as JSON has it: append only. What it does not speak of is missing.
-// For a matter a missing key and false are two things: nothing is said, and no is said, which keeps policies below from
-// saying yes. Ages are as Go writes durations, sizes are bytes.
+// policyInfo is the JSON form of a policy. An action is omitted if it is unset; false explicitly
+// disables it, overriding later policies. Ages are Go durations and sizes are bytes.
 type policyInfo struct {
 	Name        string `json:"name"`
 	Pattern     string `json:"pattern"`
@@ -48,7 +47,6 @@ type policyInfo struct {
 	MoveTo      string `json:"moveTo,omitempty"`
 }
 
-// describePolicy is the JSON form of a policy. Pointers are passed on as they are, so that a no stays one.
 func describePolicy(p *pb.Policy) policyInfo {
 	span := func(nanos int64) string {
 		if nanos == 0 {
@@ -57,16 +55,16 @@ func describePolicy(p *pb.Policy) policyInfo {
 		return time.Duration(nanos).String()
 	}
 	return policyInfo{
-		Name: p.Name, Pattern: p.Pattern, OlderThan: span(p.OlderNs), YoungerThan: span(p.YoungerNs), UnreadFor: span(p.UnreadNs), ReadWithin: span(p.ReadNs), LargerThan: p.LargerBytes,
-		SmallerThan: p.SmallerBytes, Pin: p.Pin, Replicas: p.Replicas, Free: p.Free, Persist: p.Persist, Expire: p.Expire,
+		Name: p.Name, Pattern: p.Pattern, OlderThan: span(p.OlderNs), YoungerThan: span(p.YoungerNs),
+		UnreadFor: span(p.UnreadNs), ReadWithin: span(p.ReadNs), LargerThan: p.LargerBytes,
+		SmallerThan: p.SmallerBytes, Pin: p.Pin, Replicas: p.Replicas, Free: p.Free,
+		Persist: p.Persist, Expire: p.Expire,
 		HotReplicas: p.HotReplicas, HotReads: p.HotReads, MoveTo: p.MoveTo,
 	}
 }
 
-// ageFlag is a time that may be in days, as ages of files are; "" is 0.
-// A day has 24 hours. Days are whole and stand alone ("1d12h" is refused), and there are at most 100,000, since
-// nanoseconds in 64 bits do not go much further.
-// name is that of the flag, for the error alone.
+// ageFlag parses the value of the flag name into nanoseconds. It accepts a Go duration or a whole
+// number of days ("30d", at most 100,000). The empty string is 0.
 func ageFlag(name, text string) (int64, error) {
 	if text == "" {
 		return 0, nil
@@ -78,42 +76,46 @@ func ageFlag(name, text string) (int64, error) {
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "read --"+name, text, "want a time such as 12h or 30d")
+		return 0, dfs.Errorf(dfs.InvalidArgument, "read --"+name, text, "want a duration such as 12h or 30d")
 	}
 	return int64(d), nil
 }
 
-// policyAddCommand has three answers for each matter: yes, no (--pin=false), and nothing said.
-// policyAddCommand replaces a policy as a whole: what a former one of that name said, and the new one does not, is not said any more. What makes no
-// sense together is refused by the cluster (job.CheckPolicy), so that all doors refuse the same.
+// policyAddCommand leaves conflicting actions for the master to reject.
 func policyAddCommand(a *app) *cobra.Command {
 	var older, younger, unread, read, larger, smaller, before, moveTo string
 	var pin, free, persist, expire bool
 	var replicas, hotReplicas, hotReads int32
 	cmd := &cobra.Command{
-		Use: "add NAME PATTERN", Short: "Add a policy, or replace the one of that name", Args: cobra.ExactArgs(2),
-		Long: "Add a policy for the files that match PATTERN: a path with all below it, or a pattern in quotes. Each matter may be said with yes\n" +
-			"(--pin) or no (--pin=false); what is not said is left to the policies below, or to whoever sets it.",
-		Example: "  forebay policy add models /models --pin --replicas 2\n  forebay policy add large '/logs/*/*.gz' --larger-than 1GiB --older-than 7d --free\n" +
-			"  forebay policy add scratch /tmp --older-than 48h --expire\n  forebay policy add safe /results --persist --before scratch\n" +
-			"  forebay policy add shared /models --hot-replicas 3\n  forebay policy add archive /results --unread-for 90d --move-to /cold",
+		Use: "add NAME PATTERN", Short: "Add a policy, or replace the policy with that name", Args: cobra.ExactArgs(2),
+		Long: `Add a policy for the files that match PATTERN, which is a directory tree or a quoted glob.
+
+Each action can be enabled (--pin) or disabled (--pin=false). An action that you do not mention
+is decided by later policies, or keeps its per-file setting.`,
+		Example: "  forebay policy add models /models --pin --replicas 2\n  forebay policy add large '/logs/*/*.gz' " +
+			"--larger-than 1GiB --older-than 7d --free\n" +
+			"  forebay policy add scratch /tmp --older-than 48h --expire\n  forebay policy add safe /results " +
+			"--persist --before scratch\n" +
+			"  forebay policy add shared /models --hot-replicas 3\n  forebay policy add archive /results " +
+			"--unread-for 90d --move-to /cold",
 	}
 	f := cmd.Flags()
-	f.StringVar(&older, "older-than", "", "only files that were not changed for this `time`, such as 12h or 30d")
-	f.StringVar(&younger, "younger-than", "", "only files that were changed within this `time`")
-	f.StringVar(&unread, "unread-for", "", "only files that nobody has read or changed for this `time`, at least 1d")
-	f.StringVar(&read, "read-within", "", "only files that were read or changed within this `time`, at least 1d")
-	f.StringVar(&larger, "larger-than", "", "only files of more than this `size`, such as 1GiB")
-	f.StringVar(&smaller, "smaller-than", "", "only files of less than this `size`")
-	f.BoolVar(&pin, "pin", false, "keep what is cached of them from eviction")
-	f.Int32Var(&replicas, "replicas", 0, "keep at least this many cached `copies`, also when workers die")
-	f.Int32Var(&hotReplicas, "hot-replicas", 0, "let up to so many `workers` serve a file while it is read much")
-	f.Int32Var(&hotReads, "hot-reads", 0, "with --hot-replicas: reads a second that are enough for one `worker` (default 100)")
-	f.BoolVar(&free, "free", false, "drop cached copies of what the under store has")
-	f.BoolVar(&persist, "persist", false, "write what only workers have to the under store")
-	f.StringVar(&moveTo, "move-to", "", "move their content to this `directory`, below their whole path, and leave links in their place that all readers follow")
-	f.BoolVar(&expire, "expire", false, "remove them, from the under store too")
-	f.StringVar(&before, "before", "", "put it above the policy of this `name`")
+	f.StringVar(&older, "older-than", "", "match files last modified more than this `age` ago, such as 12h or 30d")
+	f.StringVar(&younger, "younger-than", "", "match files modified within this `age`")
+	f.StringVar(&unread, "unread-for", "", "match files not read or modified within this `age` (at least 1d)")
+	f.StringVar(&read, "read-within", "", "match files read or modified within this `age` (at least 1d)")
+	f.StringVar(&larger, "larger-than", "", "match files larger than this `size`, such as 1GiB")
+	f.StringVar(&smaller, "smaller-than", "", "match files smaller than this `size`")
+	f.BoolVar(&pin, "pin", false, "protect their cached data from eviction")
+	f.Int32Var(&replicas, "replicas", 0, "keep at least this `number` of cached replicas")
+	f.Int32Var(&hotReplicas, "hot-replicas", 0, "allow up to this `number` of replicas while a file is read frequently")
+	f.Int32Var(&hotReads, "hot-reads", 0,
+		"with --hot-replicas, the `reads` per second that one replica should serve (default 100)")
+	f.BoolVar(&free, "free", false, "drop their cached copies once they are persisted")
+	f.BoolVar(&persist, "persist", false, "write them to the under store if they exist only on workers")
+	f.StringVar(&moveTo, "move-to", "", "archive them under this `directory`, leaving links at the original paths")
+	f.BoolVar(&expire, "expire", false, "delete them, including from the under store")
+	f.StringVar(&before, "before", "", "insert the policy before the policy with this `name`")
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		p := &pb.Policy{Name: args[0], Pattern: args[1]}
 		for _, v := range []struct {
@@ -131,11 +133,12 @@ func policyAddCommand(a *app) *cobra.Command {
 				return err
 			}
 		}
-		// Only flags that were given: --pin=false says something, and its absence does not, though both leave pin false.
+		// Set only the flags that were given, because --pin=false differs from no --pin.
 		for name, m := range map[string]struct {
 			to    **bool
 			value *bool
-		}{"pin": {&p.Pin, &pin}, "free": {&p.Free, &free}, "persist": {&p.Persist, &persist}, "expire": {&p.Expire, &expire}} {
+		}{"pin": {&p.Pin, &pin}, "free": {&p.Free, &free}, "persist": {&p.Persist, &persist},
+			"expire": {&p.Expire, &expire}} {
 			if f.Changed(name) {
 				*m.to = m.value
 			}
@@ -146,7 +149,7 @@ func policyAddCommand(a *app) *cobra.Command {
 		if f.Changed("hot-replicas") {
 			p.HotReplicas = &hotReplicas
 		}
-		// For these two nothing said and the zero value are the same.
+		// For these two, the zero value means unset.
 		p.HotReads, p.MoveTo = hotReads, moveTo
 		_, err = c.PutPolicy(ctx, p, before)
 		return err
@@ -154,11 +157,10 @@ func policyAddCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// The order is the cluster's, and decides between policies that speak of the same matter.
-// policyListCommand prints the policies as they stand, and does not tell which files they touch: that is for explain, one file at a time.
 func policyListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List policies, the one that counts most first", Args: cobra.NoArgs, Example: "  forebay policy ls --json",
+		Use: "ls", Short: "List policies in order of precedence", Args: cobra.NoArgs,
+		Example: "  forebay policy ls --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
 			set, err := c.Policies(ctx)
 			if err != nil {
@@ -180,17 +182,20 @@ func policyListCommand(a *app) *cobra.Command {
 	}
 }
 
-// conditionsText is what a policy asks of files beside their paths.
-// All of them have to hold. "-" keeps the column from being empty, which would shift the others for whoever cuts lines into fields.
+// conditionsText lists a policy's age and size conditions. It returns "-" if there are none, so
+// that the column is never empty.
 func conditionsText(p *pb.Policy) string {
 	var out []string
 	for _, c := range []struct {
 		set  bool
 		text string
 	}{
-		{p.OlderNs > 0, "older than " + time.Duration(p.OlderNs).String()}, {p.YoungerNs > 0, "younger than " + time.Duration(p.YoungerNs).String()},
-		{p.UnreadNs > 0, "unread for " + time.Duration(p.UnreadNs).String()}, {p.ReadNs > 0, "read within " + time.Duration(p.ReadNs).String()},
-		{p.LargerBytes > 0, "larger than " + bytesText(p.LargerBytes, true)}, {p.SmallerBytes > 0, "smaller than " + bytesText(p.SmallerBytes, true)},
+		{p.OlderNs > 0, "older than " + time.Duration(p.OlderNs).String()},
+		{p.YoungerNs > 0, "younger than " + time.Duration(p.YoungerNs).String()},
+		{p.UnreadNs > 0, "unread for " + time.Duration(p.UnreadNs).String()},
+		{p.ReadNs > 0, "read within " + time.Duration(p.ReadNs).String()},
+		{p.LargerBytes > 0, "larger than " + bytesText(p.LargerBytes, true)},
+		{p.SmallerBytes > 0, "smaller than " + bytesText(p.SmallerBytes, true)},
 	} {
 		if c.set {
 			out = append(out, c.text)
@@ -202,11 +207,10 @@ func conditionsText(p *pb.Policy) string {
 	return strings.Join(out, ", ")
 }
 
-// policyRemoveCommand undoes nothing: a file that a policy has pinned stays pinned until somebody, or another policy,
-// unpins it.
 func policyRemoveCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME...", Short: "Remove policies; what they did to files stays", Args: cobra.MinimumNArgs(1), Example: "  forebay policy rm cold",
+		Use: "rm NAME...", Short: "Remove policies without undoing their effects", Args: cobra.MinimumNArgs(1),
+		Example: "  forebay policy rm cold",
 		RunE: a.run(func(ctx context.Context, c *client.Client, args []string) error {
 			var failed failures
 			for _, name := range args {
@@ -218,28 +222,29 @@ func policyRemoveCommand(a *app) *cobra.Command {
 	}
 }
 
-// explanation is what one policy means to one file, as JSON has it.
-// Shall is what the policy says to all files that it fits, also where an upper one has decided the matter already.
+// explanation is the JSON form of how one policy applies to one file. Actions lists all of the
+// policy's actions, including those that an earlier policy overrides.
 type explanation struct {
-	Policy string `json:"policy"`
-	Fits   bool   `json:"matches"`
-	Why    string `json:"reason"`
-	Shall  string `json:"actions"`
+	Policy  string `json:"policy"`
+	Matches bool   `json:"matches"`
+	Reason  string `json:"reason"`
+	Actions string `json:"actions"`
 }
 
-// policyExplainCommand judges by the same functions as the cluster does.
-// Only ages are by this machine's clock and not by a worker's. That a file shall be something does not say that it is so
-// yet: a round has to come to it first.
+// policyExplainCommand evaluates policies with the same code as the cluster, but with the local
+// clock. The actions that it prints may not have been enforced yet.
 func policyExplainCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "explain PATH...", Short: "Tell which policies touch a file, and why", Args: cobra.MinimumNArgs(1), Example: "  forebay policy explain /logs/2026/a.log",
+		Use: "explain PATH...", Short: "Show which policies match a file, and why", Args: cobra.MinimumNArgs(1),
+		Example: "  forebay policy explain /logs/2026/a.log",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			s, err := c.Stat(ctx, path, client.WithAccess())
 			if err != nil {
 				return err
 			}
 			if s.IsDir() {
-				return dfs.Errorf(dfs.IsDirectory, "explain policies of", string(path), "policies are about files: name one of its files")
+				return dfs.Errorf(dfs.IsDirectory, "explain policies of", string(path),
+					"policies apply to files: name a file in the directory")
 			}
 			way, err := c.Archived(ctx, s, client.WithAccess())
 			if err != nil {
@@ -261,27 +266,27 @@ func policyExplainCommand(a *app) *cobra.Command {
 				return a.printJSON(map[string]any{"path": path, "actions": together, "policies": all})
 			}
 			if together == "" {
-				together = "no policy says anything"
+				together = "no policy applies"
 			}
 			a.printf("%s: %s\n", escape(string(path)), together)
 			for _, e := range all {
 				verdict := "no "
-				if e.Fits {
+				if e.Matches {
 					verdict = "yes"
 				}
-				a.printf("  %s  %s (%s): %s\n", verdict, escape(e.Policy), e.Shall, escape(e.Why))
+				a.printf("  %s  %s (%s): %s\n", verdict, escape(e.Policy), e.Actions, escape(e.Reason))
 			}
 			return nil
 		}),
 	}
 }
 
-// Its exit code is that of watching the round: 1 unless all was done.
-// policyRunCommand is for people who have just changed a policy and do not want to wait for the next round.
 func policyRunCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "run", Short: "Go through all files now, and wait for the end", Args: cobra.NoArgs, Example: "  forebay policy run",
-		Long: "Go through all files now, and wait for the end. When a round is under way already another one follows it; the wait is for the first.",
+		Use: "run", Short: "Enforce all policies now and wait for the result", Args: cobra.NoArgs,
+		Example: "  forebay policy run",
+		Long: "Enforce all policies now and wait for the result. If a run is already in progress, another\nis " +
+			"queued after it, and the command waits only for the first.",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
 			set, err := c.RunPolicies(ctx)
 			if err != nil {
@@ -291,7 +296,7 @@ func policyRunCommand(a *app) *cobra.Command {
 				return dfs.Errorf(dfs.NotFound, "run policies", "", "there are none: see `forebay policy add --help`")
 			}
 			if set.Job == 0 {
-				a.printf("no policy needs a round: heat is looked at all the time\n")
+				a.printf("nothing to run: hot replication is applied continuously\n")
 				return nil
 			}
 			return watchJob(ctx, a, c, set.Job)

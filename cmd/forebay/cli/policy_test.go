@@ -2,7 +2,8 @@ package cli
 
 import "testing"
 
-// TestPolicies: rules are added, explained, carried out and removed, and those that make no sense are refused.
+// TestPolicies adds, explains, enforces and removes policies, and checks that invalid ones are
+// rejected.
 func TestPolicies(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/logs")
@@ -14,7 +15,7 @@ func TestPolicies(t *testing.T) {
 	s.play("", "", []step{
 		{line: "policy run", code: exitNotFound, errs: "there are none"},
 		{line: "policy add shared /models --hot-replicas 3 --hot-reads 50"},
-		{line: "policy run", has: "heat is looked at all the time"},
+		{line: "policy run", has: "applied continuously"},
 		{line: "policy explain /models/m", has: "/models/m: 3 replicas while hot"},
 		{line: "policy add x /new --hot-reads 50 --pin", code: exitUsage, errs: "without hot replicas"},
 		{line: "policy rm shared"},
@@ -38,19 +39,19 @@ func TestPolicies(t *testing.T) {
 		{line: "policy add x /new --older-than 3d --younger-than 1h --pin", code: exitUsage, errs: "no file is older"},
 		{line: "policy add x /new --move-to /new/old", code: exitUsage, errs: "lie in each other"},
 		{line: "policy add x /new --move-to /nowhere/old", code: exitNotFound, errs: "/nowhere"},
-		{line: "policy add x /new --pin --before nobody", code: exitNotFound, errs: "no such policy"},
-		{line: "--user somebody policy add x /new --pin", code: exitPermission, errs: "only the superuser"},
+		{line: "policy add x /new --pin --before missing", code: exitNotFound, errs: "no such policy"},
+		{line: "--user eve policy add x /new --pin", code: exitPermission, errs: "only the superuser"},
 		{line: "policy explain /models/m", has: "/models/m: pin, leave cached, persist, 2 replicas"},
-		{line: "policy explain /logs/b.txt", has: "no policy says anything"},
+		{line: "policy explain /logs/b.txt", has: "no policy applies"},
 		{line: "policy explain /logs/a.log", has: "no   never (pin): it does not match /new"},
-		{line: "policy explain /logs", code: exitWrongState, errs: "name one of its files"},
+		{line: "policy explain /logs", code: exitWrongState, errs: "name a file in the directory"},
 		{line: "policy ls", has: "smaller than 1.0MiB"},
 		{line: "policy run", has: "done"},
-		{line: "policy run", has: "done"}, // the first may have been one that began with an earlier policy
+		{line: "policy run", has: "done"}, // The first run may have started before the last policy was added.
 		{line: "fs test -e /new", code: exitError},
-		{line: "policy rm fresh nobody", code: exitNotFound, errs: "no such policy"},
+		{line: "policy rm fresh missing", code: exitNotFound, errs: "no such policy"},
 	})
-	if got := s.object("fs", "stat", "/models/m"); got["pinned"] != true || got["replicationMinMaxDurable"].([]any)[0] != 2.0 {
+	if got := s.object("fs", "stat", "/models/m"); got["pinned"] != true || got["replicationMin"] != 2.0 {
 		t.Errorf("the model is %v", got)
 	}
 	if got := s.object("fs", "stat", "/models/volatile"); got["persist"] != "PERSISTED" {
@@ -62,8 +63,9 @@ func TestPolicies(t *testing.T) {
 	s.waits(" 0 cached", "fs", "du", "/logs/a.log")
 }
 
-// TestMovedFileIsItsContent: who copies or explains a file that a policy has moved means what it holds, and not the link that is left of it.
-func TestMovedFileIsItsContent(t *testing.T) {
+// TestArchivedFile checks that cp, get and policy explain use an archived file's content rather
+// than its stub.
+func TestArchivedFile(t *testing.T) {
 	s, dir := shared(t)
 	here := t.TempDir()
 	s.play(dir, here, []step{
@@ -71,7 +73,7 @@ func TestMovedFileIsItsContent(t *testing.T) {
 		{line: "fs put - AT/logs/a", in: "MONDAY"},
 		{line: "policy add moved AT/logs --larger-than 5 --move-to AT/cold"},
 		{line: "policy run", has: "done"},
-		{line: "policy run", has: "done"}, // the first may have been one that began before
+		{line: "policy run", has: "done"}, // The first run may have started before the policy was added.
 		{line: "policy explain AT/logs/a", has: "yes  moved"},
 		{line: "policy rm moved"},
 		{line: "fs ls AT/logs", has: "-> "},

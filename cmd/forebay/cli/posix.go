@@ -92,7 +92,7 @@ func posixCommand(a *app) *cobra.Command {
 // The line that says that it is mounted comes when programs can use it, and not before: scripts wait for it. The client
 // is closed by Main, behind the end of the mount, which sends by it what programs write.
 func (a *app) mount(ctx context.Context, point string, o fuse.Options) error {
-	a.mounts, a.dataset = true, o.Profile == fuse.Dataset
+	a.servesFUSE, a.dataset = true, o.Profile == fuse.Dataset
 	c, err := a.connect()
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ func mounted(t *testing.T, s *shell, args ...string) (*role, string) {
 	}
 	point := t.TempDir()
 	r := beginIn(t, s.environ, append([]string{"mount", point, "--restart=false", "--staging-dir", t.TempDir()}, args...)...)
-	r.says("is mounted at " + point)
+	r.awaitOutput("is mounted at " + point)
 	return r, point
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// copyFlags are the flags of put, get and cp. Fewer jobs than one are one.
+// copyFlags holds the flags of put, get and cp.
 type copyFlags struct {
 	recursive bool
 	force     bool
@@ -23,11 +23,11 @@ type copyFlags struct {
 	blockSize string
 }
 
-// register adds the flags to a command. Those of new files are for commands that write into the namespace.
+// register adds the flags to cmd. writes adds those that apply to new files in the namespace.
 func (f *copyFlags) register(cmd *cobra.Command, writes bool) {
 	flags := cmd.Flags()
-	flags.BoolVarP(&f.recursive, "recursive", "r", false, "copy directories with everything below them")
-	flags.BoolVarP(&f.force, "force", "f", false, "overwrite files that exist")
+	flags.BoolVarP(&f.recursive, "recursive", "r", false, "copy directories recursively")
+	flags.BoolVarP(&f.force, "force", "f", false, "overwrite existing files")
 	flags.IntVarP(&f.parallel, "jobs", "j", 4, "copy this many `files` at a time")
 	if writes {
 		flags.StringVarP(&f.writeType, "write-type", "w", "", "CACHE_THROUGH, MUST_CACHE, THROUGH or ASYNC_THROUGH")
@@ -35,7 +35,7 @@ func (f *copyFlags) register(cmd *cobra.Command, writes bool) {
 	}
 }
 
-// options are the client's options for writing. What is not given is left to the configuration. Errors are of usage.
+// options converts the flags to client options. Unset flags use the client's configuration.
 func (f *copyFlags) options() ([]client.Option, error) {
 	var opts []client.Option
 	if f.writeType != "" {
@@ -58,16 +58,15 @@ func (f *copyFlags) options() ([]client.Option, error) {
 	return opts, nil
 }
 
-// putCommand looks once whether the target is a directory, and then goes by that. Its sources are done in their order; an error
-// of one does not keep the others from being copied.
-// Should a directory come into being at the target meanwhile, the copy fails as it does over any name that is taken.
 func putCommand(a *app) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use: "put LOCAL... PATH", Aliases: []string{"copyFromLocal"}, Short: "Copy local files in", Args: cobra.MinimumNArgs(2),
-		Long: "Copy local files in. When PATH is a directory, they go into it under their names; otherwise one file or, with\n" +
-			"-r, one directory becomes PATH. LOCAL - is standard input.",
-		Example: "  forebay fs put train.tar /dataset/train.tar\n  forebay fs put -r -j 8 ./images /dataset\n  tar c . | forebay fs put - /backup/today.tar",
+		Use: "put LOCAL... PATH", Aliases: []string{"copyFromLocal"}, Short: "Copy local files into the namespace",
+		Args: cobra.MinimumNArgs(2),
+		Long: `Copy local files into the namespace. If PATH is a directory, they are copied into it. Otherwise
+the single source becomes PATH. If LOCAL is -, read from standard input.`,
+		Example: "  forebay fs put train.tar /dataset/train.tar\n  forebay fs put -r -j 8 ./images /dataset\n  tar " +
+			"c . | forebay fs put - /backup/today.tar",
 	}
 	flags.register(cmd, true)
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
@@ -85,11 +84,12 @@ func putCommand(a *app) *cobra.Command {
 			return err
 		}
 		if !into && len(sources) > 1 {
-			return dfs.Errorf(dfs.NotDirectory, "put", string(target), "several files need a directory: make it first")
+			return dfs.Errorf(dfs.NotDirectory, "put", string(target),
+				"the target of several files must be an existing directory")
 		}
 		p := &putter{t: a.newTransfer(ctx, "put", flags.parallel), c: c, opts: opts, recursive: flags.recursive}
 		for _, source := range sources {
-			at, err := landing(target, into, source)
+			at, err := putTarget(target, into, source)
 			if err == nil {
 				err = p.put(source, at)
 			}
@@ -100,7 +100,7 @@ func putCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// isDirectory tells whether path is one; a path that does not exist is none.
+// isDirectory reports whether path exists and is a directory.
 func isDirectory(ctx context.Context, c *client.Client, path dfs.Path) (bool, error) {
 	s, err := c.Stat(ctx, path)
 	if dfs.IsKind(err, dfs.NotFound) {
@@ -109,14 +109,15 @@ func isDirectory(ctx context.Context, c *client.Client, path dfs.Path) (bool, er
 	return err == nil && s.IsDir(), err
 }
 
-// landing is where a local file goes: the target itself, or its own name in it. The name is that of the path's end as the kernel
-// sees it, so that "." and ".." have one; a link's is its own and not that of what it leads to.
-func landing(target dfs.Path, into bool, source string) (dfs.Path, error) {
+// putTarget returns the namespace path for a local source: target itself or, if into is set, the
+// source's name inside target. It resolves "." and "..", but not symbolic links.
+func putTarget(target dfs.Path, into bool, source string) (dfs.Path, error) {
 	if !into {
 		return target, nil
 	}
 	if source == "-" {
-		return "", dfs.Errorf(dfs.IsDirectory, "put", string(target), "standard input has no name: give the path of the file")
+		return "", dfs.Errorf(dfs.IsDirectory, "put", string(target),
+			"standard input has no name: give the path of the file")
 	}
 	absolute, err := filepath.Abs(source)
 	if err != nil {
@@ -129,7 +130,8 @@ func landing(target dfs.Path, into bool, source string) (dfs.Path, error) {
 	return target.Join(name), nil
 }
 
-// putter copies local files and directories in, and keeps their permission bits. Owners and times are the writer's.
+// putter copies local files and directories into the namespace. It keeps permission bits, but not
+// owners or times.
 type putter struct {
 	t         *transfer
 	c         *client.Client
@@ -137,8 +139,8 @@ type putter struct {
 	recursive bool
 }
 
-// put begins the copy of one source. Errors of single files are printed by the transfer; what it returns is an error of
-// the source as a whole.
+// put starts copying one source. The transfer reports errors for individual files; put returns only
+// errors that concern the whole source.
 func (p *putter) put(source string, target dfs.Path) error {
 	if source == "-" {
 		return p.write(p.t.a.input(p.t.ctx, func() (io.Reader, error) { return p.t.a.In, nil }), target, 0o644)
@@ -149,16 +151,16 @@ func (p *putter) put(source string, target dfs.Path) error {
 	}
 	switch {
 	case info.IsDir() && !p.recursive:
-		return dfs.Errorf(dfs.IsDirectory, "put", source, "add -r to copy it with everything below")
+		return dfs.Errorf(dfs.IsDirectory, "put", source, "use -r to copy a directory")
 	case info.IsDir():
 		return p.tree(source, target)
 	}
 	return p.file(source, target, info)
 }
 
-// input reads what may not come for long: standard input, or a pipe, whose opening waits for its writer. Reading it ends with
-// ctx: a terminal that nobody types on must not hold up Ctrl-C. The task that waits below cannot be woken; it ends with the
-// process, or when something comes after all. What open gives is closed if it can be.
+// input returns a reader for a source that can block indefinitely, such as a terminal or a pipe.
+// Reads fail as soon as ctx ends. The goroutine that reads the source cannot be interrupted, and
+// may run until the process exits.
 func (a *app) input(ctx context.Context, open func() (io.Reader, error)) io.Reader {
 	r, w := io.Pipe()
 	a.h.Go("input", func() {
@@ -166,21 +168,21 @@ func (a *app) input(ctx context.Context, open func() (io.Reader, error)) io.Read
 		if err == nil {
 			_, err = io.Copy(w, in)
 			if c, ok := in.(*os.File); ok && in != a.In {
-				_ = c.Close() // only read from
+				_ = c.Close()
 			}
 		}
-		_ = w.CloseWithError(err) // never fails; nil is the end
+		_ = w.CloseWithError(err) // A nil error becomes io.EOF.
 	})
 	context.AfterFunc(ctx, func() { _ = w.CloseWithError(ctx.Err()) })
 	return r
 }
 
-// file copies one file when its turn comes. It is opened then, not now: a tree of any size needs as many descriptors as
-// copies run at a time, and a file that vanished meanwhile is told of and passed over.
+// file starts the copy of one file. The file is opened only when the copy begins, which bounds the
+// number of open descriptors.
 func (p *putter) file(source string, target dfs.Path, info fs.FileInfo) error {
 	p.t.progress.expect(info.Size())
 	return p.t.start(func() error {
-		if !info.Mode().IsRegular() { // a pipe, named as a source: of a tree only regular files come here
+		if !info.Mode().IsRegular() { // a pipe that was named as a source
 			in := p.t.a.input(p.t.ctx, func() (io.Reader, error) { return os.Open(source) })
 			return localError("put", source, p.write(in, target, uint32(info.Mode().Perm())))
 		}
@@ -188,12 +190,12 @@ func (p *putter) file(source string, target dfs.Path, info fs.FileInfo) error {
 		if err != nil {
 			return localError("put", source, err)
 		}
-		defer func() { _ = f.Close() }() // only read from
+		defer func() { _ = f.Close() }()
 		return p.write(f, target, uint32(info.Mode().Perm()))
 	})
 }
 
-// write copies r to target. On an error, an interrupt included, the file is dropped: readers see it whole or not at all.
+// write copies r to target, and discards the new file on any error.
 func (p *putter) write(r io.Reader, target dfs.Path, mode uint32) error {
 	w, err := p.c.Create(p.t.ctx, target, append([]client.Option{client.WithMode(mode)}, p.opts...)...)
 	if err != nil {
@@ -203,14 +205,10 @@ func (p *putter) write(r io.Reader, target dfs.Path, mode uint32) error {
 	return w.CloseWithError(err)
 }
 
-// tree copies a directory: directories at once, in order, and files as places come free. A source that is a link is what it
-// leads to. Below it links to files are followed; links to directories, and what is neither file nor directory (whose
-// reading might never end), are passed over with an error.
-//
-// The walk's order is that of names, and directories are made as it meets them. A file's copy may therefore begin long
-// before the last directory is known, and an error in one subtree says nothing of the others.
+// tree copies a directory tree. It follows source itself and links to files. It reports an error
+// for links to directories and for special files, and skips them.
 func (p *putter) tree(source string, target dfs.Path) error {
-	source, err := filepath.EvalSymlinks(source) // a walk would not follow a source that is a link itself
+	source, err := filepath.EvalSymlinks(source) // WalkDir does not follow a root that is a link.
 	if err != nil {
 		return localError("put", source, err)
 	}
@@ -219,8 +217,8 @@ func (p *putter) tree(source string, target dfs.Path) error {
 			p.t.fail(localError("put", path, err))
 			return nil
 		}
-		at, err := below(target, source, path)
-		if err != nil && d.IsDir() { // nothing below it has a path either
+		at, err := rebase(target, source, path)
+		if err != nil && d.IsDir() { // Its descendants have no valid path either.
 			return p.t.directory(err)
 		}
 		if err != nil {
@@ -235,20 +233,22 @@ func (p *putter) tree(source string, target dfs.Path) error {
 		case err != nil:
 			p.t.fail(localError("put", path, err))
 			return nil
-		case info.IsDir(): // only by a link: following it may lead around for ever, or out of the tree
-			p.t.fail(dfs.Errorf(dfs.UnsupportedFeature, "put", path, "it is a link to a directory: passed over; name it as a source to copy it"))
+		case info.IsDir(): // Following a link to a directory could loop or leave the tree.
+			p.t.fail(dfs.Errorf(dfs.UnsupportedFeature, "put", path,
+				"skipped a link to a directory: name it as a source to copy it"))
 			return nil
 		case !info.Mode().IsRegular():
-			p.t.fail(dfs.Errorf(dfs.UnsupportedFeature, "put", path, "it is neither a file nor a directory: passed over"))
+			p.t.fail(dfs.Errorf(dfs.UnsupportedFeature, "put", path,
+				"skipped, because it is neither a file nor a directory"))
 			return nil
 		}
 		return p.file(path, at, info)
 	})
 }
 
-// below is the place of path, which lies below source, under target. A name that the namespace refuses is an error: it is not
-// changed into another, which might be a neighbour's.
-func below(target dfs.Path, source, path string) (dfs.Path, error) {
+// rebase returns the namespace path under target for the local path under source. It fails if a
+// name is not valid in the namespace.
+func rebase(target dfs.Path, source, path string) (dfs.Path, error) {
 	relative, err := filepath.Rel(source, path)
 	if err != nil {
 		return "", localError("put", path, err)
@@ -259,7 +259,8 @@ func below(target dfs.Path, source, path string) (dfs.Path, error) {
 	return dfs.ParsePath(string(target) + "/" + filepath.ToSlash(relative))
 }
 
-// localError gives an error of a local file its kind; nil is nil, and an error that has a kind already is none of a local file.
+// localError converts an error from the local file system to a dfs.Error. It returns nil and
+// existing dfs.Errors unchanged.
 func localError(op, path string, err error) error {
 	if err == nil || isDFS(err) {
 		return err

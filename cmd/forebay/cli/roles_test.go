@@ -16,7 +16,7 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-// screen is an output that may be read while a command writes to it.
+// screen is a buffer that can be read while a command writes to it.
 type screen struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -34,7 +34,7 @@ func (s *screen) String() string {
 	return s.b.String()
 }
 
-// role is a command that runs until its context ends, as it does at a signal.
+// role is a server command running in the background.
 type role struct {
 	t         *testing.T
 	out, errs screen
@@ -42,7 +42,7 @@ type role struct {
 	ended     chan int
 }
 
-// begin runs a command line in the background, with nothing in its environment.
+// begin starts a command in the background with an empty environment.
 func begin(t *testing.T, args ...string) *role {
 	t.Helper()
 	return beginIn(t, nil, args...)
@@ -59,8 +59,8 @@ func beginIn(t *testing.T, environ []string, args ...string) *role {
 	return r
 }
 
-// says waits until the command has printed the part.
-func (r *role) says(part string) {
+// awaitOutput waits until the command has printed part.
+func (r *role) awaitOutput(part string) {
 	r.t.Helper()
 	for range 4000 {
 		if strings.Contains(r.out.String(), part) {
@@ -68,14 +68,14 @@ func (r *role) says(part string) {
 		}
 		select {
 		case code := <-r.ended:
-			r.t.Fatalf("it ended with %d before it said %q:\n%s%s", code, part, r.out.String(), r.errs.String())
+			r.t.Fatalf("it exited with %d before printing %q:\n%s%s", code, part, r.out.String(), r.errs.String())
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
-	r.t.Fatalf("it does not say %q:\n%s%s", part, r.out.String(), r.errs.String())
+	r.t.Fatalf("it did not print %q:\n%s%s", part, r.out.String(), r.errs.String())
 }
 
-// end signals the command and returns its exit code.
+// end interrupts the command and returns its exit code.
 func (r *role) end() int {
 	r.t.Helper()
 	r.stop()
@@ -88,8 +88,8 @@ func (r *role) end() int {
 	}
 }
 
-// free finds adjacent ports that are free.
-func free(t *testing.T, n int) int {
+// freePorts returns the first of n consecutive free ports.
+func freePorts(t *testing.T, n int) int {
 	t.Helper()
 	port, err := hosttest.FreePorts(n)
 	if err != nil {
@@ -98,14 +98,14 @@ func free(t *testing.T, n int) int {
 	return port
 }
 
-// TestUpStopsAndComesBack: up says how to use it, stops cleanly with code 0, and the same --dir has everything again, with the
-// port and the workers that it had and without being told them.
+// TestUpStopsAndComesBack checks that up exits cleanly, and that restarting with the same --dir
+// restores the files, port and workers.
 func TestUpStopsAndComesBack(t *testing.T) {
-	dir, port := filepath.Join(t.TempDir(), "new", "state"), free(t, clusterPorts)
+	dir, port := filepath.Join(t.TempDir(), "new", "state"), freePorts(t, clusterPorts)
 	environ := []string{fmt.Sprintf("FOREBAY_MASTERS=127.0.0.1:%d", port), "FOREBAY_CLIENT_USER=root"}
 	s := &shell{t: t, environ: environ}
 	up := begin(t, "up", "--dir", dir, "--port", fmt.Sprint(port), "--workers", "2", "--capacity", "64MiB")
-	up.says(fmt.Sprint(port))
+	up.awaitOutput(fmt.Sprint(port))
 	s.waits("live", "admin", "report")
 	for _, w := range []string{"MUST_CACHE", "CACHE_THROUGH"} {
 		s.play("", "", []step{{line: "fs put -w " + w + " - /" + w, in: w}})
@@ -117,14 +117,14 @@ func TestUpStopsAndComesBack(t *testing.T) {
 		t.Errorf("after the stop: code %d", code)
 	}
 	up = begin(t, "up", "--dir", dir)
-	up.says(fmt.Sprint(port))
+	up.awaitOutput(fmt.Sprint(port))
 	for _, w := range []string{"MUST_CACHE", "CACHE_THROUGH"} {
 		s.play("", "", []step{{line: "fs cat /" + w, out: w}})
 	}
 	if workers := s.object("admin", "report")["workers"].([]any); len(workers) != 2 {
 		t.Errorf("%d workers came back", len(workers))
 	}
-	// A second one on the same state is refused, and leaves the first alone.
+	// A second cluster in the same directory is refused and does not disturb the first.
 	code, _, errs := forebay(t, nil, "up", "--dir", dir)
 	if code == exitOK || strings.Count(errs, "forebay: ") != 1 {
 		t.Errorf("a second up: code %d, %s", code, errs)
@@ -133,7 +133,9 @@ func TestUpStopsAndComesBack(t *testing.T) {
 	if code := up.end(); code != exitOK {
 		t.Errorf("code %d\n%s", code, up.errs.String())
 	}
-	for _, args := range [][]string{{"--masters", "3"}, {"--capacity", "none"}, {"--port", "70000"}, {"--workers", "-1"}} {
+	for _, args := range [][]string{
+		{"--masters", "3"}, {"--capacity", "none"}, {"--port", "70000"}, {"--workers", "-1"},
+	} {
 		if code, _, errs := forebay(t, nil, append([]string{"up", "--dir", dir}, args...)...); code != exitUsage {
 			t.Errorf("%v: code %d, %s", args, code, errs)
 		}
@@ -141,15 +143,16 @@ func TestUpStopsAndComesBack(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "cluster.json"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errs := forebay(t, nil, "up", "--dir", dir); code != exitDataLost || !strings.Contains(errs, "cluster.json") {
+	if code, _, errs := forebay(t, nil, "up", "--dir", dir); code != exitDataLost ||
+		!strings.Contains(errs, "cluster.json") {
 		t.Errorf("a torn layout: code %d, %s", code, errs)
 	}
 }
 
-// TestRolesStopAndComeBack: a master and a worker from their own command lines, with --set alone, serve, stop cleanly, and find
-// what they had. Jobs wait for a job-worker, since the worker does none.
+// TestRolesStopAndComeBack checks that a master and a worker configured with --set serve, stop
+// cleanly and keep their state, and that jobs wait for a job-worker if the worker runs none.
 func TestRolesStopAndComeBack(t *testing.T) {
-	dir, port := t.TempDir(), free(t, 3)
+	dir, port := t.TempDir(), freePorts(t, 3)
 	at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
 	set := func(role string, pairs ...string) []string {
 		args := []string{role}
@@ -162,11 +165,16 @@ func TestRolesStopAndComeBack(t *testing.T) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	master := set("master", "master.id=m1", "master.address="+at(0), "master.http.address=", "master.journal.address="+at(1),
-		"master.journal.dir="+dir+"/journal", "master.metadata.dir="+dir+"/metadata", "master.peers=m1="+at(1)+"/"+at(0), "master.root.uri="+under)
-	worker := set("worker", "worker.address="+at(2), "worker.http.address=", "worker.masters="+at(0), "worker.dir="+dir+"/worker", "worker.tiers=SSD:"+dir+"/tier:64MiB",
+	master := set("master", "master.id=m1", "master.address="+at(0), "master.http.address=",
+		"master.journal.address="+at(1),
+		"master.journal.dir="+dir+"/journal", "master.metadata.dir="+dir+"/metadata",
+		"master.peers=m1="+at(1)+"/"+at(0), "master.root.uri="+under)
+	worker := set("worker", "worker.address="+at(2), "worker.http.address=", "worker.masters="+at(0),
+		"worker.dir="+dir+"/worker", "worker.tiers=SSD:"+dir+"/tier:64MiB",
 		"executor.tasks=0")
-	s := &shell{t: t, environ: []string{"FOREBAY_MASTERS=" + at(0), "FOREBAY_CLIENT_USER=root", "FOREBAY_CLIENT_TIMEOUT=30s"}}
+	s := &shell{
+		t: t, environ: []string{"FOREBAY_MASTERS=" + at(0), "FOREBAY_CLIENT_USER=root", "FOREBAY_CLIENT_TIMEOUT=30s"},
+	}
 	for life := range 2 {
 		m, w := begin(t, master...), begin(t, worker...)
 		s.waits("live", "--timeout", "20s", "admin", "report")
@@ -175,9 +183,17 @@ func TestRolesStopAndComeBack(t *testing.T) {
 		}
 		s.play("", "", []step{{line: "fs cat /kept", out: "by the worker alone"}})
 		id := fmt.Sprint(life + 1)
-		s.play("", "", []step{{line: "job submit copy /kept /copy" + id, out: id + "\n"}, {line: "fs cat /kept", has: "alone"}, {line: "job stat " + id, has: "queued"}})
+		s.play("", "",
+			[]step{
+				{line: "job submit copy /kept /copy" + id, out: id + "\n"}, {line: "fs cat /kept", has: "alone"},
+				{line: "job stat " + id, has: "queued"},
+			})
 		j := begin(t, "job-worker", "--master", at(0))
-		s.play("", "", []step{{line: "job watch " + id, has: "1 of 1 files done"}, {line: "fs cat /copy" + id, out: "by the worker alone"}})
+		s.play("", "",
+			[]step{
+				{line: "job watch " + id, has: "1 of 1 files done"},
+				{line: "fs cat /copy" + id, out: "by the worker alone"},
+			})
 		if code := j.end(); code != exitOK {
 			t.Errorf("life %d: the job-worker ended with %d:\n%s", life, code, j.errs.String())
 		}
@@ -187,19 +203,20 @@ func TestRolesStopAndComeBack(t *testing.T) {
 			}
 		}
 	}
-	// What a role cannot have is its error, at once, and not a wait.
+	// A server that cannot get its resources fails immediately.
 	taken := begin(t, master...)
 	s.waits("leader", "admin", "report")
 	if code, _, errs := forebay(t, nil, master...); code == exitOK || !strings.Contains(errs, "forebay: ") {
 		t.Errorf("a second master on the same ports: code %d, %s", code, errs)
 	}
 	taken.end()
-	if code, _, errs := forebay(t, nil, set("job-worker", "executor.tasks=0")...); code != exitUsage || !strings.Contains(errs, "executor.tasks") {
+	if code, _, errs := forebay(t, nil, set("job-worker", "executor.tasks=0")...); code != exitUsage ||
+		!strings.Contains(errs, "executor.tasks") {
 		t.Errorf("a job-worker that would do nothing: code %d, %s", code, errs)
 	}
 }
 
-// origins reads config show --origin --json.
+// origins returns the output of "config show --origin --json" by key.
 func origins(t *testing.T, environ []string, args ...string) map[string]config.Setting {
 	t.Helper()
 	code, out, errs := forebay(t, environ, append(args, "--json", "config", "show", "--origin")...)
@@ -214,11 +231,12 @@ func origins(t *testing.T, environ []string, args ...string) map[string]config.S
 	return got
 }
 
-// TestOrigins: flags win over the environment, that over the file, and the file over defaults, key by key, and each key says
-// which it was.
+// TestOrigins checks the precedence of flags, environment, file and defaults, and the reported
+// origin of each key.
 func TestOrigins(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "forebay.yaml")
-	if err := os.WriteFile(file, []byte("client:\n  timeout: 11s\n  user: filed\n  masters: [file:1]\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("client:\n  timeout: 11s\n  user: filed\n  masters: [file:1]\n"),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	byFile, byEnv := []string{"FOREBAY_CONFIG=" + file}, "FOREBAY_CLIENT_TIMEOUT=22s"
@@ -227,16 +245,24 @@ func TestOrigins(t *testing.T) {
 		key           string
 		value, origin string
 	}{
-		"default":               {nil, nil, "client.user", "", "default"},
-		"file by variable":      {byFile, nil, "client.timeout", "11s", file + ":2"},
-		"file by flag":          {nil, []string{"--config", file}, "client.user", "filed", file + ":3"},
-		"variable over file":    {append(byFile, byEnv), nil, "client.timeout", "22s", "environment FOREBAY_CLIENT_TIMEOUT"},
-		"file beside variable":  {append(byFile, byEnv), nil, "client.user", "filed", file + ":3"},
-		"flag over variable":    {append(byFile, byEnv), []string{"--timeout", "33s"}, "client.timeout", "33s", "flag --timeout"},
-		"flag over file":        {byFile, []string{"--user", "ann"}, "client.user", "ann", "flag --user"},
-		"masters by flag":       {byFile, []string{"-m", "a:1,b:2", "-m", "c:3"}, "client.masters", "a:1,b:2,c:3", "flag --master"},
-		"masters of workers":    {nil, []string{"-m", "a:1"}, "worker.masters", "a:1", "flag --master"},
-		"masters by short name": {[]string{"FOREBAY_MASTERS=e:1"}, nil, "client.masters", "e:1", "environment FOREBAY_MASTERS"},
+		"default":          {nil, nil, "client.user", "", "default"},
+		"file by variable": {byFile, nil, "client.timeout", "11s", file + ":2"},
+		"file by flag":     {nil, []string{"--config", file}, "client.user", "filed", file + ":3"},
+		"variable over file": {
+			append(byFile, byEnv), nil, "client.timeout", "22s", "environment FOREBAY_CLIENT_TIMEOUT",
+		},
+		"file beside variable": {append(byFile, byEnv), nil, "client.user", "filed", file + ":3"},
+		"flag over variable": {
+			append(byFile, byEnv), []string{"--timeout", "33s"}, "client.timeout", "33s", "flag --timeout",
+		},
+		"flag over file": {byFile, []string{"--user", "ann"}, "client.user", "ann", "flag --user"},
+		"masters by flag": {
+			byFile, []string{"-m", "a:1,b:2", "-m", "c:3"}, "client.masters", "a:1,b:2,c:3", "flag --master",
+		},
+		"masters of workers": {nil, []string{"-m", "a:1"}, "worker.masters", "a:1", "flag --master"},
+		"masters by short name": {
+			[]string{"FOREBAY_MASTERS=e:1"}, nil, "client.masters", "e:1", "environment FOREBAY_MASTERS",
+		},
 	} {
 		got := origins(t, tt.environ, tt.args...)[tt.key]
 		if got.Value != tt.value || got.Origin != tt.origin {
@@ -245,7 +271,7 @@ func TestOrigins(t *testing.T) {
 	}
 }
 
-// TestConfigForms: show has every key once, with and without the column of origins; keys has each one's meaning.
+// TestConfigForms checks that show and keys list every key once, with the right columns.
 func TestConfigForms(t *testing.T) {
 	_, plain, _ := forebay(t, nil, "config", "show")
 	_, origin, _ := forebay(t, nil, "config", "show", "--origin")
@@ -261,7 +287,8 @@ func TestConfigForms(t *testing.T) {
 			}
 		}
 	}
-	if strings.Contains(plain, "ORIGIN") || !strings.Contains(origin, "ORIGIN") || strings.Contains(plain, "default") && !strings.Contains(origin, "  default\n") {
+	if strings.Contains(plain, "ORIGIN") || !strings.Contains(origin, "ORIGIN") ||
+		strings.Contains(plain, "default") && !strings.Contains(origin, "  default\n") {
 		t.Errorf("columns: %.80q, %.80q", plain, origin)
 	}
 	for _, k := range all {
@@ -271,7 +298,7 @@ func TestConfigForms(t *testing.T) {
 	}
 }
 
-// TestVersionForms: the version in both forms, and the same by flag.
+// TestVersionForms checks that the version command and the --version flag agree.
 func TestVersionForms(t *testing.T) {
 	s := &shell{t: t}
 	info := s.object("version")

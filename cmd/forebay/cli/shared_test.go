@@ -17,58 +17,61 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// one is a cluster that many tests share: a start costs half a second. Each test works below a directory of its own name.
-var one struct {
+// sharedCluster is used by many tests, because starting a cluster takes half a second. Each test
+// works in its own directory.
+var sharedCluster struct {
 	once  sync.Once
 	shell *shell
 	stop  func()
 	tests atomic.Int64
 }
 
-// TestMain ends the shared cluster, for which no test's end is the time.
+// TestMain stops the shared cluster after the last test.
 func TestMain(m *testing.M) {
 	code := m.Run()
-	if one.stop != nil {
-		one.stop()
+	if sharedCluster.stop != nil {
+		sharedCluster.stop()
 	}
 	os.Exit(code)
 }
 
-// shared is the shared cluster and a directory in it that is the test's own.
+// shared returns the shared cluster and a new directory in it.
 func shared(t *testing.T) (s *shell, dir string) {
 	t.Helper()
-	one.once.Do(func() {
+	sharedCluster.once.Do(func() {
 		state, err := os.MkdirTemp("", "forebay-cli-test-")
 		if err != nil {
 			t.Fatal(err)
 		}
 		var stop func() error
-		one.shell, stop = startShell(t, state)
-		one.stop = func() {
-			_ = stop() // clusters whose end is tested are others
+		sharedCluster.shell, stop = startShell(t, state)
+		sharedCluster.stop = func() {
+			_ = stop() // Other tests check shutdown.
 			_ = os.RemoveAll(state)
 		}
 	})
-	if one.shell == nil {
+	if sharedCluster.shell == nil {
 		t.Fatal("the shared cluster did not start")
 	}
-	s = &shell{t: t, environ: one.shell.environ}
-	dir = fmt.Sprintf("/%s-%d", strings.ReplaceAll(t.Name(), "/", "_"), one.tests.Add(1)) // a test may be run many times
+	s = &shell{t: t, environ: sharedCluster.shell.environ}
+	// Unique even with -count.
+	dir = fmt.Sprintf("/%s-%d", strings.ReplaceAll(t.Name(), "/", "_"), sharedCluster.tests.Add(1))
 	s.ok("fs", "mkdir", dir)
 	return s, dir
 }
 
-// step is one command line of a table: AT stands for the test's directory in the namespace, LOCAL for one on the disk.
+// step is one command and its expected result. AT stands for the test's directory in the namespace,
+// and LOCAL for a local directory.
 type step struct {
 	line string // split at spaces
 	in   string // standard input
 	code int
-	out  string // exactly, when not empty
-	has  string // a part of the output
-	errs string // a part of the errors; no errors may be printed when it is empty
+	out  string // the exact output, if not empty
+	has  string // a substring of standard output
+	errs string // a substring of standard error, which must be empty if this is
 }
 
-// play runs steps one after the other. A step that is not as it should be is told of and the next one is run.
+// play runs the steps in order, and continues after a failed one.
 func (s *shell) play(at, local string, steps []step) {
 	s.t.Helper()
 	fill := strings.NewReplacer("AT", at, "LOCAL", local)
@@ -113,7 +116,7 @@ func (s *shell) array(args ...string) []map[string]any {
 	return got
 }
 
-// local writes files below dir.
+// local creates files with the given contents below dir.
 func local(t *testing.T, dir string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
@@ -127,7 +130,8 @@ func local(t *testing.T, dir string, files map[string]string) {
 	}
 }
 
-// contents reads a tree: what each path holds, "dir" for directories and "-> target" for links.
+// contents maps each path below dir to its contents, to "dir" for a directory, or to "-> target"
+// for a link.
 func contents(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -155,20 +159,23 @@ func contents(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// stuck is a writer that fails after some bytes, as a full disk or a closed pipe does.
-type stuck struct {
+// limitedWriter fails after capacity bytes, like a full disk.
+type limitedWriter struct {
 	bytes.Buffer
-	room int
+	capacity int
 }
 
-func (w *stuck) Write(p []byte) (int, error) {
-	if w.Len()+len(p) > w.room {
+func (w *limitedWriter) Write(p []byte) (int, error) {
+	if w.Len()+len(p) > w.capacity {
 		return 0, os.ErrClosed
 	}
 	return w.Buffer.Write(p)
 }
 
-// testApp is a command that runs nowhere, with its errors in errs.
+// testApp returns an app that discards its output and writes errors to errs.
 func testApp(errs io.Writer) *app {
-	return &app{Streams: Streams{In: strings.NewReader(""), Out: io.Discard, Err: errs}, out: bufio.NewWriter(io.Discard), h: host.NewReal()}
+	return &app{
+		Streams: Streams{In: strings.NewReader(""), Out: io.Discard, Err: errs}, out: bufio.NewWriter(io.Discard),
+		h: host.NewReal(),
+	}
 }

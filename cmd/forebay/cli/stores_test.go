@@ -20,7 +20,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// The tests in this file share under stores with another program: the test itself.
+// check fails the test if any of errs is not nil.
 
 func check(t *testing.T, errs ...error) {
 	t.Helper()
@@ -81,8 +81,10 @@ func wantFile(t *testing.T, path, want string) {
 }
 
 func TestStoreSymlinks(t *testing.T) {
-	s, at, dir := mountDirectory(t, map[string]string{"releases/v1/model": "precious", "job/log": "log", "copy/stale": "x"})
-	check(t, os.Symlink("../releases/v1", dir+"/job/current"), os.Symlink(dir+"/releases/v1/model", dir+"/job/absolute"),
+	s, at, dir := mountDirectory(t,
+		map[string]string{"releases/v1/model": "precious", "job/log": "log", "copy/stale": "x"})
+	check(t, os.Symlink("../releases/v1", dir+"/job/current"),
+		os.Symlink(dir+"/releases/v1/model", dir+"/job/absolute"),
 		os.Symlink("../releases/v1/model", dir+"/job/relative"), os.Symlink("../releases", dir+"/copy/extra"))
 	s.play(at, dir, []step{
 		{line: "fs ls AT/job", has: "AT/job/current -> ../releases/v1"},
@@ -100,7 +102,9 @@ func TestStoreSymlinks(t *testing.T) {
 	if info, err := os.Stat(dir + "/releases/v1"); err != nil || info.Mode().Perm() == 0o700 {
 		t.Errorf("chmod -R went through a link: %v, %v", info, err)
 	}
-	for name, want := range map[string]string{"renamed": "releases/v1", "copy/current": "../releases/v1", "copy/extra": "", "job": ""} {
+	for name, want := range map[string]string{
+		"renamed": "releases/v1", "copy/current": "../releases/v1", "copy/extra": "", "job": "",
+	} {
 		if got, _ := os.Readlink(filepath.Join(dir, name)); got != want {
 			t.Errorf("%s points to %q, want %q", name, got, want)
 		}
@@ -109,26 +113,33 @@ func TestStoreSymlinks(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs ls --sync 0s AT", has: "AT/renamed -> elsewhere"}})
 }
 
-// TestUnseenEntriesSurvive checks each way of creating a name over an entry that another program made
-// after the directory was listed. A mount that never syncs has only the store's own condition.
+// TestUnseenEntriesSurvive checks that no command replaces an entry that another program created
+// after the directory was listed. On a mount that never syncs, only the store's conditional create
+// prevents it.
 func TestUnseenEntriesSurvive(t *testing.T) {
 	for sync, lines := range map[string][]string{
-		"1m": {"fs put - AT/X", "fs put -w ASYNC_THROUGH - AT/X", "fs cp AT/ours AT/X", "fs mv AT/ours AT/X", "fs mv AT/cached AT/X",
-			"fs ln -s ours AT/X", "fs ln AT/ours AT/X", "fs mkdir AT/X"},
+		"1m": {
+			"fs put - AT/X", "fs put -w ASYNC_THROUGH - AT/X", "fs cp AT/ours AT/X", "fs mv AT/ours AT/X",
+			"fs mv AT/cached AT/X",
+			"fs ln -s ours AT/X", "fs ln AT/ours AT/X", "fs mkdir AT/X",
+		},
 		"never": {"fs put - AT/X", "fs put -w THROUGH - AT/X", "fs mv AT/ours AT/X", "fs ln -s ours AT/X"},
 	} {
 		s, at, dir := mountDirectory(t, map[string]string{"ours": "ours"}, "--sync", sync)
-		s.play(at, dir, []step{{line: "fs ls AT", has: "ours"}, {line: "fs put -w MUST_CACHE - AT/cached", in: "cached"}})
+		s.play(at, dir,
+			[]step{{line: "fs ls AT", has: "ours"}, {line: "fs put -w MUST_CACHE - AT/cached", in: "cached"}})
 		for i, line := range lines {
 			name := fmt.Sprint("theirs", i)
 			local(t, dir, map[string]string{name: "theirs"})
-			s.play(at, dir, []step{{line: strings.ReplaceAll(line, "/X", "/"+name), in: "mine", code: 4, errs: "already exists"}})
+			s.play(at, dir,
+				[]step{{line: strings.ReplaceAll(line, "/X", "/"+name), in: "mine", code: 4, errs: "already exists"}})
 			wantFile(t, filepath.Join(dir, name), "theirs")
 		}
 	}
 }
 
-// TestPersistConflict checks an acknowledged file whose path another program takes before it is persisted.
+// TestPersistConflict checks that persisting a file does not overwrite one that another program has
+// created at the same path.
 func TestPersistConflict(t *testing.T) {
 	s, dir := ownCluster(t), t.TempDir()
 	s.play("/m", dir, []step{
@@ -138,7 +149,9 @@ func TestPersistConflict(t *testing.T) {
 	})
 	local(t, dir, map[string]string{"f": "theirs", "discarded": "theirs"})
 	s.ok("fs", "persist", "/m/f", "/m/discarded")
-	poll(t, "doctor reports the conflict", func() bool { return strings.Count(s.doctor(), "another program created") == 2 })
+	poll(t, "doctor reports the conflict", func() bool {
+		return strings.Count(s.doctor(), "another program created") == 2
+	})
 	s.play("/m", dir, []step{{line: "fs mv AT/f AT/g"}, {line: "fs rm AT/discarded"}})
 	poll(t, "the renamed file is persisted", func() bool { _, err := os.Stat(dir + "/g"); return err == nil })
 	for name, want := range map[string]string{"f": "theirs", "discarded": "theirs", "g": "ours"} {
@@ -168,8 +181,10 @@ func TestStorePermissions(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("chown needs root")
 	}
-	s, at, dir := mountDirectory(t, map[string]string{"private/deep/f": "secret", "later/f": "open", "home/root/f": "x"}, "--sync", "0s")
-	check(t, os.Chmod(dir+"/private", 0o700), os.Chown(dir+"/home", 1234, 1234), os.Mkdir(dir+"/tmp", 0o777), os.Chmod(dir+"/tmp", 0o777))
+	s, at, dir := mountDirectory(t,
+		map[string]string{"private/deep/f": "secret", "later/f": "open", "home/root/f": "x"}, "--sync", "0s")
+	check(t, os.Chmod(dir+"/private", 0o700), os.Chown(dir+"/home", 1234, 1234), os.Mkdir(dir+"/tmp", 0o777),
+		os.Chmod(dir+"/tmp", 0o777))
 	s.play(at, dir, []step{
 		{line: "--user 1234 fs cat AT/private/deep/f", code: 5, errs: "may not search"},
 		{line: "--user 1234 fs cat AT/later/f", out: "open"},
@@ -182,7 +197,9 @@ func TestStorePermissions(t *testing.T) {
 		{line: "--user stranger fs chmod 4755 AT/tmp/f"},
 		{line: "fs ls AT/tmp", has: "stranger"},
 	})
-	for name, want := range map[string]string{"home/a": "1234 755", "home/a/b": "1234 700", "home/a/b/f": "1234 4755", "tmp/f": "0 755"} {
+	for name, want := range map[string]string{
+		"home/a": "1234 755", "home/a/b": "1234 700", "home/a/b/f": "1234 4755", "tmp/f": "0 755",
+	} {
 		var st syscall.Stat_t
 		check(t, syscall.Stat(filepath.Join(dir, name), &st))
 		if got := fmt.Sprintf("%d %o", st.Uid, st.Mode&0o7777); got != want {
@@ -221,13 +238,16 @@ func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
 	}
 	s.play(at, dir, []step{{line: "--user 1234 fs mkdir AT/tmp/d"}})
 	check(t, os.Remove(dir+"/tmp/d"), os.Mkdir(dir+"/tmp/d", 0o755))
-	s.play(at, dir, []step{{line: "--user 1234 fs put - AT/tmp/d/planted", in: "x", code: 5, errs: "permission denied"}})
+	s.play(at, dir,
+		[]step{{line: "--user 1234 fs put - AT/tmp/d/planted", in: "x", code: 5, errs: "permission denied"}})
 }
 
 func TestReplacedDirectoryStore(t *testing.T) {
 	s, dir := ownCluster(t), filepath.Join(t.TempDir(), "share")
 	local(t, dir, map[string]string{"f": "cached"})
-	s.play("/m", dir, []step{{line: "fs mount --sync 0s AT LOCAL"}, {line: "fs ls AT", has: "AT/f"}, {line: "fs cat AT/f", out: "cached"}})
+	s.play("/m", dir, []step{
+		{line: "fs mount --sync 0s AT LOCAL"}, {line: "fs ls AT", has: "AT/f"}, {line: "fs cat AT/f", out: "cached"},
+	})
 	check(t, os.Rename(dir, dir+".away"), os.Mkdir(dir, 0o755))
 	s.play("/m", dir, []step{
 		{line: "fs put -f - AT/f", in: "x", code: 10, errs: "not the directory that was mounted"},
@@ -240,19 +260,26 @@ func TestReplacedDirectoryStore(t *testing.T) {
 
 	check(t, os.Rename(dir, dir+".old"), os.Mkdir(dir, 0o755))
 	s.ok("fs", "mount", "update", "--accept-store", "/m")
-	poll(t, "the workers have accepted the new store", func() bool { return strings.Contains(s.doctor(), "no problems") })
+	poll(t, "the workers have accepted the new store", func() bool {
+		return strings.Contains(s.doctor(), "no problems")
+	})
 	s.play("/m", dir, []step{{line: "fs put - AT/h", in: "h"}, {line: "fs test AT/f", code: 1}})
 	wantFile(t, dir+"/h", "h")
 }
 
-// TestAwkwardKeys checks that every key of a bucket is either transferred or named, and that the exit
-// code tells which.
+// TestAwkwardKeys checks that every key of a bucket is either transferred or reported, and that the
+// exit code shows which.
 func TestAwkwardKeys(t *testing.T) {
 	long := strings.Repeat("n", 200)
-	reachable := []string{"plain", "sp ace", "trailing ", "per%20cent", "plus+", "q?x=1", "hash#", `back\slash`, "new\nline", "日本語", "...",
-		"tbl/part-0", "-", "a&b<c>", strings.Repeat(long+"/", 5) + strings.Repeat("k", 19)}
-	unmappable := []string{"a//b", "a//c/d", "/lead", "//lead2", "./dot", "x/./y", "../up", "x/../z", long + long, long + long + "d/below",
-		"tbl", "marker/", ".forebay-tmp-theirs", "nul\x00"}
+	reachable := []string{
+		"plain", "sp ace", "trailing ", "per%20cent", "plus+", "q?x=1", "hash#", `back\slash`,
+		"new\nline", "日本語", "...",
+		"tbl/part-0", "-", "a&b<c>", strings.Repeat(long+"/", 5) + strings.Repeat("k", 19),
+	}
+	unmappable := []string{
+		"a//b", "a//c/d", "/lead", "//lead2", "./dot", "x/./y", "../up", "x/../z", long + long, long + long + "d/below",
+		"tbl", "marker/", ".forebay-tmp-theirs", "nul\x00",
+	}
 	for i := range 10 {
 		unmappable = append(unmappable, fmt.Sprint("many//", i))
 	}
@@ -263,8 +290,9 @@ func TestAwkwardKeys(t *testing.T) {
 	s, target := ownCluster(t), t.TempDir()
 	s.mountBucket("/b", "s3://bucket", server.Options())
 	for line, want := range map[string]int{
-		"fs ls -R /b": 11, "fs load /b": 11, "fs load --metadata-only /b": 11, "fs du /b": 11, "fs get -r /b " + t.TempDir(): 11,
-		"job submit load /b --watch": 1, "job submit check /b --watch": 1, "fs migrate --verify /b " + target: 1,
+		"fs ls -R /b": 11, "fs load /b": 11, "fs load --metadata-only /b": 11, "fs du /b": 11,
+		"fs get -r /b " + t.TempDir(): 11,
+		"job submit load /b --watch":  1, "job submit check /b --watch": 1, "fs migrate --verify /b " + target: 1,
 	} {
 		out, errs := s.fails(want, strings.Fields(line)...)
 		wantNamed(t, line, out+errs, unmappable)
@@ -273,7 +301,8 @@ func TestAwkwardKeys(t *testing.T) {
 		}
 	}
 	wantNamed(t, "doctor", s.doctor(), unmappable)
-	wantNamed(t, "migrate --skip-unmappable", s.ok("fs", "migrate", "--verify", "--skip-unmappable", "/b", target), unmappable)
+	wantNamed(t, "migrate --skip-unmappable",
+		s.ok("fs", "migrate", "--verify", "--skip-unmappable", "/b", target), unmappable)
 	for _, key := range reachable {
 		wantFile(t, filepath.Join(target, key), key)
 	}
@@ -288,8 +317,8 @@ func wantNamed(t *testing.T, command, output string, keys []string) {
 	}
 }
 
-// TestDirectoryRenameSurvivesRestart interrupts a rename in a bucket, restarts the cluster, and expects
-// the rename to finish without its client.
+// TestDirectoryRenameSurvivesRestart interrupts a rename in a bucket, restarts the cluster, and
+// expects the rename to finish without its client.
 func TestDirectoryRenameSurvivesRestart(t *testing.T) {
 	server, state := s3fake.Start(t), t.TempDir()
 	for i := range 100 {
@@ -379,12 +408,14 @@ func TestListFileOnSyncingMount(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs ls AT/f", has: "AT/f"}})
 }
 
-// TestMinIOAsSecondWriter runs the commands against a versioned bucket that another client also changes.
+// TestMinIOAsSecondWriter runs the commands against a versioned bucket that another client also
+// changes.
 func TestMinIOAsSecondWriter(t *testing.T) {
 	server := s3server.StartMinIO(t)
 	bucket := server.Bucket(t)
 	put := func(key string) {
-		_, err := server.Client.PutObject(t.Context(), bucket, key, strings.NewReader(key), int64(len(key)), minio.PutObjectOptions{})
+		_, err := server.Client.PutObject(t.Context(), bucket, key, strings.NewReader(key), int64(len(key)),
+			minio.PutObjectOptions{})
 		check(t, err)
 	}
 	for _, key := range []string{"dir/a", "dir/sub/b", "deleted/x", "z"} {
@@ -409,8 +440,8 @@ func TestMinIOAsSecondWriter(t *testing.T) {
 	wantFile(t, target+"/moved/unseen", "dir/unseen")
 }
 
-// TestUnwritableStoreRoot checks overwrites and asynchronous writes on a share whose top directory the
-// server may not write to.
+// TestUnwritableStoreRoot checks overwrites and asynchronous writes on a share whose top directory
+// the server may not write to.
 func TestUnwritableStoreRoot(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"team/f": "old"})
 	root, err := os.Open(dir)
@@ -422,13 +453,14 @@ func TestUnwritableStoreRoot(t *testing.T) {
 		t.Skip("cannot make a directory immutable here")
 	}
 	defer func() { _ = unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags)) }()
-	s.play(at, dir, []step{{line: "fs put -f - AT/team/f", in: "new"}, {line: "fs put -w ASYNC_THROUGH - AT/team/g", in: "g"}})
+	s.play(at, dir,
+		[]step{{line: "fs put -f - AT/team/f", in: "new"}, {line: "fs put -w ASYNC_THROUGH - AT/team/g", in: "g"}})
 	wantFile(t, dir+"/team/f", "new")
 	poll(t, "the file is persisted", func() bool { _, err := os.Stat(dir + "/team/g"); return err == nil })
 }
 
-// TestDelayedOverwriteSparesLaterWrite changes objects after Forebay has acknowledged overwrites of
-// them that it has not persisted.
+// TestDelayedOverwriteSparesLaterWrite checks that an unpersisted overwrite does not destroy a
+// later change by another program.
 func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 	s, dir := ownCluster(t), t.TempDir()
 	local(t, dir, map[string]string{"persisted": "old", "moved": "old", "removed": "old", "earlier": "old"})
@@ -444,8 +476,13 @@ func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 		{line: "fs rm AT/removed"},
 	})
 	s.ok("fs", "persist", "/m/persisted", "/m/earlier")
-	poll(t, "doctor reports the conflict", func() bool { return strings.Contains(s.doctor(), "another program created") })
-	poll(t, "the overwrite is persisted", func() bool { got, _ := os.ReadFile(dir + "/earlier"); return string(got) == "ours" })
+	poll(t, "doctor reports the conflict", func() bool {
+		return strings.Contains(s.doctor(), "another program created")
+	})
+	poll(t, "the overwrite is persisted", func() bool {
+		got, _ := os.ReadFile(dir + "/earlier")
+		return string(got) == "ours"
+	})
 	for _, name := range []string{"persisted", "moved", "removed"} {
 		wantFile(t, filepath.Join(dir, name), "theirs")
 	}
@@ -494,8 +531,8 @@ func TestCopiesDropSetID(t *testing.T) {
 	}
 }
 
-// TestRecreatedDirectoryIsListed removes and recreates, in the store, a directory that holds an
-// unpersisted file.
+// TestRecreatedDirectoryIsListed checks listings after another program removes and recreates a
+// directory that holds an unpersisted file.
 func TestRecreatedDirectoryIsListed(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"d/old": "x"})
 	s.play(at, dir, []step{{line: "fs put -w MUST_CACHE - AT/d/ours", in: "x"}})
@@ -505,7 +542,8 @@ func TestRecreatedDirectoryIsListed(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs ls --sync 0s AT/d", has: "AT/d/new"}})
 }
 
-// TestRenameOntoItselfThroughAnotherMount checks for an error that does not make mv copy and remove.
+// TestRenameOntoItselfThroughAnotherMount checks that this rename fails with an error other than
+// CrossMount, after which mv(1) would copy and then delete the file.
 func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"d/f": "x"})
 	s.ok("fs", "mount", at+"2", dir+"/d")

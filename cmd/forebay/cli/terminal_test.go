@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is a pseudo-terminal: Tty is what a command takes for the user's, and Shown is what the user would have seen.
+// terminal is a pseudo-terminal that records what is written to Tty.
 type terminal struct {
 	Tty   *os.File
 	mu    sync.Mutex
@@ -21,7 +21,7 @@ type terminal struct {
 	pty   *os.File
 }
 
-// newTerminal opens one of 80 columns; where the machine has none the test is skipped.
+// newTerminal opens an 80-column pseudo-terminal, or skips the test if that is not possible.
 func newTerminal(t *testing.T) *terminal {
 	t.Helper()
 	pty, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -61,7 +61,7 @@ func newTerminal(t *testing.T) *terminal {
 	return term
 }
 
-// Close ends the terminal and returns everything that was shown.
+// Close closes the terminal and returns everything that was written to it.
 func (term *terminal) Close() string {
 	_ = term.Tty.Close()
 	<-term.ended
@@ -71,18 +71,20 @@ func (term *terminal) Close() string {
 	return term.shown.String()
 }
 
-// TestProgressOnATerminal: a bar is drawn on a terminal's standard error, in the command's name, and wiped in the end; with
-// -q, --json, or when only standard output is a terminal, nothing is drawn. Output never has a bar in it.
+// TestProgressOnATerminal checks that a bar is drawn and then cleared on a terminal, that -q and
+// --json suppress it, and that it never appears on standard output.
 func TestProgressOnATerminal(t *testing.T) {
 	s, at := shared(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"a": strings.Repeat("a", 3<<20), "b": strings.Repeat("b", 1<<20)})
 	for i, tt := range []struct {
 		line string
-		bar  string // what it is called; "" for none
+		bar  string // the bar's label, or "" for no bar
 	}{
-		{"fs put -r LOCAL AT/0", "put"}, {"fs get -r AT/0 LOCAL/out1", "get"}, {"fs cp -r AT/0 AT/2", "cp"}, {"fs load AT/0", "load"},
-		{"-q fs put -r LOCAL/a AT/4", ""}, {"--quiet fs load AT/0", ""}, {"--json fs load AT/0", ""}, {"fs ls AT/0", ""},
+		{"fs put -r LOCAL AT/0", "put"}, {"fs get -r AT/0 LOCAL/out1", "get"}, {"fs cp -r AT/0 AT/2", "cp"},
+		{"fs load AT/0", "load"},
+		{"-q fs put -r LOCAL/a AT/4", ""}, {"--quiet fs load AT/0", ""}, {"--json fs load AT/0", ""},
+		{"fs ls AT/0", ""},
 	} {
 		term := newTerminal(t)
 		args := strings.Fields(strings.NewReplacer("AT", at, "LOCAL", dir).Replace(tt.line))
@@ -101,7 +103,7 @@ func TestProgressOnATerminal(t *testing.T) {
 	}
 }
 
-// cutLast cuts at the last separator.
+// cutLast is like strings.Cut, but uses the last occurrence of sep.
 func cutLast(s, sep string) (before, after string, found bool) {
 	if i := strings.LastIndex(s, sep); i >= 0 {
 		return s[:i], s[i+len(sep):], true
@@ -109,27 +111,29 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s, s, false
 }
 
-// TestErrorsOnATerminal: an error begins a line of its own, in spite of a bar before it, and is printed once.
+// TestErrorsOnATerminal checks that an error is printed once and on its own line, even after a
+// progress bar.
 func TestErrorsOnATerminal(t *testing.T) {
 	s, at := shared(t)
 	s.play(at, "", []step{{line: "fs put - AT/f", in: strings.Repeat("x", 1<<20)}})
 	term := newTerminal(t)
-	code := Main(t.Context(), []string{"fs", "get", at + "/f", at + "/none", t.TempDir()}, Streams{In: strings.NewReader(""), Out: io.Discard, Err: term.Tty}, s.environ)
+	code := Main(t.Context(), []string{"fs", "get", at + "/f", at + "/none", t.TempDir()},
+		Streams{In: strings.NewReader(""), Out: io.Discard, Err: term.Tty}, s.environ)
 	shown := term.Close()
 	if code != exitNotFound || strings.Count(shown, "forebay: ") != 1 {
 		t.Fatalf("code %d, %q", code, shown)
 	}
 	before, _, _ := strings.Cut(shown, "forebay: ")
-	if _, line, _ := cutLast(before, "\r"); before != "" && strings.TrimSpace(line) != "" && !strings.HasSuffix(before, "\n") {
-		t.Errorf("the error goes on behind %q", line)
+	if _, line, _ := cutLast(before, "\r"); before != "" && strings.TrimSpace(line) != "" &&
+		!strings.HasSuffix(before, "\n") {
+		t.Errorf("the error is on the same line as %q", line)
 	}
 }
 
-// TestIsTerminal: a terminal is one; files, pipes, buffers and what is closed are none.
 func TestIsTerminal(t *testing.T) {
 	term := newTerminal(t)
 	if !isTerminal(term.Tty) {
-		t.Error("a terminal is none")
+		t.Error("a terminal was not recognized")
 	}
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -142,14 +146,17 @@ func TestIsTerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = file.Close()
-	for name, stream := range map[string]any{"a pipe": w, "a buffer": &bytes.Buffer{}, "a closed file": file, "nothing": nil} {
+	for name, stream := range map[string]any{
+		"a pipe": w, "a buffer": &bytes.Buffer{}, "a closed file": file, "nothing": nil,
+	} {
 		if isTerminal(stream) {
 			t.Errorf("%s is a terminal", name)
 		}
 	}
 }
 
-// TestProgressCounts: what passes is counted by its length, and passes unchanged, errors included; many may count at a time.
+// TestProgressCounts checks that concurrent readers and writers are counted, and that their errors
+// are passed on.
 func TestProgressCounts(t *testing.T) {
 	term := newTerminal(t)
 	a := testApp(term.Tty)
@@ -159,7 +166,7 @@ func TestProgressCounts(t *testing.T) {
 	}
 	p.expect(1000)
 	p.expect(500)
-	p.expect(-1) // a length that is not known
+	p.expect(-1) // an unknown length
 	if got := p.bar.GetMax64(); got != 1500 {
 		t.Errorf("%d bytes are expected, want 1500", got)
 	}
@@ -177,7 +184,7 @@ func TestProgressCounts(t *testing.T) {
 	if got := p.bar.State().CurrentNum; got != 1000 { // each byte was read and written
 		t.Errorf("%d bytes are counted, want 1000", got)
 	}
-	if _, err := p.writer(&stuck{}).Write([]byte("x")); err == nil {
+	if _, err := p.writer(&limitedWriter{}).Write([]byte("x")); err == nil {
 		t.Error("an error of a writer is swallowed")
 	}
 	if _, err := p.reader(&failing{}).Read(make([]byte, 1)); err == nil {

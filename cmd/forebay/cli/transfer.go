@@ -8,11 +8,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// transfer runs many copies at a time and goes on after errors. One goroutine starts copies and waits in the end; the copies
-// fail and count progress concurrently. Memory is bounded by the number of copies at a time: no list of files is kept.
-//
-// An error of one file never ends the others, since who copies a million files wants to know of all that failed and not
-// of the first. An interrupt ends everything: then each further error would be the interrupt's.
+// transfer runs a bounded number of file copies concurrently. One goroutine starts the copies and
+// finally waits for them. A failed copy does not stop the others; only an interrupt does.
 type transfer struct {
 	a        *app
 	ctx      context.Context
@@ -23,16 +20,17 @@ type transfer struct {
 	failed failures
 }
 
-// newTransfer begins a transfer of at most parallel copies at a time, and one at least. Whoever begins one must wait.
+// newTransfer returns a transfer that runs up to parallel copies at a time. The caller must call
+// wait.
 func (a *app) newTransfer(ctx context.Context, what string, parallel int) *transfer {
 	return &transfer{a: a, ctx: ctx, group: host.NewGroup(a.h, max(parallel, 1)), progress: a.newProgress(what)}
 }
 
-// start runs one copy, when there is a place for it, and waits for one until then. Its error is noted and printed, and not
-// returned: what start returns says that nothing more is begun, since the command was interrupted. Whoever walks a tree must
-// end the walk then.
+// start blocks until a slot is free, and runs copyOne in the background. It returns an error only
+// if the command was interrupted, in which case the caller must stop its walk.
 func (t *transfer) start(copyOne func() error) error {
-	if err := t.ctx.Err(); err != nil { // also when there is a place: every file left would be an error of its own
+	if err := t.ctx.Err(); err != nil {
+		// Check this even if a slot is free, or every remaining file would report an error.
 		return err
 	}
 	return t.group.Go(t.ctx, "transfer", func() error {
@@ -41,7 +39,7 @@ func (t *transfer) start(copyOne func() error) error {
 	})
 }
 
-// fail notes an error and prints it.
+// fail records and prints err, unless it is nil.
 func (t *transfer) fail(err error) {
 	if err == nil {
 		return
@@ -51,8 +49,8 @@ func (t *transfer) fail(err error) {
 	t.failed.add(t.a, err)
 }
 
-// directory is what a walk returns for a directory that was made, or could not be (err): then everything below it is
-// passed over and the walk goes on, unless the command was interrupted.
+// directory converts the result of creating a directory into the result of a walk function. After
+// an error it skips the directory, or stops the walk if the command was interrupted.
 func (t *transfer) directory(err error) error {
 	if err == nil || t.ctx.Err() != nil {
 		return err
@@ -61,11 +59,10 @@ func (t *transfer) directory(err error) error {
 	return fs.SkipDir
 }
 
-// wait waits for the copies, takes the progress bar away, and returns the transfer's first error, marked as printed. It waits
-// also after an interrupt: the copies see that themselves, drop what they had begun, and must have done so before the process
-// ends.
+// wait waits for all copies, clears the progress bar and returns the first error, marked as
+// printed. It also waits after an interrupt, so that the copies can clean up.
 func (t *transfer) wait() error {
-	err := t.group.Wait(context.WithoutCancel(t.ctx)) // copies end with their own contexts
+	err := t.group.Wait(context.WithoutCancel(t.ctx)) // The copies observe t.ctx themselves.
 	t.progress.end()
 	if err != nil {
 		return err

@@ -15,54 +15,54 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// workerCommands are what `forebay worker` has beside running one.
+// workerCommands returns the subcommands of "forebay worker".
 func workerCommands(a *app) []*cobra.Command {
 	return []*cobra.Command{workerListCommand(a), decommissionCommand(a)}
 }
 
-// workerInfo is a worker as JSON has it. Scripts depend on its names: append only.
-// A worker that leaves has the state of its leaving. "stopped" says only that it is away, and not that it could be stopped by then: what it
-// alone had is lost for as long as it does not come back.
+// workerInfo is the JSON form of a worker.
 type workerInfo struct {
 	ID            string            `json:"id"`
 	Address       string            `json:"address"`
-	State         admin.WorkerState `json:"state"` // live, registering, leaving, can be stopped, stopped, LOST
+	State         admin.WorkerState `json:"state"`
 	Blocks        int64             `json:"blocks"`
 	UsedBytes     int64             `json:"usedBytes"`
 	CapacityBytes int64             `json:"capacityBytes"`
 	LastHeartbeat time.Time         `json:"lastHeartbeat"`
 	Version       string            `json:"version"`
-	Leaving       *leavingInfo      `json:"decommission,omitempty"`
+	Decommission  *decommissionInfo `json:"decommission,omitempty"`
 }
 
-// leavingInfo is how far a worker is that was told to leave. The counts are of the last look, which may be some seconds old.
-// A new leader looks anew: until its first round is over canStop is false and the counts are 0, also for workers that could be stopped before.
-type leavingInfo struct {
+// decommissionInfo is the progress of a decommissioning, as of the leader's last scan. After a
+// failover, CanStop is false and the counts are zero until the new leader has scanned.
+type decommissionInfo struct {
 	Since   time.Time `json:"since"`
 	CanStop bool      `json:"canStop"`
-	Files   int64     `json:"files"`   // that had too few copies elsewhere
-	Writing int64     `json:"writing"` // files that are still being written, and have blocks there
+	Files   int64     `json:"files"`   // files with too few replicas elsewhere
+	Writing int64     `json:"writing"` // incomplete files with blocks on the worker
 	Job     uint64    `json:"job,omitempty"`
 	Problem string    `json:"problem,omitempty"`
 }
 
-// describeWorker joins what two services of the master say of one worker: the registry, which knows whether it lives, and the list of those that
-// leave, which outlives them. leaving is nil for one that stays.
-func describeWorker(w *client.Worker, leaving *pb.LeavingWorker) workerInfo {
+// describeWorker combines a worker's registry entry with its decommissioning state, which is nil
+// for a worker in service.
+func describeWorker(w *client.Worker, decommission *pb.LeavingWorker) workerInfo {
 	info := workerInfo{
 		ID: string(w.ID), Address: w.Address, State: admin.StateOf(w.Live, w.Registered, false), Blocks: w.Blocks,
-		UsedBytes: w.UsedBytes(), CapacityBytes: w.CapacityBytes(), LastHeartbeat: w.LastHeartbeat.UTC(), Version: w.Version,
+		UsedBytes: w.UsedBytes(), CapacityBytes: w.CapacityBytes(), LastHeartbeat: w.LastHeartbeat.UTC(),
+		Version: w.Version,
 	}
-	if leaving == nil {
+	if decommission == nil {
 		return info
 	}
-	info.Leaving = &leavingInfo{
-		Since: time.Unix(0, leaving.Since).UTC(), CanStop: leaving.Ready, Files: leaving.Files, Writing: leaving.Writing, Job: leaving.Job, Problem: leaving.Problem,
+	info.Decommission = &decommissionInfo{
+		Since: time.Unix(0, decommission.Since).UTC(), CanStop: decommission.Ready, Files: decommission.Files,
+		Writing: decommission.Writing, Job: decommission.Job, Problem: decommission.Problem,
 	}
 	switch {
 	case !w.Live:
 		info.State = admin.WorkerStopped
-	case leaving.Ready:
+	case decommission.Ready:
 		info.State = admin.WorkerDecommissioned
 	default:
 		info.State = admin.WorkerDecommissioning
@@ -70,10 +70,9 @@ func describeWorker(w *client.Worker, leaving *pb.LeavingWorker) workerInfo {
 	return info
 }
 
-// waitsFor says what keeps a worker from being stopped; "" before the cluster has looked, and when nothing does.
-// A problem comes first, since only that needs somebody to do something. Files to copy come before files under way: copies are made by
-// the cluster, and what is being written mostly ends by itself.
-func (l *leavingInfo) waitsFor() string {
+// waitsFor returns the most important reason why the worker cannot be stopped yet, or "" if none is
+// known. Problems come first because they need an operator.
+func (l *decommissionInfo) waitsFor() string {
 	switch {
 	case l == nil || l.CanStop:
 		return ""
@@ -87,34 +86,35 @@ func (l *leavingInfo) waitsFor() string {
 	return ""
 }
 
-// workerColumns has room for ids of 36 characters, as UUIDs have, and for an IPv4 address with its port. What is longer pushes the rest of
-// its line aside and is never cut: both are copied into commands.
+// workerColumns fits a UUID and an IPv4 address with a port. Longer values are not truncated.
 const workerColumns = "%-36v  %-21v  %-15v  %-7v  %-9v  %-9v  %-14v  %v\n"
 
-// workerListCommand asks twice, for the workers and for those that leave. One that comes or goes in between is shown as the first answer has
-// it. A worker that the registry has forgotten is not listed, though it may still be noted as leaving.
 func workerListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List workers, and how far those are that leave", Args: cobra.NoArgs, Example: "  forebay worker ls --json",
+		Use: "ls", Short: "List workers and their decommissioning progress", Args: cobra.NoArgs,
+		Example: "  forebay worker ls --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
 			workers, err := c.Workers(ctx)
 			if err != nil {
 				return err
 			}
-			leaving, err := c.Decommission(ctx)
+			decommission, err := c.Decommission(ctx)
 			if err != nil {
 				return err
 			}
 			out := &listing{a: a}
 			defer out.end()
 			if !a.asJSON() {
-				a.printf(workerColumns, "ID", "ADDRESS", "STATE", "BLOCKS", "USED", "CAPACITY", "LAST HEARTBEAT", "WAITING FOR")
+				a.printf(workerColumns, "ID", "ADDRESS", "STATE", "BLOCKS", "USED", "CAPACITY",
+					"LAST HEARTBEAT", "WAITING FOR")
 			}
 			for i := range workers {
-				info := describeWorker(&workers[i], leavingOf(leaving, string(workers[i].ID)))
+				info := describeWorker(&workers[i], findDecommission(decommission, string(workers[i].ID)))
 				if err := out.add(info, func(w io.Writer) {
-					fmt.Fprintf(w, workerColumns, escape(info.ID), escape(info.Address), info.State, info.Blocks, bytesText(info.UsedBytes, true),
-						bytesText(info.CapacityBytes, true), a.ago(workers[i].LastHeartbeat), escape(info.Leaving.waitsFor()))
+					fmt.Fprintf(w, workerColumns, escape(info.ID), escape(info.Address), info.State, info.Blocks,
+						bytesText(info.UsedBytes, true),
+						bytesText(info.CapacityBytes, true), a.ago(workers[i].LastHeartbeat),
+						escape(info.Decommission.waitsFor()))
 				}); err != nil {
 					return err
 				}
@@ -124,9 +124,9 @@ func workerListCommand(a *app) *cobra.Command {
 	}
 }
 
-// leavingOf finds a worker by id or address; nil: it stays. Of several at one address the last one is meant: those before it were stopped, and
-// are still in the list since they could come back.
-func leavingOf(all []*pb.LeavingWorker, name string) *pb.LeavingWorker {
+// findDecommission returns the entry with the given worker ID or address, or nil. If several
+// workers have used the address, it returns the latest.
+func findDecommission(all []*pb.LeavingWorker, name string) *pb.LeavingWorker {
 	for _, w := range slices.Backward(all) {
 		if w.Id == name || w.Address == name {
 			return w
@@ -135,25 +135,30 @@ func leavingOf(all []*pb.LeavingWorker, name string) *pb.LeavingWorker {
 	return nil
 }
 
-// decommissionCommand changes all workers that are named or none. Whoever waits for it may give up: the cluster goes on.
-// It returns as soon as the decision is on record, which outlives leaders and restarts of the workers.
+// decommissionCommand applies to all named workers or to none. The decision is journaled, so it
+// survives failovers and worker restarts.
 func decommissionCommand(a *app) *cobra.Command {
 	watch, cancel := false, false
 	cmd := &cobra.Command{
-		Use: "decommission ID|ADDRESS...", Short: "Have workers give up what only they have, so that they can be stopped for good", Args: cobra.MinimumNArgs(1),
-		Long: "Have workers give up what only they have, so that they can be stopped for good.\n\n" +
-			"From now on they take nothing new and are asked last. What the under store does not have yet is copied to other workers, as many\n" +
-			"times as its writers asked for; nothing is removed. `forebay worker ls` says when a worker can be stopped, and what it waits for.\n" +
-			"A worker that is started again still leaves, until --cancel. Cached copies of what an under store has are not moved: other workers\n" +
-			"fetch it when it is read, or before that with `forebay job submit load`.",
-		Example: "  forebay worker decommission 10.0.0.7:29999 --watch && ssh 10.0.0.7 systemctl disable --now forebay-worker\n" +
+		Use: "decommission ID|ADDRESS...", Short: "Drain workers so that they can be removed safely",
+		Args: cobra.MinimumNArgs(1),
+		Long: `Drain workers so that they can be removed safely.
+
+The workers stop accepting new data, and readers try them last. Their unpersisted blocks are
+replicated to other workers; nothing is deleted. 'forebay worker ls' shows when a worker is
+decommissioned and can be stopped. The state survives a restart, until you use --cancel.
+
+Cached copies of persisted files are not moved. Other workers fetch them on the next read, or
+earlier with 'forebay job submit load'.`,
+		Example: "  forebay worker decommission 10.0.0.7:29999 --watch && ssh 10.0.0.7 systemctl disable --now " +
+			"forebay-worker\n" +
 			"  forebay worker decommission --cancel 10.0.0.7:29999",
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "wait until all of them can be stopped")
-	cmd.Flags().BoolVar(&cancel, "cancel", false, "have them stay after all")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "wait until all of the workers can be stopped")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "return the workers to service")
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
 		if cancel && watch {
-			return dfs.Errorf(dfs.InvalidArgument, "decommission", "", "--cancel has workers stay, and leaves nothing to --watch")
+			return dfs.Errorf(dfs.InvalidArgument, "decommission", "", "--cancel cannot be combined with --watch")
 		}
 		if cancel {
 			_, err := c.Recommission(ctx, args...)
@@ -161,21 +166,23 @@ func decommissionCommand(a *app) *cobra.Command {
 		}
 		all, err := c.Decommission(ctx, args...)
 		if err == nil && watch {
-			all, err = awaitLeaving(ctx, a, c, args)
+			all, err = awaitDecommission(ctx, a, c, args)
 		}
 		if err != nil {
 			return err
 		}
 		out := &listing{a: a}
 		defer out.end()
-		// The answer lists all that leave, whoever decided it. Only those that were named here are this command's.
+		// The response lists all decommissioning workers. Print only the named ones.
 		for _, name := range args {
-			w := leavingOf(all, name)
+			w := findDecommission(all, name)
 			if w == nil {
-				continue // somebody has just cancelled it
+				continue // It was canceled concurrently.
 			}
 			info := describeWorker(&client.Worker{Live: true}, w)
-			if err := out.add(map[string]any{"id": w.Id, "address": w.Address, "state": info.State, "decommission": info.Leaving}, func(out io.Writer) {
+			if err := out.add(map[string]any{
+				"id": w.Id, "address": w.Address, "state": info.State, "decommission": info.Decommission,
+			}, func(out io.Writer) {
 				fmt.Fprintf(out, "%s at %s: %s\n", escape(w.Id), escape(w.Address), info.State)
 			}); err != nil {
 				return err
@@ -186,38 +193,37 @@ func decommissionCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// awaitLeaving waits until workers can be stopped, and tells what they wait for when that changes. One that somebody has stay meanwhile will
-// never come that far: Conflict.
-// What they wait for goes to the error stream: the other one has the outcome alone, which scripts read. A change of leader shows as a worker
-// that is not ready for some seconds more, and ends nothing.
-func awaitLeaving(ctx context.Context, a *app, c *client.Client, names []string) ([]*pb.LeavingWorker, error) {
+// awaitDecommission polls until all named workers can be stopped, printing progress to standard
+// error. It returns Conflict if a decommissioning is canceled meanwhile.
+func awaitDecommission(ctx context.Context, a *app, c *client.Client, names []string) ([]*pb.LeavingWorker, error) {
 	for said := ""; ; {
 		all, err := c.Decommission(ctx)
 		if err != nil {
 			return nil, err
 		}
-		ready, says := 0, ""
+		ready, message := 0, ""
 		for _, name := range names {
-			w := leavingOf(all, name)
+			w := findDecommission(all, name)
 			if w == nil {
-				return nil, dfs.Errorf(dfs.Conflict, "decommission", name, "somebody has it stay")
+				return nil, dfs.Errorf(dfs.Conflict, "decommission", name, "the decommissioning was canceled")
 			}
 			info := describeWorker(&client.Worker{Live: true}, w)
-			if info.Leaving.CanStop {
+			if info.Decommission.CanStop {
 				ready++
-			} else if waits := info.Leaving.waitsFor(); waits != "" {
-				says += fmt.Sprintf("%s: %s\n", escape(w.Address), escape(waits))
+			} else if waits := info.Decommission.waitsFor(); waits != "" {
+				message += fmt.Sprintf("%s: %s\n", escape(w.Address), escape(waits))
 			}
 		}
 		if ready == len(names) {
 			return all, nil
 		}
-		if says != said && !a.flags.quiet {
-			said = says
-			fmt.Fprint(a.Err, says)
+		if message != said && !a.flags.quiet {
+			said = message
+			fmt.Fprint(a.Err, message)
 		}
-		if err := a.h.Sleep(ctx, watchPause); err != nil {
-			return nil, dfs.Errorf(dfs.Canceled, "decommission", "", "the workers leave all the same: `forebay worker ls` says how far they are, --cancel has them stay")
+		if err := a.h.Sleep(ctx, pollInterval); err != nil {
+			return nil, dfs.Errorf(dfs.Canceled, "decommission", "",
+				"the decommissioning continues: see `forebay worker ls`, or undo it with --cancel")
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestDecommissionCommand: the command asks for what was typed, waits if it is told to, and says what it waits for.
+// TestDecommissionCommand checks the requests, the output and the waiting of "worker decommission".
 func TestDecommissionCommand(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
@@ -25,35 +25,44 @@ func TestDecommissionCommand(t *testing.T) {
 	for _, test := range []struct {
 		line      string
 		answers   [][]*pb.LeavingWorker
-		asked     *pb.DecommissionRequest // first; nil: nobody
+		asked     *pb.DecommissionRequest // the first request, or nil if none is expected
 		code      int
 		out, errs string
 	}{
-		{"w1", [][]*pb.LeavingWorker{one(&pb.LeavingWorker{Files: 3})}, &pb.DecommissionRequest{Workers: []string{"w1"}}, exitOK, "w1 at a:1: leaving\n", ""},
-		{"a:1 -w", [][]*pb.LeavingWorker{nil, full, full, one(&pb.LeavingWorker{Writing: 1}), one(&pb.LeavingWorker{Ready: true})},
-			&pb.DecommissionRequest{Workers: []string{"a:1"}}, exitOK, "w1 at a:1: can be stopped\n", `a:1: no room\x1b` + "\na:1: 1 files are still being written\n"},
-		{"w1 -w", [][]*pb.LeavingWorker{full, nil}, &pb.DecommissionRequest{Workers: []string{"w1"}}, exitWrongState, "", "has it stay"},
+		{"w1", [][]*pb.LeavingWorker{one(&pb.LeavingWorker{Files: 3})},
+			&pb.DecommissionRequest{Workers: []string{"w1"}}, exitOK, "w1 at a:1: decommissioning\n", ""},
+		{"a:1 -w", [][]*pb.LeavingWorker{
+			nil, full, full, one(&pb.LeavingWorker{Writing: 1}), one(&pb.LeavingWorker{Ready: true}),
+		},
+			&pb.DecommissionRequest{Workers: []string{"a:1"}}, exitOK, "w1 at a:1: decommissioned\n",
+			`a:1: no room\x1b` + "\na:1: 1 files are still being written\n"},
+		{"w1 -w", [][]*pb.LeavingWorker{full, nil}, &pb.DecommissionRequest{Workers: []string{"w1"}}, exitWrongState,
+			"", "was canceled"},
 		{"--cancel w1 w2", nil, &pb.DecommissionRequest{Workers: []string{"w1", "w2"}, Cancel: true}, exitOK, "", ""},
 		{"--cancel -w w1", nil, nil, exitUsage, "", "watch"},
 		{"", nil, nil, exitUsage, "", "arg"},
 	} {
-		f.leaving, f.asked = test.answers, nil
-		code, out, errs := forebay(t, environ, append([]string{"worker", "decommission"}, strings.Fields(test.line)...)...)
-		if code != test.code || out != test.out || !strings.Contains(errs, test.errs) || (errs == "") != (test.errs == "") {
+		f.decommission, f.decommissions = test.answers, nil
+		code, out, errs := forebay(t, environ,
+			append([]string{"worker", "decommission"}, strings.Fields(test.line)...)...)
+		if code != test.code || out != test.out || !strings.Contains(errs, test.errs) ||
+			(errs == "") != (test.errs == "") {
 			t.Errorf("%q: code %d, %q, %q", test.line, code, out, errs)
 		}
-		if test.asked == nil && len(f.asked) > 0 || test.asked != nil && (len(f.asked) == 0 || !gproto.Equal(f.asked[0], test.asked)) {
-			t.Errorf("%q asked %v", test.line, f.asked)
+		if test.asked == nil && len(f.decommissions) > 0 ||
+			test.asked != nil && (len(f.decommissions) == 0 || !gproto.Equal(f.decommissions[0], test.asked)) {
+			t.Errorf("%q asked %v", test.line, f.decommissions)
 		}
 	}
 	f.err = dfs.Errorf(dfs.NotFound, "decommission", "w9", "no worker has this id or address")
-	if code, _, errs := forebay(t, environ, "worker", "decommission", "w9"); code != exitNotFound || !strings.Contains(errs, "w9") {
+	if code, _, errs := forebay(t, environ, "worker", "decommission", "w9"); code != exitNotFound ||
+		!strings.Contains(errs, "w9") {
 		t.Errorf("a worker that is not there: code %d, %s", code, errs)
 	}
 }
 
-// TestDecommissionAtOneAddress: a worker that was stopped for good is still among those that leave, and another one may have come to its address since.
-// Who names the address means that one.
+// TestDecommissionAtOneAddress checks that an address refers to its latest worker, even if an
+// earlier, stopped worker is still listed.
 func TestDecommissionAtOneAddress(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
@@ -61,61 +70,67 @@ func TestDecommissionAtOneAddress(t *testing.T) {
 		w.Id, w.Address = "new", "a:1"
 		return []*pb.LeavingWorker{{Id: "former", Address: "a:1", Ready: w.Ready}, w}
 	}
-	f.leaving = [][]*pb.LeavingWorker{both(&pb.LeavingWorker{}), both(&pb.LeavingWorker{Files: 2}), both(&pb.LeavingWorker{Ready: true})}
-	if code, out, errs := forebay(t, environ, "worker", "decommission", "--watch", "a:1"); code != exitOK || out != "new at a:1: can be stopped\n" ||
+	f.decommission = [][]*pb.LeavingWorker{
+		both(&pb.LeavingWorker{}), both(&pb.LeavingWorker{Files: 2}), both(&pb.LeavingWorker{Ready: true}),
+	}
+	if code, out, errs := forebay(t, environ, "worker", "decommission", "--watch", "a:1"); code != exitOK ||
+		out != "new at a:1: decommissioned\n" ||
 		errs != "a:1: 2 files have to be copied\n" {
 		t.Errorf("code %d, %q, %q", code, out, errs)
 	}
 }
 
-// TestWorkerStates: each worker has one word, and what it waits for is told once.
+// TestWorkerStates checks the state and the reason for waiting in each case.
 func TestWorkerStates(t *testing.T) {
 	for _, test := range []struct {
-		worker  client.Worker
-		leaving *pb.LeavingWorker
-		state   string
-		waits   string
+		worker       client.Worker
+		decommission *pb.LeavingWorker
+		state        string
+		waits        string
 	}{
 		{client.Worker{Live: true, Registered: true}, nil, "live", ""},
 		{client.Worker{Live: true}, nil, "registering", ""},
-		{client.Worker{}, nil, "LOST", ""},
+		{client.Worker{}, nil, "lost", ""},
 		{client.Worker{}, &pb.LeavingWorker{}, "stopped", ""},
-		{client.Worker{Live: true}, &pb.LeavingWorker{}, "leaving", ""},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Files: 2, Writing: 1}, "leaving", "2 files have to be copied"},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Writing: 1}, "leaving", "1 files are still being written"},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Files: 2, Problem: "no room"}, "leaving", "no room"},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Ready: true, Problem: "of before"}, "can be stopped", ""},
+		{client.Worker{Live: true}, &pb.LeavingWorker{}, "decommissioning", ""},
+		{client.Worker{Live: true}, &pb.LeavingWorker{Files: 2, Writing: 1}, "decommissioning",
+			"2 files have to be copied"},
+		{client.Worker{Live: true}, &pb.LeavingWorker{Writing: 1}, "decommissioning",
+			"1 files are still being written"},
+		{client.Worker{Live: true}, &pb.LeavingWorker{Files: 2, Problem: "no room"}, "decommissioning", "no room"},
+		{client.Worker{Live: true}, &pb.LeavingWorker{Ready: true, Problem: "of before"}, "decommissioned", ""},
 	} {
-		info := describeWorker(&test.worker, test.leaving)
-		if string(info.State) != test.state || info.Leaving.waitsFor() != test.waits {
-			t.Errorf("%+v, %v: %q waits for %q", test.worker, test.leaving, info.State, info.Leaving.waitsFor())
+		info := describeWorker(&test.worker, test.decommission)
+		if string(info.State) != test.state || info.Decommission.waitsFor() != test.waits {
+			t.Errorf("%+v, %v: %q waits for %q",
+				test.worker, test.decommission, info.State, info.Decommission.waitsFor())
 		}
 	}
 }
 
-// TestWorkers: a worker of a real cluster leaves and stays, as its commands tell it.
+// TestWorkers decommissions a worker of a real cluster and returns it to service.
 func TestWorkers(t *testing.T) {
 	s, _ := shared(t)
 	workers := s.array("worker", "ls")
-	if len(workers) == 0 || workers[0]["state"] != "live" || workers[0]["leaving"] != nil {
+	if len(workers) == 0 || workers[0]["state"] != "live" || workers[0]["decommission"] != nil {
 		t.Fatalf("the workers are %v", workers)
 	}
 	address := workers[0]["address"].(string)
 	s.play("", "", []step{
-		{line: "--user somebody worker decommission " + address, code: exitPermission, errs: "superuser"},
-		{line: "worker decommission " + address + " nobody:1", code: exitNotFound, errs: "nobody:1"},
+		{line: "--user eve worker decommission " + address, code: exitPermission, errs: "superuser"},
+		{line: "worker decommission " + address + " missing:1", code: exitNotFound, errs: "missing:1"},
 		{line: "worker ls", has: " live "},
-		{line: "worker decommission " + address, has: ": leaving"},
-		{line: "worker ls", has: " leaving "},
-		{line: "admin report", has: "leaving"},
+		{line: "worker decommission " + address, has: ": decommissioning"},
+		{line: "worker ls", has: " decommissioning "},
+		{line: "admin report", has: "decommissioning"},
 		{line: "worker decommission --cancel " + address},
-		{line: "worker decommission --cancel " + address}, // again, which is no error
+		{line: "worker decommission --cancel " + address}, // canceling twice is not an error
 		{line: "worker ls", has: " live "},
 		{line: "worker leave", code: exitUsage, errs: "leave"},
 	})
 	var one struct{ LastHeartbeat time.Time }
 	text, _ := json.Marshal(workers[0])
 	if err := json.Unmarshal(text, &one); err != nil || time.Since(one.LastHeartbeat) > time.Minute {
-		t.Errorf("heard of at %v, %v", one.LastHeartbeat, err)
+		t.Errorf("last heartbeat at %v, %v", one.LastHeartbeat, err)
 	}
 }

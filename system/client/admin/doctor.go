@@ -15,7 +15,8 @@ import (
 const (
 	// workerProbeTimeout bounds each request to a worker.
 	workerProbeTimeout = 10 * time.Second
-	// storeCheckTimeout bounds the leader's check of its under stores and its search for lost files.
+	// storeCheckTimeout bounds the leader's check of its under stores and its search for lost
+	// files.
 	storeCheckTimeout = 30 * time.Second
 	// maxConcurrentProbes is the number of workers that are probed at a time.
 	maxConcurrentProbes = 64

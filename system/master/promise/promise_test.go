@@ -198,7 +198,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestTell: a word about locks comes once for each file, to the session's last watch, and needs no lease; beyond the bound, and without a watch, it is lost.
+// TestPrintAffected: a word about locks comes once for each file, to the session's last watch, and needs no lease; beyond the bound, and without a watch, it is lost.
 func TestTell(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		table.Tell(1, 7) // nobody hears it

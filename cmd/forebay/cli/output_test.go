@@ -13,7 +13,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestStoreOptions: values may hold anything, and what may be a secret is in no error.
+// TestStoreOptions checks that values may contain any character and never appear in errors.
 func TestStoreOptions(t *testing.T) {
 	got, err := storeOptions("/m", []string{"a=1", "b=x=y", "c=", "a=2", "d= e "})
 	if want := map[string]string{"a": "2", "b": "x=y", "c": "", "d": " e "}; err != nil || !maps.Equal(got, want) {
@@ -23,13 +23,14 @@ func TestStoreOptions(t *testing.T) {
 		t.Errorf("no options: %v, %v", got, err)
 	}
 	for _, bad := range []string{"", "=secret", "key"} {
-		if _, err := storeOptions("/m", []string{"a=secret", bad}); !dfs.IsKind(err, dfs.InvalidArgument) || strings.Contains(err.Error(), "secret") {
+		if _, err := storeOptions("/m", []string{"a=secret", bad}); !dfs.IsKind(err, dfs.InvalidArgument) ||
+			strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
 }
 
-// TestAgain: the flag for the next process counts whatever was typed, and what stands behind "--" stays arguments.
+// TestAgain checks that the flag for a child process is added last, but before "--".
 func TestAgain(t *testing.T) {
 	for typed, want := range map[string]string{
 		"mount /m":                     "mount /m --x",
@@ -49,11 +50,14 @@ func TestAgain(t *testing.T) {
 	}
 }
 
-// TestFlagOf: options that mean something to us are flags, those for others are none, and a slip becomes a flag that is refused.
+// TestFlagOf checks that mount(8) options become flags, that generic options are dropped, and that
+// misspelled ones are not.
 func TestFlagOf(t *testing.T) {
 	for option, want := range map[string]string{
-		"ro": "--read-only", "allow_other": "--allow-other", "profile=dataset": "--profile=dataset", "staging_dir=/a_b": "--staging-dir=/a_b",
-		"rw": "", "": "", "_netdev": "", "nofail": "", "x-systemd.automount": "", "comment=some": "", "alow_other": "--alow-other",
+		"ro": "--read-only", "allow_other": "--allow-other", "profile=dataset": "--profile=dataset",
+		"staging_dir=/a_b": "--staging-dir=/a_b",
+		"rw":               "", "": "", "_netdev": "", "nofail": "", "x-systemd.automount": "", "comment=some": "",
+		"alow_other": "--alow-other",
 	} {
 		if got := strings.Join(flagOf(option), " "); got != want {
 			t.Errorf("%q: %q, want %q", option, got, want)
@@ -61,10 +65,11 @@ func TestFlagOf(t *testing.T) {
 	}
 }
 
-// TestStatForms: what people see of a path has the names that scripts see.
+// TestStatForms checks that the text output of stat uses the JSON field names.
 func TestStatForms(t *testing.T) {
 	info := describe(&dfs.FileStatus{
-		Path: "/a/f", Name: "f", Length: 5, Mode: 0o640, Owner: "ann", TTL: time.Hour, Persist: dfs.Persisted, Completed: true, ReplicationMin: 2,
+		Path: "/a/f", Name: "f", Length: 5, Mode: 0o640, Owner: "ann", TTL: time.Hour, Persist: dfs.Persisted,
+		Completed: true, ReplicationMin: 2,
 		Xattr: map[string][]byte{"user.x": {0, 255}},
 	})
 	text, err := json.Marshal(info)
@@ -75,11 +80,12 @@ func TestStatForms(t *testing.T) {
 	if err := json.Unmarshal(text, &object); err != nil {
 		t.Fatal(err)
 	}
-	if object["mode"] != "0640" || object["ttl"] != "1h0m0s" || object["type"] != "file" || object["length"] != 5.0 || object["persist"] != "PERSISTED" ||
+	if object["mode"] != "0640" || object["ttl"] != "1h0m0s" || object["type"] != "file" || object["length"] != 5.0 ||
+		object["persist"] != "PERSISTED" ||
 		object["xattr"].(map[string]any)["user.x"] != "AP8=" {
 		t.Errorf("the object is %s", text)
 	}
-	others := []string{"replication min/max/durable", "xattrs"} // which are several values in one row
+	others := []string{"xattrs"} // a count in text, but a map in JSON
 	statRows(info, func(cells ...any) {
 		key := cells[0].(string)
 		if _, known := object[key]; !known && !slices.Contains(others, key) {
@@ -88,8 +94,7 @@ func TestStatForms(t *testing.T) {
 	})
 }
 
-// TestTell: what was done to a path, as a line and as an object.
-func TestTell(t *testing.T) {
+func TestPrintAffected(t *testing.T) {
 	for _, test := range []struct {
 		done affected
 		form string
@@ -102,18 +107,21 @@ func TestTell(t *testing.T) {
 		var out strings.Builder
 		a := testApp(&out)
 		a.out, a.flags.output = bufio.NewWriter(&out), test.form
-		if err := printAffected(a, test.done, "freed"); err != nil || a.out.Flush() != nil || out.String() != test.want {
+		if err := printAffected(a, test.done, "freed"); err != nil || a.out.Flush() != nil ||
+			out.String() != test.want {
 			t.Errorf("%+v: %q, %v, want %q", test.done, out.String(), err, test.want)
 		}
 	}
 }
 
-// TestBarText: a bar says what it counts, and why it stands still.
 func TestBarText(t *testing.T) {
 	for state, want := range map[pb.JobState]string{
-		pb.JobState_JOB_RUNNING: "load 2.0KiB", pb.JobState_JOB_QUEUED: "load 2.0KiB (queued)", pb.JobState_JOB_PAUSED: "load 2.0KiB (paused)",
+		pb.JobState_JOB_RUNNING: "load 2.0KiB", pb.JobState_JOB_QUEUED: "load 2.0KiB (queued)",
+		pb.JobState_JOB_PAUSED: "load 2.0KiB (paused)",
 	} {
-		if got := barText(&pb.Job{State: state, Spec: &pb.JobSpec{Kind: "load"}, Counts: &pb.JobCounts{Bytes: 2048}}); got != want {
+		if got := barText(&pb.Job{
+			State: state, Spec: &pb.JobSpec{Kind: "load"}, Counts: &pb.JobCounts{Bytes: 2048},
+		}); got != want {
 			t.Errorf("%v: %q, want %q", state, got, want)
 		}
 	}

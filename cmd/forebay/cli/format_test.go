@@ -11,10 +11,11 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestModeText: permission bits as ls prints them, the special ones included.
+// TestModeText checks ls-style permission strings, including setuid, setgid and sticky bits.
 func TestModeText(t *testing.T) {
 	for mode, want := range map[uint32]string{
-		0: "----------", 0o777: "-rwxrwxrwx", 0o4755: "-rwsr-xr-x", 0o4644: "-rwSr--r--", 0o2755: "-rwxr-sr-x", 0o2745: "-rwxr-Sr-x",
+		0: "----------", 0o777: "-rwxrwxrwx", 0o4755: "-rwsr-xr-x", 0o4644: "-rwSr--r--", 0o2755: "-rwxr-sr-x",
+		0o2745: "-rwxr-Sr-x",
 		0o1777: "-rwxrwxrwt", 0o1666: "-rw-rw-rwT", 0o7000: "---S--S--T",
 	} {
 		if got := modeText(&dfs.FileStatus{Mode: mode}); got != want {
@@ -23,7 +24,7 @@ func TestModeText(t *testing.T) {
 	}
 }
 
-// TestParseMode: octal bits and nothing else.
+// TestParseMode checks that only octal modes are accepted.
 func TestParseMode(t *testing.T) {
 	for text, want := range map[string]uint32{"0": 0, "644": 0o644, "0755": 0o755, "7777": 0o7777} {
 		if got, err := parseMode(text); err != nil || got != want {
@@ -37,7 +38,7 @@ func TestParseMode(t *testing.T) {
 	}
 }
 
-// TestForms: small forms of figures and states.
+// TestForms checks the formatting of sizes, intervals, worker states and cached percentages.
 func TestForms(t *testing.T) {
 	if got := bytesText(math.MaxInt64, true); got != "8.0EiB" {
 		t.Errorf("the largest size: %s", got)
@@ -50,20 +51,22 @@ func TestForms(t *testing.T) {
 			t.Errorf("%v: %s", d, got)
 		}
 	}
-	for want, w := range map[string]*pb.WorkerInfo{"LOST": {Registered: true}, "registering": {Live: true}, "live": {Live: true, Registered: true}} {
+	for want, w := range map[string]*pb.WorkerInfo{
+		"lost": {Registered: true}, "registering": {Live: true}, "live": {Live: true, Registered: true},
+	} {
 		if got := string(admin.StateOf(w.Live, w.Registered, w.Leaving)); got != want {
 			t.Errorf("%v: %s", w, got)
 		}
 	}
-	if s := (&dfs.FileStatus{}); cachedShare(s) != 100 {
+	if s := (&dfs.FileStatus{}); cachedPercent(s) != 100 {
 		t.Error("an empty file is not all cached")
 	}
-	if s := (&dfs.FileStatus{Length: 3, CachedBytes: 1}); cachedShare(s) != 33 {
+	if s := (&dfs.FileStatus{Length: 3, CachedBytes: 1}); cachedPercent(s) != 33 {
 		t.Error("a third is not 33%")
 	}
 }
 
-// TestSettings: --set flags, the last of two winning; values may hold anything.
+// TestSettings checks that the last --set for a key wins and that values may contain "=".
 func TestSettings(t *testing.T) {
 	got, err := settings([]string{"a=1", "b=x=y", "a=2", "c="})
 	if err != nil || len(got) != 3 || got["a"].Value != "2" || got["b"].Value != "x=y" || got["c"].Value != "" {
@@ -76,7 +79,7 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// TestIdentity: the configured user with the configured groups, or the process's.
+// TestIdentity checks that the configured user and groups override those of the process.
 func TestIdentity(t *testing.T) {
 	if id := identity(config.Client{User: "ann", Groups: []string{"x"}}); id.User != "ann" || len(id.Groups) != 1 {
 		t.Errorf("%+v", id)

@@ -10,13 +10,13 @@ import (
 	"github.com/forebay/forebay/system/config"
 )
 
-// configCommand shows the configuration as any other command with the same flags, environment and file would have it. Neither of
-// its commands needs a cluster.
+// configCommand groups commands that show the configuration. They do not need a cluster.
 func configCommand(a *app) *cobra.Command {
 	var origin bool
 	show := &cobra.Command{
-		Use: "show", Short: "Print every key and its value", Args: cobra.NoArgs,
-		Long:    "Print every key and its value as this command line, the environment and the file make it. Secrets are masked.",
+		Use: "show", Short: "Print the effective configuration", Args: cobra.NoArgs,
+		Long: "Print the value of every key after applying the file, the environment and flags.\nSecrets " +
+			"are masked.",
 		Example: "  forebay config show --origin\n  FOREBAY_CLIENT_TIMEOUT=5s forebay config show --origin --json",
 		RunE: func(*cobra.Command, []string) error {
 			loaded, err := a.load(nil)
@@ -26,9 +26,9 @@ func configCommand(a *app) *cobra.Command {
 			return printSettings(a, loaded.Settings(), origin)
 		},
 	}
-	show.Flags().BoolVar(&origin, "origin", false, "where each value came from")
+	show.Flags().BoolVar(&origin, "origin", false, "show where each value was set")
 	keys := &cobra.Command{
-		Use: "keys", Short: "Print every key with its meaning and default", Args: cobra.NoArgs,
+		Use: "keys", Short: "List all configuration keys with their defaults and descriptions", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			all := config.Keys()
 			if a.asJSON() {
@@ -41,10 +41,11 @@ func configCommand(a *app) *cobra.Command {
 			})
 		},
 	}
-	return group(&cobra.Command{Use: "config", Short: "Look at the configuration"}, show, keys)
+	return group(&cobra.Command{Use: "config", Short: "Inspect the configuration"}, show, keys)
 }
 
-// printSettings prints values as they could be set again. JSON has origins and meanings always: a script picks what it wants.
+// printSettings prints values in a form that can be used as input. JSON output always includes
+// origins and descriptions.
 func printSettings(a *app, all []config.Setting, origin bool) error {
 	if a.asJSON() {
 		return a.printJSON(all)
@@ -64,14 +65,13 @@ func printSettings(a *app, all []config.Setting, origin bool) error {
 	})
 }
 
-// versionCommand names the release, which the linker sets, and the commit, which the toolchain notes: a build of one's own has
-// only the latter.
 func versionCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			info := map[string]string{
-				"version": Version, "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH, "commit": commit(),
+				"version": Version, "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
+				"commit": commit(),
 			}
 			if a.asJSON() {
 				return a.printJSON(info)
@@ -82,8 +82,7 @@ func versionCommand(a *app) *cobra.Command {
 	}
 }
 
-// commit is the commit that this binary was built from, as far as it is known: a test's binary has none, and "modified" means
-// that the commit alone does not make this binary.
+// commit returns the Git commit that the Go toolchain recorded in this binary, or "unknown".
 func commit() string {
 	build, ok := debug.ReadBuildInfo()
 	if !ok {
