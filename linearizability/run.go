@@ -1,16 +1,18 @@
-// Package linearizability shows on real processes and under real faults that Forebay's namespace is linearizable (contract C1),
-// that nothing is done twice (C2), and that nothing acknowledged is lost (C3). Run makes a history: a cluster of masters, clients
-// of the Go API and one of the command line, and a nemesis. Simulate makes one in the simulator.
-// The sub-packages have one part each:
+// Package linearizability tests, on real processes under real faults, that Forebay's namespace is
+// linearizable, applies each operation exactly once, and loses nothing that was acknowledged. Run
+// records a history from a cluster of masters, Go and CLI clients, and a nemesis that injects
+// faults. Simulate does the same in the simulator.
 //
-//	history   what happened, as a file
-//	load      the clients
-//	nemesis   the faults
-//	power     disks that lose what was not synced
-//	model     what a correct namespace answers
-//	verdict   whether there is an order that explains all answers, and the smallest part for which there is none
+// The subpackages are:
 //
-// docs/linearizability.md tells how to use it and what it has found.
+//	history    the record of operations and faults, and its file format
+//	load       the clients and their workload
+//	nemesis    fault injection
+//	powerloss  a disk that loses unsynced writes
+//	model      the sequential specification of the namespace
+//	checker    the linearizability check, and minimization of violations
+//
+// See docs/guide/linearizability.md for usage and results.
 package linearizability
 
 import (
@@ -33,27 +35,32 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// Config says what to run.
+// Config configures a run.
 type Config struct {
-	Binary string // of forebay
-	// MasterBinary runs the masters on disks that can lose power, as forebay-lab does; empty: Binary, whose disks lose nothing.
+	Binary string // path of the forebay binary
+	// MasterBinary is the binary that runs the masters on disks that simulate power loss, normally
+	// forebay-lab. If it is empty, Binary is used and no writes are lost.
 	MasterBinary string
 	Masters      int
-	Groups       int // of clients
-	Clients      int // in each group
+	Groups       int // number of client groups
+	Clients      int // clients per group
 	Duration     time.Duration
-	Pause        time.Duration // of a client between two operations
+	ThinkTime    time.Duration // delay between two operations of one client
 	Seed         uint64
-	Calm         bool     // without faults
-	Faults       []string // kinds of nemesis; none: all
+	NoFaults     bool     // disables fault injection
+	Faults       []string // fault kinds to inject; empty means all
 }
 
-// settle is how long the clients go on after the last fault, so that what it did is read.
-const settle = time.Second
+// settleTime is how long clients keep running after the last fault, so that they observe its
+// effects.
+const settleTime = time.Second
 
-// Run makes a history and writes it to out. The same seed gives the same faults in the same order; what the clients do meanwhile
-// depends on the machine's timing. The error is of a cluster that does not come back, or cannot be run; the folder of its logs is
-// in it and is kept, while that of a run that ended is removed. The history is whole in either case.
+// Run records a history and writes it to out. The seed determines the faults and their order; the
+// clients' interleaving depends on timing.
+//
+// Run returns an error if the cluster cannot start or does not recover from a fault. The error
+// names the directory with the logs, which is kept only on failure. The history file is complete in
+// either case.
 func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	schedule, err := nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...)
 	if err != nil {
@@ -63,12 +70,13 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	now := func() int64 { return int64(time.Since(began)) } // of the monotonic clock
-	record := history.NewWriter(out, history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups*cfg.Clients + 1})
+	start := time.Now()
+	now := func() int64 { return int64(time.Since(start)) } // monotonic
+	record := history.NewWriter(out,
+		history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups*cfg.Clients + 1})
 	err = run(ctx, cfg, dir, schedule, record, now)
-	if closed := record.Close(); closed != nil {
-		err = errors.Join(err, fmt.Errorf("write the history: %w", closed))
+	if closeErr := record.Close(); closeErr != nil {
+		err = errors.Join(err, fmt.Errorf("write the history: %w", closeErr))
 	}
 	if err != nil {
 		return fmt.Errorf("%w\nseed %d; logs and data are kept in %s", err, cfg.Seed, dir)
@@ -76,14 +84,18 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	return os.RemoveAll(dir)
 }
 
-// run has an order that matters at both ends. Clients begin once a master leads, so that the history has no beginning in which nobody
-// answers. The nemesis ends before them: what the last fault did must be read by somebody to be judged. The network's proxies are
-// closed last, since masters that lose them would take it for one more fault.
-func run(ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule, record *history.Writer, now func() int64) error {
+// run starts the clients only after a leader is elected, so that the history does not begin with
+// failures. It stops the nemesis before the clients, so that they observe the last fault's effects.
+// It closes the proxies last, because closing them earlier would be an unrecorded fault.
+func run(
+	ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule, record *history.Writer, now func() int64,
+) error {
 	var running atomic.Pointer[testcluster.Cluster]
-	network := nemesis.NewNetwork(nemesis.Who(running.Load))
-	defer func() { _ = network.Close() }() // the processes are gone by then
-	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, Front: network.Front})
+	network := nemesis.NewNetwork(nemesis.IdentifyMaster(running.Load))
+	defer func() { _ = network.Close() }() // runs after the masters have exited
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, Front: network.Front,
+	})
 	if err != nil {
 		return err
 	}
@@ -95,42 +107,46 @@ func run(ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule
 		return err
 	}
 
-	working, stop := context.WithCancel(ctx)
+	loadCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	loaded := make(chan error, 1)
+	loadErr := make(chan error, 1)
 	go func() {
-		loaded <- load.Run(working, load.Config{
-			Host: host.NewReal(), Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: record, Now: now, Pause: cfg.Pause,
-			CLI:     []string{cfg.Binary, "--master", strings.Join(c.Masters(), ","), "--user", "root"},
-			Connect: func(first int, notice time.Duration) (*client.Client, error) { return c.Client(beginAt(first, notice)) },
+		loadErr <- load.Run(loadCtx, load.Config{
+			Host: host.NewReal(), Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: record, Now: now,
+			ThinkTime: cfg.ThinkTime,
+			CLI:       []string{cfg.Binary, "--master", strings.Join(c.Masters(), ","), "--user", "root"},
+			Connect: func(first int, timeout time.Duration) (*client.Client, error) {
+				return c.Client(preferMaster(first, timeout))
+			},
 		})
 	}()
-	breaking, end := context.WithTimeout(ctx, cfg.Duration-settle)
+	faultCtx, end := context.WithTimeout(ctx, cfg.Duration-settleTime)
 	defer end()
-	if cfg.Calm {
-		<-breaking.Done()
+	if cfg.NoFaults {
+		<-faultCtx.Done()
 	} else {
 		n := &nemesis.Nemesis{Cluster: c, Network: network, Schedule: schedule, Record: record, Now: now}
-		err = n.Run(breaking)
+		err = n.Run(faultCtx)
 	}
 	select {
 	case <-ctx.Done():
-	case <-time.After(settle):
+	case <-time.After(settleTime):
 	}
 	stop()
-	return errors.Join(err, <-loaded, ctx.Err())
+	return errors.Join(err, <-loadErr, ctx.Err())
 }
 
-// beginAt makes a client ask one of the masters first. From half of notice on it looks whether one that is silent still serves.
-func beginAt(first int, notice time.Duration) func(*client.Config) {
+// preferMaster returns an option that makes a client contact the master with index first before the
+// others. After half of timeout without a response, the client checks whether that master is alive.
+func preferMaster(first int, timeout time.Duration) func(*client.Config) {
 	return func(c *client.Config) {
 		first %= len(c.Masters)
 		c.Masters = append(slices.Clone(c.Masters[first:]), c.Masters[:first]...)
-		c.Timeout = notice
+		c.Timeout = timeout
 	}
 }
 
-// Read reads a history's file.
+// Read reads a history file.
 func Read(path string) (*history.History, error) {
 	f, err := os.Open(filepath.Clean(path))
 	if err != nil {

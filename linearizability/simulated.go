@@ -17,30 +17,36 @@ import (
 	"github.com/forebay/forebay/system/client"
 )
 
-// simulatedFaults are the kinds that Simulate has. A simulated crash always loses what was not synced.
-var simulatedFaults = []string{nemesis.Kill, nemesis.Pause, nemesis.Isolate, nemesis.Deaf, nemesis.Mute, nemesis.Power, nemesis.Clock}
+// simulatedFaults lists the fault kinds that Simulate supports. A simulated crash always loses
+// unsynced writes.
+var simulatedFaults = []string{
+	nemesis.Kill, nemesis.Pause, nemesis.Isolate, nemesis.Deaf, nemesis.Mute, nemesis.Power, nemesis.Clock,
+}
 
-// Virtual times: how long a cluster may take to lead and clients to end, and how often that is looked at.
+// The timeout and polling interval, in virtual time, for electing a leader and for stopping the
+// clients.
 const (
-	simulatedWithin = 30 * time.Second
-	simulatedStep   = 20 * time.Millisecond
+	simulatedTimeout = 30 * time.Second
+	simulatedStep    = 20 * time.Millisecond
 )
 
-// SimulatedSchedule is the faults that Simulate makes of cfg, or an error for a kind that it does not have.
+// SimulatedSchedule returns the fault schedule that Simulate uses for cfg. It fails if cfg names an
+// unsupported fault kind.
 func SimulatedSchedule(cfg Config) (*nemesis.Schedule, error) {
 	if len(cfg.Faults) == 0 {
 		cfg.Faults = simulatedFaults
 	}
 	for _, name := range cfg.Faults {
 		if !slices.Contains(simulatedFaults, name) {
-			return nil, fmt.Errorf("there is no simulated fault %q: want some of %s", name, strings.Join(simulatedFaults, ","))
+			return nil, fmt.Errorf("unsupported simulated fault %q: want any of %s",
+				name, strings.Join(simulatedFaults, ","))
 		}
 	}
 	return nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...)
 }
 
-// Simulate is Run in the simulator: the same clients, but for that of the command line, on production masters with the simulator's
-// journal. Times are virtual and no binary is needed. The same cfg gives the same history, byte for byte.
+// Simulate is like Run, but runs production masters with a simulated journal in virtual time, and
+// has no CLI client. It needs no binary. The same cfg produces a byte-identical history.
 func Simulate(ctx context.Context, cfg Config, out io.Writer) error {
 	schedule, err := SimulatedSchedule(cfg)
 	if err != nil {
@@ -50,80 +56,83 @@ func Simulate(ctx context.Context, cfg Config, out io.Writer) error {
 	defer w.Close()
 	s := &simulation{
 		Cluster: cluster.New(w, cluster.Config{Masters: cfg.Masters}),
-		record:  history.NewWriter(out, history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups * cfg.Clients, Simulated: true}),
+		record: history.NewWriter(out,
+			history.Header{Seed: cfg.Seed, Masters: cfg.Masters, Clients: cfg.Groups * cfg.Clients, Simulated: true}),
 	}
 	s.run(ctx, cfg, schedule)
 	return errors.Join(s.err, s.record.Close())
 }
 
-// simulation is its own nemesis: it lets the world run for a while, and breaks things while that stands still.
+// simulation alternates between advancing virtual time and injecting or healing a fault.
 type simulation struct {
 	*cluster.Cluster
 	record *history.Writer
-	err    error // the first; no time passes after it
+	err    error // the first error, after which time stops
 }
 
 func (s *simulation) now() int64 { return int64(s.World.Sched.Elapsed()) }
 
-// run has the order of a real one: clients begin once a master leads, and outlast the last fault.
-// Faults come one at a time, and the next only when a master leads again: a cluster that does not come back fails the run.
+// run starts the clients after a leader is elected and stops them after the last fault, as a real
+// run does. It injects one fault at a time, and fails if no leader is elected after a fault.
 func (s *simulation) run(ctx context.Context, cfg Config, schedule *nemesis.Schedule) {
-	leads := func() bool { return s.Leader() >= 0 }
-	s.await(ctx, "no master leads", leads)
+	hasLeader := func() bool { return s.Leader() >= 0 }
+	s.await(ctx, "no leader", hasLeader)
 	n := s.World.NewNode("clients", s.Place(0))
-	working, stop := n.WithCancel(context.Background())
+	loadCtx, stop := n.WithCancel(context.Background())
 	ended := n.NewEvent()
-	var loaded error
+	var loadErr error
 	n.Go("load", func() {
-		loaded = load.Run(working, load.Config{
-			Host: n, Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: s.record, Now: s.now, Pause: cfg.Pause,
-			Connect: func(first int, notice time.Duration) (*client.Client, error) {
-				return s.ClientOn(n, beginAt(first, notice))
+		loadErr = load.Run(loadCtx, load.Config{
+			Host: n, Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: s.record, Now: s.now,
+			ThinkTime: cfg.ThinkTime,
+			Connect: func(first int, timeout time.Duration) (*client.Client, error) {
+				return s.ClientOn(n, preferMaster(first, timeout))
 			},
 		})
 		ended.Set()
 	})
-	end := s.World.Sched.Elapsed() + cfg.Duration - settle
+	end := s.World.Sched.Elapsed() + cfg.Duration - settleTime
 	left := func() time.Duration { return end - s.World.Sched.Elapsed() }
 	for s.err == nil && left() > 0 {
 		step := schedule.Next()
-		if s.pass(ctx, min(step.After, left())); cfg.Calm || s.err != nil || left() <= 0 {
+		if s.advance(ctx, min(step.After, left())); cfg.NoFaults || s.err != nil || left() <= 0 {
 			continue
 		}
 		f := &history.Fault{Fault: step.Fault, Begin: s.now()}
-		heal := s.inflict(step, f)
-		if s.pass(ctx, min(step.For, left())); s.err == nil {
+		heal := s.inject(step, f)
+		if s.advance(ctx, min(step.Duration, left())); s.err == nil {
 			heal()
 		}
 		f.End = s.now()
 		s.record.Fault(f)
-		s.await(ctx, "no master leads after "+f.String(), leads)
+		s.await(ctx, "no leader after "+f.String(), hasLeader)
 	}
-	s.pass(ctx, settle)
+	s.advance(ctx, settleTime)
 	stop()
-	s.await(ctx, "the clients do not end", ended.IsSet)
-	s.err = errors.Join(s.err, loaded)
+	s.await(ctx, "clients did not stop", ended.IsSet)
+	s.err = errors.Join(s.err, loadErr)
 }
 
-// pass lets the world run.
-func (s *simulation) pass(ctx context.Context, d time.Duration) {
+// advance runs the simulation for d.
+func (s *simulation) advance(ctx context.Context, d time.Duration) {
 	if s.err == nil {
 		s.err = errors.Join(s.World.Sched.Run(s.World.Sched.Elapsed()+d), ctx.Err())
 	}
 }
 
-// await lets the world run until something is so, and fails the run with a complaint when that takes too long.
-func (s *simulation) await(ctx context.Context, complaint string, so func() bool) {
-	for waited := time.Duration(0); s.err == nil && !so(); waited += simulatedStep {
-		if waited >= simulatedWithin {
-			s.err = fmt.Errorf("%s within %v", complaint, simulatedWithin)
+// await runs the simulation until cond holds. On timeout it fails the run with the given message.
+func (s *simulation) await(ctx context.Context, message string, cond func() bool) {
+	for waited := time.Duration(0); s.err == nil && !cond(); waited += simulatedStep {
+		if waited >= simulatedTimeout {
+			s.err = fmt.Errorf("%s within %v", message, simulatedTimeout)
 		}
-		s.pass(ctx, simulatedStep)
+		s.advance(ctx, simulatedStep)
 	}
 }
 
-// inflict begins a fault and notes in f whom it meets. Cuts are between masters alone: clients go on asking one that is cut off.
-func (s *simulation) inflict(step nemesis.Step, f *history.Fault) (heal func()) {
+// inject starts a fault and records its target in f. Partitions affect only links between masters,
+// so clients can still reach an isolated master.
+func (s *simulation) inject(step nemesis.Step, f *history.Fault) (heal func()) {
 	target := s.Masters[step.Node]
 	if leader := s.Leader(); step.Leader && leader >= 0 {
 		target = s.Masters[leader]
@@ -154,7 +163,7 @@ func (s *simulation) inflict(step nemesis.Step, f *history.Fault) (heal func()) 
 	return s.World.Net.HealAll
 }
 
-// crash ends masters at one moment.
+// crash crashes the given masters simultaneously.
 func (s *simulation) crash(masters ...*world.Node) (restart func()) {
 	for _, n := range masters {
 		s.CrashMaster(slices.Index(s.Masters, n))

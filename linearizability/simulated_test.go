@@ -9,17 +9,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/linearizability/checker"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/nemesis"
-	"github.com/forebay/forebay/linearizability/verdict"
 )
 
-// small is a simulation of a tree and a key, with a client of each habit on both.
-func small(seed uint64, d time.Duration) Config {
-	return Config{Masters: 3, Groups: 2, Clients: 4, Pause: 15 * time.Millisecond, Seed: seed, Duration: d}
+// smallConfig returns a configuration with one tree group and one key group, each with one client
+// of every behavior.
+func smallConfig(seed uint64, d time.Duration) Config {
+	return Config{Masters: 3, Groups: 2, Clients: 4, ThinkTime: 15 * time.Millisecond, Seed: seed, Duration: d}
 }
 
-// simulated gives a history as its file and as it is read.
+// simulated runs Simulate and returns the history as text and in parsed form.
 func simulated(t *testing.T, cfg Config) (string, *history.History) {
 	t.Helper()
 	var file bytes.Buffer
@@ -34,11 +35,13 @@ func simulated(t *testing.T, cfg Config) (string, *history.History) {
 	return text, h
 }
 
-// TestSimulated: a simulated cluster is linearizable under every fault that it has, and clients feel them.
+// TestSimulated checks that a simulated cluster is linearizable under every supported fault, and
+// that the faults affect the clients.
 func TestSimulated(t *testing.T) {
-	_, h := simulated(t, small(1, 22*time.Second))
-	r := verdict.Check(h, verdict.Config{})
-	if r.Verdict != verdict.Linearizable || !r.Simulated || r.Trees.OK < 300 || r.Keys.OK < 300 || r.Operations.Unknown < 30 {
+	_, h := simulated(t, smallConfig(1, 22*time.Second))
+	r := checker.Check(h, checker.Config{})
+	if r.Verdict != checker.Linearizable || !r.Simulated || r.Trees.OK < 300 || r.Keys.OK < 300 ||
+		r.Operations.Unknown < 30 {
 		t.Errorf("%+v", r)
 	}
 	for _, fault := range simulatedFaults {
@@ -48,17 +51,18 @@ func TestSimulated(t *testing.T) {
 	}
 }
 
-// TestSimulationRepeats: a violation that a seed has shown once, it shows again.
-func TestSimulationRepeats(t *testing.T) {
-	one, _ := simulated(t, small(2, 4*time.Second))
-	if again, _ := simulated(t, small(2, 4*time.Second)); one != again {
-		t.Error("one seed has two histories")
+// TestSimulationIsDeterministic checks that the same seed produces the same history.
+func TestSimulationIsDeterministic(t *testing.T) {
+	one, _ := simulated(t, smallConfig(2, 4*time.Second))
+	if again, _ := simulated(t, smallConfig(2, 4*time.Second)); one != again {
+		t.Error("the same seed produced two different histories")
 	}
 }
 
-// TestSimulationEnds: a fault that only real masters have is refused, and an interrupt does not wait for the virtual end.
-func TestSimulationEnds(t *testing.T) {
-	cfg := small(1, time.Minute)
+// TestSimulationErrors checks that cancellation stops a simulation early, and that unsupported
+// faults are rejected.
+func TestSimulationErrors(t *testing.T) {
+	cfg := smallConfig(1, time.Minute)
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if err := Simulate(ended, cfg, io.Discard); !errors.Is(err, context.Canceled) {
@@ -70,22 +74,24 @@ func TestSimulationEnds(t *testing.T) {
 	}
 }
 
-// TestPositions: in a calm cluster every change is told a position, and these give the order in which things happened, also of changes
-// that share an entry.
+// TestPositions checks that without faults every successful mutation has a journal position, and
+// that the positions are a valid linearization even when mutations share an entry.
 func TestPositions(t *testing.T) {
-	cfg := small(3, 1100*time.Millisecond)
-	cfg.Calm, cfg.Clients, cfg.Pause = true, 64, 100*time.Millisecond // in bursts: entries are shared only while three are under way
+	cfg := smallConfig(3, 1100*time.Millisecond)
+	// Use bursts, because mutations share an entry only while three entries are in flight.
+	cfg.NoFaults, cfg.Clients, cfg.ThinkTime = true, 64, 100*time.Millisecond
 	_, h := simulated(t, cfg)
-	behind := 0
+	batched := 0
 	for _, o := range h.Ops {
-		if changed := !o.Reads() && o.Answer == history.OK; changed != (o.Position != 0) {
+		if changed := !o.IsRead() && o.Result == history.OK; changed != (o.Position != 0) {
 			t.Fatalf("%s has position %d", o, o.Position)
 		}
 		if uint16(o.Position) > 0 {
-			behind++
+			batched++
 		}
 	}
-	if r := verdict.Check(h, verdict.Config{Timeout: time.Millisecond}); r.Witnessed != r.Operations.Subjects || behind == 0 {
-		t.Errorf("%d changes lie behind others of their entry: %+v", behind, r)
+	if r := checker.Check(h, checker.Config{Timeout: time.Millisecond}); r.Witnessed != r.Operations.Subjects ||
+		batched == 0 {
+		t.Errorf("%d mutations are not the first in their entry: %+v", batched, r)
 	}
 }

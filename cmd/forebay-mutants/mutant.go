@@ -190,7 +190,7 @@ func parseEdits(file, text string) ([]edit, error) {
 		default:
 			return nil,
 				fmt.Errorf(
-					`line %q is out of place: want "--- find", the code, "--- replace", its replacement, and "--- end" as the last line`,
+					`line %q is out of place: want "--- find", code, "--- replace", code, and finally "--- end"`,
 					line)
 		}
 	}

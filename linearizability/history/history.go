@@ -1,19 +1,20 @@
-// Package history is what clients and faults did to a cluster, as a file that people and programs read: one JSON object a
-// line. It owns the format, its writing and its strict reading. It judges nothing: package model says what may follow from what,
-// package verdict decides.
+// Package history defines the record of a test run, which consists of the clients' operations and
+// the injected faults, and reads and writes it as JSON lines. Package model defines which results
+// are correct, and package checker checks them.
 //
-// # The file
+// # File format
 //
-// The first line is a Header, the last an End with the number of lines between, so that a file which lost its tail is refused.
-// Each line between is an Op or a Fault, told apart by "do" and "fault":
+// The first line is a Header. The last line holds the number of lines in between, so that a
+// truncated file is rejected. Every other line is an Op, which has a "kind" key, or a Fault, which
+// has a "fault" key:
 //
 //	{"version":1,"seed":7,"masters":3,"clients":12}
-//	{"do":"mkdir","client":2,"subject":"tree-4","path":"a/b","call":1200345,"return":1900100,"answer":"ok"}
-//	{"do":"stat","client":3,"subject":"tree-4","path":"a","call":1300000,"return":1400000,"answer":"ok","found":"a:d755"}
-//	{"fault":"pause","node":"m2","begin":1250000,"end":2250000}
-//	{"end":3}
+//	{"kind":"mkdir","client":2,"subject":"tree-4","path":"a","call":12,"return":19,"result":"ok"}
+//	{"fault":"pause","node":"m2","begin":13,"end":22}
+//	{"end":2}
 //
-// Times are nanoseconds of one monotonic clock since the run began. Lines come in the order in which things ended.
+// Times are nanoseconds since the start of the run, from one monotonic clock. Lines are in
+// completion order.
 package history
 
 import (
@@ -24,46 +25,48 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Version is that of the format. A file of another one is refused.
+// Version is the file format version. Read rejects other versions.
 const Version = 1
 
-// Header says how the history was made.
+// Header describes the run that produced a history.
 type Header struct {
 	Version int    `json:"version"`
 	Seed    uint64 `json:"seed"`
 	Masters int    `json:"masters"`
 	Clients int    `json:"clients"`
-	// Simulated: the cluster was the simulator's, and times are virtual.
+	// Simulated is set if the run used the simulator, in which case times are virtual.
 	Simulated bool `json:"simulated,omitempty"`
 }
 
-// The answers that are no refusals. A refusal is a dfs.Kind by its name, such as "not found".
+// Values of Op.Result. Any other value is a definite error, written as the name of its dfs.Kind,
+// such as "not found".
 const (
 	OK = "ok"
-	// Unknown: there was no answer. A mutation may have happened, may happen at any later time, or never; a read told nothing.
+	// Unknown means that there was no response. A mutation may have taken effect, may take effect
+	// at any later time, or may never take effect. A read provides no information.
 	Unknown = "unknown"
 )
 
-// What an operation does. Paths are relative to the subject's directory; "" is that directory.
+// Values of Op.Kind. Paths are relative to the subject's directory, and "" is the directory itself.
 const (
-	// Of a tree, which is a directory of its own.
-	Create   = "create"   // a file without content at path, which is being written until it is completed
-	Complete = "complete" // the file of the Create with the same token, wherever it is now
-	Abandon  = "abandon"  // drops the file of the Create with the same token, if it is still being written
+	// Operations on a tree, which is a directory and everything below it.
+	Create   = "create"   // creates an empty file, which is open for writing until Complete
+	Complete = "complete" // completes the file created with the same token, even if it was renamed
+	Abandon  = "abandon"  // removes the file created with the same token, if it is still open
 	Mkdir    = "mkdir"
-	Rename   = "rename" // path to to, replacing as rename(2) does; with "only":"new" it does not replace
-	Remove   = "remove" // with "only":"empty" no directory that has entries
-	Chmod    = "chmod"  // set-attribute: the mode
-	Stat     = "stat"   // found is the entry
-	List     = "list"   // found is all entries, by name, with blanks between
+	Rename   = "rename" // like rename(2); with OnlyNew it does not replace the target
+	Remove   = "remove" // recursive, unless OnlyEmpty is set
+	Chmod    = "chmod"  // sets the mode
+	Stat     = "stat"   // Found is the entry
+	List     = "list"   // Found is all entries, sorted and separated by spaces
 
-	// Of a key, which is a directory whose extended attributes are the data.
-	Set   = "set"   // attribute path to value; with "only":"new" or "old" it must be absent or present
-	Unset = "unset" // removes attribute path
-	Get   = "get"   // found is all attributes as name=value, by name, with blanks between
+	// Operations on a key, which is a directory whose extended attributes hold the data.
+	Set   = "set"   // sets attribute Path to Value; OnlyNew and OnlyOld require it to be absent or present
+	Unset = "unset" // removes attribute Path
+	Get   = "get"   // Found is all attributes as name=value, sorted and separated by spaces
 )
 
-// The conditions of Op.Only.
+// Values of Op.Only.
 const (
 	OnlyNew   = "new"
 	OnlyOld   = "old"
@@ -75,40 +78,41 @@ var (
 	keyOps  = []string{Set, Unset, Get}
 )
 
-// Prefixes of subjects.
+// Prefixes of subject names.
 const (
 	TreePrefix = "tree-"
 	KeyPrefix  = "key-"
 )
 
-// Op is one operation of one client. Operations of different subjects have nothing in common, so that each subject is judged by
-// itself.
+// Op is one operation by one client. Its subject is the tree or key that it acts on. Subjects are
+// independent of each other, so each is checked separately.
 type Op struct {
-	Do      string `json:"do"`
+	Kind    string `json:"kind"`
 	Client  int    `json:"client"`
-	CLI     bool   `json:"cli,omitempty"` // a process of the command line did it
+	CLI     bool   `json:"cli,omitempty"` // issued by a CLI process
 	Subject string `json:"subject"`
 	Path    string `json:"path,omitempty"`
 	To      string `json:"to,omitempty"`
 	Only    string `json:"only,omitempty"`
 	Value   string `json:"value,omitempty"`
 	Mode    uint32 `json:"mode,omitempty"`
-	Token   int    `json:"token,omitempty"` // names a Create to the Complete and Abandon that follow
+	Token   int    `json:"token,omitempty"` // links a Create to its Complete or Abandon
 	Call    int64  `json:"call"`
-	Return  int64  `json:"return"` // when the client had its answer, or gave up
-	Answer  string `json:"answer"`
+	Return  int64  `json:"return"` // when the client got a response or timed out
+	Result  string `json:"result"`
 	Found   string `json:"found,omitempty"`
-	// Position is where the master says that the journal has a change; 0: not told. No verdict rests on it.
+	// Position is a mutation's journal position as reported by the master, or 0 if unknown. It only
+	// speeds up the check and cannot affect the verdict.
 	Position uint64 `json:"position,omitempty"`
 }
 
-// Reads tells whether the operation changes nothing.
-func (o *Op) Reads() bool { return o.Do == Stat || o.Do == List || o.Do == Get }
+// IsRead reports whether the operation is read-only.
+func (o *Op) IsRead() bool { return o.Kind == Stat || o.Kind == List || o.Kind == Get }
 
-// String is the operation with its answer, as reports show it.
+// String formats the operation and its result for reports.
 func (o *Op) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s /%s", o.Do, o.Path)
+	fmt.Fprintf(&b, "%s /%s", o.Kind, o.Path)
 	for _, part := range []struct {
 		name, value string
 	}{{" to /", o.To}, {" = ", o.Value}, {" only ", o.Only}} {
@@ -116,30 +120,31 @@ func (o *Op) String() string {
 			b.WriteString(part.name + part.value)
 		}
 	}
-	if o.Do == Chmod {
+	if o.Kind == Chmod {
 		fmt.Fprintf(&b, " %o", o.Mode)
 	}
 	if o.Token != 0 {
 		fmt.Fprintf(&b, " #%d", o.Token)
 	}
-	b.WriteString(": " + o.Answer)
-	if o.Reads() && o.Answer == OK {
+	b.WriteString(": " + o.Result)
+	if o.IsRead() && o.Result == OK {
 		fmt.Fprintf(&b, " [%s]", o.Found)
 	}
 	return b.String()
 }
 
-// Fault is one thing that was done to the cluster. End is when it was healed, equal to Begin for what has no duration.
+// Fault is one injected fault. End is when it was healed, and equals Begin for an instantaneous
+// fault.
 type Fault struct {
-	Fault string `json:"fault"`
-	Node  string `json:"node"`
-	Begin int64  `json:"begin"`
-	End   int64  `json:"end"`
-	Met   int64  `json:"met,omitempty"`   // the calls of a disk or a clock that it changed, or the chunks that it lost
-	Error string `json:"error,omitempty"` // why it failed, as a transfer may without a leader
+	Fault    string `json:"fault"`
+	Node     string `json:"node"`
+	Begin    int64  `json:"begin"`
+	End      int64  `json:"end"`
+	Affected int64  `json:"affected,omitempty"` // number of disk or clock calls affected, or of network chunks lost
+	Error    string `json:"error,omitempty"`    // why injection failed, such as a transfer without a leader
 }
 
-// String is the fault on one line.
+// String formats the fault on one line.
 func (f *Fault) String() string {
 	s := f.Fault + " " + f.Node
 	if f.Error != "" {
@@ -148,49 +153,52 @@ func (f *Fault) String() string {
 	return s
 }
 
-// History is a whole run, in memory.
+// History is a complete run, held in memory.
 type History struct {
 	Header
 	Ops    []*Op
 	Faults []*Fault
 }
 
-// check refuses what no client does. Models rely on it.
+// check validates an operation. The models assume that it passed.
 func (o *Op) check() error {
 	switch {
-	case strings.HasPrefix(o.Subject, TreePrefix) && slices.Contains(treeOps, o.Do):
-	case strings.HasPrefix(o.Subject, KeyPrefix) && slices.Contains(keyOps, o.Do):
+	case strings.HasPrefix(o.Subject, TreePrefix) && slices.Contains(treeOps, o.Kind):
+	case strings.HasPrefix(o.Subject, KeyPrefix) && slices.Contains(keyOps, o.Kind):
 	default:
-		return fmt.Errorf("subject %q has no operation %q", o.Subject, o.Do)
+		return fmt.Errorf("subject %q has no operation %q", o.Subject, o.Kind)
 	}
 	switch {
 	case o.Client < 0:
 		return fmt.Errorf("client %d is negative", o.Client)
-	case o.Token < 1 && slices.Contains([]string{Create, Complete, Abandon}, o.Do):
-		return fmt.Errorf("%s has token %d, want one from 1 on", o.Do, o.Token)
+	case o.Token < 1 && slices.Contains([]string{Create, Complete, Abandon}, o.Kind):
+		return fmt.Errorf("%s has token %d, want at least 1", o.Kind, o.Token)
 	case o.Call < 0 || o.Return < o.Call:
-		return fmt.Errorf("it returned at %d and was called at %d", o.Return, o.Call)
-	case o.Answer != OK && o.Answer != Unknown && !kinds[o.Answer]:
-		return fmt.Errorf("answer %q is neither ok, nor unknown, nor a kind of error", o.Answer)
+		return fmt.Errorf("the operation returned at %d, but was called at %d", o.Return, o.Call)
+	case o.Result != OK && o.Result != Unknown && !definiteErrors[o.Result]:
+		return fmt.Errorf("result %q is not ok, unknown or a known error kind", o.Result)
 	}
 	return nil
 }
 
-// kinds are the refusals: an error of these kinds says that nothing happened, and why.
-var kinds = func() map[string]bool {
+// definiteErrors holds the error kinds which guarantee that the operation had no effect.
+var definiteErrors = func() map[string]bool {
 	all := map[string]bool{}
-	for _, k := range []dfs.Kind{dfs.NotFound, dfs.AlreadyExists, dfs.NotDirectory, dfs.IsDirectory, dfs.NotEmpty, dfs.InvalidArgument, dfs.Stale} {
+	for _, k := range []dfs.Kind{
+		dfs.NotFound, dfs.AlreadyExists, dfs.NotDirectory, dfs.IsDirectory, dfs.NotEmpty,
+		dfs.InvalidArgument, dfs.Stale,
+	} {
 		all[k.String()] = true
 	}
 	return all
 }()
 
-// AnswerOf is how an error is written down: as the refusal that it is, or as no answer at all.
-func AnswerOf(err error) string {
+// ResultOf returns the Op.Result for err: OK, the name of a definite error, or Unknown.
+func ResultOf(err error) string {
 	if err == nil {
 		return OK
 	}
-	if k := dfs.KindOf(err).String(); kinds[k] {
+	if k := dfs.KindOf(err).String(); definiteErrors[k] {
 		return k
 	}
 	return Unknown

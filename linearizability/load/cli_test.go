@@ -6,13 +6,14 @@ import (
 	"github.com/forebay/forebay/linearizability/history"
 )
 
-// TestWhatCommandsSay: how the output and the end of a process are written down. Only an exit code makes a refusal, whatever the words
-// are. TestShortRun has the real program.
-func TestWhatCommandsSay(t *testing.T) {
-	for _, tt := range []struct{ do, script, answer, found string }{
+// TestCommandResults checks how a CLI process's output and exit code are recorded. Only the exit
+// code can make an error definite. TestShortRun covers the real binary.
+func TestCommandResults(t *testing.T) {
+	for _, tt := range []struct{ do, script, result, found string }{
 		{history.Mkdir, `test "$*" = "--json fs it"`, history.OK, ""},
 		{history.Stat, `echo '{"path":"/t/a","type":"directory","mode":"0750"}'`, history.OK, "a:d750"},
-		{history.List, `echo '[{"path":"/t/a","mode":"0644","completed":true},{"path":"/t/b","mode":"0600"}]'`, history.OK, "a:f644 b:w600"},
+		{history.List, `echo '[{"path":"/t/a","mode":"0644","completed":true},{"path":"/t/b","mode":"0600"}]'`,
+			history.OK, "a:f644 b:w600"},
 		{history.List, `echo '[]'`, history.OK, ""},
 		{history.List, `printf '['`, history.OK, `unreadable: "["`},
 		{history.List, `printf '[{}]'`, history.OK, `unreadable: "[{}]"`},
@@ -25,9 +26,10 @@ func TestWhatCommandsSay(t *testing.T) {
 		{history.Remove, `echo 'the last answer was: not found' >&2; exit 6`, history.Unknown, ""},
 		{history.Mkdir, `kill -9 $$`, history.Unknown, ""},
 	} {
-		found, err := command(t.Context(), []string{"/bin/sh", "-c", tt.script, "forebay"}, &history.Op{Do: tt.do}, []string{"it"})
-		if answer := history.AnswerOf(err); answer != tt.answer || found != tt.found {
-			t.Errorf("%s: %s [%s], want %s [%s]", tt.script, answer, found, tt.answer, tt.found)
+		found, err := command(t.Context(), []string{"/bin/sh", "-c", tt.script, "forebay"},
+			&history.Op{Kind: tt.do}, []string{"it"})
+		if result := history.ResultOf(err); result != tt.result || found != tt.found {
+			t.Errorf("%s: %s [%s], want %s [%s]", tt.script, result, found, tt.result, tt.found)
 		}
 	}
 }

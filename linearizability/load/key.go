@@ -11,17 +11,18 @@ import (
 	"github.com/forebay/forebay/system/client"
 )
 
-// register is the attribute that is written again and again.
+// register is the name of the attribute that clients overwrite repeatedly.
 const register = "v"
 
-// key does one operation on a key: reads and writes of the register, on condition or without, and now and then an attribute of its
-// own, which stays: a read that lacks one of these has lost what was appended.
-func (w *worker) key(ctx context.Context, s *subject) {
+// keyOp performs one random operation on a key. Most are reads and conditional or unconditional
+// writes of the register. A few append a unique attribute that is never removed, so that a lost
+// write shows in every later read.
+func (w *worker) keyOp(ctx context.Context, s *subject) {
 	w.seq++
 	value := fmt.Sprintf("%d.%d", w.id, w.seq)
-	switch n := w.dice(); {
-	case n < reads:
-		w.do(ctx, s, &history.Op{Do: history.Get}, func(ctx context.Context) (string, error) {
+	switch n := w.roll(); {
+	case n < readPercent:
+		w.do(ctx, s, &history.Op{Kind: history.Get}, func(ctx context.Context) (string, error) {
 			all, err := w.c.Xattrs(ctx, s.dir)
 			return attributes(all), err
 		})
@@ -34,21 +35,21 @@ func (w *worker) key(ctx context.Context, s *subject) {
 	case n < 92:
 		w.set(ctx, s, &history.Op{Path: register, Value: value, Only: history.OnlyOld}, client.XattrReplace)
 	default:
-		w.do(ctx, s, &history.Op{Do: history.Unset, Path: register}, func(ctx context.Context) (string, error) {
+		w.do(ctx, s, &history.Op{Kind: history.Unset, Path: register}, func(ctx context.Context) (string, error) {
 			return "", w.c.RemoveXattr(ctx, s.dir, register)
 		})
 	}
 }
 
-// set keeps the operation in o and its condition in mode, which say the same in the words of the history and of the client.
+// set performs and records a SetXattr. mode must correspond to o.Only.
 func (w *worker) set(ctx context.Context, s *subject, o *history.Op, mode client.XattrMode) {
-	o.Do = history.Set
+	o.Kind = history.Set
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 		return "", w.c.SetXattr(ctx, s.dir, o.Path, []byte(o.Value), mode)
 	})
 }
 
-// attributes is how histories have them.
+// attributes formats extended attributes for Op.Found.
 func attributes(all map[string][]byte) string {
 	found := make([]string, 0, len(all))
 	for _, name := range slices.Sorted(maps.Keys(all)) {

@@ -1,24 +1,26 @@
-// Package load is the clients of a run: they work on a real or simulated cluster, several at a time on each subject, and write down what they
-// asked and were told. They judge nothing, and go on whatever the answers are.
+// Package load runs concurrent clients against a real or simulated cluster and records their
+// operations in a history. The clients do not check results, and keep running after errors.
 //
 // # Subjects
 //
-// A subject is a tree or a key, a directory of its own, on which a group of clients works for a few thousand operations, and then
-// on a fresh one. So each is judged by itself, in seconds: the cost of a verdict grows with the square of a history in which
-// anything may have to do with anything. A subject also ends when too many of its operations had no answer, since each of these
-// doubles what the checker has to look at.
+// A subject is a tree or a key in its own directory. A group of clients works on one subject for up
+// to maxOps operations and then moves to a new one. This keeps each check to seconds, because its
+// cost grows quadratically with the history's length. A subject also ends after a few mutations
+// with unknown outcome, because each doubles the search space.
 //
-// # Time
+// # Deadlines
 //
-// Each operation has a deadline. Most have one that outlasts a failover, so that the client repeats its request in its session
-// and gets the first answer; some have a very short one, so that outcomes stay unknown.
+// Most operations have a deadline that outlasts a failover, so the client retries within its
+// session and receives the original result. A few have a very short deadline, to produce unknown
+// outcomes.
 //
-// # Habits
+// # Client behaviors
 //
-// While a leader hangs or is cut off, some must go on asking it, and others find its successor and change what the first must not
-// be told any more. So of four clients in a group two are patient, of which one reads at followers. One is restless: it gives up soon, and begins anew at another
-// master, as a program does that is started again. And one is stubborn: it only reads, gives up even sooner, and asks the same
-// master again.
+// To catch stale reads, some clients must keep querying a paused or partitioned leader while others
+// write through its successor. Each group therefore cycles through four behaviors. A normal client
+// waits out failovers. A reconnecting client times out early and restarts at a random master. A
+// sticky client only reads, times out even earlier, and retries the same master. The fourth is a
+// normal client that uses follower reads.
 package load
 
 import (
@@ -34,110 +36,112 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Config is what the clients are to do.
+// Config configures the clients.
 type Config struct {
-	Host    host.Host // on which all clients run and wait
+	Host    host.Host // runs all clients
 	Seed    uint64
-	Groups  int // of clients; every second one works on keys, the others on trees
-	Clients int // in each group
-	// Connect makes a client; each has its own, with a session, connections, and a guess who leads, which begins at one of the
-	// masters by number.
-	// notice is how long a master may be silent before the client looks for another.
-	Connect func(first int, notice time.Duration) (*client.Client, error)
+	Groups  int // number of client groups, alternating between trees and keys
+	Clients int // clients per group
+	// Connect creates a client with its own session and connections. The client contacts the master
+	// with index first, and tries another if a master is unresponsive for timeout.
+	Connect func(first int, masterTimeout time.Duration) (*client.Client, error)
 	Record  *history.Writer
-	Now     func() int64 // the run's clock
-	// Pause is how long a client thinks between two operations; 0: not at all.
-	Pause time.Duration
-	// CLI is forebay with the flags that lead it to the cluster, for one more client that works through it; nil: there is none.
+	Now     func() int64 // nanoseconds since the start of the run
+	// ThinkTime is the delay between two operations of one client.
+	ThinkTime time.Duration
+	// CLI is the forebay binary and its cluster flags. If it is not nil, one additional client
+	// works through the CLI.
 	CLI []string
 }
 
-// Bounds of a subject, and times of operations.
+// Limits on a subject, and operation deadlines.
 const (
 	maxOps     = 2000
 	maxUnknown = 6
-	// maxAge is below the time after which masters forget a silent session, and drop the files that it was writing: that is a
-	// change which no client asked for.
-	maxAge         = time.Minute
-	patience       = 8 * time.Second
-	impatience     = 150 * time.Millisecond
-	restlessWithin = 300 * time.Millisecond
-	stubbornWithin = 60 * time.Millisecond
-	notice         = 2 * time.Second
-	noticeLate     = time.Minute // of the stubborn
-	// impatient is how many of a thousand operations have a short deadline.
-	impatient = 20
-	// restWithout is the pause after an operation without an answer: clients of a cluster that is down must not write histories
-	// of nothing else.
-	restWithout = 20 * time.Millisecond
+	// maxAge is below the session timeout. When a session expires, the master removes its open
+	// files, which the model does not describe.
+	maxAge               = time.Minute
+	defaultDeadline      = 8 * time.Second
+	maxShortDeadline     = 150 * time.Millisecond
+	reconnectingDeadline = 300 * time.Millisecond
+	stickyDeadline       = 60 * time.Millisecond
+	masterTimeout        = 2 * time.Second
+	stickyMasterTimeout  = time.Minute // for sticky clients
+	// shortDeadlinesPerMille is how many operations in a thousand get a deadline of at most
+	// maxShortDeadline.
+	shortDeadlinesPerMille = 20
+	// retryDelay is the pause after an unknown outcome, which keeps an outage from flooding the
+	// history.
+	retryDelay = 20 * time.Millisecond
 )
 
-// subject is one tree or key. Its counters are those of all clients in the group.
+// subject is one tree or key. All clients in the group update its counters.
 type subject struct {
-	name    string
-	dir     dfs.Path
-	made    time.Time
-	ops     atomic.Int64
-	unknown atomic.Int64
+	name      string
+	dir       dfs.Path
+	createdAt time.Time
+	ops       atomic.Int64
+	unknown   atomic.Int64
 }
 
-// over is asked before each operation and not between the parts of one: a subject may end with a few operations more than its bound,
-// one for each client of the group.
-func (s *subject) over(now time.Time) bool {
-	return s.ops.Load() >= maxOps || s.unknown.Load() >= maxUnknown || now.Sub(s.made) >= maxAge
+// exhausted reports whether the subject has reached a limit. Clients call it before each operation,
+// so a subject can exceed maxOps by one operation per client.
+func (s *subject) exhausted(now time.Time) bool {
+	return s.ops.Load() >= maxOps || s.unknown.Load() >= maxUnknown || now.Sub(s.createdAt) >= maxAge
 }
 
-// group is clients that work on one subject at a time. mu is held while a fresh one is being made: the others wait for it.
+// group is a set of clients that share one subject at a time. mu is held while the next subject is
+// created.
 type group struct {
 	cfg    *Config
 	number int
 	prefix string
 
-	mu      *host.Mutex
-	current *subject
-	made    int
+	mu          *host.Mutex
+	current     *subject
+	numSubjects int
 }
 
-// habit is how a client takes a master that does not answer.
-type habit int
+// behavior determines how a client reacts to an unresponsive master. See the package comment.
+type behavior int
 
 const (
-	patient habit = iota
-	restless
-	stubborn
-	following // patient, and reads at followers
-	scripted  // patient, and works through the command line; its own client only makes subjects
+	normal behavior = iota
+	reconnecting
+	sticky
+	followerReading // like normal, with follower reads
+	viaCLI          // like normal, through the CLI; its Go client only creates subjects
 )
 
-// habits are those of a group, by its clients' places in it.
-var habits = []habit{patient, restless, stubborn, following}
+// behaviors is the cycle of behaviors within a group.
+var behaviors = []behavior{normal, reconnecting, sticky, followerReading}
 
-// worker is one client: one operation after the other.
+// worker is one client, which performs operations sequentially.
 type worker struct {
 	*group
-	c     *client.Client
-	id    int
-	habit habit
-	rng   *rand.Rand
-	seq   int // of values and tokens: with id they are unique
+	c        *client.Client
+	id       int
+	behavior behavior
+	rng      *rand.Rand
+	seq      int // combined with id to make values and tokens unique
 
-	position atomic.Uint64 // of its last change
+	position atomic.Uint64 // journal position of the last mutation
 }
 
-// Run works until ctx ends, and returns when all clients have stopped. What is under way then is written down as without an
-// answer. The error is of a client that could not be made.
+// Run runs the clients until ctx is done and waits for them to stop. Operations in flight at that
+// point are recorded as Unknown. Run fails only if a client cannot be created.
 func Run(ctx context.Context, cfg Config) error {
 	var workers []*worker
 	defer func() {
 		for _, w := range workers {
-			_ = w.c.Close() // connections alone; the masters forget the sessions
+			_ = w.c.Close() // closes connections only; the sessions expire
 		}
 	}()
-	add := func(g *group, h habit) error {
+	add := func(g *group, h behavior) error {
 		id := len(workers)
-		w := &worker{group: g, id: id, habit: h, rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id)))}
+		w := &worker{group: g, id: id, behavior: h, rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id)))}
 		if err := w.connect(id); err != nil {
-			return fmt.Errorf("make a client: %w", err)
+			return fmt.Errorf("create client: %w", err)
 		}
 		workers = append(workers, w)
 		return nil
@@ -149,21 +153,21 @@ func Run(ctx context.Context, cfg Config) error {
 			one.prefix = history.KeyPrefix
 		}
 		groups = append(groups, one)
-		for place := range cfg.Clients {
-			if err := add(one, habits[place%len(habits)]); err != nil {
+		for i := range cfg.Clients {
+			if err := add(one, behaviors[i%len(behaviors)]); err != nil {
 				return err
 			}
 		}
 	}
 	if cfg.CLI != nil {
-		if err := add(groups[0], scripted); err != nil {
+		if err := add(groups[0], viaCLI); err != nil {
 			return err
 		}
 	}
 	all := host.NewGroup(cfg.Host, 0)
 	for _, w := range workers {
-		_ = all.Go(ctx, "client", func() error { // a group without a limit refuses nobody
-			if w.habit == scripted {
+		_ = all.Go(ctx, "client", func() error { // cannot fail without a concurrency limit
+			if w.behavior == viaCLI {
 				w.runCommands(ctx, groups)
 			} else {
 				w.run(ctx)
@@ -174,7 +178,8 @@ func Run(ctx context.Context, cfg Config) error {
 	return all.Wait(context.WithoutCancel(ctx))
 }
 
-// run goes on until ctx ends, whatever it is answered. A subject that cannot be made now is tried again: the pause is in subject.
+// run performs operations until ctx is done. If no subject can be created it retries; group.subject
+// provides the delay.
 func (w *worker) run(ctx context.Context) {
 	ctx = client.NotingPosition(ctx, &w.position)
 	for ctx.Err() == nil {
@@ -184,119 +189,125 @@ func (w *worker) run(ctx context.Context) {
 		}
 		s.ops.Add(1)
 		if w.prefix == history.KeyPrefix {
-			w.key(ctx, s)
+			w.keyOp(ctx, s)
 		} else {
-			w.tree(ctx, s)
+			w.treeOp(ctx, s)
 		}
-		if w.cfg.Pause > 0 {
-			w.rest(ctx, w.cfg.Pause)
+		if w.cfg.ThinkTime > 0 {
+			w.sleep(ctx, w.cfg.ThinkTime)
 		}
 	}
 }
 
-// rest waits, or less when ctx ends.
-func (g *group) rest(ctx context.Context, d time.Duration) { _ = g.cfg.Host.Sleep(ctx, d) }
+// sleep waits for d or until ctx is done.
+func (g *group) sleep(ctx context.Context, d time.Duration) { _ = g.cfg.Host.Sleep(ctx, d) }
 
-// subject is the group's present one, or a fresh one in its place; nil when it could not be made now. A directory whose making had
-// no answer is never used: it may come at any time.
+// subject returns the group's current subject, creating a new one if it is exhausted, or nil if
+// creation fails. The name of a failed subject is never reused, because its mkdir may still take
+// effect.
 func (g *group) subject(ctx context.Context, c *client.Client) *subject {
 	if g.mu.Lock(ctx) != nil {
 		return nil
 	}
 	defer g.mu.Unlock()
-	if g.current != nil && !g.current.over(g.cfg.Host.Now()) {
+	if g.current != nil && !g.current.exhausted(g.cfg.Host.Now()) {
 		return g.current
 	}
-	g.made++
-	s := &subject{name: fmt.Sprintf("%s%d-%d", g.prefix, g.number, g.made), made: g.cfg.Host.Now()}
+	g.numSubjects++
+	s := &subject{name: fmt.Sprintf("%s%d-%d", g.prefix, g.number, g.numSubjects), createdAt: g.cfg.Host.Now()}
 	s.dir = dfs.Root.Join(s.name)
-	ctx, cancel := g.cfg.Host.WithTimeout(ctx, patience)
+	ctx, cancel := g.cfg.Host.WithTimeout(ctx, defaultDeadline)
 	defer cancel()
 	if err := c.Mkdir(ctx, s.dir, client.WithWriteType(dfs.WriteMustCache)); err != nil {
-		g.rest(ctx, restWithout)
+		g.sleep(ctx, retryDelay)
 		return nil
 	}
 	g.current = s
 	return s
 }
 
-// connect makes the worker's client, in place of the one that it has. When that fails the old one stays.
+// connect replaces the worker's client with a new one. On error it keeps the old client.
 func (w *worker) connect(first int) error {
-	within := notice
-	if w.habit == stubborn {
-		within = noticeLate
+	timeout := masterTimeout
+	if w.behavior == sticky {
+		timeout = stickyMasterTimeout
 	}
-	c, err := w.cfg.Connect(first, within)
+	c, err := w.cfg.Connect(first, timeout)
 	if err != nil {
 		return err
 	}
 	if w.c != nil {
-		_ = w.c.Close() // nothing is under way
+		_ = w.c.Close() // no operation is in flight
 	}
-	if w.habit == following {
+	if w.behavior == followerReading {
 		c = c.Reading(client.Followers)
 	}
 	w.c = c
 	return nil
 }
 
-// limited gives an operation its deadline.
-func (w *worker) limited(ctx context.Context) (context.Context, context.CancelFunc) {
-	limit := patience
+// withDeadline returns a context with the deadline for the next operation.
+func (w *worker) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	limit := defaultDeadline
 	switch {
-	case w.rng.IntN(1000) < impatient:
-		limit = time.Duration(1 + w.rng.Int64N(int64(impatience)))
-	case w.habit == restless:
-		limit = restlessWithin
-	case w.habit == stubborn:
-		limit = stubbornWithin
+	case w.rng.IntN(1000) < shortDeadlinesPerMille:
+		limit = time.Duration(1 + w.rng.Int64N(int64(maxShortDeadline)))
+	case w.behavior == reconnecting:
+		limit = reconnectingDeadline
+	case w.behavior == sticky:
+		limit = stickyDeadline
 	}
 	return w.cfg.Host.WithTimeout(ctx, limit)
 }
 
-// dice is a number below 100 that chooses what to do next. Below reads it is a read.
-func (w *worker) dice() int {
-	if w.habit == stubborn {
-		return w.rng.IntN(reads)
+// roll returns a random number below 100 that selects the next operation. Values below readPercent
+// select a read.
+func (w *worker) roll() int {
+	if w.behavior == sticky {
+		return w.rng.IntN(readPercent)
 	}
 	return w.rng.IntN(100)
 }
 
-// reads is how many of a hundred operations are reads.
-const reads = 50
+// readPercent is the percentage of operations that are reads.
+const readPercent = 50
 
-// do runs an operation and writes it down. ask gives what was found, for reads.
-func (w *worker) do(ctx context.Context, s *subject, o *history.Op, ask func(ctx context.Context) (found string, err error)) {
-	ctx, cancel := w.limited(ctx)
+// do runs call with a deadline and records it as o. For reads, call returns the value for Op.Found.
+func (w *worker) do(
+	ctx context.Context, s *subject, o *history.Op, call func(ctx context.Context) (found string, err error),
+) {
+	ctx, cancel := w.withDeadline(ctx)
 	defer cancel()
-	w.timed(ctx, s, o, ask)
+	w.timed(ctx, s, o, call)
 }
 
-// timed is do with a deadline that ctx has already.
-func (w *worker) timed(ctx context.Context, s *subject, o *history.Op, ask func(ctx context.Context) (found string, err error)) {
+// timed is like do, but uses the deadline of ctx.
+func (w *worker) timed(
+	ctx context.Context, s *subject, o *history.Op, call func(ctx context.Context) (found string, err error),
+) {
 	o.Client, o.Subject = w.id, s.name
 	o.Call = w.cfg.Now()
-	found, err := ask(ctx)
+	found, err := call(ctx)
 	o.Return = w.cfg.Now()
-	if err == nil && !o.Reads() {
+	if err == nil && !o.IsRead() {
 		o.Position = w.position.Load()
 	}
-	w.note(s, o, found, err)
+	w.record(s, o, found, err)
 }
 
-// note writes an operation down with its answer.
-func (w *worker) note(s *subject, o *history.Op, found string, err error) {
-	if o.Answer = history.AnswerOf(err); o.Answer == history.OK {
+// record adds an operation and its result to the history, and backs off after an unknown outcome.
+func (w *worker) record(s *subject, o *history.Op, found string, err error) {
+	if o.Result = history.ResultOf(err); o.Result == history.OK {
 		o.Found = found
 	}
 	w.cfg.Record.Op(o)
-	if o.Answer == history.Unknown {
-		if !o.Reads() {
+	if o.Result == history.Unknown {
+		if !o.IsRead() {
 			s.unknown.Add(1)
 		}
-		w.rest(context.Background(), restWithout)
-		if w.habit == restless {
-			_ = w.connect(w.rng.IntN(1 << 10)) // or the old one goes on
+		w.sleep(context.Background(), retryDelay)
+		if w.behavior == reconnecting {
+			_ = w.connect(w.rng.IntN(1 << 10)) // on error the old client stays in use
 		}
 	}
 }

@@ -12,29 +12,32 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/linearizability/checker"
 	"github.com/forebay/forebay/linearizability/history"
-	"github.com/forebay/forebay/linearizability/verdict"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// clientsOf makes clients of masters, and counts them.
+// clientsOf returns a Config.Connect function that counts the clients it creates.
 func clientsOf(masters []string, made *atomic.Int64) func(int, time.Duration) (*client.Client, error) {
-	return func(_ int, notice time.Duration) (*client.Client, error) {
+	return func(_ int, masterTimeout time.Duration) (*client.Client, error) {
 		made.Add(1)
-		return client.New(client.Config{Host: host.NewReal(), Masters: masters, Timeout: notice, Identity: dfs.Identity{User: "root", Groups: []string{"root"}}})
+		return client.New(client.Config{
+			Host: host.NewReal(), Masters: masters, Timeout: masterTimeout,
+			Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+		})
 	}
 }
 
-// clock is a run's.
+// clock returns a Config.Now function.
 func clock() func() int64 {
-	began := time.Now()
-	return func() int64 { return int64(time.Since(began)) }
+	start := time.Now()
+	return func() int64 { return int64(time.Since(start)) }
 }
 
-// read is what a run has written so far, closed.
+// read closes w and parses what it wrote.
 func read(t *testing.T, w *history.Writer, text *bytes.Buffer) *history.History {
 	t.Helper()
 	if err := w.Close(); err != nil {
@@ -47,8 +50,9 @@ func read(t *testing.T, w *history.Writer, text *bytes.Buffer) *history.History 
 	return h
 }
 
-// TestLoad: clients of a calm cluster do everything that there is to do, and what they write down is a history that its reader takes
-// and that has an order. When the cluster goes away under them, they go on, write down that nobody answers, and end in time.
+// TestLoad checks that the clients perform every kind of operation and produce a linearizable
+// history. It also checks that after the cluster stops they record unknown outcomes and exit
+// promptly.
 func TestLoad(t *testing.T) {
 	cluster, _ := nodetest.Cluster(t)
 	var text bytes.Buffer
@@ -59,11 +63,15 @@ func TestLoad(t *testing.T) {
 	done := make(chan error, 1)
 	now := clock()
 	go func() {
-		done <- Run(ctx, Config{Host: host.NewReal(), Seed: 3, Groups: 2, Clients: 4, Connect: clientsOf(cluster.Masters(), &made), Record: record, Now: now, Pause: 100 * time.Microsecond})
+		done <- Run(ctx,
+			Config{
+				Host: host.NewReal(), Seed: 3, Groups: 2, Clients: 4, Connect: clientsOf(cluster.Masters(), &made),
+				Record: record, Now: now, ThinkTime: 100 * time.Microsecond,
+			})
 	}()
-	time.Sleep(600 * time.Millisecond) // the load's own length
+	time.Sleep(600 * time.Millisecond) // let the clients run
 	first := made.Load()
-	gone := now()
+	stoppedAt := now()
 	stop, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := cluster.Stop(stop); err != nil {
@@ -71,7 +79,7 @@ func TestLoad(t *testing.T) {
 	}
 	for deadline := time.Now().Add(20 * time.Second); made.Load() == first; time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("no restless client has looked for another master")
+			t.Fatal("no reconnecting client tried another master")
 		}
 	}
 	end()
@@ -81,53 +89,58 @@ func TestLoad(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Fatal("clients go on after the end")
+		t.Fatal("clients did not stop after cancellation")
 	}
 	h := read(t, record, &text)
 	did, after := map[string]int{}, map[string]int{}
 	for _, o := range h.Ops {
-		did[o.Do]++
-		if o.Call > gone+int64(5*time.Second) && o.Answer == history.OK {
-			t.Errorf("answered by nobody: %s", o)
+		did[o.Kind]++
+		if o.Call > stoppedAt+int64(5*time.Second) && o.Result == history.OK {
+			t.Errorf("operation succeeded after the cluster stopped: %s", o)
 		}
-		if o.Return > gone {
-			after[o.Answer]++
+		if o.Return > stoppedAt {
+			after[o.Result]++
 		}
 	}
-	for _, do := range []string{history.Create, history.Complete, history.Mkdir, history.Rename, history.Remove, history.Chmod, history.Stat, history.List, history.Set, history.Unset, history.Get} {
+	for _, do := range []string{
+		history.Create, history.Complete, history.Mkdir, history.Rename, history.Remove, history.Chmod, history.Stat,
+		history.List, history.Set, history.Unset, history.Get,
+	} {
 		if did[do] == 0 {
-			t.Errorf("nobody did %s: %v", do, did)
+			t.Errorf("no client performed %s: %v", do, did)
 		}
 	}
 	if first != 8 || after[history.Unknown] == 0 {
-		t.Errorf("%d clients at first, want 8; without a cluster: %v", first, after)
+		t.Errorf("%d initial clients, want 8; results after the cluster stopped: %v", first, after)
 	}
-	if r := verdict.Check(h, verdict.Config{}); r.Verdict != verdict.Linearizable {
+	if r := checker.Check(h, checker.Config{}); r.Verdict != checker.Linearizable {
 		t.Errorf("%s of %d operations: %v %v", r.Verdict, len(h.Ops), r.Illegal, r.Undecided)
 	}
 }
 
-// TestSubjectsEnd: a group leaves a subject when it is full, when too much of it is unknown, and when it is old; never for one whose
-// making had no answer.
-func TestSubjectsEnd(t *testing.T) {
+// TestSubjectLimits checks that a group replaces its subject at each limit, and never uses a
+// subject whose creation failed.
+func TestSubjectLimits(t *testing.T) {
 	cluster, _ := nodetest.Cluster(t)
 	var made atomic.Int64
-	c, err := clientsOf(cluster.Masters(), &made)(0, notice)
+	c, err := clientsOf(cluster.Masters(), &made)(0, masterTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	g := &group{cfg: &Config{Host: host.NewReal()}, mu: host.NewMutex(host.NewReal()), number: 4, prefix: history.TreePrefix}
+	g := &group{
+		cfg: &Config{Host: host.NewReal()}, mu: host.NewMutex(host.NewReal()), number: 4, prefix: history.TreePrefix,
+	}
 	var names []string
 	for _, end := range []func(s *subject){
 		func(s *subject) { s.ops.Store(maxOps) },
 		func(s *subject) { s.unknown.Store(maxUnknown) },
-		func(s *subject) { s.made = s.made.Add(-maxAge) },
+		func(s *subject) { s.createdAt = s.createdAt.Add(-maxAge) },
 		func(*subject) {},
 	} {
 		s := g.subject(t.Context(), c)
 		if s == nil || g.subject(t.Context(), c) != s {
-			t.Fatalf("%v: a subject that is not over is left", s)
+			t.Fatalf("%v: subject was replaced before it was exhausted", s)
 		}
 		if info, err := c.Stat(t.Context(), s.dir); err != nil || !info.IsDir() {
 			t.Errorf("%s: %v", s.dir, err)
@@ -142,55 +155,61 @@ func TestSubjectsEnd(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if s := g.subject(ended, c); s != nil {
-		t.Errorf("%s is used, though nobody said that it was made", s.name)
+		t.Errorf("%s is in use although its creation failed", s.name)
 	}
 	if s := g.subject(t.Context(), c); s == nil || s.name != "tree-4-6" {
-		t.Errorf("after it comes %v, want one with a name of its own", s)
+		t.Errorf("next subject is %v, want a new name", s)
 	}
 }
 
-// TestClientsThatCannotBeMade end a run before it begins, and the others are closed.
-func TestClientsThatCannotBeMade(t *testing.T) {
+// TestConnectError checks that Run fails if a client cannot be created.
+func TestConnectError(t *testing.T) {
 	broken := errors.New("no descriptors")
 	var made atomic.Int64
 	connect := clientsOf([]string{"127.0.0.1:1"}, &made)
-	err := Run(t.Context(), Config{Host: host.NewReal(), Groups: 2, Clients: 2, Connect: func(first int, notice time.Duration) (*client.Client, error) {
+	err := Run(t.Context(), Config{Host: host.NewReal(), Groups: 2, Clients: 2, Connect: func(
+		first int, masterTimeout time.Duration,
+	) (*client.Client, error) {
 		if first == 3 {
 			return nil, broken
 		}
-		return connect(first, notice)
+		return connect(first, masterTimeout)
 	}})
 	if !errors.Is(err, broken) || made.Load() != 3 {
 		t.Errorf("%v after %d clients", err, made.Load())
 	}
 }
 
-// TestHabits: how long a client waits for an answer, whether it only reads, and whom it asks after it had none.
-func TestHabits(t *testing.T) {
+// TestBehaviors checks each behavior's deadlines, operation mix and reconnection after a timeout.
+func TestBehaviors(t *testing.T) {
 	for _, tt := range []struct {
-		habit   habit
-		limit   time.Duration // of nearly all operations
-		notice  time.Duration
-		highest int // of the dice
-		moves   bool
+		behavior      behavior
+		limit         time.Duration // deadline of most operations
+		masterTimeout time.Duration
+		highest       int // highest value of roll
+		moves         bool
 	}{
-		{patient, patience, notice, 99, false}, {restless, restlessWithin, notice, 99, true}, {stubborn, stubbornWithin, noticeLate, reads - 1, false},
+		{normal, defaultDeadline, masterTimeout, 99, false},
+		{reconnecting, reconnectingDeadline, masterTimeout, 99, true},
+		{sticky, stickyDeadline, stickyMasterTimeout, readPercent - 1, false},
 	} {
 		connects := 0
-		cfg := &Config{Host: host.NewReal(), Record: history.NewWriter(io.Discard, history.Header{}), Connect: func(_ int, within time.Duration) (*client.Client, error) {
-			if connects++; within != tt.notice {
-				t.Errorf("habit %d: a master may be silent for %v, want %v", tt.habit, within, tt.notice)
+		cfg := &Config{Host: host.NewReal(), Record: history.NewWriter(io.Discard, history.Header{}), Connect: func(
+			_ int, timeout time.Duration,
+		) (*client.Client, error) {
+			if connects++; timeout != tt.masterTimeout {
+				t.Errorf("behavior %d: master timeout is %v, want %v", tt.behavior, timeout, tt.masterTimeout)
 			}
 			return client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
 		}}
-		w := &worker{group: &group{cfg: cfg}, habit: tt.habit, rng: rand.New(rand.NewPCG(1, 1))}
+		w := &worker{group: &group{cfg: cfg}, behavior: tt.behavior, rng: rand.New(rand.NewPCG(1, 1))}
 		if err := w.connect(0); err != nil {
 			t.Fatal(err)
 		}
 		highest, long, short := 0, 0, 0
 		for range 4000 {
-			highest = max(highest, w.dice())
-			ctx, cancel := w.limited(t.Context())
+			highest = max(highest, w.roll())
+			ctx, cancel := w.withDeadline(t.Context())
 			deadline, _ := ctx.Deadline()
 			cancel()
 			if left := time.Until(deadline); left > tt.limit-tt.limit/4 {
@@ -199,25 +218,28 @@ func TestHabits(t *testing.T) {
 				short++
 			}
 		}
-		if highest != tt.highest || short == 0 && tt.habit == patient || long < 3000 {
-			t.Errorf("habit %d: dice up to %d, want %d; %d operations of %v, %d shorter", tt.habit, highest, tt.highest, long, tt.limit, short)
+		if highest != tt.highest || short == 0 && tt.behavior == normal || long < 3000 {
+			t.Errorf("behavior %d: highest roll %d, want %d; %d deadlines of %v, %d shorter",
+				tt.behavior, highest, tt.highest, long, tt.limit, short)
 		}
 		s := &subject{}
-		w.note(s, &history.Op{Do: history.Stat}, "", context.DeadlineExceeded)
+		w.record(s, &history.Op{Kind: history.Stat}, "", context.DeadlineExceeded)
 		if s.unknown.Load() != 0 {
-			t.Errorf("habit %d: a read without an answer counts, which costs the checker nothing", tt.habit)
+			t.Errorf("behavior %d: a timed-out read counted toward maxUnknown", tt.behavior)
 		}
-		w.note(s, &history.Op{Do: history.Mkdir}, "", context.DeadlineExceeded)
-		w.note(s, &history.Op{Do: history.Mkdir}, "", dfs.Errorf(dfs.AlreadyExists, "mkdir", "/a", ""))
+		w.record(s, &history.Op{Kind: history.Mkdir}, "", context.DeadlineExceeded)
+		w.record(s, &history.Op{Kind: history.Mkdir}, "", dfs.Errorf(dfs.AlreadyExists, "mkdir", "/a", ""))
 		if s.unknown.Load() != 1 || (connects == 3) != tt.moves {
-			t.Errorf("habit %d: %d unknown changes, want 1; %d clients made", tt.habit, s.unknown.Load(), connects)
+			t.Errorf("behavior %d: %d unknown mutations, want 1; %d clients created",
+				tt.behavior, s.unknown.Load(), connects)
 		}
 		_ = w.c.Close()
 	}
 }
 
-// TestPathsMeet: clients work on few names, so that they get into each other's way, at up to three levels.
-func TestPathsMeet(t *testing.T) {
+// TestPathSpace checks that random paths cover all 39 combinations of three names and up to three
+// levels.
+func TestPathSpace(t *testing.T) {
 	w := &worker{rng: rand.New(rand.NewPCG(5, 5))}
 	seen := map[string]bool{}
 	levels := map[int]bool{}

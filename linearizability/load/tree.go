@@ -10,10 +10,10 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// names are few, so that clients meet.
+// names is a small set, so that the clients' operations conflict.
 var names = []string{"a", "b", "c"}
 
-// path is one to three names.
+// path returns a random path of one to three components.
 func (w *worker) path() string {
 	p := names[w.rng.IntN(len(names))]
 	for range w.rng.IntN(3) {
@@ -22,7 +22,7 @@ func (w *worker) path() string {
 	return p
 }
 
-// at is a path of a subject in the namespace; "" is the subject's directory.
+// at returns the absolute path for a path relative to the subject.
 func (s *subject) at(path string) dfs.Path {
 	if path == "" {
 		return s.dir
@@ -30,17 +30,17 @@ func (s *subject) at(path string) dfs.Path {
 	return s.dir + "/" + dfs.Path(path)
 }
 
-// tree does one operation on a tree.
-func (w *worker) tree(ctx context.Context, s *subject) {
+// treeOp performs one random operation on a tree.
+func (w *worker) treeOp(ctx context.Context, s *subject) {
 	o := &history.Op{Path: w.path()}
 	p := s.at(o.Path)
-	switch n := w.dice(); {
+	switch n := w.roll(); {
 	case n < 25:
 		w.stat(ctx, s, o)
-	case n < reads:
+	case n < readPercent:
 		w.list(ctx, s, o)
 	case n < 64:
-		o.Do = history.Mkdir
+		o.Kind = history.Mkdir
 		w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 			return "", w.c.Mkdir(ctx, p, client.WithWriteType(dfs.WriteMustCache))
 		})
@@ -51,16 +51,16 @@ func (w *worker) tree(ctx context.Context, s *subject) {
 	case n < 95:
 		w.remove(ctx, s, o)
 	default:
-		o.Do, o.Mode = history.Chmod, uint32(0o400+w.rng.IntN(0o400))
+		o.Kind, o.Mode = history.Chmod, uint32(0o400+w.rng.IntN(0o400))
 		w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 			return "", w.c.SetAttr(ctx, p, client.Attributes{Mode: &o.Mode})
 		})
 	}
 }
 
-// stat reads one entry. What is found is written down as the model prints it, so that the checker compares text.
+// stat records a Stat, formatted as the model formats it so that the checker can compare strings.
 func (w *worker) stat(ctx context.Context, s *subject, o *history.Op) {
-	o.Do = history.Stat
+	o.Kind = history.Stat
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 		found, err := w.c.Stat(ctx, s.at(o.Path))
 		if err != nil {
@@ -70,9 +70,10 @@ func (w *worker) stat(ctx context.Context, s *subject, o *history.Op) {
 	})
 }
 
-// list lists the subject itself as often as all paths below it: there everybody's changes are seen.
+// list records a List. Half of the time it lists the subject's root, where most changes are
+// visible.
 func (w *worker) list(ctx context.Context, s *subject, o *history.Op) {
-	o.Do = history.List
+	o.Kind = history.List
 	if w.rng.IntN(2) == 0 {
 		o.Path = ""
 	}
@@ -88,15 +89,16 @@ func (w *worker) list(ctx context.Context, s *subject, o *history.Op) {
 	})
 }
 
-// entry is a status as histories have it.
+// entry formats a status for Op.Found.
 func entry(s *dfs.FileStatus) string {
 	return model.Entry(s.Path.Name(), s.IsDir(), s.Completed, s.Mode)
 }
 
-// rename moves any path to any other, also onto itself, below itself and over what is there: most of these are refused, and the
-// refusals are judged like everything else. One of four must not replace.
+// rename renames between random paths, including onto the source, below it, and over existing
+// entries. Most renames fail, and the errors are checked like any other result. A quarter use
+// RenameNoReplace.
 func (w *worker) rename(ctx context.Context, s *subject, o *history.Op) {
-	o.Do, o.To = history.Rename, w.path()
+	o.Kind, o.To = history.Rename, w.path()
 	rename := w.c.Rename
 	if w.rng.IntN(4) == 0 {
 		o.Only, rename = history.OnlyNew, w.c.RenameNoReplace
@@ -106,10 +108,10 @@ func (w *worker) rename(ctx context.Context, s *subject, o *history.Op) {
 	})
 }
 
-// remove takes a third of its directories with all that is in them: that is one step for everybody who looks, however much lies
-// below, and the master clears it up later.
+// remove records a Remove. A third are recursive, which must appear atomic even though the master
+// purges the subtree later.
 func (w *worker) remove(ctx context.Context, s *subject, o *history.Op) {
-	o.Do = history.Remove
+	o.Kind = history.Remove
 	recursive := w.rng.IntN(3) == 0
 	if !recursive {
 		o.Only = history.OnlyEmpty
@@ -119,26 +121,27 @@ func (w *worker) remove(ctx context.Context, s *subject, o *history.Op) {
 	})
 }
 
-// create makes a file and completes it, which are two operations, within one deadline. A Close that had no answer is followed by
-// the writer's farewell, which drops the file if it is still being written: that is a third, whose outcome nobody is told.
+// create creates and completes a file within one deadline, and records both operations. If Close
+// has an unknown outcome, the writer sends AbandonFile in the background, which is recorded as a
+// third operation with unknown outcome.
 func (w *worker) create(ctx context.Context, s *subject, o *history.Op) {
-	ctx, cancel := w.limited(ctx)
+	ctx, cancel := w.withDeadline(ctx)
 	defer cancel()
 	w.seq++
-	o.Do, o.Token = history.Create, w.seq<<12|w.id+1
+	o.Kind, o.Token = history.Create, w.seq<<12|w.id+1
 	var file *client.Writer
 	w.timed(ctx, s, o, func(ctx context.Context) (_ string, err error) {
 		file, err = w.c.Create(ctx, s.at(o.Path), client.WithWriteType(dfs.WriteMustCache))
 		return "", err
 	})
-	if o.Answer != history.OK {
+	if o.Result != history.OK {
 		return
 	}
-	done := &history.Op{Do: history.Complete, Token: o.Token}
+	done := &history.Op{Kind: history.Complete, Token: o.Token}
 	w.timed(ctx, s, done, func(context.Context) (string, error) { return "", file.Close() })
-	if done.Answer == history.Unknown {
-		farewell := *done
-		farewell.Do = history.Abandon
-		w.cfg.Record.Op(&farewell)
+	if done.Result == history.Unknown {
+		abandon := *done
+		abandon.Kind = history.Abandon
+		w.cfg.Record.Op(&abandon)
 	}
 }

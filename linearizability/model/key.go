@@ -10,20 +10,21 @@ import (
 	"github.com/forebay/forebay/linearizability/history"
 )
 
-// keyModel is one key: a set of attributes. One that is written again and again is a register; setting a new one each time, each
-// of which stays, is appending. The state is what Get finds, as text.
+// keyModel models a set of extended attributes. An attribute that is overwritten acts as a
+// register, and attributes that are only added act as an append-only set. The state is the string
+// that Get returns.
 var keyModel = porcupine.Model{
 	Init:              func() any { return "" },
-	Step:              step(key),
+	Step:              step(stepKey),
 	Hash:              func(state any) uint64 { return maphash.String(seed, state.(string)) },
 	DescribeOperation: describe,
 	DescribeState:     func(state any) string { return state.(string) },
 }
 
-// key goes by the sorted text of all attributes: an attribute's place is found by its name, up to the sign, so that "a" and "a1" are
-// two.
-func key(state string, o *history.Op) (answer, found, after string) {
-	if o.Do == history.Get {
+// stepKey applies o to a key's state, a sorted list of name=value pairs. It compares only the part
+// before "=", so that "a" and "a1" sort correctly.
+func stepKey(state string, o *history.Op) (result, found, after string) {
+	if o.Kind == history.Get {
 		return history.OK, state, state
 	}
 	all := strings.Fields(state)
@@ -32,11 +33,11 @@ func key(state string, o *history.Op) (answer, found, after string) {
 		return strings.Compare(known, name)
 	})
 	switch {
-	case !exists && (o.Do == history.Unset || o.Only == history.OnlyOld):
+	case !exists && (o.Kind == history.Unset || o.Only == history.OnlyOld):
 		return notFound, "", state
 	case exists && o.Only == history.OnlyNew:
 		return alreadyExists, "", state
-	case o.Do == history.Unset:
+	case o.Kind == history.Unset:
 		all = slices.Delete(all, at, at+1)
 	case exists:
 		all[at] = o.Path + "=" + o.Value

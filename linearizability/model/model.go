@@ -1,12 +1,13 @@
-// Package model says what a correct namespace answers, as sequential specifications for Porcupine: a tree of files and
-// directories, and a key with registers and appended values. They are pure: a step gives a new state and leaves the old one as
-// it is. They know no time; Porcupine finds an order.
+// Package model defines the sequential specification of the namespace as two Porcupine models: a
+// tree of files and directories, and a key with a register and appended values. The models are
+// pure: a step returns a new state and does not modify the old one.
 //
-// # Lost replies
+// # Unknown outcomes
 //
-// An operation without an answer may have happened, may happen at any time after its call, or never. Of gives it a return after
-// everything else, and its step accepts any outcome. So Porcupine may place it wherever its effect is seen, and otherwise at the
-// very end, where nobody looks: "never" needs no case of its own. Reads without an answer say nothing and are left out.
+// An operation without a response may take effect at any time after its call, or never. Operations
+// gives it an infinite return time, and the step function accepts any result for it. Porcupine can
+// therefore place it wherever its effect is observed, or at the very end, which is equivalent to
+// never. Reads without a response are dropped.
 package model
 
 import (
@@ -19,10 +20,10 @@ import (
 	"github.com/forebay/forebay/linearizability/history"
 )
 
-// seed is the same for all hashes of a process, so that equal states have equal ones.
+// seed is shared by all hashes, so that equal states hash equally.
 var seed = maphash.MakeSeed()
 
-// Of is the model for a subject.
+// Of returns the model for a subject.
 func Of(subject string) porcupine.Model {
 	if strings.HasPrefix(subject, history.KeyPrefix) {
 		return keyModel
@@ -30,8 +31,9 @@ func Of(subject string) porcupine.Model {
 	return treeModel
 }
 
-// Operations are a subject's for Porcupine, up to a time: what was called later is left out, and what had not returned by then
-// counts as without an answer. The order of a history that is linearizable holds for each such beginning of it, too.
+// Operations converts the prefix of a subject's history up to the time until into Porcupine
+// operations. Later calls are dropped, and operations that return later are treated as Unknown.
+// Every such prefix of a linearizable history is linearizable.
 func Operations(ops []*history.Op, until int64) []porcupine.Operation {
 	out := make([]porcupine.Operation, 0, len(ops))
 	lost := 0
@@ -40,53 +42,51 @@ func Operations(ops []*history.Op, until int64) []porcupine.Operation {
 			continue
 		}
 		client, end := o.Client, o.Return
-		if o.Return > until && o.Answer != history.Unknown {
+		if o.Return > until && o.Result != history.Unknown {
 			cut := *o
-			cut.Answer, cut.Found = history.Unknown, ""
+			cut.Result, cut.Found = history.Unknown, ""
 			o = &cut
 		}
-		if o.Answer == history.Unknown {
-			if o.Reads() {
+		if o.Result == history.Unknown {
+			if o.IsRead() {
 				continue
 			}
 			lost++
-			client, end = clientsOfLost+lost, math.MaxInt64 // a row of its own in the picture: its client goes on
+			// Use a separate row in the visualization, because the real client continues.
+			client, end = unknownClientBase+lost, math.MaxInt64
 		}
 		out = append(out, porcupine.Operation{ClientId: client, Input: o, Call: o.Call, Return: end})
 	}
 	return out
 }
 
-// clientsOfLost is above all numbers of clients.
-const clientsOfLost = 10_000
+// unknownClientBase is greater than any real client ID.
+const unknownClientBase = 10_000
 
-// step makes Porcupine's step of a function on this package's states.
-//
-// An operation without an answer may have had any, and may also take effect long after its client gave up: the checker
-// is told that it returns at the end of the history, and here every answer is accepted. What remains is its effect,
-// which later reads must agree with.
-func step[S any](next func(S, *history.Op) (answer, found string, after S)) func(state, input, _ any) (bool, any) {
+// step adapts a typed transition function to Porcupine's Step. It accepts any result for an Unknown
+// operation but still applies its effect, which later reads must agree with.
+func step[S any](next func(S, *history.Op) (result, found string, after S)) func(state, input, _ any) (bool, any) {
 	return func(state, input, _ any) (bool, any) {
 		o := input.(*history.Op)
-		answer, found, after := next(state.(S), o)
+		result, found, after := next(state.(S), o)
 		switch {
-		case o.Answer == history.Unknown:
+		case o.Result == history.Unknown:
 			return true, after
-		case !accepts(o, answer):
+		case !accepts(o, result):
 			return false, state
 		}
-		return !o.Reads() || answer != history.OK || found == o.Found, after
+		return !o.IsRead() || result != history.OK || found == o.Found, after
 	}
 }
 
-// accepts compares answers. The writer of a file that was removed is told so in one of several ways, or, when it went with the
-// directory that it was in, for a moment not at all.
-func accepts(o *history.Op, answer string) bool {
-	return o.Answer == answer || answer == gone
+// accepts reports whether o's result matches the model's. The writer of a removed file can get any
+// of several errors, or briefly none if a parent directory was removed.
+func accepts(o *history.Op, result string) bool {
+	return o.Result == result || result == anyResult
 }
 
-// gone is the model's answer to a writer whose file is not there any more: any answer is right, and none changes anything.
-const gone = "gone"
+// anyResult is the model's result for a writer whose file was removed. It matches every result.
+const anyResult = "gone"
 
-// describe shows an operation in Porcupine's picture.
+// describe formats an operation for Porcupine's visualization.
 func describe(input, _ any) string { return input.(*history.Op).String() }

@@ -10,7 +10,8 @@ import (
 	"github.com/forebay/forebay/linearizability/history"
 )
 
-// script makes a history of lines "call return: do path [to] [key=value...]: answer [found]". Times are small numbers.
+// script parses a history from lines of the form "call return: kind path [to] [key=value...]:
+// result [found]".
 func script(t *testing.T, text string) (ops []*history.Op) {
 	t.Helper()
 	for i, line := range strings.Split(strings.TrimSpace(text), "\n") {
@@ -26,7 +27,7 @@ func script(t *testing.T, text string) (ops []*history.Op) {
 			name, value, option := strings.Cut(word, "=")
 			switch {
 			case n == 0:
-				o.Do = word
+				o.Kind = word
 			case option && name == "only":
 				o.Only = value
 			case option && name == "token":
@@ -41,14 +42,14 @@ func script(t *testing.T, text string) (ops []*history.Op) {
 				o.To = word
 			}
 		}
-		o.Answer, o.Found, _ = strings.Cut(parts[2], " [")
+		o.Result, o.Found, _ = strings.Cut(parts[2], " [")
 		o.Found = strings.TrimSuffix(o.Found, "]")
 		ops = append(ops, o)
 	}
 	return ops
 }
 
-// TestVerdicts: histories that have an order, and such that have none.
+// TestVerdicts checks hand-written linearizable and non-linearizable histories.
 func TestVerdicts(t *testing.T) {
 	for name, c := range map[string]struct {
 		subject string
@@ -62,34 +63,34 @@ func TestVerdicts(t *testing.T) {
 			1 2: set v=1: ok
 			3 4: set v=2: ok
 			5 6: get: ok [v=1]`},
-		"a read beside a write sees either, and then not the old one again": {"key-1", false, `
+		"reads concurrent with a write go back in time": {"key-1", false, `
 			1 2: set v=1: ok
 			3 9: set v=2: ok
 			4 5: get: ok [v=2]
 			6 7: get: ok [v=1]`},
-		"a lost reply: it comes late": {"key-1", true, `
+		"an unknown write takes effect late": {"key-1", true, `
 			1 2: set v=1: unknown
 			3 4: get: ok []
 			5 6: get: ok [v=1]`},
-		"a lost reply: it never comes": {"key-1", true, `
+		"an unknown write never takes effect": {"key-1", true, `
 			1 2: set v=1: unknown
 			3 4: set v=2 only=new: ok
 			5 6: get: ok [v=2]`},
-		"a lost reply happens once": {"key-1", false, `
+		"an unknown write takes effect twice": {"key-1", false, `
 			1 2: set v=1: unknown
 			3 4: get: ok [v=1]
 			5 6: unset v: ok
 			7 8: get: ok [v=1]`},
-		"an unknown read says nothing": {"key-1", true, `
+		"an unknown read is ignored": {"key-1", true, `
 			1 2: get: unknown
 			3 4: get: ok []`},
-		"done twice: the second time it exists": {"key-1", false, `
+		"a create that was applied twice": {"key-1", false, `
 			1 2: set v=1 only=new: already exists`},
 		"an appended value is lost": {"key-1", false, `
 			1 2: set a1=1 only=new: ok
 			3 4: set a2=1 only=new: ok
 			5 6: get: ok [a2=1]`},
-		"replace what is not there": {"key-1", true, `
+		"replace a missing attribute": {"key-1", true, `
 			1 2: set v=1 only=old: not found
 			3 4: unset v: not found`},
 		"a tree": {"tree-1", true, `
@@ -106,7 +107,7 @@ func TestVerdicts(t *testing.T) {
 			21 22: list /c: ok [b:f600]
 			23 24: remove /c: ok
 			25 26: list /: ok []`},
-		"a rename is one step": {"tree-1", false, `
+		"a non-atomic rename": {"tree-1", false, `
 			1 2: mkdir /a: ok
 			3 9: rename /a b: ok
 			4 5: list /: ok [a:d755 b:d755]`},
@@ -116,7 +117,7 @@ func TestVerdicts(t *testing.T) {
 			5 6: rename /a c: ok
 			7 8: complete token=5: ok
 			9 10: stat /c/b: ok [b:f644]`},
-		"a writer whose file went may be told anything": {"tree-1", true, `
+		"the writer of a removed file may get any result": {"tree-1", true, `
 			1 2: create /a token=5: ok
 			3 4: remove /a: ok
 			5 6: complete token=5: stale
@@ -126,19 +127,19 @@ func TestVerdicts(t *testing.T) {
 			3 4: remove /a: ok
 			5 6: complete token=5: ok
 			7 8: list /: ok [a:f644]`},
-		"a farewell drops what is being written": {"tree-1", true, `
+		"abandon removes an open file": {"tree-1", true, `
 			1 2: create /a token=5: ok
 			3 4: complete token=5: unknown
 			3 4: abandon token=5: unknown
 			5 6: list /: ok [a:w644]
 			7 8: list /: ok []`},
-		"a farewell does not drop what is complete": {"tree-1", false, `
+		"abandon does not remove a complete file": {"tree-1", false, `
 			1 2: create /a token=5: ok
 			3 4: complete token=5: ok
 			3 4: abandon token=5: unknown
 			5 6: list /: ok [a:f644]
 			7 8: list /: ok []`},
-		"refusals": {"tree-1", true, `
+		"errors": {"tree-1", true, `
 			1 2: mkdir /a: ok
 			3 4: create /f token=1: ok
 			5 6: mkdir /a: already exists
@@ -170,18 +171,19 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-// TestBeginnings: a history up to a time leaves out what was called later, and does not know what was answered later.
-func TestBeginnings(t *testing.T) {
+// TestPrefixes checks that a prefix of a history drops later calls and treats later returns as
+// Unknown.
+func TestPrefixes(t *testing.T) {
 	ops := script(t, `
 		1 5: set v=1: ok
 		2 3: get: ok [v=1]
 		2 9: get: ok []
 		6 7: get: ok []`)
 	got := Operations(ops, 4)
-	if len(got) != 2 || got[0].Input.(*history.Op).Answer != history.Unknown || ops[0].Answer != history.OK {
+	if len(got) != 2 || got[0].Input.(*history.Op).Result != history.Unknown || ops[0].Result != history.OK {
 		t.Errorf("%+v", got)
 	}
 	if !porcupine.CheckOperations(Of("key-1"), got) || porcupine.CheckOperations(Of("key-1"), Operations(ops, 7)) {
-		t.Error("the beginning up to 4 is linearizable, the one up to 7 is not")
+		t.Error("want the prefix up to 4 to be linearizable, and the prefix up to 7 not")
 	}
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/linearizability/history"
 )
 
-// world is a correct service: it does one operation after the other, each at some moment between call and return.
-type world struct {
+// referenceService is a correct service. It applies each operation atomically at some point between
+// its call and its return.
+type referenceService struct {
 	subject string
 	rng     *rand.Rand
 	tree    *tree
@@ -19,21 +20,24 @@ type world struct {
 	seq     int
 }
 
-func (w *world) next() *history.Op {
+func (w *referenceService) next() *history.Op {
 	w.seq++
 	if w.subject == history.KeyPrefix {
 		names, values := []string{"a", "b", "v"}, []string{"1", "2", "3"}
-		o := &history.Op{Do: keyOps[w.rng.IntN(len(keyOps))], Path: names[w.rng.IntN(3)]}
-		if o.Do == history.Set {
+		o := &history.Op{Kind: keyOps[w.rng.IntN(len(keyOps))], Path: names[w.rng.IntN(3)]}
+		if o.Kind == history.Set {
 			o.Value, o.Only = values[w.rng.IntN(3)], []string{"", history.OnlyNew, history.OnlyOld}[w.rng.IntN(3)]
 		}
 		return o
 	}
-	if len(w.tokens) > 0 && w.rng.IntN(5) == 0 { // a file that was created is completed, or dropped, at any time after
-		return &history.Op{Do: []string{history.Complete, history.Abandon}[w.rng.IntN(2)], Token: w.tokens[w.rng.IntN(len(w.tokens))]}
+	if len(w.tokens) > 0 && w.rng.IntN(5) == 0 { // Complete or abandon a file that was created earlier.
+		return &history.Op{
+			Kind:  []string{history.Complete, history.Abandon}[w.rng.IntN(2)],
+			Token: w.tokens[w.rng.IntN(len(w.tokens))],
+		}
 	}
 	o := random(w.rng, w.seq)
-	if o.Do == history.Create {
+	if o.Kind == history.Create {
 		w.tokens = append(w.tokens, w.seq)
 	}
 	return o
@@ -41,45 +45,45 @@ func (w *world) next() *history.Op {
 
 var keyOps = []string{history.Get, history.Get, history.Set, history.Set, history.Unset}
 
-// do is the moment at which an operation happens.
-func (w *world) do(o *history.Op) {
+// do applies an operation.
+func (w *referenceService) do(o *history.Op) {
 	if w.subject == history.KeyPrefix {
-		o.Answer, o.Found, w.key = key(w.key, o)
+		o.Result, o.Found, w.key = stepKey(w.key, o)
 		return
 	}
-	o.Answer, o.Found, w.tree = w.tree.step(o)
-	if o.Answer == gone { // one of the ways in which a writer may be told
-		o.Answer = []string{history.OK, notFound, "stale"}[w.rng.IntN(3)]
+	o.Result, o.Found, w.tree = w.tree.step(o)
+	if o.Result == anyResult { // pick one of the allowed results
+		o.Result = []string{history.OK, notFound, "stale"}[w.rng.IntN(3)]
 	}
 }
 
-// run has clients work beside each other: at each tick one of them calls, or has its operation done, or hears of it. Some answers
-// are lost, of operations that were done, that are done after the client gave up, and that never are.
-func (w *world) run(clients, ticks int) (ops []*history.Op) {
+// run simulates concurrent clients. At each tick one operation is called, applied or returned. Some
+// operations time out, and take effect before the timeout, after it, or never.
+func (w *referenceService) run(clients, ticks int) (ops []*history.Op) {
 	type call struct {
 		o    *history.Op
 		done bool
 	}
-	flying := make([]*call, clients)
+	inFlight := make([]*call, clients)
 	giveUp := func(i int, now int64) {
-		lost := *flying[i].o
-		lost.Return, lost.Answer, lost.Found = now, history.Unknown, ""
-		ops, flying[i] = append(ops, &lost), nil
+		lost := *inFlight[i].o
+		lost.Return, lost.Result, lost.Found = now, history.Unknown, ""
+		ops, inFlight[i] = append(ops, &lost), nil
 	}
-	var late []*history.Op // given up, and still to be done
+	var late []*history.Op // timed out but not yet applied
 	for now := int64(1); now <= int64(ticks); now++ {
 		if len(late) > 0 && w.rng.IntN(10) == 0 {
-			unheard := *late[0]
+			delayed := *late[0]
 			late = late[1:]
-			w.do(&unheard)
+			w.do(&delayed)
 		}
 		i := w.rng.IntN(clients)
-		switch c := flying[i]; {
+		switch c := inFlight[i]; {
 		case c == nil:
 			o := w.next()
 			o.Client, o.Call = i, now
-			flying[i] = &call{o: o}
-		case w.rng.IntN(60) == 0: // no answer
+			inFlight[i] = &call{o: o}
+		case w.rng.IntN(60) == 0: // time out
 			if !c.done && w.rng.IntN(2) == 0 {
 				late = append(late, c.o)
 			}
@@ -89,35 +93,38 @@ func (w *world) run(clients, ticks int) (ops []*history.Op) {
 			c.done = true
 		default:
 			c.o.Return = now
-			ops, flying[i] = append(ops, c.o), nil
+			ops, inFlight[i] = append(ops, c.o), nil
 		}
 	}
-	for i, c := range flying {
-		if c != nil { // it may have happened already
+	for i, c := range inFlight {
+		if c != nil { // may already have been applied
 			giveUp(i, int64(ticks))
 		}
 	}
 	return ops
 }
 
-// TestCorrectServicesPass: whatever a correct service answers to clients beside each other has an order, for trees and keys, with
-// lost answers of every sort. A lie about what was found has none.
+// TestCorrectServicesPass checks that random histories of a correct service, including unknown
+// outcomes, are linearizable, and that corrupting any read makes them fail.
 func TestCorrectServicesPass(t *testing.T) {
 	for seed := range uint64(16) {
-		w := &world{subject: []string{history.TreePrefix, history.KeyPrefix}[seed%2], rng: rand.New(rand.NewPCG(seed, 2)), tree: &tree{}}
+		w := &referenceService{
+			subject: []string{history.TreePrefix, history.KeyPrefix}[seed%2],
+			rng:     rand.New(rand.NewPCG(seed, 2)), tree: &tree{},
+		}
 		ops := w.run(4, 400)
 		if !porcupine.CheckOperations(Of(w.subject), Operations(ops, 1<<40)) {
-			t.Errorf("seed %d: a correct service's history is refused", seed)
+			t.Errorf("seed %d: the history of a correct service was rejected", seed)
 			continue
 		}
-		for at := 0; at < len(ops); at += 1 + w.rng.IntN(60) { // one read, as if it had seen what never was
-			if o := ops[at]; o.Reads() && o.Answer == history.OK {
-				honest := o.Found
+		for at := 0; at < len(ops); at += 1 + w.rng.IntN(60) { // corrupt one read at a time
+			if o := ops[at]; o.IsRead() && o.Result == history.OK {
+				correct := o.Found
 				o.Found += " z=9"
 				if porcupine.CheckOperations(Of(w.subject), Operations(ops, 1<<40)) {
-					t.Errorf("seed %d: %s passes, and was [%s]", seed, o, honest)
+					t.Errorf("seed %d: corrupted read %s was accepted; the correct value is [%s]", seed, o, correct)
 				}
-				o.Found = honest
+				o.Found = correct
 			}
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// treeModel is a directory with everything below it, as rename(2), mkdir(2) and their kin have it. Permissions
-// are not part of it: the clients are root.
+// treeModel models a directory tree with POSIX semantics. It ignores permissions, because the
+// clients run as root.
 var treeModel = porcupine.Model{
 	Init: func() any { return &tree{} },
 	Step: step((*tree).step),
@@ -26,7 +26,7 @@ var treeModel = porcupine.Model{
 	DescribeState:     func(state any) string { return state.(*tree).String() },
 }
 
-// The refusals, by their names in a history.
+// Error results, as written in a history.
 var (
 	notFound      = dfs.NotFound.String()
 	alreadyExists = dfs.AlreadyExists.String()
@@ -36,15 +36,13 @@ var (
 	invalid       = dfs.InvalidArgument.String()
 )
 
-// tree is a state; it is never changed. Trees are small (the load's names are few), so that a sorted list is the fastest form.
+// tree is a state of treeModel. Trees have at most 39 entries, so a sorted slice is the fastest
+// representation. Every entry's parent is also an entry, except at the top level.
 //
-// INV-1: entries are sorted by path, and an entry's parent is among them unless it lies at the top.
-//
-// INV-2: a state that was given to the checker is never changed, since it comes back to earlier ones when an order of
-// operations turns out to be wrong. Every change is a copy of a list of forty entries at most.
+// A tree is immutable, because the checker backtracks to earlier states.
 type tree struct {
-	entries []entry // by path; the directory itself is not among them
-	text    string  // made at need; steps of one check run one after the other
+	entries []entry // sorted by path; excludes the root
+	text    string  // cache for String; needs no lock because a check is sequential
 }
 
 // entry is a file or a directory.
@@ -52,15 +50,15 @@ type entry struct {
 	path   string
 	mode   uint32
 	dir    bool
-	writer int // the token of the Create that is not completed; 0: complete
+	writer int // the token of an uncompleted Create, or 0
 }
 
-// String is all entries with their paths.
+// String formats all entries with their full paths.
 func (t *tree) String() string {
 	if t.text == "" {
 		var b strings.Builder
 		for i := range t.entries {
-			b.WriteString(t.entries[i].as(t.entries[i].path))
+			b.WriteString(t.entries[i].format(t.entries[i].path))
 			if w := t.entries[i].writer; w != 0 {
 				fmt.Fprintf(&b, "#%d", w)
 			}
@@ -71,12 +69,13 @@ func (t *tree) String() string {
 	return t.text
 }
 
-// as is the entry as Stat and List find it: its name, its type (d, f, or w while it is being written) and its mode.
-func (e *entry) as(name string) string {
+// format formats the entry under the given name. See Entry.
+func (e *entry) format(name string) string {
 	return Entry(name, e.dir, e.writer == 0, e.mode)
 }
 
-// Entry is how histories write an entry that was found.
+// Entry formats a directory entry for Op.Found: its name, its type (d for a directory, f for a
+// complete file, w for a file being written) and its mode.
 func Entry(name string, dir, complete bool, mode uint32) string {
 	kind := "w"
 	if dir {
@@ -87,27 +86,27 @@ func Entry(name string, dir, complete bool, mode uint32) string {
 	return fmt.Sprintf("%s:%s%o", name, kind, mode)
 }
 
-// baseName is the last name of a path.
+// baseName returns the last component of path.
 func baseName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
 
-// parent is the path above; "" is the directory itself.
+// parent returns the parent of path, which is "" at the top level.
 func parent(path string) string { return path[:max(0, strings.LastIndexByte(path, '/'))] }
 
-// find is a binary search, which the order of entries allows. Without an entry it gives the place where it would be.
+// find returns the index of path, or the index at which it would be inserted.
 func (t *tree) find(path string) (int, bool) {
 	return slices.BinarySearchFunc(t.entries, path, func(e entry, path string) int { return cmp.Compare(e.path, path) })
 }
 
-// look finds an entry. Without one, kind says why: a file is in the place of a directory, or nothing is there; parent tells
-// whether the directory that it would be in exists.
-func (t *tree) look(path string) (e *entry, kind string, inDirectory bool) {
+// lookup returns the entry at path. If there is none, kind is the error result, and inDirectory
+// reports whether the parent exists and is a directory.
+func (t *tree) lookup(path string) (e *entry, kind string, inDirectory bool) {
 	if path == "" {
 		return &entry{dir: true, mode: 0o755}, "", true
 	}
 	if i, ok := t.find(path); ok {
 		return &t.entries[i], "", true
 	}
-	above, kind, _ := t.look(parent(path))
+	above, kind, _ := t.lookup(parent(path))
 	switch {
 	case above == nil:
 		return nil, kind, false
@@ -117,28 +116,30 @@ func (t *tree) look(path string) (e *entry, kind string, inDirectory bool) {
 	return nil, notFound, true
 }
 
-// below tells whether path lies below dir.
+// below reports whether path is a descendant of dir.
 func below(dir, path string) bool {
 	return len(path) > len(dir) && path[len(dir)] == '/' && path[:len(dir)] == dir
 }
 
-// empty looks at all entries and not only behind dir: in the order of paths others may lie between a directory and what is in it,
-// since some characters sort before a slash.
+// empty reports whether dir has no children. It scans all entries, because characters that sort
+// before "/" can separate a directory from its children.
 func (t *tree) empty(dir string) bool {
 	return !slices.ContainsFunc(t.entries, func(e entry) bool { return below(dir, e.path) })
 }
 
-// with, without and changed give a new tree each: Porcupine keeps old states and comes back to them.
+// with returns a copy of t with e added.
 func (t *tree) with(e entry) *tree {
 	i, _ := t.find(e.path)
 	return &tree{entries: slices.Insert(slices.Clone(t.entries), i, e)}
 }
 
 func (t *tree) without(path string) *tree {
-	return &tree{entries: slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool { return e.path == path || below(path, e.path) })}
+	return &tree{entries: slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool {
+		return e.path == path || below(path, e.path)
+	})}
 }
 
-// changed is a copy with one entry changed: checkers come back to earlier states.
+// changed returns a copy of t with change applied to e.
 func (t *tree) changed(e *entry, change func(*entry)) *tree {
 	after := slices.Clone(t.entries)
 	i, _ := t.find(e.path)
@@ -146,25 +147,25 @@ func (t *tree) changed(e *entry, change func(*entry)) *tree {
 	return &tree{entries: after}
 }
 
-// step is what an operation answers, and the tree after it.
-func (t *tree) step(o *history.Op) (answer, found string, after *tree) {
-	e, kind, inDirectory := t.look(o.Path)
-	switch o.Do {
+// step returns the correct result of o and the resulting tree.
+func (t *tree) step(o *history.Op) (result, found string, after *tree) {
+	e, kind, inDirectory := t.lookup(o.Path)
+	switch o.Kind {
 	case history.Complete, history.Abandon:
 		return t.endWrite(o)
 	case history.Mkdir, history.Create:
 		return t.add(o, e, kind, inDirectory)
 	case history.Rename:
-		if below(o.Path, o.To) { // whatever is there
+		if below(o.Path, o.To) { // whether or not the source exists
 			return invalid, "", t
 		}
 	}
 	if e == nil {
 		return kind, "", t
 	}
-	switch o.Do {
+	switch o.Kind {
 	case history.Stat:
-		return history.OK, e.as(baseName(o.Path)), t
+		return history.OK, e.format(baseName(o.Path)), t
 	case history.List:
 		return history.OK, t.list(e), t
 	case history.Chmod:
@@ -177,56 +178,56 @@ func (t *tree) step(o *history.Op) (answer, found string, after *tree) {
 	case history.Rename:
 		return t.rename(e, o)
 	}
-	panic("unknown operation " + o.Do) // Op.check refuses it
+	panic("unknown operation " + o.Kind) // unreachable: history.Read rejects it
 }
 
-// endWrite finds the file by its writer: it may have been renamed since.
-func (t *tree) endWrite(o *history.Op) (answer, found string, after *tree) {
+// endWrite completes or abandons a file. It finds the file by token, because it may have been
+// renamed.
+func (t *tree) endWrite(o *history.Op) (result, found string, after *tree) {
 	i := slices.IndexFunc(t.entries, func(e entry) bool { return e.writer == o.Token })
 	switch {
 	case i < 0:
-		return gone, "", t
-	case o.Do == history.Abandon:
+		return anyResult, "", t
+	case o.Kind == history.Abandon:
 		return history.OK, "", t.without(t.entries[i].path)
 	}
 	return history.OK, "", t.changed(&t.entries[i], func(e *entry) { e.writer = 0 })
 }
 
-// add makes a directory or a file. A file has its writer's token until it is completed, which is how its Complete finds it wherever it
-// has been renamed to.
-func (t *tree) add(o *history.Op, e *entry, kind string, inDirectory bool) (answer, found string, after *tree) {
+// add creates a directory or a file. A file keeps its writer's token until it is completed.
+func (t *tree) add(o *history.Op, e *entry, kind string, inDirectory bool) (result, found string, after *tree) {
 	switch {
-	case e != nil && e.dir && o.Do == history.Create:
+	case e != nil && e.dir && o.Kind == history.Create:
 		return isDirectory, "", t
 	case e != nil:
 		return alreadyExists, "", t
 	case !inDirectory:
 		return kind, "", t
-	case o.Do == history.Create:
+	case o.Kind == history.Create:
 		return history.OK, "", t.with(entry{path: o.Path, mode: 0o644, writer: o.Token})
 	}
 	return history.OK, "", t.with(entry{path: o.Path, mode: 0o755, dir: true})
 }
 
-// list is the entries of a directory; of a file itself.
+// list formats the children of a directory, or the entry itself if it is a file.
 func (t *tree) list(dir *entry) string {
 	if !dir.dir {
-		return dir.as(baseName(dir.path))
+		return dir.format(baseName(dir.path))
 	}
 	var all []string
 	for i := range t.entries {
 		if e := &t.entries[i]; parent(e.path) == dir.path {
-			all = append(all, e.as(baseName(e.path)))
+			all = append(all, e.format(baseName(e.path)))
 		}
 	}
 	return strings.Join(all, " ")
 }
 
-// rename moves an entry with everything below it in one step. The checks have rename(2)'s order, since each refusal is compared: that
-// the target's directory is missing is told before what lies at the target, and a path renamed to itself succeeds whatever was asked
-// of what exists.
-func (t *tree) rename(source *entry, o *history.Op) (answer, found string, after *tree) {
-	target, kind, inDirectory := t.look(o.To)
+// rename moves an entry and its descendants atomically. The checks are in the same order as in
+// rename(2), because error kinds are compared: a missing target directory takes precedence, and
+// renaming a path to itself succeeds even with OnlyNew.
+func (t *tree) rename(source *entry, o *history.Op) (result, found string, after *tree) {
+	target, kind, inDirectory := t.lookup(o.To)
 	switch {
 	case target == nil && !inDirectory:
 		return kind, "", t

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// TestNothingIsLostOnTheWay: while links are cut, slowed and healed in any order, all bytes of both directions arrive, once and in their
-// order, as over TCP: a fault that lost some would be one of the experiment's own.
-func TestNothingIsLostOnTheWay(t *testing.T) {
+// TestCutsPreserveData checks that all bytes arrive exactly once and in order while links are
+// repeatedly cut, delayed and healed.
+func TestCutsPreserveData(t *testing.T) {
 	n, c, _ := echo(t)
 	const total = 4 << 20
 	rnd := rand.New(rand.NewPCG(1, 4))
@@ -31,11 +31,11 @@ func TestNothingIsLostOnTheWay(t *testing.T) {
 				return
 			default:
 			}
-			way := [][2]string{{"a", "b"}, {"b", "a"}}[i%2]
+			direction := [][2]string{{"a", "b"}, {"b", "a"}}[i%2]
 			if i%3 == 0 {
-				n.Cut(way[0], way[1])
+				n.Cut(direction[0], direction[1])
 			} else {
-				n.Delay(way[0], way[1], time.Duration(i%3)*time.Millisecond)
+				n.Delay(direction[0], direction[1], time.Duration(i%3)*time.Millisecond)
 			}
 			time.Sleep(time.Millisecond)
 			n.Heal()
@@ -45,7 +45,7 @@ func TestNothingIsLostOnTheWay(t *testing.T) {
 		for rest := sent; len(rest) > 0; {
 			k, err := c.Write(rest[:min(len(rest), 100_000)])
 			if err != nil {
-				return // the reader tells
+				return // the reader reports the failure
 			}
 			rest = rest[k:]
 		}
@@ -59,7 +59,7 @@ func TestNothingIsLostOnTheWay(t *testing.T) {
 	<-stopped
 }
 
-// TestCloseWhileCut: a run that ends while a link is cut ends: nobody is left who waits for a heal.
+// TestCloseWhileCut checks that Close does not block on a cut link.
 func TestCloseWhileCut(t *testing.T) {
 	n, c, _ := echo(t)
 	n.Cut("a", "b")
@@ -74,29 +74,30 @@ func TestCloseWhileCut(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Fatal("the network does not close")
+		t.Fatal("Close did not return")
 	}
 	if _, err := n.Front("late", "127.0.0.1:1"); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("a proxy after the end: %v", err)
+		t.Errorf("Front after Close: %v", err)
 	}
 }
 
-// TestInsist: what does not succeed at once is tried again, and the end of the run does not end that.
-func TestInsist(t *testing.T) {
-	tries := 0
-	err := (&Nemesis{}).insist("add m1", func(ctx context.Context) error {
-		if tries++; tries < 3 {
-			return errors.New("no master leads")
+// TestRetry checks that retry repeats a failing attempt with a live context.
+func TestRetry(t *testing.T) {
+	attempts := 0
+	err := (&Nemesis{}).retry("add m1", func(ctx context.Context) error {
+		if attempts++; attempts < 3 {
+			return errors.New("no leader")
 		}
 		return ctx.Err()
 	})
-	if err != nil || tries != 3 {
-		t.Errorf("%d tries: %v", tries, err)
+	if err != nil || attempts != 3 {
+		t.Errorf("%d attempts: %v", attempts, err)
 	}
 }
 
-// TestScheduleOf: a choice of faults has those alone, every one of them in the first round, and a name that is none is told with those that are.
-func TestScheduleOf(t *testing.T) {
+// TestScheduleSubset checks that a restricted schedule has exactly the chosen kinds, each once in
+// the first round, and that the error for an unknown kind lists the valid ones.
+func TestScheduleSubset(t *testing.T) {
 	for seed := range uint64(20) {
 		s, err := NewSchedule(seed, 3, Pause, Wipe, Slow)
 		if err != nil {
@@ -106,7 +107,7 @@ func TestScheduleOf(t *testing.T) {
 		for i := range 30 {
 			step := s.Next()
 			seen[step.Fault]++
-			if step.Node < 0 || step.Node > 2 || step.After <= 0 || step.For <= 0 || step.Delay <= 0 {
+			if step.Node < 0 || step.Node > 2 || step.After <= 0 || step.Duration <= 0 || step.Delay <= 0 {
 				t.Errorf("%+v", step)
 			}
 			if i == 2 && len(seen) != 3 {

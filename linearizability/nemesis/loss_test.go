@@ -9,48 +9,50 @@ import (
 	"time"
 )
 
-// TestFates: about the share is lost, by the seed; each of these is late and whole, or cut short with its connection.
-func TestFates(t *testing.T) {
+// TestApplyLoss checks that the loss rate is as configured and depends on the seed, and that a lost
+// chunk is either delayed or truncated with its connection.
+func TestApplyLoss(t *testing.T) {
 	lost := func(seed uint64) (which []int) {
 		n := NewNetwork(nil)
 		n.Lose(0.1, seed)
 		sent, broken := chunk{[]byte("entry"), time.Now()}, 0
 		for i := range 3000 {
-			c, breaks := n.fate(sent)
+			c, breaks := n.applyLoss(sent)
 			if breaks == (len(c.data) == len(sent.data)) {
-				t.Fatalf("%q arrives, and the connection breaks: %t", c.data, breaks)
+				t.Fatalf("%q arrived, connection broken: %t", c.data, breaks)
 			}
 			if breaks {
 				broken++
 			}
-			if breaks || c.at.Sub(sent.at) == resendAfter {
+			if breaks || c.at.Sub(sent.at) == retransmitDelay {
 				which = append(which, i)
 			}
 		}
 		if len(which) < 240 || len(which) > 360 || broken < 60 || broken > 140 || n.Lost() != int64(len(which)) {
-			t.Errorf("%d lost, %d counted, %d with their connection", len(which), n.Lost(), broken)
+			t.Errorf("%d lost, %d counted, %d broke the connection", len(which), n.Lost(), broken)
 		}
 		return which
 	}
 	if !slices.Equal(lost(1), lost(1)) || slices.Equal(lost(1), lost(2)) {
-		t.Error("what is lost does not follow from the seed")
+		t.Error("losses are not determined by the seed")
 	}
 }
 
-// TestLossLeavesNoHole: a connection that has lost bytes ends, and a healed network loses none.
-func TestLossLeavesNoHole(t *testing.T) {
+// TestLossLeavesNoGap checks that a connection is closed if it loses bytes, and that a healed
+// network loses none.
+func TestLossLeavesNoGap(t *testing.T) {
 	n, c, r := echo(t)
 	n.Lose(1, 1)
-	if n.Heal(); !say(t, c, r, soon) || n.Lost() != 0 {
-		t.Fatal("a healed network loses")
+	if n.Heal(); !ping(t, c, r, longWait) || n.Lost() != 0 {
+		t.Fatal("a healed network lost data")
 	}
 	n.Lose(1, 1)
-	for tries := 0; say(t, c, r, soon); tries++ {
-		if tries == 20 {
-			t.Fatal("everything is lost, and the connection holds")
+	for attempts := 0; ping(t, c, r, longWait); attempts++ {
+		if attempts == 20 {
+			t.Fatal("the connection survived 100% loss")
 		}
 	}
 	if _, err := io.ReadAll(r); errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error("a line is missing, and the connection goes on")
+		t.Error("a line was lost but the connection stayed open")
 	}
 }

@@ -11,40 +11,41 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// wipe kills a master, deletes what it has, and starts it as it is configured. It returns when the master has everything again: were a
-// second one wiped before, a majority would have lost what it acknowledged, which no quorum survives.
+// wipe kills a master, erases its data and restarts it. It waits for the master to catch up,
+// because wiping a second one before then could lose acknowledged entries on a majority.
 func (n *Nemesis) wipe(ctx context.Context, s Step, target *testcluster.Node) error {
-	if err := eraseAndStart(ctx, s.For/4, target); err != nil {
+	if err := eraseAndStart(ctx, s.Duration/4, target); err != nil {
 		return err
 	}
-	return n.caughtUp(target)
+	return n.waitCaughtUp(target)
 }
 
-// caughtUp waits until a master has applied what the leader has committed by now.
-func (n *Nemesis) caughtUp(target *testcluster.Node) error {
-	var committed uint64 // asked for once: under load a follower is always a little behind
-	return n.insist("bring "+target.Name+" up to date", func(ctx context.Context) error {
+// waitCaughtUp waits until a master has applied the leader's current commit index.
+func (n *Nemesis) waitCaughtUp(target *testcluster.Node) error {
+	// Fetch the commit index only once, because under load a follower always lags slightly.
+	var committed uint64
+	return n.retry("bring "+target.Name+" up to date", func(ctx context.Context) error {
 		if committed == 0 {
 			committed = n.Cluster.CommitIndex(ctx)
 		}
 		if committed == 0 {
-			return fmt.Errorf("no master leads")
+			return fmt.Errorf("no leader")
 		}
 		if applied := n.Cluster.Report(ctx, target).GetAppliedIndex(); applied < committed {
-			return fmt.Errorf("it has entry %d of %d", applied, committed)
+			return fmt.Errorf("applied index is %d, want %d", applied, committed)
 		}
 		return nil
 	})
 }
 
-// replace takes a master out of the quorum, also when it leads, and adds it again with nothing on its disk.
-//
-// It is what an operator does whose machine is lost, in the order of the manual. Wipe leaves out the first step, and a
-// quorum must survive that as well.
+// replace removes a master, possibly the leader, from the Raft configuration, erases its data and
+// adds it again. This is the documented procedure for a lost machine. wipe tests what happens if an
+// operator skips the removal.
 func (n *Nemesis) replace(ctx context.Context, s Step, target *testcluster.Node) error {
-	err := n.insist("remove "+target.Name, func(ctx context.Context) error {
-		err := n.change(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: target.Name}})
-		if dfs.IsKind(err, dfs.InvalidArgument) { // It is not a member: an earlier attempt has removed it.
+	err := n.retry("remove "+target.Name, func(ctx context.Context) error {
+		err := n.changeMembership(ctx,
+			&proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: target.Name}})
+		if dfs.IsKind(err, dfs.InvalidArgument) { // An earlier attempt already removed the member.
 			return nil
 		}
 		return err
@@ -52,16 +53,16 @@ func (n *Nemesis) replace(ctx context.Context, s Step, target *testcluster.Node)
 	if err != nil {
 		return err
 	}
-	if err := eraseAndStart(ctx, s.For/4, target); err != nil {
+	if err := eraseAndStart(ctx, s.Duration/4, target); err != nil {
 		return err
 	}
-	return n.insist("add "+target.Name, func(ctx context.Context) error {
-		return n.change(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Add{
+	return n.retry("add "+target.Name, func(ctx context.Context) error {
+		return n.changeMembership(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Add{
 			Add: &proto.QuorumMember{Id: target.Name, Address: target.Journal, Voter: true}}})
 	})
 }
 
-// eraseAndStart has a member lose its disk: it comes back after a while with empty folders, and is to get everything from the others.
+// eraseAndStart kills a master, erases its data and restarts it after a delay.
 func eraseAndStart(ctx context.Context, after time.Duration, target *testcluster.Node) error {
 	target.Kill()
 	if err := target.Erase(); err != nil {
@@ -70,11 +71,11 @@ func eraseAndStart(ctx context.Context, after time.Duration, target *testcluster
 	return restart(ctx, after, target)
 }
 
-// change sends a membership change to the current leader.
-func (n *Nemesis) change(ctx context.Context, change *proto.ChangeQuorumRequest) error {
+// changeMembership sends a membership change to the current leader.
+func (n *Nemesis) changeMembership(ctx context.Context, change *proto.ChangeQuorumRequest) error {
 	leader := n.Cluster.Leader(ctx)
 	if leader == nil {
-		return dfs.Errorf(dfs.Unavailable, "change the quorum", "", "no master leads")
+		return dfs.Errorf(dfs.Unavailable, "change membership", "", "no leader")
 	}
 	return n.admin(ctx, leader, func(ctx context.Context, to proto.AdminClient) error {
 		_, err := to.ChangeQuorum(ctx, change)
@@ -82,17 +83,18 @@ func (n *Nemesis) change(ctx context.Context, change *proto.ChangeQuorumRequest)
 	})
 }
 
-// insist tries until it succeeds, whether or not the run ends meanwhile: a quorum that lacks a member would be another experiment.
-func (n *Nemesis) insist(what string, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), readyWithin)
+// retry calls attempt until it succeeds or readyTimeout expires. It ignores the end of the run, so
+// that the cluster is not left short of a member.
+func (n *Nemesis) retry(what string, attempt func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	for {
-		err := try(ctx)
+		err := attempt(ctx)
 		if err == nil {
 			return nil
 		}
 		if !sleep(ctx, 20*time.Millisecond) {
-			return fmt.Errorf("%s within %v: %w", what, readyWithin, err)
+			return fmt.Errorf("%s within %v: %w", what, readyTimeout, err)
 		}
 	}
 }

@@ -10,29 +10,31 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/linearizability/history"
-	"github.com/forebay/forebay/linearizability/power"
+	"github.com/forebay/forebay/linearizability/powerloss"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Times within which things must be done. A cluster that does not lead again by then is reported, and is a failure of the run.
+// Timeouts for an admin RPC and for recovery. The run fails if no leader is elected within
+// readyTimeout.
 const (
-	orderWithin = 3 * time.Second
-	readyWithin = 30 * time.Second
+	adminTimeout = 3 * time.Second
+	readyTimeout = 30 * time.Second
 )
 
-// Nemesis breaks one cluster. One task uses it.
+// Nemesis injects faults into one cluster. It is not safe for concurrent use.
 type Nemesis struct {
 	Cluster  *testcluster.Cluster
 	Network  *Network
 	Schedule *Schedule
 	Record   *history.Writer
-	Now      func() int64 // the run's clock
+	Now      func() int64 // nanoseconds since the start of the run
 }
 
-// Who is for NewNetwork: it finds the master that a connection comes from. get gives the cluster, which is nil until it has started.
-func Who(get func() *testcluster.Cluster) func(from *net.TCPAddr) string {
+// IdentifyMaster returns a function for NewNetwork that names the master that opened a connection.
+// get returns the cluster, or nil if it has not started yet.
+func IdentifyMaster(get func() *testcluster.Cluster) func(from *net.TCPAddr) string {
 	return func(from *net.TCPAddr) string {
 		c := get()
 		if c == nil {
@@ -48,20 +50,21 @@ func Who(get func() *testcluster.Cluster) func(from *net.TCPAddr) string {
 	}
 }
 
-// Run breaks things until ctx ends, heals everything, and waits until the cluster serves. The error is of a cluster that does not.
+// Run injects faults until ctx is done, heals the last one, and waits for a leader. It returns an
+// error if the cluster does not recover from a fault.
 func (n *Nemesis) Run(ctx context.Context) error {
 	for {
 		step := n.Schedule.Next()
 		if !sleep(ctx, step.After) {
-			return n.recovered("the end")
+			return n.waitRecovered("the last fault")
 		}
-		if err := n.one(ctx, step); err != nil {
+		if err := n.runStep(ctx, step); err != nil {
 			return err
 		}
 	}
 }
 
-// sleep waits, and tells whether ctx is still going on.
+// sleep waits for d and reports whether it did so before ctx was done.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -71,11 +74,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// one does a fault, heals it, and writes it down.
-//
-// The fault is written down after it was healed, with the time at which it began, and also when it ended the run: the
-// last line of a history is then what killed the cluster.
-func (n *Nemesis) one(ctx context.Context, s Step) error {
+// runStep injects a fault, heals it, records it and waits for recovery. It records the fault even
+// on error, so that the history shows what broke the cluster.
+func (n *Nemesis) runStep(ctx context.Context, s Step) error {
 	masters := n.Cluster.Nodes("master")
 	target := masters[s.Node]
 	if s.Leader {
@@ -84,54 +85,56 @@ func (n *Nemesis) one(ctx context.Context, s Step) error {
 		}
 	}
 	f := &history.Fault{Fault: s.Fault, Node: target.Name, Begin: n.Now()}
-	err := n.do(ctx, s, target, f)
+	err := n.inject(ctx, s, target, f)
 	f.End = n.Now()
 	n.Record.Fault(f)
 	if err != nil {
 		return err
 	}
-	return n.recovered(f.String())
+	return n.waitRecovered(f.String())
 }
 
-// recovered waits until a master leads. It has a time of its own: the end of the run must not hide a cluster that is dead.
-func (n *Nemesis) recovered(after string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), readyWithin)
+// waitRecovered waits for a leader. It uses its own timeout, so that the end of the run cannot hide
+// a dead cluster.
+func (n *Nemesis) waitRecovered(after string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	if err := n.Cluster.Ready(ctx); err != nil {
-		return fmt.Errorf("no master leads within %v after %s: %w", readyWithin, after, err)
+		return fmt.Errorf("no leader within %v after %s: %w", readyTimeout, after, err)
 	}
 	return nil
 }
 
-// do returns once the fault is healed. Its error is of a process that cannot be started.
-func (n *Nemesis) do(ctx context.Context, s Step, target *testcluster.Node, f *history.Fault) error {
+// inject injects a fault and returns once it is healed. It fails if a master cannot be restarted or
+// does not catch up.
+func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, f *history.Fault) error {
 	defer n.Network.Heal()
 	switch s.Fault {
 	case Kill:
-		return restart(ctx, s.For, target)
+		return restart(ctx, s.Duration, target)
 	case Outage:
 		f.Node = "all"
-		return restart(ctx, s.For/4, n.Cluster.Nodes("master")...)
+		return restart(ctx, s.Duration/4, n.Cluster.Nodes("master")...)
 	case Power:
 		f.Node = "all"
-		return cutPower(ctx, s.For/4, n.Cluster.Nodes("master"))
+		return cutPower(ctx, s.Duration/4, n.Cluster.Nodes("master"))
 	case Snapshot:
-		f.Node += " and " + n.snapshotAndKill(ctx, s, target)
-		return restart(ctx, s.For/4, target)
+		f.Node += " and " + n.requestSnapshot(ctx, s, target)
+		return restart(ctx, s.Duration/4, target)
 	case Wipe:
 		return n.wipe(ctx, s, target)
 	case Replace:
 		return n.replace(ctx, s, target)
-	case Stall: // its leadership must not end before the pause: a leader goes on for 200 ms without answers
+	case Stall: // Pause before the leader steps down, which it does after 200 ms without responses.
 		n.cut(target, false, true)
 		sleep(ctx, s.Delay/2)
 		target.Pause()
-		sleep(ctx, s.For)
+		sleep(ctx, s.Duration)
 		target.Resume()
 		sleep(ctx, s.Delay/50)
 	case Pause:
 		target.Pause()
-		sleep(ctx, s.For)
+		sleep(ctx, s.Duration)
 		target.Resume()
 	case Transfer:
 		if err := n.transfer(ctx, target); err != nil {
@@ -140,27 +143,27 @@ func (n *Nemesis) do(ctx context.Context, s Step, target *testcluster.Node, f *h
 	case Slow:
 		f.Node = fmt.Sprintf("all by %v", s.Delay)
 		n.slow(s.Delay)
-		sleep(ctx, s.For)
+		sleep(ctx, s.Duration)
 	case Loss:
-		f.Node = fmt.Sprintf("all by %.1f%%", 100*s.Share)
-		n.Network.Lose(s.Share, s.Seed)
-		sleep(ctx, s.For)
-		f.Met = n.Network.Lost()
+		f.Node = fmt.Sprintf("all by %.1f%%", 100*s.LossRate)
+		n.Network.Lose(s.LossRate, s.Seed)
+		sleep(ctx, s.Duration)
+		f.Affected = n.Network.Lost()
 	case DiskSlow, Clock:
-		return afflict(ctx, s, target, f)
+		return injectHostFault(ctx, s, target, f)
 	case DiskFull:
 		return n.fillDisk(ctx, s, target, f)
 	case Isolate:
 		f.Node = n.isolate(s, target)
-		sleep(ctx, s.For)
+		sleep(ctx, s.Duration)
 	case Deaf, Mute:
 		n.cut(target, s.Fault == Mute, s.Fault == Deaf)
-		sleep(ctx, s.For)
+		sleep(ctx, s.Duration)
 	}
 	return nil
 }
 
-// restart kills masters, all at nearly the same time, and starts them again after a while.
+// restart kills the nodes almost simultaneously and restarts them after a delay.
 func restart(ctx context.Context, after time.Duration, nodes ...*testcluster.Node) error {
 	for _, node := range nodes {
 		node.Kill()
@@ -174,23 +177,21 @@ func restart(ctx context.Context, after time.Duration, nodes ...*testcluster.Nod
 	return nil
 }
 
-// cutPower is an outage after which the disks have what was synced, and nothing else.
-//
-// All processes are dead before the first disk loses anything: one that still ran would write to files that are being
-// put back.
+// cutPower kills the nodes, rolls back their unsynced writes and restarts them. All are killed
+// before the first rollback, so that no process writes to a file that is being restored.
 func cutPower(ctx context.Context, after time.Duration, nodes []*testcluster.Node) error {
 	for _, node := range nodes {
 		node.Kill()
 	}
 	for _, node := range nodes {
-		if err := power.Lose(filepath.Join(node.Dir(), power.Folder)); err != nil {
+		if err := powerloss.Rollback(filepath.Join(node.Dir(), powerloss.UndoDir)); err != nil {
 			return err
 		}
 	}
 	return restart(ctx, after, nodes...)
 }
 
-// slow delays what every master says to every other.
+// slow delays all traffic between masters.
 func (n *Nemesis) slow(by time.Duration) {
 	for _, a := range n.Cluster.Nodes("master") {
 		for _, b := range n.Cluster.Nodes("master") {
@@ -199,24 +200,25 @@ func (n *Nemesis) slow(by time.Duration) {
 	}
 }
 
-// cut parts some masters from the others: what they say, what they hear, or both.
-func (n *Nemesis) cut(target *testcluster.Node, says, hears bool, with ...*testcluster.Node) (names string) {
+// cut partitions target and with from the other masters, in the outbound direction, the inbound
+// direction or both. It returns the names of the partitioned masters.
+func (n *Nemesis) cut(target *testcluster.Node, outbound, inbound bool, with ...*testcluster.Node) (names string) {
 	masters := n.Cluster.Nodes("master")
-	few := append([]*testcluster.Node{target}, with...)
+	minority := append([]*testcluster.Node{target}, with...)
 	var all []string
 	for _, a := range masters {
-		if !slices.Contains(few, a) {
+		if !slices.Contains(minority, a) {
 			continue
 		}
 		all = append(all, a.Name)
 		for _, b := range masters {
-			if slices.Contains(few, b) {
+			if slices.Contains(minority, b) {
 				continue
 			}
-			if says {
+			if outbound {
 				n.Network.Cut(a.Name, b.Name)
 			}
-			if hears {
+			if inbound {
 				n.Network.Cut(b.Name, a.Name)
 			}
 		}
@@ -224,11 +226,8 @@ func (n *Nemesis) cut(target *testcluster.Node, says, hears bool, with ...*testc
 	return strings.Join(all, "+")
 }
 
-// isolate parts a master from the others. Of five masters two are parted together: they hear each other, and must not take
-// themselves for a quorum.
-//
-// With five masters a pair is what finds more: two that hear each other can elect and vote, and it is the majority that
-// must refuse them.
+// isolate partitions a minority from the other masters. With five or more masters it isolates a
+// pair, which is the stronger test: the two can vote for each other but must not form a quorum.
 func (n *Nemesis) isolate(s Step, target *testcluster.Node) string {
 	if masters := n.Cluster.Nodes("master"); len(masters) > 4 {
 		return n.cut(target, true, true, masters[s.Node])
@@ -236,19 +235,19 @@ func (n *Nemesis) isolate(s Step, target *testcluster.Node) string {
 	return n.cut(target, true, true)
 }
 
-// transfer asks a master to give its leadership to any other.
+// transfer asks a master to transfer leadership to any other.
 func (n *Nemesis) transfer(ctx context.Context, leader *testcluster.Node) error {
 	return n.admin(ctx, leader, func(ctx context.Context, to proto.AdminClient) error {
-		_, err := to.ChangeQuorum(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Transfer{Transfer: "any"}})
+		_, err := to.ChangeQuorum(ctx,
+			&proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Transfer{Transfer: "any"}})
 		return err
 	})
 }
 
-// snapshotAndKill orders a snapshot and returns a moment later, with what became of it by then: the caller kills the master.
-//
-// Most snapshots end within the delay that the schedule gives, some do not. Both are wanted: a snapshot that is half
-// written, and one whose log has just been cut behind it.
-func (n *Nemesis) snapshotAndKill(ctx context.Context, s Step, target *testcluster.Node) string {
+// requestSnapshot asks a master to take a snapshot, waits at most s.Delay, and returns a
+// description of whether it finished. The caller then kills the master. Both cases matter: a
+// half-written snapshot, and a log that was just truncated.
+func (n *Nemesis) requestSnapshot(ctx context.Context, s Step, target *testcluster.Node) string {
 	ctx, cancel := context.WithTimeout(ctx, s.Delay)
 	defer cancel()
 	err := n.admin(ctx, target, func(ctx context.Context, to proto.AdminClient) error {
@@ -256,19 +255,22 @@ func (n *Nemesis) snapshotAndKill(ctx context.Context, s Step, target *testclust
 		return err
 	})
 	if err != nil {
-		return "kill in it"
+		return "kill during snapshot"
 	}
-	return "kill after it"
+	return "kill after snapshot"
 }
 
-// admin asks one master with a connection of its own, since the one before may have died with its process.
-func (n *Nemesis) admin(ctx context.Context, node *testcluster.Node, ask func(context.Context, proto.AdminClient) error) error {
-	ctx, cancel := context.WithTimeout(ctx, orderWithin)
+// admin makes an admin RPC on a new connection, because an earlier one may belong to a killed
+// process.
+func (n *Nemesis) admin(
+	ctx context.Context, node *testcluster.Node, call func(context.Context, proto.AdminClient) error,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	conn, err := host.NewReal().Dial(node.Address)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	return ask(ctx, proto.NewAdminClient(conn))
+	return call(ctx, proto.NewAdminClient(conn))
 }

@@ -17,10 +17,8 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// These tests break processes that sleep: what a nemesis does to masters does not depend on what they are.
-
-// sleepers starts masters that do nothing, and a nemesis for them whose network has nothing to carry.
-func sleepers(t *testing.T, masters int) *Nemesis {
+// fakeCluster returns a nemesis whose masters are processes that only sleep.
+func fakeCluster(t *testing.T, masters int) *Nemesis {
 	t.Helper()
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "sleeper")
@@ -31,8 +29,10 @@ func sleepers(t *testing.T, masters int) *Nemesis {
 	if err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
-	n := &Nemesis{Cluster: c, Network: NewNetwork(func(*net.TCPAddr) string { return "" }), Now: func() int64 { return int64(time.Since(began)) }}
+	start := time.Now()
+	n := &Nemesis{Cluster: c, Network: NewNetwork(func(*net.TCPAddr) string { return "" }), Now: func() int64 {
+		return int64(time.Since(start))
+	}}
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -42,38 +42,38 @@ func sleepers(t *testing.T, masters int) *Nemesis {
 	return n
 }
 
-// links are those that something is in the way of.
+// broken returns the links that are cut or delayed.
 func (n *Network) broken() (all []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for way, l := range n.links {
+	for direction, l := range n.links {
 		if l.cut || l.delay > 0 {
-			all = append(all, way[0]+">"+way[1])
+			all = append(all, direction[0]+">"+direction[1])
 		}
 	}
 	slices.Sort(all)
 	return all
 }
 
-// TestEveryFaultIsHealed: after each fault all masters run, and all hear each other, also when the run ends in the middle of it; those
-// that were to be killed are others than before, and the rest are the same.
+// TestEveryFaultIsHealed checks that after each fault all masters run and all links work, even if
+// the run ends during the fault, and that exactly the expected processes were restarted.
 func TestEveryFaultIsHealed(t *testing.T) {
-	n := sleepers(t, 3)
+	n := fakeCluster(t, 3)
 	masters := n.Cluster.Nodes("master")
 	ended, end := context.WithCancel(t.Context())
 	end()
 	killed := map[string]int{Kill: 1, Snapshot: 1, Outage: 3, Power: 3}
 	for _, fault := range Names() {
 		if fault == Wipe || fault == Replace || fault == DiskFull {
-			continue // they wait for a quorum that answers: make lincheck has them
+			continue // these need a working cluster; make lincheck covers them
 		}
 		var before []int
 		for _, m := range masters {
 			before = append(before, m.PID())
 		}
 		f := &history.Fault{Fault: fault, Node: masters[1].Name}
-		step := Step{Fault: fault, Node: 1, For: time.Hour, Delay: 100 * time.Millisecond}
-		if err := n.do(ended, step, masters[1], f); err != nil {
+		step := Step{Fault: fault, Node: 1, Duration: time.Hour, Delay: 100 * time.Millisecond}
+		if err := n.inject(ended, step, masters[1], f); err != nil {
 			t.Errorf("%s: %v", fault, err)
 		}
 		if cut := n.Network.broken(); len(cut) > 0 {
@@ -91,14 +91,15 @@ func TestEveryFaultIsHealed(t *testing.T) {
 		if others != killed[fault] {
 			t.Errorf("%s replaces %d processes, want %d", fault, others, killed[fault])
 		}
-		if f.Node == "" || fault != Outage && fault != Power && fault != Slow && fault != Loss && !strings.HasPrefix(f.Node, "m2") {
-			t.Errorf("%s is written down as of %q", fault, f.Node)
+		if f.Node == "" ||
+			fault != Outage && fault != Power && fault != Slow && fault != Loss && !strings.HasPrefix(f.Node, "m2") {
+			t.Errorf("%s was recorded with node %q", fault, f.Node)
 		}
 	}
 }
 
-// TestWhoIsParted: which links each partition cuts. A majority always hears itself.
-func TestWhoIsParted(t *testing.T) {
+// TestPartitions checks which links each kind of partition cuts.
+func TestPartitions(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		masters int
@@ -106,61 +107,73 @@ func TestWhoIsParted(t *testing.T) {
 		names   string
 		want    string
 	}{
-		{"isolate one of three", 3, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{Node: 2}, all[0]) }, "m1", "m1>m2 m1>m3 m2>m1 m3>m1"},
-		{"isolate two of five", 5, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{Node: 2}, all[0]) }, "m1+m3",
+		{"isolate one of three", 3, func(n *Nemesis, all []*testcluster.Node) string {
+			return n.isolate(Step{Node: 2}, all[0])
+		}, "m1", "m1>m2 m1>m3 m2>m1 m3>m1"},
+		{"isolate two of five", 5, func(n *Nemesis, all []*testcluster.Node) string {
+			return n.isolate(Step{Node: 2}, all[0])
+		}, "m1+m3",
 			"m1>m2 m1>m4 m1>m5 m2>m1 m2>m3 m3>m2 m3>m4 m3>m5 m4>m1 m4>m3 m5>m1 m5>m3"},
-		{"of five the leader chosen twice", 5, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{Node: 0}, all[0]) }, "m1",
+		{"five masters, same one chosen twice", 5, func(n *Nemesis, all []*testcluster.Node) string {
+			return n.isolate(Step{Node: 0}, all[0])
+		}, "m1",
 			"m1>m2 m1>m3 m1>m4 m1>m5 m2>m1 m3>m1 m4>m1 m5>m1"},
-		{"mute", 3, func(n *Nemesis, all []*testcluster.Node) string { return n.cut(all[1], true, false) }, "m2", "m2>m1 m2>m3"},
-		{"deaf", 3, func(n *Nemesis, all []*testcluster.Node) string { return n.cut(all[1], false, true) }, "m2", "m1>m2 m3>m2"},
+		{"mute", 3, func(n *Nemesis, all []*testcluster.Node) string {
+			return n.cut(all[1], true, false)
+		}, "m2", "m2>m1 m2>m3"},
+		{"deaf", 3, func(n *Nemesis, all []*testcluster.Node) string {
+			return n.cut(all[1], false, true)
+		}, "m2", "m1>m2 m3>m2"},
 		{"alone", 1, func(n *Nemesis, all []*testcluster.Node) string { return n.isolate(Step{}, all[0]) }, "m1", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			n := sleepers(t, tt.masters)
+			n := fakeCluster(t, tt.masters)
 			names := tt.part(n, n.Cluster.Nodes("master"))
 			if got := strings.Join(n.Network.broken(), " "); names != tt.names || got != tt.want {
 				t.Errorf("%s: %s\nwant %s: %s", names, got, tt.names, tt.want)
 			}
 			n.Network.Heal()
 			if got := n.Network.broken(); len(got) > 0 {
-				t.Errorf("healed, and still %v", got)
+				t.Errorf("links still broken after Heal: %v", got)
 			}
 		})
 	}
 }
 
-// TestDeadClusterIsTold: a master that cannot be started again ends the run with an error, and the fault is in the history all the same.
-func TestDeadClusterIsTold(t *testing.T) {
-	n := sleepers(t, 1)
+// TestRestartFailure checks that a master that cannot restart fails the run, and that the fault is
+// still recorded.
+func TestRestartFailure(t *testing.T) {
+	n := fakeCluster(t, 1)
 	var text bytes.Buffer
 	n.Record = history.NewWriter(&text, history.Header{Masters: 1})
 	master := n.Cluster.Nodes("master")[0]
-	log := strings.TrimSuffix(n.folder(t), "/") + "/m1.log"
+	log := strings.TrimSuffix(n.logDir(t), "/") + "/m1.log"
 	if err := os.Remove(log); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(log, 0o755); err != nil { // where its log should be
+	if err := os.Mkdir(log, 0o755); err != nil { // makes the log file impossible to open
 		t.Fatal(err)
 	}
 	ended, end := context.WithCancel(t.Context())
 	end()
-	if err := n.one(ended, Step{Fault: Kill}); err == nil || !strings.Contains(err.Error(), "m1.log") {
+	if err := n.runStep(ended, Step{Fault: Kill}); err == nil || !strings.Contains(err.Error(), "m1.log") {
 		t.Errorf("%v", err)
 	}
 	if master.Running() {
-		t.Error("it runs")
+		t.Error("the master is running")
 	}
 	if err := n.Record.Close(); err != nil {
 		t.Fatal(err)
 	}
 	h, err := history.Read(&text)
-	if err != nil || len(h.Faults) != 1 || h.Faults[0].Fault != Kill || h.Faults[0].Node != "m1" || h.Faults[0].End < h.Faults[0].Begin {
+	if err != nil || len(h.Faults) != 1 || h.Faults[0].Fault != Kill || h.Faults[0].Node != "m1" ||
+		h.Faults[0].End < h.Faults[0].Begin {
 		t.Errorf("%v, %+v", err, h)
 	}
 }
 
-// folder is where the cluster's logs are.
-func (n *Nemesis) folder(t *testing.T) string {
+// logDir returns the directory that holds the cluster's logs.
+func (n *Nemesis) logDir(t *testing.T) string {
 	t.Helper()
 	pid := n.Cluster.Nodes("master")[0].PID()
 	log, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/1", pid))

@@ -8,105 +8,103 @@ import (
 	"time"
 )
 
-// Network is proxies on loopback before the masters' journals, one for each, through which all that masters say to each other
-// passes. A link, from one master to another, can be cut or slow, and all can lose what they carry.
+// Network runs a loopback proxy in front of each master's Raft port, so that all traffic between
+// masters passes through it. Each directed link can be cut or delayed, and all links can be made
+// lossy.
 //
-// A cut link holds what it is given and passes it on when it is healed, as TCP does that sends again what was lost: a master hears
-// then what was true long ago. Connections stay, and new ones are accepted, so that the two directions of one can differ.
+// A cut link buffers its data and delivers it when healed, as TCP retransmission would, so a master
+// can receive very old messages. Connections stay open and new ones are accepted, which allows
+// one-way partitions.
 type Network struct {
-	// who tells which master a connection comes from.
-	who func(from *net.TCPAddr) string
+	// identify returns the name of the master that opened a connection.
+	identify func(from *net.TCPAddr) string
 
 	mu    sync.Mutex
 	links map[[2]string]*link
 	open  map[io.Closer]bool // listeners and connections
 	loss  loss
 	done  bool
-	tasks sync.WaitGroup
+	wg    sync.WaitGroup
 }
 
-// link is one direction. healed is closed while nothing is in the way.
+// link is the state of one direction between two masters. The next Heal closes healed.
 type link struct {
 	healed chan struct{}
 	cut    bool
 	delay  time.Duration
 }
 
-// NewNetwork has no proxy yet. who names the master that a connection comes from, "" when it is none: it is closed then.
-func NewNetwork(who func(from *net.TCPAddr) string) *Network {
-	return &Network{who: who, links: map[[2]string]*link{}, open: map[io.Closer]bool{}}
+// NewNetwork returns a Network without proxies. identify returns the name of the master that opened
+// a connection, or "" to reject the connection.
+func NewNetwork(identify func(from *net.TCPAddr) string) *Network {
+	return &Network{identify: identify, links: map[[2]string]*link{}, open: map[io.Closer]bool{}}
 }
 
-// Front starts a proxy before a master's journal and gives its address.
+// Front starts a proxy for a master's journal address and returns the proxy's address.
 func (n *Network) Front(master, journal string) (string, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", err
 	}
-	if !n.hold(l) {
+	if !n.track(l) {
 		return "", net.ErrClosed
 	}
-	n.tasks.Go(func() {
+	n.wg.Go(func() {
 		for {
 			from, err := l.Accept()
 			if err != nil {
 				return
 			}
-			n.tasks.Go(func() { n.serve(from, master, journal) })
+			n.wg.Go(func() { n.serve(from, master, journal) })
 		}
 	})
 	return l.Addr().String(), nil
 }
 
-// serve carries one connection until either side closes it.
-//
-// Who the caller is follows from the port that it comes from: masters do not say their names before they are through,
-// and one address serves all.
+// serve proxies one connection until either side closes it. It identifies the caller by its source
+// port, because all masters share one IP address.
 func (n *Network) serve(from net.Conn, master, journal string) {
-	defer n.drop(from)
-	caller := n.who(from.RemoteAddr().(*net.TCPAddr))
-	if caller == "" || !n.hold(from) {
+	defer n.untrack(from)
+	caller := n.identify(from.RemoteAddr().(*net.TCPAddr))
+	if caller == "" || !n.track(from) {
 		return
 	}
 	to, err := net.DialTimeout("tcp", journal, time.Second)
 	if err != nil {
 		return // the master is down
 	}
-	defer n.drop(to)
-	if !n.hold(to) {
+	defer n.untrack(to)
+	if !n.track(to) {
 		return
 	}
 	var both sync.WaitGroup
-	for _, way := range []struct {
+	for _, direction := range []struct {
 		from, to net.Conn
 		link     [2]string
 	}{{from, to, [2]string{caller, master}}, {to, from, [2]string{master, caller}}} {
 		both.Go(func() {
-			n.carry(way.from, way.to, way.link)
-			_, _ = way.from.Close(), way.to.Close() // the other direction ends, too
+			n.forward(direction.from, direction.to, direction.link)
+			_, _ = direction.from.Close(), direction.to.Close() // also stops the other direction
 		})
 	}
 	both.Wait()
 }
 
-// chunk is bytes on their way.
+// chunk is data in transit, with the time at which it was read.
 type chunk struct {
 	data []byte
 	at   time.Time
 }
 
-// inFlight bounds what a direction holds, as a TCP window does: the sender waits when it is full.
-const inFlight = 64
+// maxInFlightChunks limits the data buffered in one direction, like a TCP window.
+const maxInFlightChunks = 64
 
-// carry passes bytes on in order, each as late as its link is slow, and none while it is cut. Reading goes on meanwhile, so that a
-// delay costs no throughput.
-//
-// Two tasks share the work of a direction. One reads, so that a sender does not see that its link is slow; the other
-// waits and writes. Each chunk keeps the time at which it was sent, and a delay therefore moves all of them by the same:
-// no chunk waits for the delay of the one before it.
-func (n *Network) carry(from, to net.Conn, way [2]string) {
-	sent := make(chan chunk, inFlight)
-	n.tasks.Go(func() {
+// forward copies data in order, applying the link's delay and blocking while the link is cut. A
+// separate goroutine keeps reading and timestamps each chunk, so delays do not accumulate or reduce
+// throughput.
+func (n *Network) forward(from, to net.Conn, direction [2]string) {
+	sent := make(chan chunk, maxInFlightChunks)
+	n.wg.Go(func() {
 		defer close(sent)
 		for {
 			data := make([]byte, 32<<10)
@@ -120,27 +118,26 @@ func (n *Network) carry(from, to net.Conn, way [2]string) {
 		}
 	})
 	for c := range sent {
-		c, breaks := n.fate(c)
-		if !n.pass(way, c.at) {
+		c, breaks := n.applyLoss(c)
+		if !n.waitForLink(direction, c.at) {
 			break
 		}
 		if _, err := to.Write(c.data); err != nil || breaks {
 			break
 		}
 	}
-	_ = from.Close() // so that the reader ends
-	for range sent { // what is left is lost
+	_ = from.Close() // stops the reader
+	for range sent { // discard the rest
 	}
 }
 
-// pass waits until the link lets through what was sent at some time; false when the network is closed.
-//
-// The link is looked at anew after each wait, since a heal gives it another latch, and the next cut may be there
-// already.
-func (n *Network) pass(way [2]string, sent time.Time) bool {
+// waitForLink blocks until data sent at the given time may be delivered. It returns false if the
+// network is closed. It rechecks the link after each heal, because the link may already have been
+// cut again.
+func (n *Network) waitForLink(direction [2]string, sent time.Time) bool {
 	for {
 		n.mu.Lock()
-		l := n.link(way)
+		l := n.link(direction)
 		healed, cut, delay, done := l.healed, l.cut, l.delay, n.done
 		n.mu.Unlock()
 		switch {
@@ -155,36 +152,36 @@ func (n *Network) pass(way [2]string, sent time.Time) bool {
 	}
 }
 
-// link is made at need. n.mu is held.
-func (n *Network) link(way [2]string) *link {
-	if n.links[way] == nil {
-		n.links[way] = &link{healed: make(chan struct{})}
+// link returns the state of a directed link, creating it if needed. n.mu must be held.
+func (n *Network) link(direction [2]string) *link {
+	if n.links[direction] == nil {
+		n.links[direction] = &link{healed: make(chan struct{})}
 	}
-	return n.links[way]
+	return n.links[direction]
 }
 
-// Cut holds everything that one master says to another, until Heal.
+// Cut buffers all traffic from one master to another until Heal is called.
 func (n *Network) Cut(from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.link([2]string{from, to}).cut = true
 }
 
-// Delay makes what one master says to another come later, until Heal.
+// Delay delays traffic from one master to another until Heal is called.
 func (n *Network) Delay(from, to string, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.link([2]string{from, to}).delay = by
 }
 
-// Heal makes all links as they were.
+// Heal removes all cuts, delays and loss.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.heal()
 }
 
-// heal wakes who waits at a cut link, by closing what they wait for, and gives each link a new latch for the next cut. n.mu is held.
+// heal wakes the goroutines that are blocked on cut links and resets every link. n.mu must be held.
 func (n *Network) heal() {
 	n.loss = loss{}
 	for _, l := range n.links {
@@ -193,11 +190,10 @@ func (n *Network) heal() {
 	}
 }
 
-// hold keeps something to be closed in the end; after the end it is closed at once.
-//
-// Close can come at any moment, also between an accept and the dial behind it. Whatever is opened is therefore held, or
-// refused because the end has come; nothing is left that would keep a task of this network waiting.
-func (n *Network) hold(c io.Closer) bool {
+// track registers c to be closed by Close. If the network is already closed, it closes c and
+// returns false. Every listener and connection must be tracked, or Close could wait forever for its
+// goroutine.
+func (n *Network) track(c io.Closer) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.done {
@@ -208,15 +204,15 @@ func (n *Network) hold(c io.Closer) bool {
 	return true
 }
 
-// drop is for a connection that has ended by itself, so that a long run does not keep all that it ever had.
-func (n *Network) drop(c io.Closer) {
+// untrack closes c and unregisters it, so that long runs do not accumulate connections.
+func (n *Network) untrack(c io.Closer) {
 	n.mu.Lock()
 	delete(n.open, c)
 	n.mu.Unlock()
 	_ = c.Close()
 }
 
-// Close ends all connections and waits for every task.
+// Close closes all listeners and connections and waits for their goroutines.
 func (n *Network) Close() error {
 	n.mu.Lock()
 	n.done = true
@@ -228,6 +224,6 @@ func (n *Network) Close() error {
 		}
 	}
 	n.mu.Unlock()
-	n.tasks.Wait()
+	n.wg.Wait()
 	return errors.Join(errs...)
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// echo starts a server that sends every line back, behind a proxy of master "b", and connects to it as master "a".
+// echo starts an echo server behind a proxy for master "b", and connects to it as master "a".
 func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -45,59 +45,61 @@ func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 	return n, c, bufio.NewReader(c)
 }
 
-// say sends a line and tells whether it comes back within a time.
-func say(t *testing.T, c net.Conn, r *bufio.Reader, within time.Duration) bool {
+// ping sends a line and reports whether it is echoed within the timeout.
+func ping(t *testing.T, c net.Conn, r *bufio.Reader, within time.Duration) bool {
 	t.Helper()
 	if _, err := c.Write([]byte("x\n")); err != nil {
 		t.Fatal(err)
 	}
-	return heard(c, r, within)
+	return readEcho(c, r, within)
 }
 
-func heard(c net.Conn, r *bufio.Reader, within time.Duration) bool {
+func readEcho(c net.Conn, r *bufio.Reader, within time.Duration) bool {
 	_ = c.SetReadDeadline(time.Now().Add(within))
 	line, err := r.ReadString('\n')
 	return err == nil && line == "x\n"
 }
 
-const soon, never = 10 * time.Second, 50 * time.Millisecond
+const longWait, shortWait = 10 * time.Second, 50 * time.Millisecond
 
-// TestCutAndHeal: either direction can be cut; what was said meanwhile comes when it is healed, and once.
+// TestCutAndHeal checks that either direction can be cut, and that buffered data is delivered
+// exactly once after Heal.
 func TestCutAndHeal(t *testing.T) {
 	n, c, r := echo(t)
-	if !say(t, c, r, soon) {
-		t.Fatal("nothing passes")
+	if !ping(t, c, r, longWait) {
+		t.Fatal("no echo on a healthy network")
 	}
-	for _, way := range [][2]string{{"a", "b"}, {"b", "a"}} {
-		n.Cut(way[0], way[1])
-		if say(t, c, r, never) {
-			t.Errorf("%v is cut, and passes", way)
+	for _, direction := range [][2]string{{"a", "b"}, {"b", "a"}} {
+		n.Cut(direction[0], direction[1])
+		if ping(t, c, r, shortWait) {
+			t.Errorf("%v is cut but passed data", direction)
 		}
 		n.Heal()
-		if !heard(c, r, soon) || heard(c, r, never) {
-			t.Errorf("%v is healed: what was held does not come once", way)
+		if !readEcho(c, r, longWait) || readEcho(c, r, shortWait) {
+			t.Errorf("%v: buffered data was not delivered exactly once after Heal", direction)
 		}
 	}
 	n.Cut("a", "c")
-	if !say(t, c, r, soon) {
-		t.Error("another link is cut")
+	if !ping(t, c, r, longWait) {
+		t.Error("cutting an unrelated link blocked this one")
 	}
 }
 
-// TestDelay: what is said comes late by what both directions take.
+// TestDelay checks that the round-trip time includes the delays of both directions.
 func TestDelay(t *testing.T) {
 	n, c, r := echo(t)
 	const by = 30 * time.Millisecond
 	n.Delay("a", "b", by)
 	n.Delay("b", "a", by)
-	began := time.Now()
-	if !say(t, c, r, soon) || time.Since(began) < 2*by {
-		t.Errorf("an answer after %v, want at least %v", time.Since(began), 2*by)
+	start := time.Now()
+	if !ping(t, c, r, longWait) || time.Since(start) < 2*by {
+		t.Errorf("round trip took %v, want at least %v", time.Since(start), 2*by)
 	}
 }
 
-// TestStrangersAreRefused: a connection of no master's is closed.
-func TestStrangersAreRefused(t *testing.T) {
+// TestUnknownCallerRejected checks that the proxy closes connections that do not come from a
+// master.
+func TestUnknownCallerRejected(t *testing.T) {
 	n := NewNetwork(func(*net.TCPAddr) string { return "" })
 	defer n.Close()
 	address, err := n.Front("b", "127.0.0.1:1")
@@ -109,16 +111,16 @@ func TestStrangersAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	_ = c.SetReadDeadline(time.Now().Add(soon))
+	_ = c.SetReadDeadline(time.Now().Add(longWait))
 	if _, err := c.Read(make([]byte, 1)); err == nil || os.IsTimeout(err) {
-		t.Errorf("the connection stays: %v", err)
+		t.Errorf("the connection stayed open: %v", err)
 	}
 }
 
-// TestSocketAt: the kernel's table is read as proc(5) has it.
+// TestSocketAt checks the parsing of /proc/net/tcp.
 func TestSocketAt(t *testing.T) {
-	const table = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1 0000000000000000 100 0 0 10 0
+	const table = `sl local_address rem_address st tx_queue rx_queue tr tm->when retrnsmt uid timeout inode
+   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1
    1: 0100007F:1F91 0100007F:1F90 06 00000000:00000000 03:00001700 00000000     0        0 0 3 0000000000000000
 `
 	for port, want := range map[int]string{8080: "socket:[4711]", 8081: "", 1: ""} {

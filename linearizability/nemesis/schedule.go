@@ -1,23 +1,20 @@
-// Package nemesis breaks a cluster of real masters while clients work on it: it kills them, stops them for a while, cuts and slows
-// what they say to each other, moves the leadership, and takes snapshots at bad moments. What it does follows from a seed, and is
-// written into the run's history with the times at which it happened.
+// Package nemesis injects faults into a cluster of real masters while clients use it. It kills and
+// pauses processes, partitions and delays the network, transfers leadership and interrupts
+// snapshots. Each fault is recorded in the history with its start and end time.
 //
-// A majority is always left alone but for an outage, in which all are killed at once, with or without a loss of power; and each fault is healed before the next one
-// begins, so that a cluster which does not come back is the cluster's fault.
+// Only one fault is active at a time, and a majority stays healthy except in an outage, which kills
+// all masters. Each fault is healed, even if the run ends first, and a leader must be elected
+// before the next one starts. A cluster that stays unavailable therefore has a bug, and a violation
+// can be attributed to one fault.
 //
-// # How faults are made
+// The seed determines the sequence of faults but not their exact timing. In practice this
+// reproduces a violation within a few runs.
 //
-// Processes get signals, which no process can refuse. The network is a proxy before each master's journal, through which
-// a direction can be held or slowed alone: rules of a firewall would need root, and would meet both directions of a
-// connection. Disks are slow, full or lose what was not synced, and clocks jump, by way of package power.
+// # Mechanisms
 //
-// INV-1: one fault at a time. Two of them could take a majority away, and the cluster would be right not to answer.
-//
-// INV-2: a fault is healed by whoever made it, also when the run ends in its middle, and the cluster must lead again
-// before the next: a violation is then looked for behind one fault, and not behind all before it.
-//
-// INV-3: what happens follows from the seed, and when it happens from the machine. A seed brings back the order of the
-// faults, which has been enough to meet a violation again within a few runs.
+// Process faults use signals. Network faults use a proxy in front of each master's Raft port,
+// because firewall rules need root and affect both directions of a connection. Disk and clock
+// faults use package powerloss.
 package nemesis
 
 import (
@@ -28,74 +25,79 @@ import (
 	"time"
 )
 
-// The faults.
+// Fault kinds.
 const (
-	Kill     = "kill"      // SIGKILL, and a start on what is left
+	Kill     = "kill"      // SIGKILL, then a restart with the same data
 	Pause    = "pause"     // SIGSTOP and SIGCONT
-	Stall    = "stall"     // Pause while answers of the others are under way, which arrive just after it
-	Isolate  = "isolate"   // a minority and the others do not hear each other
-	Deaf     = "deaf"      // a master hears none of the others, and is heard
-	Mute     = "mute"      // a master is not heard, and hears
-	Slow     = "slow"      // what masters say comes late
-	Transfer = "transfer"  // the leadership goes to another
-	Snapshot = "snapshot"  // of a master, which is killed while it may still be at it
+	Stall    = "stall"     // a pause while peers' responses are in flight, which arrive just after it
+	Isolate  = "isolate"   // a two-way partition of a minority
+	Deaf     = "deaf"      // a master can send but not receive
+	Mute     = "mute"      // a master can receive but not send
+	Slow     = "slow"      // all traffic between masters is delayed
+	Transfer = "transfer"  // a leadership transfer
+	Snapshot = "snapshot"  // a master is killed during or just after a snapshot
 	Outage   = "outage"    // all masters are killed at once
-	Power    = "power"     // an outage in which the disks lose what was not synced
-	Wipe     = "wipe"      // a master loses its disk, and starts with empty folders
-	Replace  = "replace"   // a master leaves the quorum, and comes back with empty folders
-	Loss     = "loss"      // some of what masters say is lost
-	DiskSlow = "disk-slow" // a master's syncs take long
-	DiskFull = "disk-full" // a master can write nothing
-	Clock    = "clock"     // a master's clock jumps ahead or back, and later to the right time
+	Power    = "power"     // an outage that also loses unsynced writes
+	Wipe     = "wipe"      // a master restarts with an empty disk
+	Replace  = "replace"   // a master is removed, erased and added again
+	Loss     = "loss"      // packet loss between masters
+	DiskSlow = "disk-slow" // a master's syncs are delayed
+	DiskFull = "disk-full" // a master's writes fail with ENOSPC
+	Clock    = "clock"     // a master's clock jumps forward or backward, and later back
 )
 
-// maxJumpMs keeps any two readings of a clock less than a session's timeout apart, with the age of a subject on top. A leader whose clock
-// jumps further ends sessions and drops the files that they were writing: a change that no client asked for, and no model has.
+// maxJumpMs keeps the difference between any two clock readings, plus a subject's maximum age,
+// below the session timeout. A larger jump would expire sessions and remove their open files, which
+// the model does not describe.
 const maxJumpMs = 4 * 60_000
 
-// share is how often a fault comes, among the others of a schedule.
-type share struct {
-	name string
-	of   int
+// weightedFault is a fault kind with its relative frequency.
+type weightedFault struct {
+	name   string
+	weight int
 }
 
-var faults = []share{
-	{Kill, 4}, {Pause, 5}, {Stall, 6}, {Isolate, 4}, {Deaf, 2}, {Mute, 2}, {Slow, 2}, {Transfer, 3}, {Snapshot, 3}, {Outage, 1}, {Power, 2},
+var faults = []weightedFault{
+	{Kill, 4}, {Pause, 5}, {Stall, 6}, {Isolate, 4}, {Deaf, 2}, {Mute, 2}, {Slow, 2}, {Transfer, 3}, {Snapshot, 3},
+	{Outage, 1}, {Power, 2},
 	{Wipe, 2}, {Replace, 2}, {Loss, 2}, {DiskSlow, 2}, {DiskFull, 2}, {Clock, 2},
 }
 
-// Step is one fault of a schedule.
+// Step is one fault in a schedule.
 type Step struct {
-	After  time.Duration // since the fault before was healed
-	Fault  string
-	Leader bool // it meets whoever leads then, and otherwise Node
-	Node   int
-	For    time.Duration
-	Delay  time.Duration // of Slow and DiskSlow; half of it Stall waits for answers; of Snapshot, between the order and the kill
-	Jump   time.Duration // of Clock
-	Share  float64       // of Loss
-	Seed   uint64        // of what the fault draws while it lasts
+	After    time.Duration // delay since the previous fault was healed
+	Fault    string
+	Leader   bool // target the current leader instead of Node
+	Node     int
+	Duration time.Duration
+	// Delay is the delay for Slow and DiskSlow, and the time between the request and the kill for
+	// Snapshot. Stall buffers responses for half of it.
+	Delay    time.Duration
+	Jump     time.Duration // for Clock
+	LossRate float64       // fraction of chunks lost, for Loss
+	Seed     uint64        // seeds the fault's own random choices
 }
 
-// Schedule gives the faults of a seed, one after the other without end. Every kind comes once before any comes again by chance.
+// Schedule generates an endless sequence of faults from a seed. Every kind occurs once before any
+// is repeated.
 type Schedule struct {
 	rng     *rand.Rand
 	masters int
-	faults  []share
+	faults  []weightedFault
 	first   []int
 }
 
-// NewSchedule begins one, of some kinds of faults alone when only names any. The same arguments give the same steps. An unknown
-// kind is an error that lists what there is.
+// NewSchedule returns a schedule of the fault kinds in only, or of all kinds if only is empty.
+// Equal arguments produce equal steps. An unknown kind is an error.
 func NewSchedule(seed uint64, masters int, only ...string) (*Schedule, error) {
 	s := &Schedule{rng: rand.New(rand.NewPCG(seed, 0x6e656d65736973)), masters: masters, faults: faults}
 	if len(only) > 0 {
 		s.faults = nil
 	}
 	for _, name := range only {
-		i := slices.IndexFunc(faults, func(f share) bool { return f.name == name })
+		i := slices.IndexFunc(faults, func(f weightedFault) bool { return f.name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("there is no fault %q: want some of %s", name, strings.Join(Names(), ","))
+			return nil, fmt.Errorf("unknown fault %q: want any of %s", name, strings.Join(Names(), ","))
 		}
 		s.faults = append(s.faults, faults[i])
 	}
@@ -103,7 +105,7 @@ func NewSchedule(seed uint64, masters int, only ...string) (*Schedule, error) {
 	return s, nil
 }
 
-// Names are all kinds of faults.
+// Names returns all fault kinds.
 func Names() (all []string) {
 	for _, f := range faults {
 		all = append(all, f.name)
@@ -111,19 +113,19 @@ func Names() (all []string) {
 	return all
 }
 
-// Next is the next fault.
+// Next returns the next step.
 func (s *Schedule) Next() Step {
-	millis := func(least, most int) time.Duration {
-		return time.Duration(least+s.rng.IntN(most-least+1)) * time.Millisecond
+	millis := func(minimum, maximum int) time.Duration {
+		return time.Duration(minimum+s.rng.IntN(maximum-minimum+1)) * time.Millisecond
 	}
 	return Step{
 		After: millis(200, 1200), Fault: s.choose(), Leader: s.rng.IntN(3) > 0, Node: s.rng.IntN(s.masters),
-		For: millis(100, 2500), Delay: millis(1, 100),
-		Jump: millis(-maxJumpMs, maxJumpMs), Share: 0.01 + 0.09*s.rng.Float64(), Seed: s.rng.Uint64(),
+		Duration: millis(100, 2500), Delay: millis(1, 100),
+		Jump: millis(-maxJumpMs, maxJumpMs), LossRate: 0.01 + 0.09*s.rng.Float64(), Seed: s.rng.Uint64(),
 	}
 }
 
-// choose takes the rest of the first round, in which every kind comes once, and then draws by the shares.
+// choose returns the next kind from the initial permutation, and after that draws kinds by weight.
 func (s *Schedule) choose() string {
 	if len(s.first) > 0 {
 		f := s.faults[s.first[0]].name
@@ -132,13 +134,13 @@ func (s *Schedule) choose() string {
 	}
 	all := 0
 	for _, f := range s.faults {
-		all += f.of
+		all += f.weight
 	}
 	at := s.rng.IntN(all)
 	for _, f := range s.faults {
-		if at -= f.of; at < 0 {
+		if at -= f.weight; at < 0 {
 			return f.name
 		}
 	}
-	panic("unreachable: at is below the sum of all shares")
+	panic("unreachable: at is below the sum of all weights")
 }

@@ -20,17 +20,18 @@ func steps(t *testing.T, seed uint64, n int, only ...string) []Step {
 	return all
 }
 
-// TestSameSeedSameSchedule: what broke a cluster once can be done to it again.
+// TestSameSeedSameSchedule checks that the seed determines the schedule.
 func TestSameSeedSameSchedule(t *testing.T) {
 	if !slices.Equal(steps(t, 7, 200), steps(t, 7, 200)) {
-		t.Error("one seed has two schedules")
+		t.Error("the same seed produced two different schedules")
 	}
 	if slices.Equal(steps(t, 7, 20), steps(t, 8, 20)) {
-		t.Error("two seeds have one schedule")
+		t.Error("two different seeds produced the same schedule")
 	}
 }
 
-// TestSchedule: every fault comes soon, and all times are within a run's patience.
+// TestSchedule checks that every kind occurs in the first round and that all durations are in
+// range.
 func TestSchedule(t *testing.T) {
 	for seed := range uint64(20) {
 		seen := map[string]bool{}
@@ -38,7 +39,8 @@ func TestSchedule(t *testing.T) {
 			if i < len(faults) {
 				seen[s.Fault] = true
 			}
-			if s.After < 200*time.Millisecond || s.For < 100*time.Millisecond || s.For > 3*time.Second || s.Delay <= 0 || s.Node < 0 || s.Node > 2 {
+			if s.After < 200*time.Millisecond || s.Duration < 100*time.Millisecond || s.Duration > 3*time.Second ||
+				s.Delay <= 0 || s.Node < 0 || s.Node > 2 {
 				t.Fatalf("seed %d: %+v", seed, s)
 			}
 		}
@@ -48,7 +50,8 @@ func TestSchedule(t *testing.T) {
 	}
 }
 
-// TestSomeFaults: a schedule of some kinds has no others, and a kind that does not exist is told with those that do.
+// TestSomeFaults checks that a restricted schedule has no other kinds, and that the error for an
+// unknown kind lists the valid ones.
 func TestSomeFaults(t *testing.T) {
 	for _, s := range steps(t, 1, 50, Pause, Kill) {
 		if s.Fault != Pause && s.Fault != Kill {

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// owner finds which of some processes has the socket that is bound to a port of 127.0.0.1; "" when none has. All masters call from
-// one address, and nothing in a connection names them, but the kernel knows whose it is.
+// owner returns the name of the process that owns the socket bound to the given port of 127.0.0.1,
+// or "" if none of processes does. It searches /proc, because nothing in the connection identifies
+// the master.
 func owner(port int, processes map[string]int) string {
 	table, err := os.ReadFile("/proc/net/tcp")
 	if err != nil {
@@ -29,8 +30,9 @@ func owner(port int, processes map[string]int) string {
 	return ""
 }
 
-// socketAt finds a socket in the text of /proc/net/tcp (proc(5)): the second field is the local address, in hexadecimal with its
-// bytes reversed, the tenth the inode.
+// socketAt returns the "socket:[inode]" link target for a local port, given the text of
+// /proc/net/tcp. The second field is the local address in hexadecimal, and the tenth is the inode;
+// see proc(5).
 func socketAt(table string, port int) string {
 	local := fmt.Sprintf("0100007F:%04X", port)
 	for line := range strings.Lines(table) {

@@ -245,7 +245,7 @@ func TestCommitOfTheOwnTerm(t *testing.T) {
 	}
 }
 
-// TestAnswers: a leader moves to what a follower says, by less than it had tried, and follows who has a later term; answers
+// TestResultOf: a leader moves to what a follower says, by less than it had tried, and follows who has a later term; answers
 // to an earlier leadership of its own change nothing.
 func TestAnswers(t *testing.T) {
 	f, m := single(t, terms(1, 1, 1, 1, 1), 2)

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/linearizability"
+	"github.com/forebay/forebay/linearizability/checker"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/nemesis"
-	"github.com/forebay/forebay/linearizability/verdict"
 )
 
 // Exit codes of the check commands. Any other failure exits with 1.
@@ -121,7 +121,7 @@ func checkRunCommand() *cobra.Command {
 				if _, err := linearizability.SimulatedSchedule(cfg); err != nil {
 					return err
 				}
-				makeHistory, cfg.Pause = linearizability.Simulate, cmp.Or(cfg.Pause, simulatedThinkTime)
+				makeHistory, cfg.ThinkTime = linearizability.Simulate, cmp.Or(cfg.ThinkTime, simulatedThinkTime)
 			}
 			if cfg.Seed == 0 {
 				cfg.Seed = uint64(time.Now().UnixNano())
@@ -158,12 +158,12 @@ func checkRunCommand() *cobra.Command {
 		"number of client groups; each group works on one tree or key at a time")
 	cmd.Flags().IntVar(&cfg.Clients, "clients", 4, "number of clients per group")
 	cmd.Flags().DurationVar(&cfg.Duration, "duration", time.Minute, "length of the run")
-	cmd.Flags().DurationVar(&cfg.Pause, "think-time", 0,
+	cmd.Flags().DurationVar(&cfg.ThinkTime, "think-time", 0,
 		"delay between two operations of one client (default: 0; with --simulated: "+simulatedThinkTime.String()+")")
 	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed for faults and operations (default: the current time)")
 	cmd.Flags().BoolVar(&simulated, "simulated", false,
 		"run the masters and clients in the simulator, with the faults that it supports")
-	cmd.Flags().BoolVar(&cfg.Calm, "no-faults", false, "inject no faults")
+	cmd.Flags().BoolVar(&cfg.NoFaults, "no-faults", false, "inject no faults")
 	cmd.Flags().StringSliceVar(&cfg.Faults, "faults", nil,
 		"fault kinds to inject: "+strings.Join(nemesis.Names(), ",")+" (default: all)")
 	cmd.Flags().IntVar(&minOperations, "min-operations", 0, "fail if the history has fewer operations than this")
@@ -207,7 +207,7 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 	if err != nil {
 		return err
 	}
-	r := verdict.Check(h, verdict.Config{Timeout: c.timeout, Jobs: c.jobs, NoWitness: !c.witness})
+	r := checker.Check(h, checker.Config{Timeout: c.timeout, Jobs: c.jobs, NoWitness: !c.witness})
 	if c.asJSON {
 		err = writeJSON(cmd.OutOrStdout(), r)
 	} else {
@@ -219,12 +219,12 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 	switch {
 	case err != nil:
 		return err
-	case r.Verdict == verdict.Violation:
+	case r.Verdict == checker.Violation:
 		return &verdictError{
 			codeViolation, fmt.Sprintf("check: %d of %d trees and keys are not linearizable; the history is in %s",
 				len(r.Illegal), r.Operations.Subjects, path),
 		}
-	case r.Verdict == verdict.NotDecided:
+	case r.Verdict == checker.Undecided:
 		return &verdictError{
 			codeUndecided,
 			fmt.Sprintf("check: %d of %d trees and keys are undecided; check %s again with a longer --timeout",
@@ -239,7 +239,7 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 
 // explain writes violation-SUBJECT.html and .txt for each violation, and prints the first
 // violation's timeline to standard error.
-func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *verdict.Report) error {
+func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *checker.Report) error {
 	if err := os.MkdirAll(c.out, 0o755); err != nil {
 		return err
 	}
@@ -247,7 +247,7 @@ func (c *checkFlags) explain(cmd *cobra.Command, h *history.History, r *verdict.
 		name := filepath.Join(c.out, "violation-"+w.Subject)
 		err := errors.Join(
 			createFile(name+".txt", func(to io.Writer) error { return w.Timeline(to, h.Faults, 3*time.Second) }),
-			createFile(name+".html", func(to io.Writer) error { return w.Picture(to, h.Faults, c.timeout) }))
+			createFile(name+".html", func(to io.Writer) error { return w.Visualize(to, h.Faults, c.timeout) }))
 		if err != nil {
 			return err
 		}
@@ -273,18 +273,18 @@ func createFile(path string, write func(io.Writer) error) error {
 
 // printReport prints r as text. The "unknown" column counts operations that got no response and may
 // or may not have taken effect. Many of them make the check slow.
-func printReport(to io.Writer, r *verdict.Report) {
+func printReport(to io.Writer, r *checker.Report) {
 	if r.Simulated {
 		fmt.Fprint(to, "simulated: ")
 	}
 	fmt.Fprintf(to, "%d masters, %d clients, %.1f s, seed %d\n\n", r.Masters, r.Clients, r.Seconds, r.Seed)
-	fmt.Fprintf(to, "%-12s %9s %9s %9s %9s %9s\n", "operations", "subjects", "all", "ok", "refused", "unknown")
+	fmt.Fprintf(to, "%-12s %9s %9s %9s %9s %9s\n", "operations", "subjects", "all", "ok", "failed", "unknown")
 	for _, row := range []struct {
 		name string
-		verdict.Count
+		checker.Count
 	}{{"on trees", r.Trees}, {"on keys", r.Keys}, {"all", r.Operations}, {"by the CLI", r.CLI}} {
 		fmt.Fprintf(to, "%-12s %9d %9d %9d %9d %9d\n",
-			row.name, row.Subjects, row.All, row.OK, row.Refused, row.Unknown)
+			row.name, row.Subjects, row.All, row.OK, row.Failed, row.Unknown)
 	}
 	fmt.Fprintln(to)
 	for _, name := range slices.Sorted(maps.Keys(r.Faults)) {

@@ -14,10 +14,10 @@ func historyFile(t *testing.T, found string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "history.jsonl")
 	text := `{"version":1,"seed":7,"masters":3,"clients":2}
-{"do":"set","client":0,"subject":"key-1","path":"v","value":"1","call":1,"return":2,"answer":"ok"}
-{"do":"set","client":0,"subject":"key-1","path":"v","value":"2","call":3,"return":4,"answer":"ok"}
+{"kind":"set","client":0,"subject":"key-1","path":"v","value":"1","call":1,"return":2,"result":"ok"}
+{"kind":"set","client":0,"subject":"key-1","path":"v","value":"2","call":3,"return":4,"result":"ok"}
 {"fault":"pause","node":"m2","begin":3,"end":5}
-{"do":"get","client":1,"subject":"key-1","call":5,"return":6,"answer":"ok","found":"` + found + `"}
+{"kind":"get","client":1,"subject":"key-1","call":5,"return":6,"result":"ok","found":"` + found + `"}
 {"end":4}
 `
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forebay/forebay/linearizability/power"
+	"github.com/forebay/forebay/linearizability/powerloss"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/metrics"
@@ -31,11 +31,11 @@ func masterCommand() *cobra.Command {
 				return err
 			}
 			dir := filepath.Dir(loaded.Config.Master.Journal.Dir)
-			faults, err := power.OpenFaults(dir) // stays open until the process exits
+			faults, err := powerloss.OpenFaults(dir) // stays open until the process exits
 			if err != nil {
 				return err
 			}
-			h, err := power.NewHost(host.NewReal(), filepath.Join(dir, power.Folder), faults)
+			h, err := powerloss.NewHost(host.NewReal(), filepath.Join(dir, powerloss.UndoDir), faults)
 			if err != nil {
 				return err
 			}

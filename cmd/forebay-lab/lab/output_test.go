@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/bench/clients"
 	"github.com/forebay/forebay/bench/hitratio"
 	"github.com/forebay/forebay/bench/record"
-	"github.com/forebay/forebay/linearizability/verdict"
+	"github.com/forebay/forebay/linearizability/checker"
 )
 
 // clientsReport returns a report with two phases, of which the second is paced.
@@ -184,11 +184,11 @@ func TestRunExperiment(t *testing.T) {
 // undecided subjects.
 func TestCheckReportLines(t *testing.T) {
 	var out bytes.Buffer
-	printReport(&out, &verdict.Report{Verdict: "a violation", Masters: 3, Clients: 16, Seconds: 61.25, Seed: 7,
-		Operations: verdict.Count{Subjects: 5, All: 100, OK: 80, Refused: 15, Unknown: 5},
-		Trees:      verdict.Count{Subjects: 2, All: 60, OK: 60},
+	printReport(&out, &checker.Report{Verdict: "a violation", Masters: 3, Clients: 16, Seconds: 61.25, Seed: 7,
+		Operations: checker.Count{Subjects: 5, All: 100, OK: 80, Failed: 15, Unknown: 5},
+		Trees:      checker.Count{Subjects: 2, All: 60, OK: 60},
 		Faults:     map[string]int{"pause": 3, "kill": 4}, Undecided: []string{"tree-9"},
-		Violations: []*verdict.Window{{Subject: "key-4", Operations: 6, Last: "get 3"}}})
+		Violations: []*checker.Window{{Subject: "key-4", Operations: 6, Last: "get 3"}}})
 	text := out.String()
 	for name, want := range map[string]string{
 		"on trees": "2 60 60 0 0", "on keys": "0 0 0 0 0", "all": "5 100 80 15 5", "kill": "4", "pause": "3",

@@ -1,4 +1,4 @@
-package power
+package powerloss
 
 import (
 	"bytes"
@@ -16,8 +16,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestLose: what was synced stays, under whatever name, and the rest is as it was.
-func TestLose(t *testing.T) {
+// TestRollback checks that synced writes survive, even after a rename, and that unsynced writes are
+// undone.
+func TestRollback(t *testing.T) {
 	dir := t.TempDir()
 	notes := filepath.Join(dir, "notes")
 	must := func(err error) {
@@ -41,7 +42,7 @@ func TestLose(t *testing.T) {
 	}
 	want := func(name, text string) {
 		t.Helper()
-		must(Lose(notes))
+		must(Rollback(notes))
 		got, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil || string(got) != text {
 			t.Errorf("%q, %v; want %q", got, err, text)
@@ -58,7 +59,7 @@ func TestLose(t *testing.T) {
 	f = open("b")
 	write(f, "kept by the kernel", 0)
 	must(f.Close())
-	f = open("b") // a life that began without a loss
+	f = open("b") // a restart without power loss
 	write(f, "K", 0)
 	must(f.Sync())
 	write(f, "x", 1)
@@ -69,27 +70,28 @@ func TestLose(t *testing.T) {
 	must(err)
 	f, err = h.FS().Create(filepath.Join(dir, "new"), vfs.WriteCategoryUnspecified)
 	must(err)
-	for range 2 { // one after the other
+	for range 2 { // sequential writes
 		_, err = f.Write([]byte("never synced"))
 		must(err)
 	}
 	want("new", "")
 }
 
-// machine is a disk under test beside what it must hold: for each file what the kernel has, and what survives.
-type machine struct {
+// diskModel runs random operations on a Disk, and tracks each file's expected contents in the page
+// cache (kernel) and on stable storage (saved).
+type diskModel struct {
 	t             *testing.T
 	rnd           *rand.Rand
-	dir, notes    string
+	dir, undoDir  string
 	disk          vfs.FS
 	open          map[string]vfs.File
 	kernel, saved map[string][]byte
 }
 
-// start begins a life on what is there.
-func (m *machine) start() {
+// start simulates a process start on the existing files.
+func (m *diskModel) start() {
 	m.t.Helper()
-	h, err := NewHost(host.NewReal(), m.notes, &Faults{})
+	h, err := NewHost(host.NewReal(), m.undoDir, &Faults{})
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -99,7 +101,7 @@ func (m *machine) start() {
 	}
 }
 
-func (m *machine) file(name string) vfs.File {
+func (m *diskModel) file(name string) vfs.File {
 	m.t.Helper()
 	if m.open[name] == nil {
 		f, err := m.disk.OpenReadWrite(filepath.Join(m.dir, name), vfs.WriteCategoryUnspecified)
@@ -111,7 +113,7 @@ func (m *machine) file(name string) vfs.File {
 	return m.open[name]
 }
 
-func (m *machine) step() {
+func (m *diskModel) step() {
 	m.t.Helper()
 	name := string(rune('a' + m.rnd.IntN(3)))
 	f, err := m.file(name), error(nil)
@@ -122,12 +124,12 @@ func (m *machine) step() {
 	case 1:
 		err = f.SyncData()
 		m.saved[name] = slices.Clone(m.kernel[name])
-	case 2: // a second descriptor of the same file has the same notes
+	case 2: // reopening a file must reuse its undo log
 		delete(m.open, name)
 		err = f.Close()
 	default:
 		text := bytes.Repeat([]byte{byte('A' + m.rnd.IntN(26))}, m.rnd.IntN(50))
-		at := m.rnd.IntN(len(m.kernel[name]) + 20) // also behind the end, which leaves a hole
+		at := m.rnd.IntN(len(m.kernel[name]) + 20) // may be past the end, which leaves a hole
 		_, err = f.WriteAt(text, int64(at))
 		if now := m.kernel[name]; len(text) > 0 {
 			now = append(now, make([]byte, max(0, at+len(text)-len(now)))...)
@@ -140,8 +142,8 @@ func (m *machine) step() {
 	}
 }
 
-// die ends the life, with or without a loss of power.
-func (m *machine) die(lose bool) {
+// crash simulates a process exit, with power loss if lose is set, and checks the files.
+func (m *diskModel) crash(lose bool) {
 	m.t.Helper()
 	for _, f := range m.open {
 		_ = f.Close()
@@ -149,7 +151,7 @@ func (m *machine) die(lose bool) {
 	want := m.kernel
 	if lose {
 		want = m.saved
-		if err := Lose(m.notes); err != nil {
+		if err := Rollback(m.undoDir); err != nil {
 			m.t.Fatal(err)
 		}
 	}
@@ -162,25 +164,27 @@ func (m *machine) die(lose bool) {
 	}
 }
 
-// TestLikeADisk: over lives of random writes and syncs, some of which end with the power, each file has what a disk would have.
-func TestLikeADisk(t *testing.T) {
+// TestRandomCrashes checks file contents against a model, across random writes, syncs, restarts and
+// power losses.
+func TestRandomCrashes(t *testing.T) {
 	for seed := range uint64(5) {
 		dir := t.TempDir()
-		m := &machine{
-			t: t, rnd: rand.New(rand.NewPCG(seed, 1)), dir: dir, notes: filepath.Join(dir, "notes"), kernel: map[string][]byte{}, saved: map[string][]byte{},
+		m := &diskModel{
+			t: t, rnd: rand.New(rand.NewPCG(seed, 1)), dir: dir, undoDir: filepath.Join(dir, "notes"),
+			kernel: map[string][]byte{}, saved: map[string][]byte{},
 		}
 		for range 6 {
 			m.start()
 			for range 60 {
 				m.step()
 			}
-			m.die(m.rnd.IntN(3) > 0)
+			m.crash(m.rnd.IntN(3) > 0)
 		}
 	}
 }
 
-// TestNotesStaySmall: notes of what was synced are dropped, so that a long life does not take the disk twice.
-func TestNotesStaySmall(t *testing.T) {
+// TestUndoLogIsBounded checks that syncs truncate the undo log.
+func TestUndoLogIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	h, err := NewHost(host.NewReal(), filepath.Join(dir, "notes"), &Faults{})
 	if err != nil {
@@ -191,49 +195,51 @@ func TestNotesStaySmall(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	page, most := make([]byte, 1<<20), int64(0)
-	for range 3 * tidyBytes / len(page) {
+	page, maximum := make([]byte, 1<<20), int64(0)
+	for range 3 * maxUndoBytes / len(page) {
 		_, written := f.WriteAt(page, 0)
 		if err := errors.Join(written, f.Sync()); err != nil {
 			t.Fatal(err)
 		}
-		logs, _ := filepath.Glob(filepath.Join(dir, "notes", "*"+beforeSuffix))
+		logs, _ := filepath.Glob(filepath.Join(dir, "notes", "*"+undoSuffix))
 		for _, log := range logs {
 			if info, err := os.Stat(log); err == nil {
-				most = max(most, info.Size())
+				maximum = max(maximum, info.Size())
 			}
 		}
 	}
-	if most > tidyBytes+2*int64(len(page)) {
-		t.Errorf("the notes of one file took %d bytes", most)
+	if maximum > maxUndoBytes+2*int64(len(page)) {
+		t.Errorf("the undo log grew to %d bytes", maximum)
 	}
 }
 
-// TestFailedSync: what a disk refused to sync is lost with the power.
+// TestFailedSync checks that a failed sync keeps the undo records.
 func TestFailedSync(t *testing.T) {
-	n := &notes{dirty: true}
+	n := &undoLog{dirty: true}
 	refused := errors.New("the disk is broken")
 	if err := n.synced(refused); !errors.Is(err, refused) || !n.dirty {
-		t.Errorf("%v; the notes are kept: %t", err, n.dirty)
+		t.Errorf("%v; undo records kept: %t", err, n.dirty)
 	}
 }
 
-// TestLoseTwice: without notes there is nothing to take, and a file whose second name is gone is told.
-func TestLoseTwice(t *testing.T) {
+// TestRollbackMissingFiles checks that a missing undo directory is ignored, and that a missing hard
+// link is an error.
+func TestRollbackMissingFiles(t *testing.T) {
 	dir := t.TempDir()
-	if err := Lose(filepath.Join(dir, "none")); err != nil {
+	if err := Rollback(filepath.Join(dir, "none")); err != nil {
 		t.Error(err)
 	}
-	log := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, math.MaxUint64), 0) // it had no bytes
-	if err := os.WriteFile(filepath.Join(dir, "7"+beforeSuffix), log, 0o644); err != nil {
+	// A size record for an empty file.
+	log := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, math.MaxUint64), 0)
+	if err := os.WriteFile(filepath.Join(dir, "7"+undoSuffix), log, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := Lose(dir); !errors.Is(err, os.ErrNotExist) {
+	if err := Rollback(dir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%v", err)
 	}
 }
 
-// FuzzParse: whatever a dying process left in its notes, what is read lies within them, and belongs to a place in a file.
+// FuzzParse checks that parse returns only records that fit in the log and have valid offsets.
 func FuzzParse(f *testing.F) {
 	record := func(offset, length int64, old string) []byte {
 		b := binary.LittleEndian.AppendUint64(nil, uint64(offset))
@@ -247,7 +253,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, log []byte) {
 		size, records, err := parse(log)
 		if err != nil && records != nil {
-			t.Errorf("records beside %v", err)
+			t.Errorf("parse returned records together with error %v", err)
 		}
 		total := 0
 		for _, r := range records {

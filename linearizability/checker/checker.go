@@ -1,16 +1,17 @@
-// Package verdict decides whether a history is linearizable, and shows why not: it replays each subject in the journal's order
-// (witness), gives those that this does not settle to Porcupine, and makes the failing part of one that is not small enough to be read.
-// It knows no cluster.
+// Package checker decides whether a history is linearizable. For each subject it first tries the
+// journal's order as a witness, and runs Porcupine if that fails. It minimizes violations to a
+// window that is small enough to read.
 //
-// # What a verdict is worth
+// # Interpreting a verdict
 //
-// Linearizable means that for each subject some order of its operations explains all answers, each operation taking
-// effect between its call and its return. It says nothing of operations that nobody made, so that a report counts them
-// by what became of them: a history in which most have no answer is explained by almost any order.
+// Linearizable means that each subject has a sequential order that explains all results, in which
+// every operation takes effect between its call and its return. The report also counts operations
+// by outcome, because a history of mostly unknown outcomes passes trivially.
 //
-// The cost grows with how many operations overlap and not with the history's length. A subject that takes longer than
-// its time is not decided, and that is no pass: it is told by name, to be judged again with more time.
-package verdict
+// The cost depends mainly on how many operations overlap. A subject that exceeds its timeout is
+// undecided, which is not a pass. The report names it so that it can be checked with a longer
+// timeout.
+package checker
 
 import (
 	"cmp"
@@ -26,71 +27,74 @@ import (
 	"github.com/forebay/forebay/linearizability/model"
 )
 
-// The verdicts. What is not decided has not passed.
+// Values of Report.Verdict. Only Linearizable is a pass.
 const (
 	Linearizable = "linearizable"
 	Violation    = "violation"
-	NotDecided   = "not decided"
+	Undecided    = "undecided"
 )
 
-// Config bounds the work.
+// Config configures Check.
 type Config struct {
-	Timeout time.Duration // of one subject; 0: a minute
-	Jobs    int           // subjects at a time; 0: the number of cores
-	// NoWitness gives every subject to Porcupine: the verdict then rests on no search of ours, and takes longer.
+	Timeout time.Duration // per subject; 0 means one minute
+	Jobs    int           // subjects checked concurrently; 0 means GOMAXPROCS
+	// NoWitness passes every subject to Porcupine. This is slower, but the verdict then does not
+	// depend on this package's own search.
 	NoWitness bool
 }
 
-// Report is the verdict, and what it is about.
+// Report holds the verdict and statistics about the history.
 type Report struct {
 	Verdict    string         `json:"verdict"`
 	Simulated  bool           `json:"simulated,omitempty"`
 	Seed       uint64         `json:"seed"`
 	Masters    int            `json:"masters"`
 	Clients    int            `json:"clients"`
-	Seconds    float64        `json:"seconds"` // from the first call to the last answer
+	Seconds    float64        `json:"seconds"` // from the first call to the last return
 	Operations Count          `json:"operations"`
-	Trees      Count          `json:"trees"` // the operations on trees
+	Trees      Count          `json:"trees"` // operations on trees
 	Keys       Count          `json:"keys"`
-	CLI        Count          `json:"cli"` // those of both that went through the command line
+	CLI        Count          `json:"cli"` // operations issued through the CLI
 	Faults     map[string]int `json:"faults"`
-	Witnessed  int            `json:"witnessed"` // subjects that the journal's order settled; Porcupine had the others
-	// CheckSeconds and CheckMemoryMiB are what the verdict took. Memory is the heap that Go had from the system, history included.
-	CheckSeconds   float64   `json:"check_seconds"`
-	CheckMemoryMiB uint64    `json:"check_memory_mib"`
+	Witnessed  int            `json:"witnessed"` // subjects verified by the journal's order, without Porcupine
+	// CheckSeconds and CheckMemoryMiB are the cost of the check. Memory is the Go heap, including
+	// the history.
+	CheckSeconds   float64   `json:"checkSeconds"`
+	CheckMemoryMiB uint64    `json:"checkMemoryMiB"`
 	Illegal        []string  `json:"illegal,omitempty"`    // subjects that are not linearizable
-	Undecided      []string  `json:"undecided,omitempty"`  // subjects
-	Violations     []*Window `json:"violations,omitempty"` // of the first illegal ones: most have one cause
+	Undecided      []string  `json:"undecided,omitempty"`  // subjects that timed out
+	Violations     []*Window `json:"violations,omitempty"` // for the first few illegal subjects
 }
 
-// Count counts operations by what became of them.
+// Count counts operations by outcome.
 type Count struct {
 	Subjects int `json:"subjects"`
 	All      int `json:"all"`
 	OK       int `json:"ok"`
-	Refused  int `json:"refused"` // the answer was an error that the model has, too
-	Unknown  int `json:"unknown"` // no answer: a mutation may have happened, a read told nothing
+	Failed   int `json:"failed"`  // definite errors
+	Unknown  int `json:"unknown"` // no response
 }
 
-// add sorts answers into three: refusals are answers like others, and only what is unknown makes the checker's work harder.
+// add counts one operation.
 func (c *Count) add(o *history.Op) {
 	c.All++
-	switch o.Answer {
+	switch o.Result {
 	case history.OK:
 		c.OK++
 	case history.Unknown:
 		c.Unknown++
 	default:
-		c.Refused++
+		c.Failed++
 	}
 }
 
-// maxWindows is how many violations are made small.
+// maxWindows is the number of violations that are minimized. Further ones usually have the same
+// cause.
 const maxWindows = 5
 
-// Check judges a history.
+// Check checks a history for linearizability.
 func Check(h *history.History, cfg Config) *Report {
-	began := time.Now()
+	start := time.Now()
 	r := summary(h)
 	bySubject := map[string][]*history.Op{}
 	for _, o := range h.Ops {
@@ -102,27 +106,27 @@ func Check(h *history.History, cfg Config) *Report {
 	if cfg.Jobs <= 0 {
 		cfg.Jobs = runtime.GOMAXPROCS(0)
 	}
-	r.judge(bySubject, cfg)
+	r.checkSubjects(bySubject, cfg)
 	for _, subject := range r.Illegal[:min(len(r.Illegal), maxWindows)] {
 		r.Violations = append(r.Violations, shrink(subject, bySubject[subject], cfg.Timeout))
 	}
 	switch {
 	case len(r.Illegal) > 0:
 		r.Verdict = Violation
-	case len(r.Undecided) > 0 || len(h.Ops) == 0: // nothing at all shows nothing
-		r.Verdict = NotDecided
+	case len(r.Undecided) > 0 || len(h.Ops) == 0: // an empty history proves nothing
+		r.Verdict = Undecided
 	default:
 		r.Verdict = Linearizable
 	}
-	r.CheckSeconds = time.Since(began).Seconds()
+	r.CheckSeconds = time.Since(start).Seconds()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	r.CheckMemoryMiB = m.HeapSys >> 20
 	return r
 }
 
-// judge checks subjects beside each other.
-func (r *Report) judge(bySubject map[string][]*history.Op, cfg Config) {
+// checkSubjects checks the subjects concurrently.
+func (r *Report) checkSubjects(bySubject map[string][]*history.Op, cfg Config) {
 	var mu sync.Mutex
 	var jobs sync.WaitGroup
 	next := make(chan string)
@@ -156,15 +160,15 @@ func (r *Report) judge(bySubject map[string][]*history.Op, cfg Config) {
 	slices.Sort(r.Undecided)
 }
 
-// forever is after every operation.
+// forever is a time after every operation.
 const forever = int64(1<<63 - 2)
 
-// decide asks Porcupine about a subject's operations up to a time.
+// decide runs Porcupine on the prefix of a subject's history up to the time until.
 func decide(subject string, ops []*history.Op, until int64, timeout time.Duration) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(model.Of(subject), model.Operations(ops, until), timeout)
 }
 
-// summary counts.
+// summary returns a report with the history's statistics filled in.
 func summary(h *history.History) *Report {
 	r := &Report{Simulated: h.Simulated, Seed: h.Seed, Masters: h.Masters, Clients: h.Clients, Faults: map[string]int{}}
 	for _, f := range h.Faults {

@@ -1,4 +1,4 @@
-package power
+package powerloss
 
 import (
 	"errors"
@@ -12,8 +12,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// afflicted gives a host with an open file, and its faults as a nemesis has them: by a mapping of its own.
-func afflicted(t *testing.T) (Host, vfs.File, *Faults) {
+// newFaultyHost returns a host, an open file on it, and a second mapping of its Faults, as the
+// nemesis would have.
+func newFaultyHost(t *testing.T) (Host, vfs.File, *Faults) {
 	t.Helper()
 	dir := t.TempDir()
 	open := func() *Faults {
@@ -28,7 +29,7 @@ func afflicted(t *testing.T) (Host, vfs.File, *Faults) {
 		})
 		return f
 	}
-	h, err := NewHost(host.NewReal(), filepath.Join(dir, Folder), open())
+	h, err := NewHost(host.NewReal(), filepath.Join(dir, UndoDir), open())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,9 +41,9 @@ func afflicted(t *testing.T) (Host, vfs.File, *Faults) {
 	return h, file, open()
 }
 
-// TestFullDisk: nothing is made or written, with the kernel's error, until it is healed.
+// TestFullDisk checks that creates and writes fail with ENOSPC until Heal is called.
 func TestFullDisk(t *testing.T) {
-	h, file, faults := afflicted(t)
+	h, file, faults := newFaultyHost(t)
 	faults.Full.Store(true)
 	_, create := h.FS().Create(filepath.Join(t.TempDir(), "new"), vfs.WriteCategoryUnspecified)
 	_, write := file.Write([]byte("lost"))
@@ -52,44 +53,44 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if met := faults.Heal(); met != 3 {
-		t.Errorf("it met %d calls, want 3", met)
+	if affected := faults.Heal(); affected != 3 {
+		t.Errorf("%d calls affected, want 3", affected)
 	}
 	if _, err := file.Write([]byte("x")); err != nil {
 		t.Errorf("healed: %v", err)
 	}
 	if info, err := file.Stat(); err != nil || info.Size() != 1 {
-		t.Errorf("%v, %v; want the one byte that had room", info, err)
+		t.Errorf("%v, %v; want only the byte written after Heal", info, err)
 	}
 }
 
-// TestSlowDisk: syncs of both kinds take the delay at least, and none does once it is healed.
+// TestSlowDisk checks that Sync and SyncData are delayed until Heal is called.
 func TestSlowDisk(t *testing.T) {
 	const delay = 20 * time.Millisecond
-	_, file, faults := afflicted(t)
+	_, file, faults := newFaultyHost(t)
 	faults.SyncDelayNs.Store(int64(delay))
-	began := time.Now()
+	start := time.Now()
 	if err := errors.Join(file.Sync(), file.SyncData()); err != nil {
 		t.Fatal(err)
 	}
-	if took, met := time.Since(began), faults.Heal(); took < 2*delay || met != 2 {
-		t.Errorf("two syncs took %v, and %d were met", took, met)
+	if took, affected := time.Since(start), faults.Heal(); took < 2*delay || affected != 2 {
+		t.Errorf("two syncs took %v; %d calls affected", took, affected)
 	}
 	if err := file.Sync(); err != nil || faults.Heal() != 0 {
-		t.Errorf("healed, and a sync fails or is delayed: %v", err)
+		t.Errorf("a sync failed or was delayed after Heal: %v", err)
 	}
 }
 
-// TestClockJumps both ways, and back to the right time.
+// TestClockJumps checks that the clock can be skewed in both directions and that Heal restores it.
 func TestClockJumps(t *testing.T) {
-	h, _, faults := afflicted(t)
+	h, _, faults := newFaultyHost(t)
 	ahead := func() time.Duration { return time.Until(h.Now()).Round(time.Hour) }
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
 		if faults.SkewNs.Store(int64(jump)); ahead() != jump {
 			t.Errorf("the clock is %v ahead, want %v", ahead(), jump)
 		}
 		if faults.Heal(); ahead() != 0 {
-			t.Errorf("healed, and %v ahead", ahead())
+			t.Errorf("the clock is %v ahead after Heal", ahead())
 		}
 	}
 }

@@ -1,0 +1,92 @@
+package checker
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/anishathalye/porcupine"
+
+	"github.com/forebay/forebay/linearizability/history"
+	"github.com/forebay/forebay/linearizability/model"
+)
+
+// treeHistory generates a linearizable history of overlapping tree operations with correct
+// positions. It draws random results until the model accepts one.
+func treeHistory(rng *rand.Rand, n int) (ops []*history.Op) {
+	pick := func(of ...string) string { return of[rng.IntN(len(of))] }
+	paths, m := []string{"a", "b", "a/a", "b/a"}, model.Of("tree-1")
+	for state := m.Init(); len(ops) < n; {
+		at := int64(100 + 10*len(ops))
+		o := &history.Op{
+			Subject: "tree-1", Call: at - rng.Int64N(25), Return: at + rng.Int64N(25), Position: uint64(at),
+			Kind: pick(history.Mkdir, history.Create, history.Rename, history.Remove, history.Stat),
+			Path: pick(paths...), To: pick(paths...), Token: len(ops) + 1,
+			Result: pick(history.OK, history.OK, history.OK, "not found", "already exists", "not empty"),
+			Found:  pick("a:d755", "b:d755", "a:w644", "b:w644"),
+		}
+		if ok, after := m.Step(state, o, nil); ok {
+			ops, state = append(ops, o), after
+		}
+	}
+	return ops
+}
+
+// TestWitnessAcceptsCorrectTrees checks that the witness verifies correct tree histories, even if
+// one mutation lacks its position or result. Tree states are compared by pointer, so the tests on
+// keys do not cover this.
+func TestWitnessAcceptsCorrectTrees(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 5))
+		ops := treeHistory(rng, 20)
+		switch o := ops[rng.IntN(len(ops))]; seed % 3 {
+		case 1:
+			o.Position = 0
+		case 2:
+			unknown(o)
+		}
+		if !witnessed("tree-1", ops) {
+			t.Fatalf("seed %d was not verified: %v", seed, ops)
+		}
+	}
+}
+
+// TestWitnessRejectsCorruptedTrees checks that the witness accepts a corrupted history with
+// plausible positions only if Porcupine does.
+func TestWitnessRejectsCorruptedTrees(t *testing.T) {
+	for name, corrupt := range map[string]func(*history.Op){
+		"applied before its call":   func(o *history.Op) { o.Call, o.Return = o.Call+80, o.Return+80 },
+		"applied after its return":  func(o *history.Op) { o.Call, o.Return = o.Call-70, o.Return-70 },
+		"failed but applied":        func(o *history.Op) { o.Result = "not found" },
+		"succeeded but not applied": func(o *history.Op) { o.Result = history.OK },
+		"applied to another path":   func(o *history.Op) { o.Path = "c" },
+	} {
+		illegal := 0
+		for seed := range uint64(150) {
+			rng := rand.New(rand.NewPCG(seed, 6))
+			ops := treeHistory(rng, 14)
+			corrupt(ops[rng.IntN(len(ops))])
+			if decide("tree-1", ops, forever, 0) == porcupine.Ok {
+				continue
+			}
+			if illegal++; witnessed("tree-1", ops) {
+				t.Fatalf("%s, seed %d: the witness accepted %v", name, seed, ops)
+			}
+		}
+		if illegal < 10 {
+			t.Errorf("%s: only %d were illegal", name, illegal)
+		}
+	}
+}
+
+// TestWitnessGivesUp checks that the witness does not try all 30! orders of mutations without
+// positions.
+func TestWitnessGivesUp(t *testing.T) {
+	ops := []*history.Op{get("never written", 3, 4)}
+	for i := range 30 {
+		ops = append(ops, set(fmt.Sprint(i), 1, 2, 0))
+	}
+	if witnessed("key-1", ops) {
+		t.Error("the witness accepted a read of a value that was never written")
+	}
+}

@@ -1,0 +1,50 @@
+package nemesis
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/forebay/forebay/linearizability/history"
+	"github.com/forebay/forebay/linearizability/powerloss"
+	"github.com/forebay/forebay/system/node/testcluster"
+)
+
+// diskDelayFactor scales Step.Delay to a sync delay of up to half a second, which is longer than an
+// election.
+const diskDelayFactor = 5
+
+// injectHostFault gives a master a slow disk, a full disk or a skewed clock for the duration of the
+// step. It affects only masters that run on a powerloss.Host; for others, f.Affected stays 0. The
+// skew applies to host.Now, so hashicorp/raft's election timers do not see it.
+func injectHostFault(ctx context.Context, s Step, target *testcluster.Node, f *history.Fault) error {
+	machine, err := powerloss.OpenFaults(target.Dir())
+	if err != nil {
+		return err
+	}
+	switch s.Fault {
+	case DiskSlow:
+		f.Node += fmt.Sprintf(" by %v", diskDelayFactor*s.Delay)
+		machine.SyncDelayNs.Store(int64(diskDelayFactor * s.Delay))
+	case DiskFull:
+		machine.Full.Store(true)
+	case Clock:
+		f.Node += fmt.Sprintf(" by %v", s.Jump)
+		machine.SkewNs.Store(int64(s.Jump))
+	}
+	sleep(ctx, s.Duration)
+	f.Affected = machine.Heal()
+	return machine.Close()
+}
+
+// fillDisk fills a master's disk and verifies that the master catches up without a restart once
+// space is free. It first waits for the master to be up, because a master that is still starting
+// may legitimately exit on a full disk.
+func (n *Nemesis) fillDisk(ctx context.Context, s Step, target *testcluster.Node, f *history.Fault) error {
+	if err := n.waitCaughtUp(target); err != nil {
+		return err
+	}
+	if err := injectHostFault(ctx, s, target, f); err != nil {
+		return err
+	}
+	return n.waitCaughtUp(target)
+}
