@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestMovedFiles: what a policy has moved to another place is read through a mount at its path as before, also after it was renamed, and by who
+// TestArchivedFiles: what a policy has moved to another place is read through a mount at its path as before, also after it was renamed, and by who
 // was in the middle of it.
 func TestMovedFiles(t *testing.T) {
 	c := cluster(t)

@@ -26,7 +26,7 @@ func newTrial(one func(ctx context.Context, i int) error) *trial {
 
 func idle(context.Context, int) error { return nil }
 
-// TestRounds: the first slice never counts; each round ends with one more that was quiet or, where none ever is, with its share of the time; and
+// TestPolicyRuns: the first slice never counts; each round ends with one more that was quiet or, where none ever is, with its share of the time; and
 // every slice is told, in the columns of the header.
 func TestRounds(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -29,7 +29,7 @@ func (b *bed) checks(spec *proto.JobSpec, state proto.JobState, done, failed, me
 	b.c.CrashMaster(leader)
 	b.restart(leader)
 	j := b.ended(id)
-	if n := j.Counts; j.State != state || n.Done != done || n.Failed != failed || n.Mended != mended || len(j.Problems) != len(texts) {
+	if n := j.Counts; j.State != state || n.Done != done || n.Failed != failed || n.Repaired != mended || len(j.Problems) != len(texts) {
 		b.t.Errorf("%v ended as %v", spec, j)
 	}
 	slices.Sort(j.Problems)
@@ -90,7 +90,7 @@ func TestCheckJob(t *testing.T) {
 	b.checks(&proto.JobSpec{Paths: []string{"/" + lost}}, proto.JobState_JOB_FAILED, 0, 1, 0, lost)
 	b.checks(&proto.JobSpec{Paths: []string{"/data/*/f00000[3-5]"}}, proto.JobState_JOB_FAILED, 1, 2, 0, lost, gone)
 	b.checks(&proto.JobSpec{Repair: true}, proto.JobState_JOB_FAILED, all-1, 1, 4, "/"+lost+": the under store does not have it, and [worker-",
-		"mended: /data/0000/", "mended: /data/0001/new", "mended: /"+changed, "mended: /data/newdir")
+		"repaired: /data/0000/", "repaired: /data/0001/new", "repaired: /"+changed, "repaired: /data/newdir")
 	b.step("read the last copy, and remove it", func(ctx context.Context) error {
 		if got, err := b.k.ReadFile(ctx, dfs.Path("/"+lost)); err != nil || len(got) != 1000 {
 			t.Errorf("the last copy has %d bytes, %v", len(got), err)
@@ -132,7 +132,7 @@ func TestCheckBesideChanges(t *testing.T) {
 	}
 	b.pass(time.Second)
 	for i := range 10 {
-		if j := b.ended(b.submitted(&proto.JobSpec{Kind: job.Consistency, Paths: []string{"/"}, Data: true, Repair: i%2 == 1})); j.State != proto.JobState_JOB_DONE || j.Counts.Mended != 0 {
+		if j := b.ended(b.submitted(&proto.JobSpec{Kind: job.Consistency, Paths: []string{"/"}, Data: true, Repair: i%2 == 1})); j.State != proto.JobState_JOB_DONE || j.Counts.Repaired != 0 {
 			t.Errorf("beside changes the job ended as %v", j)
 		}
 	}

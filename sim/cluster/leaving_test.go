@@ -16,7 +16,7 @@ import (
 )
 
 // leaves waits until a worker that leaves is as want says, over failovers.
-func (b *bed) leaves(id string, want func(*proto.LeavingWorker) bool) (last *proto.LeavingWorker) {
+func (b *bed) leaves(id string, want func(*proto.DecommissioningWorker) bool) (last *proto.DecommissioningWorker) {
 	b.t.Helper()
 	for range 120 {
 		b.step("ask how far it is", func(ctx context.Context) error {
@@ -64,7 +64,7 @@ var (
 	late      = store.Trouble{Slow: 1000}
 )
 
-func canStop(w *proto.LeavingWorker) bool { return w.Ready }
+func canStop(w *proto.DecommissioningWorker) bool { return w.Ready }
 
 // TestDecommission: a worker leaves while files are written, no under store answers, the leader dies, and so does another worker for a while.
 // Its machine is thrown away as soon as it may be stopped. Nothing that was acknowledged is lost, and all have their number of copies.
@@ -118,7 +118,7 @@ func TestNobodyTakesOver(t *testing.T) {
 	}
 	b.writeUnpersisted(0, 40) // every second one is on both
 	id, other := string(b.c.Worker(0).ID()), string(b.c.Worker(1).ID())
-	problem := func(w *proto.LeavingWorker) bool { return w.Problem != "" }
+	problem := func(w *proto.DecommissioningWorker) bool { return w.Problem != "" }
 	b.decommission(id)
 	if w := b.leaves(id, problem); w.Ready || w.Files == 0 || !strings.Contains(w.Problem, "start more workers") {
 		t.Errorf("too few workers: %v", w)
@@ -180,7 +180,7 @@ func TestNoRoomElsewhere(t *testing.T) {
 	})
 	id := string(b.c.Worker(0).ID())
 	b.decommission(id)
-	if w := b.leaves(id, func(w *proto.LeavingWorker) bool { return w.Problem != "" }); w.Ready || !strings.Contains(w.Problem, "no other worker has room") {
+	if w := b.leaves(id, func(w *proto.DecommissioningWorker) bool { return w.Problem != "" }); w.Ready || !strings.Contains(w.Problem, "no other worker has room") {
 		t.Errorf("the others are full: %v", w)
 	}
 	b.step("make room", func(ctx context.Context) error {

@@ -179,7 +179,7 @@ func (r *run) movedTables() (n int) {
 			if _, err := r.cluster.Store.Look(string(from[1:])); err == nil {
 				continue
 			}
-			if e, err := r.cluster.Store.Look(string(job.MovedTo(p.MoveTo, from)[1:])); err == nil && e.Size == int64(r.s.Tables.Size) {
+			if e, err := r.cluster.Store.Look(string(job.ArchivePath(p.MoveTo, from)[1:])); err == nil && e.Size == int64(r.s.Tables.Size) {
 				n++
 			}
 		}

@@ -64,7 +64,7 @@ func awaitReady(n *world.Node, c *client.Client, id string) bool {
 	defer cancel()
 	leaving, err := c.Decommission(ctx, id)
 	for err == nil {
-		if slices.ContainsFunc(leaving, func(w *proto.LeavingWorker) bool { return w.Id == id && w.Ready }) {
+		if slices.ContainsFunc(leaving, func(w *proto.DecommissioningWorker) bool { return w.Id == id && w.Ready }) {
 			return true
 		}
 		if err = n.Sleep(ctx, 20*time.Millisecond); err == nil {

@@ -15,8 +15,8 @@ import (
 // It takes the rights to read and to write the file, as loading and freeing do.
 func (c *Client) Balance(ctx context.Context, s *dfs.FileStatus, copies int32, turn Turn) (fetched int64, settled bool, err error) {
 	const op = "balance"
-	answer, err := askJobs(ctx, c.core, op, jobCallTimeout, func(ctx context.Context, jobs pb.JobsClient) (*pb.ShedResponse, error) {
-		return jobs.Shed(ctx, &pb.ShedRequest{Identity: c.reads.Identity, Path: string(s.Path), Copies: copies})
+	answer, err := askJobs(ctx, c.core, op, jobCallTimeout, func(ctx context.Context, jobs pb.JobsClient) (*pb.DropMisplacedResponse, error) {
+		return jobs.DropMisplaced(ctx, &pb.DropMisplacedRequest{Identity: c.reads.Identity, Path: string(s.Path), Replicas: copies})
 	})
 	if err != nil {
 		return 0, false, err
@@ -27,7 +27,7 @@ func (c *Client) Balance(ctx context.Context, s *dfs.FileStatus, copies int32, t
 		if index >= s.Blocks() {
 			return fetched, false, dfs.Errorf(dfs.Stale, op, string(s.Path), "it has another content by now: look at it again")
 		}
-		n, err := t.cacheBlock(ctx, index, int(answer.Copies), nil)
+		n, err := t.cacheBlock(ctx, index, int(answer.Replicas), nil)
 		fetched += n
 		if err != nil {
 			return fetched, false, dfs.Wrap(err, op, string(s.Path))

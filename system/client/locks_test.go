@@ -189,7 +189,7 @@ func TestGivingBackAtTheEnd(t *testing.T) {
 	})
 }
 
-// TestCircles: who would close a circle of programs that wait for each other hears so, and nobody else.
+// TestCycles: who would close a circle of programs that wait for each other hears so, and nobody else.
 func TestCircles(t *testing.T) {
 	for _, n := range []uint64{2, 3, 5} {
 		withLeader(t, func(h host.Host, c *Client, _ *leading) {

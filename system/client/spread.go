@@ -115,17 +115,17 @@ func (t *content) copyBlock(ctx context.Context, index uint32, p *places) (copie
 
 // Decommission has workers, by id or address, take nothing new and give up what only they have, so that they can be stopped for good. It
 // returns at once with all workers that leave and how far each of them is; without any named it changes nothing. Only the superuser may.
-func (c *Client) Decommission(ctx context.Context, workers ...string) ([]*pb.LeavingWorker, error) {
+func (c *Client) Decommission(ctx context.Context, workers ...string) ([]*pb.DecommissioningWorker, error) {
 	return c.decommission(ctx, &pb.DecommissionRequest{Workers: workers})
 }
 
 // Recommission has workers stay that were to leave. What others have got of theirs stays there.
-func (c *Client) Recommission(ctx context.Context, workers ...string) ([]*pb.LeavingWorker, error) {
+func (c *Client) Recommission(ctx context.Context, workers ...string) ([]*pb.DecommissioningWorker, error) {
 	return c.decommission(ctx, &pb.DecommissionRequest{Workers: workers, Cancel: true})
 }
 
 // decommission serves the forms that ask, begin and cancel. All of them are answered with the workers that are leaving.
-func (c *Client) decommission(ctx context.Context, request *pb.DecommissionRequest) ([]*pb.LeavingWorker, error) {
+func (c *Client) decommission(ctx context.Context, request *pb.DecommissionRequest) ([]*pb.DecommissioningWorker, error) {
 	request.Identity = c.reads.Identity
 	answer, err := askJobs(ctx, c.core, "decommission", jobCallTimeout, func(ctx context.Context, jobs pb.JobsClient) (*pb.DecommissionResponse, error) {
 		return jobs.Decommission(ctx, request)

@@ -14,38 +14,39 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestControlInEveryState: what each action does to a job in each state, and that a new leader knows of it.
+// TestControlInEveryState checks each action in each job state, and that the result survives a
+// failover.
 func TestControlInEveryState(t *testing.T) {
 	const (
 		queued, running, paused = proto.JobState_JOB_QUEUED, proto.JobState_JOB_RUNNING, proto.JobState_JOB_PAUSED
 		done, failed, canceled  = proto.JobState_JOB_DONE, proto.JobState_JOB_FAILED, proto.JobState_JOB_CANCELED
 		refused                 = proto.JobState(-1)
 	)
-	in := map[proto.JobState]func(b *bed) uint64{
-		queued: func(b *bed) uint64 { return b.submit("u", 3) },
-		running: func(b *bed) uint64 {
+	in := map[proto.JobState]func(b *harness) uint64{
+		queued: func(b *harness) uint64 { return b.submit("u", 3) },
+		running: func(b *harness) uint64 {
 			id := b.submit("u", 3)
 			b.report(b.done("x", b.lease("x")))
 			return id
 		},
-		paused: func(b *bed) uint64 {
+		paused: func(b *harness) uint64 {
 			id := b.submit("u", 3)
 			_, _ = b.Control(b.now, id, proto.ControlJobRequest_PAUSE)
 			return id
 		},
-		done: func(b *bed) uint64 {
+		done: func(b *harness) uint64 {
 			id := b.submit("u", 0)
 			b.report(b.done("x", b.lease("x")))
 			return id
 		},
-		failed: func(b *bed) uint64 {
+		failed: func(b *harness) uint64 {
 			id := b.submit("u", 1)
 			r := b.done("x", b.lease("x"))
 			r.Error = rpc.ErrorToProto(dfs.Errorf(dfs.PermissionDenied, "list", "/u", "as if"))
 			b.report(r)
 			return id
 		},
-		canceled: func(b *bed) uint64 {
+		canceled: func(b *harness) uint64 {
 			id := b.submit("u", 3)
 			_, _ = b.Control(b.now, id, proto.ControlJobRequest_CANCEL)
 			return id
@@ -63,9 +64,10 @@ func TestControlInEveryState(t *testing.T) {
 		{canceled, refused, refused, canceled},
 	} {
 		for action, want := range map[proto.ControlJobRequest_Action]proto.JobState{
-			proto.ControlJobRequest_PAUSE: test.pause, proto.ControlJobRequest_RESUME: test.resume, proto.ControlJobRequest_CANCEL: test.cancel,
+			proto.ControlJobRequest_PAUSE: test.pause, proto.ControlJobRequest_RESUME: test.resume,
+			proto.ControlJobRequest_CANCEL: test.cancel,
 		} {
-			b := newBed(t)
+			b := newHarness(t)
 			id := in[test.from](b)
 			if got := b.Get(id).State; got != test.from {
 				t.Fatalf("the job to begin with is %v, want %v", got, test.from)
@@ -87,16 +89,16 @@ func TestControlInEveryState(t *testing.T) {
 			}
 		}
 	}
-	b := newBed(t)
+	b := newHarness(t)
 	if _, err := b.Control(b.now, b.submit("u", 1), 99); !dfs.IsKind(err, dfs.UnsupportedFeature) {
-		t.Errorf("an action of a later version: %v", err)
+		t.Errorf("unknown action: %v", err)
 	}
 }
 
-// TestPausesGrow: a task that fails is tried again after pauses that double up to a minute, and not a moment earlier.
-func TestPausesGrow(t *testing.T) {
-	b := newBed(t)
-	id := b.Begin(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}})
+// TestBackoff checks that the delay between attempts doubles up to a minute.
+func TestBackoff(t *testing.T) {
+	b := newHarness(t)
+	id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}})
 	var pauses []int
 	for b.Get(id).Finished == 0 {
 		began, task := b.now, b.lease("x")
@@ -115,21 +117,24 @@ func TestPausesGrow(t *testing.T) {
 		if task.Attempts > 0 {
 			pauses = append(pauses, int(b.now.Sub(began).Seconds()))
 		}
-		b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Counts: &proto.JobCounts{Failed: 1}})
+		b.report(&proto.ReportTaskRequest{
+			Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Counts: &proto.JobCounts{Failed: 1},
+		})
 	}
 	if want := []int{1, 2, 4, 8, 16, 32, 60, 60, 60}; !slices.Equal(pauses, want) {
 		t.Errorf("the pauses were %v s, want %v", pauses, want)
 	}
 }
 
-// TestCountsOverTries: however many tries a task of five files takes, each file counts once, and as unchanged only if no try has changed it.
-func TestCountsOverTries(t *testing.T) {
+// TestCountsOverAttempts checks that each file is counted once over several attempts, and as
+// unchanged only if no attempt changed it.
+func TestCountsOverAttempts(t *testing.T) {
 	away := rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "list", "/a", "as if"))
 	type try struct {
 		counts *proto.JobCounts
 		retry  bool
 		err    *proto.Error
-		lost   bool // the executor reports these counts on the way, and is never heard of again
+		lost   bool // the executor reports progress and then dies
 	}
 	n := func(done, unchanged, failed int64) *proto.JobCounts {
 		return &proto.JobCounts{Done: done, Unchanged: unchanged, Failed: failed, Bytes: 10}
@@ -145,10 +150,15 @@ func TestCountsOverTries(t *testing.T) {
 		"an executor dies on the way":  {[]try{{counts: n(2, 0, 0), lost: true}, {counts: n(5, 2, 0)}}, 5, 0, 0, 1},
 		"one fails for good":           {[]try{{counts: n(4, 0, 1)}}, 4, 0, 1, 0},
 		"the walk breaks off for good": {[]try{{counts: n(2, 0, 0), err: away}}, 2, 0, 3, 0},
-		"a failure that passes":        {[]try{{counts: n(4, 0, 1), retry: true}, {counts: n(0, 0, 0), err: away, retry: true}, {counts: n(5, 4, 0)}}, 5, 0, 0, 2},
+		"a failure that passes": {
+			[]try{
+				{counts: n(4, 0, 1), retry: true}, {counts: n(0, 0, 0), err: away, retry: true}, {counts: n(5, 4, 0)},
+			}, 5, 0, 0, 2,
+		},
 	} {
-		b := newBed(t)
-		id := b.Begin(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 5, Range: &proto.JobRange{}}})
+		b := newHarness(t)
+		id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil,
+			[]*proto.JobTask{{Files: 5, Range: &proto.JobRange{}}})
 		b.commit()
 		for i, try := range test.tries {
 			b.now = b.now.Add(backoffMax)
@@ -156,7 +166,10 @@ func TestCountsOverTries(t *testing.T) {
 			if task == nil {
 				t.Fatalf("%s: there is no try %d: %v", name, i+1, b.Get(id))
 			}
-			b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: !try.lost, Counts: try.counts, Retry: try.retry, Error: try.err})
+			b.report(&proto.ReportTaskRequest{
+				Executor: "x", Job: id, Task: task.Id, Done: !try.lost, Counts: try.counts,
+				Retry: try.retry, Error: try.err,
+			})
 			if try.lost {
 				b.now = b.now.Add(LeaseTime)
 				if early := b.lease("y"); early != nil {
@@ -170,20 +183,21 @@ func TestCountsOverTries(t *testing.T) {
 			state = proto.JobState_JOB_FAILED
 		}
 		j := b.Get(id)
-		if c := j.Counts; j.State != state || c.Done != test.done || c.Unchanged != test.unchanged || c.Failed != test.failed || c.Retries != test.retries ||
+		if c := j.Counts; j.State != state || c.Done != test.done || c.Unchanged != test.unchanged ||
+			c.Failed != test.failed || c.Retries != test.retries ||
 			c.Bytes != int64(10*len(test.tries)) {
 			t.Errorf("%s: %v", name, j)
 		}
 	}
 }
 
-// TestPages: a list in pages has every job once that somebody may see, the newest first, and says rightly whether there are more.
+// TestPages checks that paged listings return each visible job once, newest first.
 func TestPages(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	var anns []uint64
 	for i := range 11 {
 		id := b.submit([]string{"ann", "bob"}[i%2], 1)
-		if i%4 == 1 || i%4 == 2 { // one of each
+		if i%4 == 1 || i%4 == 2 { // one job of each user
 			_, _ = b.Control(b.now, id, proto.ControlJobRequest_CANCEL)
 		} else if i%2 == 0 {
 			anns = append([]uint64{id}, anns...)
@@ -210,24 +224,26 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestOrderOfPolicies: where a rule stands after it was added, replaced or moved; what is refused changes nothing.
+// TestOrderOfPolicies checks a policy's position after it is added, replaced or moved, and that
+// errors change nothing.
 func TestOrderOfPolicies(t *testing.T) {
 	for _, test := range []struct {
 		name, before string
 		order        string
-		err          dfs.Kind // Unknown: none
+		err          dfs.Kind // Unknown means no error
 	}{
 		{"new", "", "a b c new", 0}, {"new", "a", "new a b c", 0}, {"new", "c", "a b new c", 0},
 		{"b", "", "a b c", 0}, {"b", "b", "a b c", 0}, {"c", "a", "c a b", 0}, {"a", "c", "b a c", 0},
-		{"new", "nobody", "a b c", dfs.NotFound}, {"a", "nobody", "a b c", dfs.NotFound}, {"with/slash", "", "a b c", dfs.InvalidArgument},
+		{"new", "missing", "a b c", dfs.NotFound}, {"a", "nobody", "a b c", dfs.NotFound},
+		{"with/slash", "", "a b c", dfs.InvalidArgument},
 	} {
-		b := newBed(t)
+		b := newHarness(t)
 		for _, name := range []string{"a", "b", "c"} {
 			if err := b.PutPolicy(b.now, &proto.Policy{Name: name, Pattern: "/x", Pin: yes}, "", root); err != nil {
 				t.Fatal(err)
 			}
 		}
-		given := b.policies.Policies // as an executor may have it
+		given := b.policies.Policies // An executor may still hold this slice.
 		err := b.PutPolicy(b.now, &proto.Policy{Name: test.name, Pattern: "/y", Pin: no}, test.before, root)
 		if (err != nil || test.err != 0) && !dfs.IsKind(err, test.err) {
 			t.Errorf("%s before %q: %v", test.name, test.before, err)
@@ -244,14 +260,16 @@ func TestOrderOfPolicies(t *testing.T) {
 		if got := strings.Join(order, " "); got != test.order {
 			t.Errorf("%s before %q: %s, want %s", test.name, test.before, got, test.order)
 		}
-		if len(given) != 3 || given[0].Name != "a" || given[1].Name != "b" || given[2].Name != "c" || given[1].Pattern != "/x" {
+		if len(given) != 3 || given[0].Name != "a" || given[1].Name != "b" || given[2].Name != "c" ||
+			given[1].Pattern != "/x" {
 			t.Errorf("%s before %q: the list that was given out has changed: %v", test.name, test.before, given)
 		}
 	}
 }
 
-// TestFitsAtItsBounds: a bound itself does not fit, and the reason names what decided.
-func TestFitsAtItsBounds(t *testing.T) {
+// TestMatchesAtBounds checks that comparisons are strict, and that the reason names the deciding
+// condition.
+func TestMatchesAtBounds(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	file := &dfs.FileStatus{Path: "/a/b/f.gz", Length: 100, ModTime: now.Add(-time.Hour)}
 	hour := int64(time.Hour)
@@ -270,17 +288,18 @@ func TestFitsAtItsBounds(t *testing.T) {
 		{&proto.Policy{Pattern: "/a", YoungerNs: hour}, false, "it is not younger than 1h0m0s"},
 		{&proto.Policy{Pattern: "/a", LargerBytes: 100}, false, "it is not larger than 100 bytes"},
 		{&proto.Policy{Pattern: "/a", SmallerBytes: 100}, false, "it is not smaller than 100 bytes"},
-		{&proto.Policy{Pattern: "/a", LargerBytes: 99, SmallerBytes: 101}, true, "it matches /a, larger than 99 bytes, smaller than 101 bytes"},
+		{&proto.Policy{Pattern: "/a", LargerBytes: 99, SmallerBytes: 101}, true,
+			"it matches /a, larger than 99 bytes, smaller than 101 bytes"},
 		{&proto.Policy{Pattern: "/a", OlderNs: 2 * hour, LargerBytes: 200}, false, "it is not older than 2h0m0s"},
 	} {
-		if fits, why := Fits(test.rule, file, now); fits != test.fits || why != test.why {
+		if fits, why := Matches(test.rule, file, now); fits != test.fits || why != test.why {
 			t.Errorf("%v: %v, %q; want %v, %q", test.rule, fits, why, test.fits, test.why)
 		}
 	}
 }
 
-// TestRangesLeaveNoGap: over random trees, sizes and ends of listings, each entry lies in the range of exactly one task, and so does each
-// path that could come into being between the first and the last.
+// TestRangesLeaveNoGap checks, for random trees, that every path up to the last listed one is in
+// exactly one task's range.
 func TestRangesLeaveNoGap(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 2))
@@ -303,7 +322,7 @@ func TestRangesLeaveNoGap(t *testing.T) {
 		next := &proto.JobRange{}
 		for l, i := NewListing(next), 0; i < len(listed); i++ {
 			enough := l.Add(&dfs.FileStatus{Path: listed[i], Type: dfs.TypeFile, Length: int64(rng.IntN(TaskBytes))})
-			if enough || rng.IntN(20) == 0 || i == len(listed)-1 { // it may end for want of time, too
+			if enough || rng.IntN(20) == 0 || i == len(listed)-1 { // A listing can also end by timeout.
 				var found []*proto.JobTask
 				found, next = l.Found()
 				tasks, l = append(tasks, found...), NewListing(next)
@@ -312,37 +331,43 @@ func TestRangesLeaveNoGap(t *testing.T) {
 		for _, p := range later {
 			in := 0
 			for _, task := range tasks {
-				if (task.Range.After == "" || Compare(p, dfs.Path(task.Range.After)) > 0) && Compare(p, dfs.Path(task.Range.Last)) <= 0 {
+				if (task.Range.After == "" || Compare(p, dfs.Path(task.Range.After)) > 0) &&
+					Compare(p, dfs.Path(task.Range.Last)) <= 0 {
 					in++
 				}
 			}
 			behind := len(listed) == 0 || Compare(p, listed[len(listed)-1]) > 0
 			if want := 1; !behind && in != want || behind && in != 0 {
-				t.Fatalf("seed %d: %s lies in %d ranges of %v", seed, p, in, tasks)
+				t.Fatalf("seed %d: %s is in %d ranges of %v", seed, p, in, tasks)
 			}
 		}
 	}
 }
 
-// TestClaims: after a failover a task stays with the executor that had it, if that reports in time, and with the first of two that say so.
-func TestClaims(t *testing.T) {
+// TestReclaims checks that after a failover a task goes to the first executor that reclaims it in
+// time.
+func TestReclaims(t *testing.T) {
 	type said struct {
-		after    time.Duration // the failover
+		after    time.Duration // since the failover
 		executor string
 		revoked  bool
 	}
 	for name, test := range map[string]struct {
 		reports []said
-		free    time.Duration // when others get it
+		free    time.Duration // when another executor can lease it
 	}{
-		"nobody claims it":        {nil, ClaimTime},
-		"its executor does":       {[]said{{RenewTime, "x", false}}, RenewTime + LeaseTime + backoffMin},
-		"two do":                  {[]said{{time.Second, "x", false}, {2 * time.Second, "y", true}}, time.Second + LeaseTime + backoffMin},
-		"again and again":         {[]said{{time.Second, "x", false}, {5 * time.Second, "x", false}}, 5*time.Second + LeaseTime + backoffMin},
-		"in the very last moment": {[]said{{ClaimTime - 1, "x", false}}, ClaimTime - 1 + LeaseTime + backoffMin},
+		"not reclaimed":     {nil, ReclaimTime},
+		"its executor does": {[]said{{RenewTime, "x", false}}, RenewTime + LeaseTime + backoffMin},
+		"two do": {
+			[]said{{time.Second, "x", false}, {2 * time.Second, "y", true}}, time.Second + LeaseTime + backoffMin,
+		},
+		"again and again": {
+			[]said{{time.Second, "x", false}, {5 * time.Second, "x", false}}, 5*time.Second + LeaseTime + backoffMin,
+		},
+		"in the very last moment": {[]said{{ReclaimTime - 1, "x", false}}, ReclaimTime - 1 + LeaseTime + backoffMin},
 	} {
-		b := newBed(t)
-		id := b.Begin(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}})
+		b := newHarness(t)
+		id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}})
 		task := b.lease("x")
 		b.failover()
 		began := b.now
@@ -351,7 +376,9 @@ func TestClaims(t *testing.T) {
 			if other := b.lease("z"); other != nil {
 				t.Errorf("%s: %v is given out after %v", name, other, r.after)
 			}
-			if revoked := b.report(&proto.ReportTaskRequest{Executor: r.executor, Job: id, Task: task.Id}); revoked != r.revoked {
+			if revoked := b.report(&proto.ReportTaskRequest{
+				Executor: r.executor, Job: id, Task: task.Id,
+			}); revoked != r.revoked {
 				t.Errorf("%s: %s is told %v", name, r.executor, revoked)
 			}
 		}
@@ -364,36 +391,39 @@ func TestClaims(t *testing.T) {
 	}
 }
 
-// TestFullService: beyond the bound nobody submits more, but a retry still finds its job, and the cluster's own work goes on.
+// TestFullService checks that at MaxJobs new submissions fail, while retries and system jobs
+// succeed.
 func TestFullService(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	spec, ann := &proto.JobSpec{Kind: Load, Paths: []string{"/a"}}, &proto.Identity{User: "ann"}
 	first, err := b.Submit(b.now, spec, nil, ann, 5)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.active += MaxJobs - 1 // as if they were there
+	b.active += MaxJobs - 1 // Pretend that the scheduler is full.
 	if _, err := b.Submit(b.now, spec, nil, ann, 6); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("one job too many: %v", err)
 	}
 	if again, err := b.Submit(b.now, spec, nil, ann, 5); err != nil || again.Id != first.Id {
 		t.Errorf("a retry: %v, %v", again, err)
 	}
-	if id := b.Begin(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}}); b.Get(id) == nil {
+	if id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil,
+		[]*proto.JobTask{{Files: 1}}); b.Get(id) == nil {
 		t.Error("a repair has to wait for users")
 	}
 	b.active -= MaxJobs - 1
 	other, err := b.Submit(b.now, spec, nil, &proto.Identity{User: "bob"}, 5)
 	if err != nil || other.Id == first.Id || other.Owner.User != "bob" {
-		t.Errorf("somebody else's job with the same nonce: %v, %v", other, err)
+		t.Errorf("another user's job with the same nonce: %v, %v", other, err)
 	}
 }
 
-// TestTextsAreBounded: what executors say of their troubles is kept up to a length and a number, and stays text.
+// TestTextsAreBounded checks that problem messages are limited in number and length, and remain
+// valid UTF-8.
 func TestTextsAreBounded(t *testing.T) {
-	b := newBed(t)
-	id := b.Begin(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}, {Files: 1}})
-	long := "x" + strings.Repeat("é", maxProblemBytes) // cut at an even length, which is within a letter
+	b := newHarness(t)
+	id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}, {Files: 1}})
+	long := "x" + strings.Repeat("é", maxProblemBytes) // The cut falls inside a rune.
 	for range 2 {
 		r := b.done("x", b.lease("x"))
 		for i := range maxProblems {

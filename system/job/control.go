@@ -9,17 +9,16 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Control pauses, resumes or cancels a job. Executors give its tasks up with their next report; what they have done by
-// then stays done. Asking for what is so already is no error.
-// A paused job gives out no task. Those that are leased go back when their executors report; one that was done by then
-// counts, and may even end the job. A resumed job is queued until its next task is leased, as a new one.
+// Control pauses, resumes or cancels a job, and is idempotent. Executors stop their tasks at their
+// next report. A task that has finished by then still counts, and can even complete a paused job.
 //
-// NotFound: it is not known, or no more. Conflict: it has ended, in another way than was asked for.
+// It returns NotFound for an unknown job, and Conflict if the job has already ended in another
+// state.
 func (s *Scheduler) Control(now time.Time, id uint64, action proto.ControlJobRequest_Action) (*proto.Job, error) {
 	op := "control job"
 	e, ok := s.jobs.Get(id)
 	if !ok {
-		return nil, Unknown(op, id)
+		return nil, ErrUnknown(op, id)
 	}
 	switch {
 	case action == proto.ControlJobRequest_CANCEL && e.job.State == proto.JobState_JOB_CANCELED:
@@ -37,27 +36,27 @@ func (s *Scheduler) Control(now time.Time, id uint64, action proto.ControlJobReq
 			s.offer(e)
 		}
 	default:
-		return nil, dfs.Errorf(dfs.UnsupportedFeature, op, "", "this master does not know action %d: upgrade it", action)
+		return nil, dfs.Errorf(dfs.UnsupportedFeature, op, "", "this master does not support action %d: upgrade it",
+			action)
 	}
 	return e.view(), nil
 }
 
-// Unknown is the error for a job that is not there.
-func Unknown(op string, id uint64) error {
-	return dfs.Errorf(dfs.NotFound, op, "", "there is no job %d: it never was, or its history is gone", id)
+// ErrUnknown returns the NotFound error for a job ID.
+func ErrUnknown(op string, id uint64) error {
+	return dfs.Errorf(dfs.NotFound, op, "", "there is no job %d: it never existed, or has left the history", id)
 }
 
-// end ends a job, whatever it had open. Those that have waited for it in vain are logged before it: a leader that learns of them alone has
-// this one still to end, while one that had only this one's end would let them begin.
-// Executors that work for it find out with their next report, since its tasks are gone. What the caller has changed
-// already (the task that was the last) is put beside the job's own record: apart from it, it would break INV-2.
+// end finishes a job and drops its open tasks. Executors learn of this at their next report.
 //
-// It calls itself for the jobs behind this one, and those behind them: as deep as the chain is long.
+// The failures of dependent jobs are journaled first. Otherwise a new leader could see only this
+// job's end, and start them. The caller's pending changes are journaled in the same entry as the
+// job's record, which keeps the counts consistent.
 func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason string) {
 	e.job.State, e.job.Reason, e.job.Finished = state, reason, now.UnixNano()
 	own := s.changes
 	s.changes = nil
-	s.released(now, e.job)
+	s.releaseDependents(now, e.job)
 	s.changes = append(s.changes, own...)
 	for _, id := range slices.Sorted(maps.Keys(e.tasks)) {
 		s.drop(e.tasks[id])
@@ -71,8 +70,8 @@ func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason st
 	s.totals.ended(state)
 	s.moving.Delete(e.job.Id)
 	s.put(e)
-	s.heldToPolicies(now, e.job)
-	s.whole()
+	s.policyRunEnded(now, e.job)
+	s.markBoundary()
 	s.ended = append(s.ended, e.job.Id)
 	s.onEnd(e.job)
 }

@@ -11,16 +11,18 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestClusterJobsHaveTurns: what the cluster does by itself is not held up by what its superuser wants first. Lost copies are not less
-// urgent because somebody loads a bucket.
-func TestClusterJobsHaveTurns(t *testing.T) {
-	b := newBed(t)
+// TestSystemJobsAreNotStarved checks that the superuser's high-priority jobs do not delay
+// re-replication.
+func TestSystemJobsAreNotStarved(t *testing.T) {
+	b := newHarness(t)
 	p := "/big"
 	b.size[p] = 100_000
-	if _, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{p}, Priority: 1}, []*proto.JobRoot{{Path: p}}, &proto.Identity{User: "root"}, 0); err != nil {
+	if _, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{p}, Priority: 1},
+		[]*proto.JobRoot{{Path: p}}, &proto.Identity{User: "root"}, 0); err != nil {
 		t.Fatal(err)
 	}
-	repair := b.Begin(b.now, &proto.JobSpec{Kind: Repair}, &proto.Identity{User: "root"}, []*proto.JobTask{{Files: 1, Paths: []string{"/x"}}})
+	repair := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, &proto.Identity{User: "root"},
+		[]*proto.JobTask{{Files: 1, Paths: []string{"/x"}}})
 	b.commit()
 	for turns := 0; b.Get(repair).Finished == 0; turns++ {
 		if turns > 4 {
@@ -30,14 +32,16 @@ func TestClusterJobsHaveTurns(t *testing.T) {
 	}
 }
 
-// TestReportsComeTwice: an executor whose answer was lost reports again. A try that failed once counts once, with what it has moved.
+// TestReportsComeTwice checks that a repeated failure report is counted once.
 func TestReportsComeTwice(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	id := b.submit("u", 1)
 	b.report(b.done("x", b.lease("x")))
 	task := b.lease("x")
-	failed := &proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Counts: &proto.JobCounts{Bytes: 7, Removed: 1},
-		Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "read", "/f", "as if"))}
+	failed := &proto.ReportTaskRequest{
+		Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Counts: &proto.JobCounts{Bytes: 7, Removed: 1},
+		Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "read", "/f", "as if")),
+	}
 	for range 3 {
 		b.report(failed)
 	}
@@ -48,29 +52,34 @@ func TestReportsComeTwice(t *testing.T) {
 	if task = b.lease("y"); task == nil || task.Attempts != 1 {
 		t.Fatalf("the next try is %v", task)
 	}
-	b.report(failed) // a late one, while somebody else has the task
+	b.report(failed) // a late duplicate, while another executor has the task
 	b.report(b.done("y", task))
 	if j := b.Get(id); j.State != proto.JobState_JOB_DONE || j.Counts.Retries != 1 {
 		t.Errorf("it ended as %v", j)
 	}
 }
 
-// TestFailureAfterFailover: a new leader takes a failure from the executor that had the task before it led.
+// TestFailureAfterFailover checks that a new leader accepts a failure from the task's previous
+// executor.
 func TestFailureAfterFailover(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	id := b.submit("u", 1)
 	b.report(b.done("x", b.lease("x")))
 	task := b.lease("x")
 	b.failover()
-	b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Counts: &proto.JobCounts{Failed: 1}, Problems: []string{"/f: no"}})
+	b.report(&proto.ReportTaskRequest{
+		Executor: "x", Job: id, Task: task.Id, Done: true, Counts: &proto.JobCounts{Failed: 1},
+		Problems: []string{"/f: no"},
+	})
 	if j := b.Get(id); j.State != proto.JobState_JOB_FAILED || j.Counts.Failed != 1 {
 		t.Errorf("it is %v", j)
 	}
 }
 
-// TestCancelledJobsLeaveTheirLine: jobs that are cancelled while more urgent ones have all turns are not kept in memory.
-func TestCancelledJobsLeaveTheirLine(t *testing.T) {
-	b := newBed(t)
+// TestCanceledJobsLeaveTheQueue checks that canceled jobs do not accumulate behind jobs of higher
+// priority.
+func TestCanceledJobsLeaveTheQueue(t *testing.T) {
+	b := newHarness(t)
 	if _, err := b.with("ann", &proto.JobSpec{Priority: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -83,18 +92,20 @@ func TestCancelledJobsLeaveTheirLine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := len(b.turns.of["ann"].jobs[MaxPriority]); n > 100 {
+	if n := len(b.queue.byUser["ann"].jobs[MaxPriority]); n > 100 {
 		t.Errorf("%d cancelled jobs stand in line", n)
 	}
 }
 
-// TestStartedOnce: a job that was paused has begun when it first did, also for a leader that has only its record.
+// TestStartedOnce checks that a paused job keeps its start time across a failover.
 func TestStartedOnce(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	id := b.submit("u", 40)
 	b.report(b.done("x", b.lease("x")))
 	began := b.Get(id).Started
-	for _, action := range []proto.ControlJobRequest_Action{proto.ControlJobRequest_PAUSE, proto.ControlJobRequest_RESUME} {
+	for _, action := range []proto.ControlJobRequest_Action{
+		proto.ControlJobRequest_PAUSE, proto.ControlJobRequest_RESUME,
+	} {
 		b.now = b.now.Add(time.Hour)
 		if _, err := b.Control(b.now, id, action); err != nil {
 			t.Fatal(err)
@@ -102,23 +113,28 @@ func TestStartedOnce(t *testing.T) {
 		b.commit()
 	}
 	b.failover()
-	b.now = b.now.Add(ClaimTime)
+	b.now = b.now.Add(ReclaimTime)
 	if b.lease("x") == nil || b.Get(id).Started != began || began == 0 {
 		t.Errorf("it began at %d and then at %d", began, b.Get(id).Started)
 	}
 }
 
-// TestRoundsOfPoliciesNeedRules: when the last rule that needs rounds is gone, nothing speaks of an old round as if it were the next.
-func TestRoundsOfPoliciesNeedRules(t *testing.T) {
-	b := newBed(t)
-	for _, p := range []*proto.Policy{{Name: "pin", Pattern: "/a", Pin: new(true)}, {Name: "hot", Pattern: "/a", HotReplicas: new(int32(2))}} {
+// TestNoRunWithoutPolicies checks that the policy set names no job once no policy needs a run.
+func TestNoRunWithoutPolicies(t *testing.T) {
+	b := newHarness(t)
+	for _, p := range []*proto.Policy{
+		{Name: "pin", Pattern: "/a", Pin: new(true)}, {Name: "hot", Pattern: "/a", HotReplicas: new(int32(2))},
+	} {
 		if err := b.PutPolicy(b.now, p, "", nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	b.size["/a"] = 0
 	for task := b.lease("x"); task != nil; task = b.lease("x") {
-		b.report(&proto.ReportTaskRequest{Executor: "x", Job: task.Job, Task: task.Id, Done: true, Began: task.Range, Next: &proto.JobRange{}, End: true})
+		b.report(&proto.ReportTaskRequest{
+			Executor: "x", Job: task.Job, Task: task.Id, Done: true, Began: task.Range,
+			Next: &proto.JobRange{}, End: true,
+		})
 	}
 	if err := b.RemovePolicy("pin"); err != nil {
 		t.Fatal(err)
@@ -127,19 +143,21 @@ func TestRoundsOfPoliciesNeedRules(t *testing.T) {
 	if set := b.Policies(); set.Job != 0 {
 		t.Errorf("a round for heat alone: %v", set)
 	}
-	if err := b.PutPolicy(b.now, &proto.Policy{Name: "hot", Pattern: "/a", HotReplicas: new(int32(3))}, "hot", nil); err != nil {
+	if err := b.PutPolicy(b.now, &proto.Policy{Name: "hot", Pattern: "/a", HotReplicas: new(int32(3))}, "hot",
+		nil); err != nil {
 		t.Errorf("a rule before itself stays where it is: %v", err)
 	}
 }
 
-// TestPieces: what changes at once is logged in pieces that the journal takes, and a leader that has only the first ones goes on rightly: a
-// job that waited for one that was cancelled never begins.
-func TestPieces(t *testing.T) {
+// TestBatches checks that large updates are split into bounded batches, and that after a failover
+// between any two, no job outlives its canceled dependency.
+func TestBatches(t *testing.T) {
 	const jobs = 60
 	long := strings.Repeat("x", MaxPathBytes/2)
-	b := newBed(t)
-	for id := range uint64(jobs) { // each waits for one before it, in chains and side by side
-		if _, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{"/" + long}, After: (id + 1) / 2}, []*proto.JobRoot{{Path: "/"}}, nil, 0); err != nil {
+	b := newHarness(t)
+	for id := range uint64(jobs) { // The dependencies form a binary tree.
+		if _, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{"/" + long}, After: (id + 1) / 2},
+			[]*proto.JobRoot{{Path: "/"}}, nil, 0); err != nil {
 			t.Fatal(err)
 		}
 		b.commit()
@@ -147,19 +165,19 @@ func TestPieces(t *testing.T) {
 	if _, err := b.Control(b.now, 1, proto.ControlJobRequest_CANCEL); err != nil {
 		t.Fatal(err)
 	}
-	pieces := b.Changes()
-	if len(pieces) < 5 {
-		t.Errorf("%d pieces", len(pieces))
+	batches := b.Changes()
+	if len(batches) < 5 {
+		t.Errorf("%d pieces", len(batches))
 	}
-	for i, piece := range pieces {
+	for i, batch := range batches {
 		size := 0
-		for _, c := range piece {
+		for _, c := range batch {
 			size += len(c.Value)
 		}
-		if size > 5*pieceBytes {
+		if size > 5*batchBytes {
 			t.Errorf("piece %d has %d bytes", i, size)
 		}
-		b.apply(piece)
+		b.apply(batch)
 		b.failover()
 		for id := uint64(2); id <= jobs; id++ {
 			e, _ := b.jobs.Get(id)
@@ -173,15 +191,15 @@ func TestPieces(t *testing.T) {
 	}
 }
 
-// TestManyExecutorsLost: so are the leases that end at the same time.
+// TestManyExecutorsLost checks that many simultaneous lease expiries are split into batches.
 func TestManyExecutorsLost(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	long := strings.Repeat("x", 50_000)
 	var tasks []*proto.JobTask
 	for range 200 {
 		tasks = append(tasks, &proto.JobTask{Files: 1, Paths: []string{"/x"}})
 	}
-	id := b.Begin(b.now, &proto.JobSpec{Kind: Repair, Paths: []string{long}}, nil, tasks)
+	id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair, Paths: []string{long}}, nil, tasks)
 	b.commit()
 	for i := range tasks {
 		if b.lease(fmt.Sprint(i)) == nil {
@@ -190,19 +208,22 @@ func TestManyExecutorsLost(t *testing.T) {
 	}
 	b.now = b.now.Add(LeaseTime)
 	b.Lease(b.now, "x")
-	if pieces := b.Changes(); len(pieces) < 10 || b.Get(id).Counts.Retries != int64(len(tasks)) {
-		t.Errorf("%d pieces, %v", len(pieces), b.Get(id).Counts)
+	if batches := b.Changes(); len(batches) < 10 || b.Get(id).Counts.Retries != int64(len(tasks)) {
+		t.Errorf("%d pieces, %v", len(batches), b.Get(id).Counts)
 	}
 }
 
-// TestListingOfLongPaths: the tasks that a listing finds fit into an entry of the journal, however long their paths are.
+// TestListingOfLongPaths checks that a listing's tasks fit into one journal entry even with long
+// paths.
 func TestListingOfLongPaths(t *testing.T) {
 	l := NewListing(&proto.JobRange{})
 	long, added := "/"+strings.Repeat("x", 8000), 0
 	for enough := false; !enough; added++ {
 		enough = l.Add(&dfs.FileStatus{Path: dfs.Path(long + fmt.Sprint(added)), Type: dfs.TypeFile, Length: TaskBytes})
 	}
-	if tasks, next := l.Found(); added < 10 || added > 20 || len(tasks) != added || next.After != tasks[added-1].Range.Last {
-		t.Errorf("%d files made %d tasks, and the next listing begins behind %d bytes", added, len(tasks), len(next.After))
+	if tasks, next := l.Found(); added < 10 || added > 20 || len(tasks) != added ||
+		next.After != tasks[added-1].Range.Last {
+		t.Errorf("%d files made %d tasks, and the next listing begins behind %d bytes",
+			added, len(tasks), len(next.After))
 	}
 }

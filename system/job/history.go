@@ -7,23 +7,24 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// DefaultHistory is how many jobs are remembered after their end, unless History says otherwise.
+// DefaultHistory is the default number of finished jobs that are kept.
 const DefaultHistory = 1000
 
-// History says what is remembered of jobs that have ended. Those that ended first are forgotten first.
+// History bounds the finished jobs that are kept. The oldest are forgotten first.
 type History struct {
-	Jobs      int           // at most; 0: DefaultHistory
-	Retention time.Duration // after a job's end; 0: as long as there is room
+	Jobs      int           // maximum number; 0 means DefaultHistory
+	Retention time.Duration // maximum age; 0 means no limit
 }
 
-// Keep sets the history from now on. onEnd hears of each job that ends, before that is logged. A job does not change any more then.
-func (s *Scheduler) Keep(h History, onEnd func(*proto.Job)) {
+// SetHistory sets the history bounds. onEnd is called with the final state of each job, before that
+// is journaled.
+func (s *Scheduler) SetHistory(h History, onEnd func(*proto.Job)) {
 	h.Jobs = cmp.Or(h.Jobs, DefaultHistory)
 	s.history, s.onEnd = h, onEnd
 }
 
-// Age forgets the jobs whose retention is over.
-func (s *Scheduler) Age(now time.Time) {
+// ExpireHistory forgets the jobs whose retention has passed.
+func (s *Scheduler) ExpireHistory(now time.Time) {
 	for s.history.Retention > 0 && len(s.ended) > 0 {
 		if e, ok := s.jobs.Get(s.ended[0]); ok && now.Sub(time.Unix(0, e.job.Finished)) < s.history.Retention {
 			return
@@ -33,9 +34,7 @@ func (s *Scheduler) Age(now time.Time) {
 	}
 }
 
-// forget removes a job that has ended.
-// Its record is all that is left of it, since end has dropped its tasks. A nonce that comes again after this makes a new
-// job.
+// forget deletes a finished job. A later submission with its nonce creates a new job.
 func (s *Scheduler) forget(id uint64) {
 	e, ok := s.jobs.Get(id)
 	if !ok {
@@ -44,5 +43,5 @@ func (s *Scheduler) forget(id uint64) {
 	s.jobs.Delete(id)
 	delete(s.nonces, e.job.Nonce)
 	s.changes = append(s.changes, Change{Key: jobKey(id)})
-	s.whole() // thousands may go at once
+	s.markBoundary() // Thousands may be deleted at once.
 }

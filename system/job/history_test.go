@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestHistoryBounds: jobs are forgotten by their number or their age, whichever comes first, in the order of their ends.
+// TestHistoryBounds checks that finished jobs are forgotten by count or by age, oldest first.
 func TestHistoryBounds(t *testing.T) {
 	for _, c := range []struct {
 		history History
@@ -25,19 +25,19 @@ func TestHistoryBounds(t *testing.T) {
 	} {
 		s, now := New(), time.Unix(1e9, 0)
 		var heard, left []uint64
-		s.Keep(c.history, func(j *proto.Job) { heard = append(heard, j.Id) })
-		for range 5 { // the last one never ends
+		s.SetHistory(c.history, func(j *proto.Job) { heard = append(heard, j.Id) })
+		for range 5 { // The last job never ends.
 			if _, err := s.Submit(now, &proto.JobSpec{Kind: Load, Paths: []string{"/"}}, nil, nil, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		for id := uint64(4); id > 0; id-- { // an hour apart
+		for id := uint64(4); id > 0; id-- { // one hour apart
 			if _, err := s.Control(now, id, proto.ControlJobRequest_CANCEL); err != nil {
 				t.Fatal(err)
 			}
 			now = now.Add(time.Hour)
 		}
-		s.Age(now)
+		s.ExpireHistory(now)
 		s.Changes()
 		jobs, _ := s.List(true, 0, 9, func(*proto.Job) bool { return true })
 		for _, j := range jobs {
@@ -49,22 +49,23 @@ func TestHistoryBounds(t *testing.T) {
 	}
 }
 
-// TestRetryIsTold: while a job waits for its next try, it says why.
-func TestRetryIsTold(t *testing.T) {
+// TestLastRetry checks that a job in backoff shows the error that caused it.
+func TestLastRetry(t *testing.T) {
 	s, now := New(), time.Unix(1e9, 0)
 	j, err := s.Submit(now, &proto.JobSpec{Kind: Load, Paths: []string{"/"}}, []*proto.JobRoot{{Path: "/"}}, nil, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	task := s.Lease(now, "x").Task
-	s.Report(now, &proto.ReportTaskRequest{Executor: "x", Job: j.Id, Task: task.Id, Began: task.Range, Done: true, Retry: true,
-		Error: rpc.ErrorToProto(dfs.Errorf(dfs.UnderStore, "list", "/", "slow down"))})
+	s.Report(now,
+		&proto.ReportTaskRequest{Executor: "x", Job: j.Id, Task: task.Id, Began: task.Range, Done: true, Retry: true,
+			Error: rpc.ErrorToProto(dfs.Errorf(dfs.UnderStore, "list", "/", "slow down"))})
 	if j = s.Get(j.Id); j.Finished != 0 || !strings.Contains(j.LastRetry, "slow down") {
 		t.Error(j)
 	}
 }
 
-// TestDistinct: each file is in one root, as far as that can be told without matching patterns with each other.
+// TestDistinct checks that duplicate and nested roots are removed.
 func TestDistinct(t *testing.T) {
 	for given, want := range map[string]string{
 		"/a /b":            "/a /b",

@@ -5,34 +5,32 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Bounds of a task and of a listing. A task is large enough that leasing it costs nothing beside it, and small enough that
-// little is done again when its executor dies.
+// Limits of a task and of a listing. A task is large enough to amortize its lease, and small enough
+// to repeat cheaply if its executor dies.
 const (
 	TaskFiles    = 1000
-	TaskBytes    = 256 << 20 // a larger file is a task of its own
+	TaskBytes    = 256 << 20 // A larger file gets a task of its own.
 	ListingTasks = 64
-	listingBytes = 256 << 10 // of paths in its tasks, which are logged at once
+	listingBytes = 256 << 10 // total length of the paths in a listing's tasks
 )
 
-// Listing cuts what a walk meets into tasks. It begins where a job's last listing ended.
-// Ranges leave no gap: each begins behind the last entry of the one before, and takes everything up to its own last
-// entry. So a file that comes into being between two that were listed is worked on by their task, although no count of
-// what was found has it.
+// Listing splits the entries of a walk into tasks. Each range starts right after the previous one,
+// so a file that is created between two listed files is still processed.
 type Listing struct {
-	next  *proto.JobRange // root and after: what was cut off last
+	next  *proto.JobRange // the end of the last complete task
 	tasks []*proto.JobTask
-	open  *proto.JobTask // gathers; nil when the next entry begins one
-	items int            // of open, directories included
-	bytes int            // of paths in tasks
+	open  *proto.JobTask // the task being filled, or nil
+	items int            // entries in open, including directories
+	bytes int            // total length of the paths in tasks
 }
 
-// NewListing goes on from a job's next range.
+// NewListing returns a listing that continues at from.
 func NewListing(from *proto.JobRange) *Listing {
 	return &Listing{next: &proto.JobRange{Root: from.GetRoot(), After: from.GetAfter()}}
 }
 
-// Add takes the next entry of the walk. It tells whether the listing has enough: the walk ends there, and the next one
-// begins behind this entry.
+// Add adds the next entry of the walk. It reports whether the listing is full, in which case the
+// walk must stop.
 func (l *Listing) Add(s *dfs.FileStatus) (enough bool) {
 	if l.open == nil {
 		l.open = &proto.JobTask{Range: &proto.JobRange{Root: l.next.Root, After: l.next.After}}
@@ -50,7 +48,7 @@ func (l *Listing) Add(s *dfs.FileStatus) (enough bool) {
 	return len(l.tasks) >= ListingTasks || l.bytes >= listingBytes
 }
 
-// Cut ends the task that is being gathered.
+// Cut completes the current task.
 func (l *Listing) Cut() {
 	if l.open != nil {
 		l.tasks = append(l.tasks, l.open)
@@ -60,14 +58,13 @@ func (l *Listing) Cut() {
 	}
 }
 
-// NextRoot goes on with the job's next path: no task spans two.
+// NextRoot moves on to the job's next root. A task never spans two roots.
 func (l *Listing) NextRoot() {
 	l.Cut()
 	l.next = &proto.JobRange{Root: l.next.Root + 1}
 }
 
-// Found is what was gathered, and where the next listing begins.
-// It ends the listing: what is added after it is in no task.
+// Found ends the listing, and returns its tasks and the start of the next listing.
 func (l *Listing) Found() (tasks []*proto.JobTask, next *proto.JobRange) {
 	l.Cut()
 	return l.tasks, l.next

@@ -8,8 +8,8 @@ import (
 // trees are the source and the target of a copy or a move.
 type trees [2]dfs.Path
 
-// treesOf tells which trees a job works between. Dry runs change nothing and have none. Nor has a round of the policies: it moves file
-// by file, each only if it is still what was copied, and so neither refuses a job nor waits for one.
+// treesOf returns the source and target of a job. Dry runs have none. Neither do policy runs, which
+// move each file conditionally and so cannot conflict.
 func treesOf(spec *proto.JobSpec) (t trees, ok bool) {
 	if spec.GetTarget() == "" || spec.DryRun || len(spec.Paths) != 1 {
 		return t, false
@@ -19,8 +19,8 @@ func treesOf(spec *proto.JobSpec) (t trees, ok bool) {
 	return trees{source, target}, badSource == nil && badTarget == nil
 }
 
-// meets is the first of t that lies in one of other, or has one of them in it; "": none.
-func (t trees) meets(other trees) dfs.Path {
+// overlap returns the first tree in t that contains or is inside one of other, or "".
+func (t trees) overlap(other trees) dfs.Path {
 	for _, mine := range t {
 		for _, theirs := range other {
 			if mine.Contains(theirs) || theirs.Contains(mine) {
@@ -31,26 +31,25 @@ func (t trees) meets(other trees) dfs.Path {
 	return ""
 }
 
-// mayOverlap refuses a job that shares a tree with one that has not ended, if either is a move: files would go from under the other's
-// walk, and both would end as done with a part of them. Jobs that it waits for will be over by then, and do not count.
-// It compares with each copy and move that has not ended, the newest first: that is the one to wait for. The error has no path of the
-// other job's, which may be somebody else's.
-func (s *Scheduler) mayOverlap(spec *proto.JobSpec) (err error) {
+// checkOverlap returns Conflict if spec shares a tree with an unfinished job and either of them is
+// a move. It ignores the jobs that spec waits for. The error names the newest conflicting job but
+// not its paths, which may be private.
+func (s *Scheduler) checkOverlap(spec *proto.JobSpec) (err error) {
 	mine, ok := treesOf(spec)
 	if !ok {
 		return nil
 	}
 	awaited := spec.After
 	s.moving.Reverse(func(id uint64, e *entry) bool {
-		for awaited > id { // jobs wait for older ones alone, so the chain is gone down once, beside the scan
-			awaited = s.awaitedBy(awaited)
+		for awaited > id { // Dependencies have lower IDs, so the chain is walked in step with the scan.
+			awaited = s.dependencyOf(awaited)
 		}
 		if id == awaited || spec.Kind != Move && e.job.Spec.Kind != Move {
 			return true
 		}
-		if p := mine.meets(e.trees); p != "" {
+		if p := mine.overlap(e.trees); p != "" {
 			err = dfs.Errorf(dfs.Conflict, "submit "+spec.Kind+" job", string(p),
-				"it overlaps job %d, a %s of %s's that has not ended: wait for that, have it canceled, or submit this one with --after %d",
+				"it overlaps job %d, a %s by %s that has not ended: wait for it, cancel it, or use --after %d",
 				id, e.job.Spec.Kind, e.job.Owner.GetUser(), id)
 		}
 		return err == nil
@@ -58,8 +57,8 @@ func (s *Scheduler) mayOverlap(spec *proto.JobSpec) (err error) {
 	return err
 }
 
-// awaitedBy is the job that one was submitted to follow; 0: none, or it is forgotten.
-func (s *Scheduler) awaitedBy(id uint64) uint64 {
+// dependencyOf returns the job that job id waits for, or 0.
+func (s *Scheduler) dependencyOf(id uint64) uint64 {
 	if e, ok := s.jobs.Get(id); ok {
 		return e.job.Spec.GetAfter()
 	}

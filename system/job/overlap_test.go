@@ -12,18 +12,19 @@ func between(kind, source, target string, after uint64) *proto.JobSpec {
 	return &proto.JobSpec{Kind: kind, Paths: []string{source}, Target: target, After: after}
 }
 
-// offered submits a job, and tells why it was refused.
-func (b *bed) offered(spec *proto.JobSpec) error {
+// offered submits a job and returns the error.
+func (b *harness) offered(spec *proto.JobSpec) error {
 	_, err := b.Submit(b.now, spec, []*proto.JobRoot{{Path: spec.Paths[0]}}, &proto.Identity{User: "ann"}, 0)
 	b.commit()
 	return err
 }
 
-// TestOverlappingMoves: a move shares no tree with a copy or move that may run beside it, also under another leader, until that has ended.
+// TestOverlappingMoves checks that a move cannot share a tree with an unfinished copy or move, also
+// after a failover.
 func TestOverlappingMoves(t *testing.T) {
 	for name, test := range map[string]struct {
 		spec *proto.JobSpec
-		with string // the job that the refusal names
+		with string // the job that the error must name
 	}{
 		"the same again":         {between(Move, "/a/src", "/a/dst", 0), "job 1, a move"},
 		"out of its source":      {between(Move, "/a/src/d", "/x", 0), "job 1,"},
@@ -41,8 +42,10 @@ func TestOverlappingMoves(t *testing.T) {
 		"two copies":             {spec: between(Copy, "/b/src", "/x", 0)},
 		"a dry run":              {spec: &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/x", DryRun: true}},
 	} {
-		b := newBed(t)
-		for _, spec := range []*proto.JobSpec{between(Move, "/a/src", "/a/dst", 0), between(Copy, "/b/src", "/b/dst", 0), between(Load, "/a", "", 1)} {
+		b := newHarness(t)
+		for _, spec := range []*proto.JobSpec{
+			between(Move, "/a/src", "/a/dst", 0), between(Copy, "/b/src", "/b/dst", 0), between(Load, "/a", "", 1),
+		} {
 			if err := b.offered(spec); err != nil {
 				t.Fatal(err)
 			}
@@ -67,9 +70,9 @@ func TestOverlappingMoves(t *testing.T) {
 	}
 }
 
-// TestPoliciesOverlapNothing: a round that moves files begins beside a move of the same tree, and refuses no further one.
+// TestPoliciesOverlapNothing checks that policy runs neither conflict with moves nor block them.
 func TestPoliciesOverlapNothing(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	if err := b.offered(between(Move, "/a/1", "/cold/1", 0)); err != nil {
 		t.Fatal(err)
 	}

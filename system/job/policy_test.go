@@ -15,70 +15,109 @@ var (
 	root    = &proto.Identity{User: "root"}
 )
 
-// TestDecide: of each matter the first rule that fits counts, and no file is both kept and freed.
+// TestDecide checks that the first matching policy wins for each action, and that no file is both
+// kept and freed.
 func TestDecide(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	old := &dfs.FileStatus{Path: "/a/x", Length: 100, ModTime: now.Add(-time.Hour)}
 	young := &dfs.FileStatus{Path: "/a/x", Length: 100, ModTime: now.Add(-time.Minute)}
 	read := &dfs.FileStatus{Path: "/a/x", ModTime: old.ModTime, AccessTime: now.Add(-5 * 24 * time.Hour)}
 	days := func(n int) int64 { return int64(n) * int64(24*time.Hour) }
-	free, pin := &proto.Policy{Pattern: "/a", Free: yes}, &proto.Policy{Pattern: "/a/*", Pin: yes, Replicas: new(int32(2))}
+	free, pin := &proto.Policy{Pattern: "/a", Free: yes}, &proto.Policy{
+		Pattern: "/a/*", Pin: yes, Replicas: new(int32(2)),
+	}
 	aged := &proto.Policy{Pattern: "/a", OlderNs: int64(time.Minute * 30), Free: yes}
 	for name, test := range map[string]struct {
 		rules []*proto.Policy
 		file  *dfs.FileStatus
 		want  string
 	}{
-		"nothing":                {nil, old, ""},
-		"elsewhere":              {[]*proto.Policy{{Pattern: "/b", Expire: yes}}, old, ""},
-		"freed first":            {[]*proto.Policy{free, pin}, old, "free"},
-		"kept first":             {[]*proto.Policy{pin, free}, old, "pin, leave cached, 2 replicas"},
-		"old enough":             {[]*proto.Policy{aged, pin}, old, "free"},
-		"too young":              {[]*proto.Policy{aged, pin}, young, "pin, leave cached, 2 replicas"},
-		"matters of several":     {[]*proto.Policy{{Pattern: "/a/x", Persist: yes}, free, {Pattern: "/", Persist: no, Expire: no}}, old, "free, persist, keep"},
-		"an exception above all": {[]*proto.Policy{{Pattern: "/a/x", Expire: no}, {Pattern: "/a", Expire: yes}}, old, "keep"},
-		"sizes":                  {[]*proto.Policy{{Pattern: "/a", LargerBytes: 100, Expire: yes}, {Pattern: "/a", SmallerBytes: 101, Persist: yes}}, old, "persist"},
-		"moved by the first":     {[]*proto.Policy{{Pattern: "/a", MoveTo: "/c"}, {Pattern: "/a/x", MoveTo: "/d"}}, old, "move to /c"},
-		"unread for long":        {[]*proto.Policy{{Pattern: "/a", UnreadNs: days(3), Expire: yes}}, read, "expire"},
-		"perhaps read since":     {[]*proto.Policy{{Pattern: "/a", UnreadNs: days(4), Expire: yes}, {Pattern: "/a", ReadNs: days(4), Pin: yes}}, read, ""},
-		"read not long ago":      {[]*proto.Policy{{Pattern: "/a", UnreadNs: days(5), Expire: yes}, {Pattern: "/a", ReadNs: days(5), Pin: yes}}, read, "pin, leave cached"},
-		"not known when":         {[]*proto.Policy{{Pattern: "/a", UnreadNs: days(1), Expire: yes}, {Pattern: "/a", ReadNs: days(1), Pin: yes}}, old, ""},
-		"younger than":           {[]*proto.Policy{{Pattern: "/a", YoungerNs: int64(time.Minute * 2), Pin: no}}, young, "unpin"},
+		"nothing":     {nil, old, ""},
+		"elsewhere":   {[]*proto.Policy{{Pattern: "/b", Expire: yes}}, old, ""},
+		"freed first": {[]*proto.Policy{free, pin}, old, "free"},
+		"kept first":  {[]*proto.Policy{pin, free}, old, "pin, leave cached, 2 replicas"},
+		"old enough":  {[]*proto.Policy{aged, pin}, old, "free"},
+		"too young":   {[]*proto.Policy{aged, pin}, young, "pin, leave cached, 2 replicas"},
+		"matters of several": {
+			[]*proto.Policy{{Pattern: "/a/x", Persist: yes}, free, {Pattern: "/", Persist: no, Expire: no}}, old,
+			"free, persist, keep",
+		},
+		"an exception above all": {
+			[]*proto.Policy{{Pattern: "/a/x", Expire: no}, {Pattern: "/a", Expire: yes}}, old, "keep",
+		},
+		"sizes": {
+			[]*proto.Policy{
+				{Pattern: "/a", LargerBytes: 100, Expire: yes}, {Pattern: "/a", SmallerBytes: 101, Persist: yes},
+			}, old, "persist",
+		},
+		"moved by the first": {
+			[]*proto.Policy{{Pattern: "/a", MoveTo: "/c"}, {Pattern: "/a/x", MoveTo: "/d"}}, old, "move to /c",
+		},
+		"unread for long": {[]*proto.Policy{{Pattern: "/a", UnreadNs: days(3), Expire: yes}}, read, "expire"},
+		"perhaps read since": {
+			[]*proto.Policy{
+				{Pattern: "/a", UnreadNs: days(4), Expire: yes}, {Pattern: "/a", ReadNs: days(4), Pin: yes},
+			}, read, "",
+		},
+		"read not long ago": {
+			[]*proto.Policy{
+				{Pattern: "/a", UnreadNs: days(5), Expire: yes}, {Pattern: "/a", ReadNs: days(5), Pin: yes},
+			}, read, "pin, leave cached",
+		},
+		"not known when": {
+			[]*proto.Policy{
+				{Pattern: "/a", UnreadNs: days(1), Expire: yes}, {Pattern: "/a", ReadNs: days(1), Pin: yes},
+			}, old, "",
+		},
+		"younger than": {
+			[]*proto.Policy{{Pattern: "/a", YoungerNs: int64(time.Minute * 2), Pin: no}}, young, "unpin",
+		},
 	} {
-		if got := Says(Decide(test.rules, test.file, now)); got != test.want {
+		if got := DescribeActions(Decide(test.rules, test.file, now)); got != test.want {
 			t.Errorf("%s: %q, want %q", name, got, test.want)
 		}
 	}
 }
 
-// TestCheckPolicy: rules that say nothing, or contradict themselves, are refused.
+// TestCheckPolicy checks that empty and contradictory policies are rejected.
 func TestCheckPolicy(t *testing.T) {
 	for name, p := range map[string]*proto.Policy{
-		"no message": nil, "no name": {Pattern: "/a", Pin: yes}, "no matter": {Name: "x", Pattern: "/a"}, "no path": {Name: "x", Pin: yes},
-		"bad pattern": {Name: "x", Pattern: "/[", Pin: yes}, "negative": {Name: "x", Pattern: "/a", OlderNs: -1, Pin: yes},
-		"no age": {Name: "x", Pattern: "/a", OlderNs: 5, YoungerNs: 5, Pin: yes}, "no size": {Name: "x", Pattern: "/a", LargerBytes: 5, SmallerBytes: 5, Pin: yes},
-		"gone and kept": {Name: "x", Pattern: "/a", Expire: yes, Pin: yes}, "freed and kept": {Name: "x", Pattern: "/a", Free: yes, Replicas: new(int32(1))},
-		"unread for an hour": {Name: "x", Pattern: "/a", UnreadNs: int64(time.Hour), Free: yes}, "read within an hour": {Name: "x", Pattern: "/a", ReadNs: 1, Pin: yes},
-		"unread and read": {Name: "x", Pattern: "/a", UnreadNs: int64(access.Slack), ReadNs: int64(access.Slack), Pin: yes},
-		"unread before":   {Name: "x", Pattern: "/a", UnreadNs: -1, Free: yes},
-		"into itself":     {Name: "x", Pattern: "/a/*/b", MoveTo: "/a/c"}, "into what is above": {Name: "x", Pattern: "/a/b", MoveTo: "/a"},
-		"no target": {Name: "x", Pattern: "/a", MoveTo: "c"}, "moved and gone": {Name: "x", Pattern: "/a", MoveTo: "/c", Expire: yes},
+		"no message": nil, "no name": {Pattern: "/a", Pin: yes}, "no matter": {Name: "x", Pattern: "/a"},
+		"no path":             {Name: "x", Pin: yes},
+		"bad pattern":         {Name: "x", Pattern: "/[", Pin: yes},
+		"negative":            {Name: "x", Pattern: "/a", OlderNs: -1, Pin: yes},
+		"no age":              {Name: "x", Pattern: "/a", OlderNs: 5, YoungerNs: 5, Pin: yes},
+		"no size":             {Name: "x", Pattern: "/a", LargerBytes: 5, SmallerBytes: 5, Pin: yes},
+		"gone and kept":       {Name: "x", Pattern: "/a", Expire: yes, Pin: yes},
+		"freed and kept":      {Name: "x", Pattern: "/a", Free: yes, Replicas: new(int32(1))},
+		"unread for an hour":  {Name: "x", Pattern: "/a", UnreadNs: int64(time.Hour), Free: yes},
+		"read within an hour": {Name: "x", Pattern: "/a", ReadNs: 1, Pin: yes},
+		"unread and read": {
+			Name: "x", Pattern: "/a", UnreadNs: int64(access.Slack), ReadNs: int64(access.Slack), Pin: yes,
+		},
+		"unread before":      {Name: "x", Pattern: "/a", UnreadNs: -1, Free: yes},
+		"into itself":        {Name: "x", Pattern: "/a/*/b", MoveTo: "/a/c"},
+		"into what is above": {Name: "x", Pattern: "/a/b", MoveTo: "/a"},
+		"no target":          {Name: "x", Pattern: "/a", MoveTo: "c"},
+		"moved and gone":     {Name: "x", Pattern: "/a", MoveTo: "/c", Expire: yes},
 	} {
 		if err := CheckPolicy(p); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := CheckPolicy(&proto.Policy{Name: "x", Pattern: "/a", Free: yes, Pin: no, Replicas: new(int32(0))}); err != nil {
+	if err := CheckPolicy(&proto.Policy{
+		Name: "x", Pattern: "/a", Free: yes, Pin: no, Replicas: new(int32(0)),
+	}); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestCircles: rules may pass files on, from hot to cold to frozen, and not back to where they came from.
-func TestCircles(t *testing.T) {
+// TestCycles checks that policies may move files along a chain but not in a loop.
+func TestCycles(t *testing.T) {
 	type move struct{ pattern, to string }
 	for name, test := range map[string]struct {
 		moves  []move
-		refuse int // the rule that closes the circle; 0: none
+		refuse int // the policy that closes the loop, or 0
 	}{
 		"a chain":             {[]move{{"/hot", "/cold"}, {"/cold", "/frozen"}, {"/frozen/new", "/ice"}}, 0},
 		"to one place":        {[]move{{"/a", "/cold"}, {"/b", "/cold"}}, 0},
@@ -86,10 +125,12 @@ func TestCircles(t *testing.T) {
 		"through a third":     {[]move{{"/a", "/b"}, {"/b", "/c"}, {"/c/b/a/*.gz", "/a"}}, 3},
 		"only what was there": {[]move{{"/hot", "/cold"}, {"/cold/own", "/hot"}}, 0},
 	} {
-		b := newBed(t)
+		b := newHarness(t)
 		for i, m := range test.moves {
-			err := b.PutPolicy(b.now, &proto.Policy{Name: fmt.Sprint("p", i+1), Pattern: m.pattern, MoveTo: m.to}, "", root)
-			if refused := dfs.IsKind(err, dfs.InvalidArgument); refused != (test.refuse == i+1) || !refused && err != nil {
+			err := b.PutPolicy(b.now,
+				&proto.Policy{Name: fmt.Sprint("p", i+1), Pattern: m.pattern, MoveTo: m.to}, "", root)
+			if refused := dfs.IsKind(err, dfs.InvalidArgument); refused != (test.refuse == i+1) ||
+				!refused && err != nil {
 				t.Errorf("%s: rule %d: %v", name, i+1, err)
 			}
 			b.commit()
@@ -97,10 +138,10 @@ func TestCircles(t *testing.T) {
 	}
 }
 
-// TestRounds: a new rule begins a round, a change meanwhile another one behind it, and the next one comes after a pause. All of it
-// goes on after a failover.
-func TestRounds(t *testing.T) {
-	b := newBed(t)
+// TestPolicyRuns checks that adding a policy starts a run, that changes during a run queue another,
+// and that the pause survives a failover.
+func TestPolicyRuns(t *testing.T) {
+	b := newHarness(t)
 	if b.lease("x") != nil || !b.Next().IsZero() {
 		t.Error("there is something to do without policies")
 	}
@@ -113,7 +154,8 @@ func TestRounds(t *testing.T) {
 		t.Helper()
 		r := b.Lease(b.now, "x")
 		b.commit()
-		if r == nil || r.Job.Id != want || r.Job.Spec.Kind != Hold || len(r.Policies) != len(b.policies.Policies) || r.Job.Owner.User != "root" {
+		if r == nil || r.Job.Id != want || r.Job.Spec.Kind != Enforce ||
+			len(r.Policies) != len(b.policies.Policies) || r.Job.Owner.User != "root" {
 			t.Fatalf("the round is %v, want job %d", r, want)
 		}
 		if b.lease("y") != nil {
@@ -131,13 +173,13 @@ func TestRounds(t *testing.T) {
 		}
 	}
 	b.failover()
-	b.now = b.now.Add(ClaimTime)
+	b.now = b.now.Add(ReclaimTime)
 	round(1)
-	round(2) // since two were added behind the first
+	round(2) // Two policies were added during the first run.
 	if task := b.lease("x"); task != nil {
 		t.Errorf("a round without a pause: %v", task)
 	}
-	if wait := b.Next().Sub(b.now); wait != policyShare*2*time.Minute {
+	if wait := b.Next().Sub(b.now); wait != policyPauseFactor*2*time.Minute {
 		t.Errorf("the next round is in %v", wait)
 	}
 	b.now = b.Next()

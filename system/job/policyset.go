@@ -11,26 +11,24 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Pace of going through all files for the policies' sake: it pauses ten times as long as it took, so that it never costs more than
-// a tenth of a cluster's time.
+// After enforcing the policies, the scheduler pauses for policyPauseFactor times the duration of
+// that run.
 const (
-	policyPause = 10 * time.Minute // at least
-	policyShare = 10
+	policyPause       = 10 * time.Minute // the minimum pause
+	policyPauseFactor = 10
 )
 
-// policyKey is the record of all policies; no job has its number.
+// policyKey is the key of the record that holds all policies.
 var policyKey = jobKey(math.MaxUint64)
 
-// Policies is the rules as they are now.
+// Policies returns a copy of the policy set.
 func (s *Scheduler) Policies() *proto.PolicySet { return gproto.Clone(s.policies).(*proto.PolicySet) }
 
-// PutPolicy adds a rule, at the end or before another, or replaces the one with its name where it stands. Files are held to the new
-// rules soon.
-// The list is made anew and never changed in place, since executors' answers hold the old one. After an error all is as
-// it was.
+// PutPolicy adds a policy at the end or before the policy named before, or replaces the policy with
+// the same name. It then schedules a policy run. On error, nothing changes.
 //
-// InvalidArgument: the rule makes no sense, alone or with the others. NotFound: no rule has the name that before gives. ResourceExhausted: there
-// are MaxPolicies.
+// It returns InvalidArgument for an invalid policy or a cycle, NotFound if before does not exist,
+// and ResourceExhausted beyond MaxPolicies.
 func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, owner *proto.Identity) error {
 	if err := CheckPolicy(p); err != nil {
 		return err
@@ -38,7 +36,7 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	all := slices.Clone(s.policies.Policies)
 	at := s.policyAt(p.Name)
 	if before == p.Name && at >= 0 {
-		before = "" // it stays where it is
+		before = "" // Keep its position.
 	}
 	if before != "" {
 		if at >= 0 {
@@ -55,9 +53,10 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 		all = append(all, p)
 	}
 	if len(all) > MaxPolicies {
-		return dfs.Errorf(dfs.ResourceExhausted, "add policy", p.Name, "there are %d already: remove some, or let one pattern mean more", MaxPolicies)
+		return dfs.Errorf(dfs.ResourceExhausted, "add policy", p.Name,
+			"there are already %d policies: remove or combine some", MaxPolicies)
 	}
-	if err := checkCircles(all); err != nil {
+	if err := checkCycles(all); err != nil {
 		return err
 	}
 	s.policies.Policies, s.policies.Owner = all, owner
@@ -65,7 +64,7 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	return nil
 }
 
-// RemovePolicy removes a rule. What it did to files stays.
+// RemovePolicy removes a policy without undoing its effects.
 func (s *Scheduler) RemovePolicy(name string) error {
 	at := s.policyAt(name)
 	if at < 0 {
@@ -76,7 +75,7 @@ func (s *Scheduler) RemovePolicy(name string) error {
 	return nil
 }
 
-// policyAt is where the rule of this name stands; -1: nowhere.
+// policyAt returns the index of the named policy, or -1.
 func (s *Scheduler) policyAt(name string) int {
 	return slices.IndexFunc(s.policies.Policies, func(p *proto.Policy) bool { return p.Name == name })
 }
@@ -85,42 +84,42 @@ func noPolicy(op, name string) error {
 	return dfs.Errorf(dfs.NotFound, op, name, "there is no such policy: see `forebay policy ls`")
 }
 
-// RunPolicies has files held to the policies now, or as soon as the present round is over.
-// What was said to be done again is logged: a new leader begins that round if this one does not come to it.
+// RunPolicies starts a policy run now, or after the current one. The request is journaled, so it
+// survives a failover.
 func (s *Scheduler) RunPolicies(now time.Time) {
 	s.policies.Again = true
-	if e, ok := s.jobs.Get(s.policies.Job); !slices.ContainsFunc(s.policies.Policies, inRounds) && (!ok || hasEnded(e.job.State)) {
-		s.policies.Job = 0 // no round will come: a former one would pass for it
+	if e, ok := s.jobs.Get(s.policies.Job); !slices.ContainsFunc(s.policies.Policies, needsRun) &&
+		(!ok || hasEnded(e.job.State)) {
+		s.policies.Job = 0 // No run will start, so do not point callers at an old one.
 	}
 	s.log(policyKey, s.policies)
-	s.holdToPolicies(now)
+	s.startPolicyRun(now)
 }
 
-// policiesDue tells when the next round may begin; zero: not before something else happens.
+// policiesDue returns when the next policy run may start, or zero if none is pending.
 func (s *Scheduler) policiesDue() time.Time {
-	if !slices.ContainsFunc(s.policies.Policies, inRounds) {
+	if !slices.ContainsFunc(s.policies.Policies, needsRun) {
 		return time.Time{}
 	}
 	if e, ok := s.jobs.Get(s.policies.Job); ok && !hasEnded(e.job.State) {
 		return time.Time{}
 	}
 	if s.policies.Again {
-		// Long ago, and not time.Time's zero, which means never.
+		// Use a past time, because zero means never.
 		return time.Unix(0, 0)
 	}
 	return time.Unix(0, s.policies.Next)
 }
 
-// inRounds tells whether a rule has files gone through for its sake. Heat is looked at all the time.
-func inRounds(p *proto.Policy) bool {
+// needsRun reports whether a policy is enforced by policy runs. Hot replication is applied
+// continuously instead.
+func needsRun(p *proto.Policy) bool {
 	return p.Pin != nil || p.Replicas != nil || p.Free != nil || p.Persist != nil || p.Expire != nil || p.MoveTo != ""
 }
 
-// holdToPolicies begins the next round when it is due.
-// One round is for all rules. Each pattern is walked once, whatever the number of rules that have it; a file that two
-// patterns match is met twice, and found to be as it should be the second time. The pause counts from here at least;
-// after a round that took long, heldToPolicies makes it longer.
-func (s *Scheduler) holdToPolicies(now time.Time) {
+// startPolicyRun starts a policy run if one is due. A run walks each distinct pattern once and
+// applies all policies to each file.
+func (s *Scheduler) startPolicyRun(now time.Time) {
 	due := s.policiesDue()
 	if due.IsZero() || now.Before(due) {
 		return
@@ -128,13 +127,15 @@ func (s *Scheduler) holdToPolicies(now time.Time) {
 	var roots []*proto.JobRoot
 	for _, p := range s.policies.Policies {
 		root, err := RootOf(p.Pattern)
-		if err == nil && inRounds(p) && !slices.ContainsFunc(roots, func(r *proto.JobRoot) bool { return r.Pattern == root.Pattern }) {
+		if err == nil && needsRun(p) && !slices.ContainsFunc(roots, func(r *proto.JobRoot) bool {
+			return r.Pattern == root.Pattern
+		}) {
 			roots = append(roots, root)
 		}
 	}
 	s.last++
 	e := s.add(&proto.Job{
-		Id: s.last, Spec: &proto.JobSpec{Kind: Hold}, Roots: roots, Owner: s.policies.Owner, Created: now.UnixNano(),
+		Id: s.last, Spec: &proto.JobSpec{Kind: Enforce}, Roots: roots, Owner: s.policies.Owner, Created: now.UnixNano(),
 		Counts: &proto.JobCounts{}, Next: &proto.JobRange{},
 	})
 	s.policies.Job, s.policies.Again, s.policies.Next = e.job.Id, false, now.Add(policyPause).UnixNano()
@@ -144,12 +145,12 @@ func (s *Scheduler) holdToPolicies(now time.Time) {
 	s.offer(e)
 }
 
-// heldToPolicies sets the pause after a round that has ended.
-func (s *Scheduler) heldToPolicies(now time.Time, round *proto.Job) {
+// policyRunEnded extends the pause if round was a long policy run.
+func (s *Scheduler) policyRunEnded(now time.Time, round *proto.Job) {
 	if round.Id != s.policies.Job || round.Started == 0 {
 		return
 	}
-	if next := now.Add(policyShare * now.Sub(time.Unix(0, round.Started))).UnixNano(); next > s.policies.Next {
+	if next := now.Add(policyPauseFactor * now.Sub(time.Unix(0, round.Started))).UnixNano(); next > s.policies.Next {
 		s.policies.Next = next
 		s.log(policyKey, s.policies)
 	}

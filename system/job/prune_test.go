@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// copying submits a copy, which a listing finds to be one task of two files.
-func (b *bed) copying(spec *proto.JobSpec) (id uint64, task *proto.JobTask) {
+// copying submits a copy job whose listing finds one task of two files.
+func (b *harness) copying(spec *proto.JobSpec) (id uint64, task *proto.JobTask) {
 	b.t.Helper()
 	spec.Kind, spec.Paths, spec.Target = Copy, []string{"/a"}, "/b"
 	if err := Check(spec); err != nil {
@@ -21,13 +21,15 @@ func (b *bed) copying(spec *proto.JobSpec) (id uint64, task *proto.JobTask) {
 		b.t.Fatal(err)
 	}
 	list := b.lease("x")
-	b.Report(b.now, &proto.ReportTaskRequest{Executor: "x", Job: j.Id, Done: true, End: true, Began: list.Range, Next: &proto.JobRange{},
-		Found: []*proto.JobTask{{Range: &proto.JobRange{Last: "/a/2"}, Files: 2}}})
+	b.Report(b.now, &proto.ReportTaskRequest{
+		Executor: "x", Job: j.Id, Done: true, End: true, Began: list.Range, Next: &proto.JobRange{},
+		Found: []*proto.JobTask{{Range: &proto.JobRange{Last: "/a/2"}, Files: 2}},
+	})
 	return j.Id, b.lease("x")
 }
 
-// TestNothingIsRemovedBefore: what the source has not goes in a last step, which comes only when every file was copied.
-func TestNothingIsRemovedBefore(t *testing.T) {
+// TestPruneRunsLast checks that extra files are deleted only after every file was copied.
+func TestPruneRunsLast(t *testing.T) {
 	for _, test := range []struct {
 		failed   int64
 		delete   bool
@@ -42,44 +44,57 @@ func TestNothingIsRemovedBefore(t *testing.T) {
 		{delete: true, failed: 1, reason: "nothing was removed from the target", endState: proto.JobState_JOB_FAILED},
 		{failed: 1, reason: "1 of 2 files failed", endState: proto.JobState_JOB_FAILED},
 	} {
-		b := newBed(t)
+		b := newHarness(t)
 		id, task := b.copying(&proto.JobSpec{Delete: test.delete, DryRun: test.dry})
 		if more := b.lease("y"); more != nil {
 			t.Fatalf("%+v: %v is given out beside a copy", test, more)
 		}
-		b.Report(b.now, &proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Counts: &proto.JobCounts{Done: 2 - test.failed, Failed: test.failed}, Planned: []string{"copy /a/1"}})
+		b.Report(b.now,
+			&proto.ReportTaskRequest{
+				Executor: "x", Job: id, Task: task.Id, Done: true,
+				Counts: &proto.JobCounts{Done: 2 - test.failed, Failed: test.failed}, Planned: []string{"copy /a/1"},
+			})
 		b.commit()
 		b.failover()
-		b.now = b.now.Add(2 * ClaimTime)
+		b.now = b.now.Add(2 * ReclaimTime)
 		last := b.lease("y")
 		if test.last != (last.GetAction() == proto.JobAction_JOB_PRUNE) || !test.last && last != nil {
 			t.Fatalf("%+v: the last step is %v", test, last)
 		}
 		removed := int64(0)
 		if test.last {
-			tries := &proto.ReportTaskRequest{Executor: "y", Job: id, Task: last.Id, Done: true, Retry: true, Counts: &proto.JobCounts{Removed: 3},
-				Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "list", "/b", "as if it were away"))}
+			tries := &proto.ReportTaskRequest{
+				Executor: "y", Job: id, Task: last.Id, Done: true, Retry: true, Counts: &proto.JobCounts{Removed: 3},
+				Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "list", "/b", "as if it were away")),
+			}
 			b.Report(b.now, tries)
 			b.now = b.now.Add(backoffMax)
 			last = b.lease("y")
-			b.Report(b.now, &proto.ReportTaskRequest{Executor: "y", Job: id, Task: last.Id, Done: true, Counts: &proto.JobCounts{Removed: 4}})
-			if removed = 7; test.dry { // nothing went, so the second try counts all of it again
+			b.Report(b.now, &proto.ReportTaskRequest{
+				Executor: "y", Job: id, Task: last.Id, Done: true, Counts: &proto.JobCounts{Removed: 4},
+			})
+			if removed = 7; test.dry {
+				// A dry run deleted nothing, so the second attempt counts everything again.
 				removed = 4
 			}
 		}
-		if j := b.Get(id); j.State != test.endState || !strings.Contains(j.Reason, test.reason) || j.Counts.Removed != removed || len(j.Planned) != 1 {
+		if j := b.Get(id); j.State != test.endState || !strings.Contains(j.Reason, test.reason) ||
+			j.Counts.Removed != removed || len(j.Planned) != 1 {
 			t.Errorf("%+v: the job ended as %v", test, j)
 		}
 	}
 }
 
-// TestFullTarget: a job whose target has no room ends at once, and says what to do.
+// TestFullTarget checks that a job fails immediately, with a remedy, when its target is full.
 func TestFullTarget(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	id, task := b.copying(&proto.JobSpec{Delete: true})
-	b.Report(b.now, &proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Counts: &proto.JobCounts{Done: 1, Failed: 1}, Retry: false,
-		Error: rpc.ErrorToProto(dfs.Errorf(dfs.NoSpace, "write", "/b/2", "the disk is full"))})
-	if j := b.Get(id); j.State != proto.JobState_JOB_FAILED || j.Counts.Done != 1 || !strings.Contains(j.Reason, "free some space") || !strings.Contains(j.Problems[0], "/b/2") {
+	b.Report(b.now, &proto.ReportTaskRequest{
+		Executor: "x", Job: id, Task: task.Id, Done: true, Counts: &proto.JobCounts{Done: 1, Failed: 1}, Retry: false,
+		Error: rpc.ErrorToProto(dfs.Errorf(dfs.NoSpace, "write", "/b/2", "the disk is full")),
+	})
+	if j := b.Get(id); j.State != proto.JobState_JOB_FAILED || j.Counts.Done != 1 ||
+		!strings.Contains(j.Reason, "free some space") || !strings.Contains(j.Problems[0], "/b/2") {
 		t.Errorf("the job ended as %v", j)
 	}
 	if st := b.Stats(); st != (Stats{}) {
@@ -87,7 +102,7 @@ func TestFullTarget(t *testing.T) {
 	}
 }
 
-// TestSyncFlags: kinds that copy nothing refuse what is about copies.
+// TestSyncFlags checks that only copy jobs accept Delete, and only copies and moves accept Verify.
 func TestSyncFlags(t *testing.T) {
 	for _, test := range []struct {
 		spec *proto.JobSpec

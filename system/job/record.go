@@ -12,53 +12,56 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Change is a record to be logged; a nil value deletes it. Records are keyed by the job's id, and those of tasks by the
-// job's and their own. The record of job 0 is the last id that was given out, and the last record has the policies.
-// Keys are big-endian, so that their order is that of jobs, each with its tasks behind it: Restore depends on it.
+// Change is a record to journal. A nil Value deletes the record.
+//
+// A job's key is its ID, and a task's key is the job's ID followed by its own. Keys are big-endian,
+// so each job sorts before its tasks, which Restore requires. Key 0 holds the last assigned ID, and
+// the two highest keys hold the policies and the decommissioning workers.
 type Change struct {
 	Key, Value []byte
-	// whole tells that the changes up to this one can be logged by themselves: a leader that has only those goes on rightly.
-	whole bool
+	// boundary is set if the changes up to this one leave a consistent state.
+	boundary bool
 }
 
-// jobKey is 8 bytes long, and taskKey 16, by which the two are told from each other.
+// jobKey returns an 8-byte key. Task keys have 16 bytes.
 func jobKey(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
 func taskKey(t *task) []byte { return binary.BigEndian.AppendUint64(jobKey(t.Job), t.Id) }
 
-// pieceBytes is when a piece is large enough. What one job changes at once is less than four times as much.
-const pieceBytes = 256 << 10
+// batchBytes is the size at which Changes starts a new batch. One job's atomic update is less than
+// four times this size.
+const batchBytes = 256 << 10
 
-// Changes gives what has changed since the last call, the later of two changes of one record behind the earlier. It comes in pieces, which
-// are to be logged one after the other: mostly one, but a thousand executors may be lost at once, or a job on which thousands wait may fail.
-// Each piece is all or nothing. The oldest jobs that have ended are forgotten here, when they are too many.
-func (s *Scheduler) Changes() (pieces [][]Change) {
+// Changes returns the changes since the last call, in batches. The caller must journal each batch
+// atomically and in order. There is usually one batch, but many leases can expire at once. Changes
+// also trims the history to its maximum length.
+func (s *Scheduler) Changes() (batches [][]Change) {
 	for len(s.ended) > s.history.Jobs {
 		s.forget(s.ended[0])
 		s.ended = s.ended[1:]
 	}
 	from, size := 0, 0
 	for i, c := range s.changes {
-		if size += len(c.Key) + len(c.Value); c.whole && size >= pieceBytes {
-			pieces = append(pieces, s.changes[from:i+1])
+		if size += len(c.Key) + len(c.Value); c.boundary && size >= batchBytes {
+			batches = append(batches, s.changes[from:i+1])
 			from, size = i+1, 0
 		}
 	}
 	if from < len(s.changes) {
-		pieces = append(pieces, s.changes[from:])
+		batches = append(batches, s.changes[from:])
 	}
 	s.changes = nil
-	return pieces
+	return batches
 }
 
-// whole ends what has to be logged together.
-func (s *Scheduler) whole() {
+// markBoundary ends a group of changes that must be journaled together.
+func (s *Scheduler) markBoundary() {
 	if len(s.changes) > 0 {
-		s.changes[len(s.changes)-1].whole = true
+		s.changes[len(s.changes)-1].boundary = true
 	}
 }
 
-// put logs a job's record.
+// put journals a job's record.
 func (s *Scheduler) put(e *entry) {
 	s.totals.progressed(e)
 	s.log(jobKey(e.job.Id), e.job)
@@ -68,30 +71,29 @@ func (s *Scheduler) putTask(t *task) { s.log(taskKey(t), t.JobTask) }
 
 func (s *Scheduler) dropTask(t *task) { s.changes = append(s.changes, Change{Key: taskKey(t)}) }
 
-// putCounter logs the last id in a record of its own: the job that has it may be forgotten, and no id is given out
-// twice.
+// putCounter journals the last assigned ID, so that IDs are not reused after their jobs are
+// forgotten.
 func (s *Scheduler) putCounter() {
 	s.changes = append(s.changes, Change{Key: jobKey(0), Value: jobKey(s.last)})
 }
 
-// The record is encoded at once: the message may change before Changes is called.
+// log encodes m immediately, because it may be modified before Changes is called.
 func (s *Scheduler) log(key []byte, m gproto.Message) {
 	value, err := gproto.Marshal(m)
 	if err != nil {
-		panic(err) // strings that are not UTF-8 were refused at the door
+		panic(err) // The RPC layer has rejected invalid UTF-8.
 	}
 	s.changes = append(s.changes, Change{Key: key, Value: value})
 }
 
 func clone(j *proto.Job) *proto.Job { return gproto.Clone(j).(*proto.Job) }
 
-// Restore makes the state that records hold. Tasks wait a moment for executors that have them from the leader before.
-// Corrupted names a record that no version wrote.
-// records are all that there are, in the order of their keys. They may end between any two pieces of the last leader's
-// (Changes): from each such state a new one goes on rightly.
+// Restore rebuilds a scheduler from all of its records, in key order. The state may be that after
+// any batch from Changes. Tasks are held for ReclaimTime for the executors that had them. An
+// invalid record causes Corrupted.
 func Restore(now time.Time, records []Change) (*Scheduler, error) {
 	s := New()
-	for _, r := range records { // in the order of keys: a job comes before its tasks
+	for _, r := range records {
 		if err := s.restore(r, now); err != nil {
 			return nil, err
 		}
@@ -100,7 +102,7 @@ func Restore(now time.Time, records []Change) (*Scheduler, error) {
 		if hasEnded(e.job.State) {
 			s.ended = append(s.ended, id)
 		} else if e.listing != nil {
-			s.awaitClaim(e.listing, now)
+			s.awaitReclaim(e.listing, now)
 		}
 		return true
 	})
@@ -112,11 +114,12 @@ func Restore(now time.Time, records []Change) (*Scheduler, error) {
 	return s, nil
 }
 
-// restore takes in one record. A task without its job is corrupted: tasks are dropped with their job's end, before it is
-// forgotten.
+// restore loads one record. A task without its job is corrupt.
 func (s *Scheduler) restore(r Change, now time.Time) error {
 	corrupted := func(what string) error {
-		return dfs.Errorf(dfs.Corrupted, "read jobs", "", "the record %x is no %s: restore this master from a backup, or remove it and let it join anew", r.Key, what)
+		return dfs.Errorf(dfs.Corrupted, "read jobs", "",
+			"record %x is not a valid %s: restore this master from a backup, or replace it with an empty one",
+			r.Key, what)
 	}
 	if len(r.Key) < 8 {
 		return corrupted("job")
@@ -127,9 +130,9 @@ func (s *Scheduler) restore(r Change, now time.Time) error {
 		if err := gproto.Unmarshal(r.Value, s.policies); err != nil {
 			return corrupted("set of policies")
 		}
-	case bytes.Equal(r.Key, LeavingKey):
+	case bytes.Equal(r.Key, DecommissionKey):
 		var err error
-		s.leaving, err = ReadLeaving(r.Value)
+		s.decommissioning, err = DecodeDecommissioning(r.Value)
 		return err
 	case id == 0 && len(r.Value) == 8:
 		s.last = binary.BigEndian.Uint64(r.Value)
@@ -145,19 +148,19 @@ func (s *Scheduler) restore(r Change, now time.Time) error {
 	default:
 		t := &proto.JobTask{}
 		e, ok := s.jobs.Get(id)
-		if err := gproto.Unmarshal(r.Value, t); err != nil || !ok || len(r.Key) != 16 || t.Id != binary.BigEndian.Uint64(r.Key[8:]) {
+		if err := gproto.Unmarshal(r.Value, t); err != nil || !ok || len(r.Key) != 16 ||
+			t.Id != binary.BigEndian.Uint64(r.Key[8:]) {
 			return corrupted("task")
 		}
-		s.awaitClaim(s.addTask(e, t), now)
+		s.awaitReclaim(s.addTask(e, t), now)
 	}
 	return nil
 }
 
-// awaitClaim keeps a task for the executor that had it, if any had.
-// Nobody knows which tasks were leased (INV-3), so all of them wait. A failover therefore costs every job up to
-// ClaimTime, and in return hardly a file is worked on by two executors because the master has changed.
-func (s *Scheduler) awaitClaim(t *task, now time.Time) {
+// awaitReclaim reserves t for the executor that may have leased it from the previous leader. This
+// delays every job by up to ReclaimTime after a failover, but avoids duplicate work.
+func (s *Scheduler) awaitReclaim(t *task, now time.Time) {
 	s.release(t)
-	t.until, t.claim = now.Add(ClaimTime), true
-	s.wake(t)
+	t.until, t.reserved = now.Add(ReclaimTime), true
+	s.setTimer(t)
 }

@@ -14,28 +14,28 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// bed is a scheduler with a journal that it can be made from again, and executors that do what they are told.
-type bed struct {
+// harness is a scheduler with an in-memory journal and a manual clock.
+type harness struct {
 	*Scheduler
 	t    testing.TB
 	now  time.Time
 	log  map[string][]byte
-	size map[string]int // of the trees below the paths of jobs, in tasks
+	size map[string]int // number of tasks below each job's path
 }
 
-func newBed(t testing.TB) *bed {
-	return &bed{New(), t, time.Unix(1000, 0), map[string][]byte{}, map[string]int{}}
+func newHarness(t testing.TB) *harness {
+	return &harness{New(), t, time.Unix(1000, 0), map[string][]byte{}, map[string]int{}}
 }
 
-// commit applies what was logged, as masters do.
-func (b *bed) commit() {
-	for _, piece := range b.Changes() {
-		b.apply(piece)
+// commit applies the scheduler's changes to the journal.
+func (b *harness) commit() {
+	for _, batch := range b.Changes() {
+		b.apply(batch)
 	}
 }
 
-func (b *bed) apply(piece []Change) {
-	for _, c := range piece {
+func (b *harness) apply(batch []Change) {
+	for _, c := range batch {
 		if c.Value == nil {
 			delete(b.log, string(c.Key))
 		} else {
@@ -44,8 +44,8 @@ func (b *bed) apply(piece []Change) {
 	}
 }
 
-// failover begins anew from the journal.
-func (b *bed) failover() {
+// failover replaces the scheduler with one restored from the journal.
+func (b *harness) failover() {
 	b.t.Helper()
 	var records []Change
 	for _, key := range slices.Sorted(maps.Keys(b.log)) {
@@ -57,11 +57,12 @@ func (b *bed) failover() {
 	}
 }
 
-func (b *bed) submit(user string, tasks int) uint64 {
+func (b *harness) submit(user string, tasks int) uint64 {
 	b.t.Helper()
 	p := fmt.Sprintf("/%s/%d", user, b.last+1)
 	b.size[p] = tasks
-	j, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{p}}, []*proto.JobRoot{{Path: p}}, &proto.Identity{User: user}, b.last+7)
+	j, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{p}}, []*proto.JobRoot{{Path: p}},
+		&proto.Identity{User: user}, b.last+7)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -69,15 +70,18 @@ func (b *bed) submit(user string, tasks int) uint64 {
 	return j.Id
 }
 
-func (b *bed) lease(executor string) *proto.JobTask {
+func (b *harness) lease(executor string) *proto.JobTask {
 	r := b.Lease(b.now, executor)
 	b.commit()
 	return r.GetTask()
 }
 
-// done is the report of a task that went well. A listing finds up to ten tasks of one file.
-func (b *bed) done(executor string, task *proto.JobTask) *proto.ReportTaskRequest {
-	r := &proto.ReportTaskRequest{Executor: executor, Job: task.Job, Task: task.Id, Done: true, Counts: &proto.JobCounts{Done: task.Files, Bytes: 1}}
+// done returns a success report for task. A listing finds up to ten one-file tasks.
+func (b *harness) done(executor string, task *proto.JobTask) *proto.ReportTaskRequest {
+	r := &proto.ReportTaskRequest{
+		Executor: executor, Job: task.Job, Task: task.Id, Done: true,
+		Counts: &proto.JobCounts{Done: task.Files, Bytes: 1},
+	}
 	if task.Action != proto.JobAction_JOB_LIST {
 		return r
 	}
@@ -92,18 +96,18 @@ func (b *bed) done(executor string, task *proto.JobTask) *proto.ReportTaskReques
 	return r
 }
 
-func (b *bed) report(r *proto.ReportTaskRequest) bool {
+func (b *harness) report(r *proto.ReportTaskRequest) bool {
 	revoked := b.Report(b.now, r)
 	b.commit()
 	return revoked
 }
 
-// TestEveryTaskOnce: over random deaths of executors and leaders, failures and late reports, each job ends, and has
-// counted each of its files once.
+// TestEveryTaskOnce checks that each job ends and counts each file once under random crashes,
+// failovers, failures and late reports.
 func TestEveryTaskOnce(t *testing.T) {
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		b := newBed(t)
+		b := newHarness(t)
 		var ids []uint64
 		for i := range 5 {
 			ids = append(ids, b.submit(fmt.Sprint("u", i%2), rng.IntN(40)))
@@ -121,11 +125,13 @@ func TestEveryTaskOnce(t *testing.T) {
 				i := rng.IntN(len(held))
 				r := held[i]
 				if rng.IntN(8) == 0 {
-					r = &proto.ReportTaskRequest{Executor: r.Executor, Job: r.Job, Task: r.Task, Done: true, Retry: true,
-						Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "x", "", "as if"))}
+					r = &proto.ReportTaskRequest{
+						Executor: r.Executor, Job: r.Job, Task: r.Task, Done: true, Retry: true,
+						Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "x", "", "as if")),
+					}
 				}
 				b.report(r)
-				if rng.IntN(5) > 0 { // else it is reported twice
+				if rng.IntN(5) > 0 { // Otherwise it is reported twice.
 					held = slices.Delete(held, i, i+1)
 				}
 			}
@@ -133,13 +139,14 @@ func TestEveryTaskOnce(t *testing.T) {
 			case 0:
 				b.failover()
 			case 1:
-				held = nil // all executors die
+				held = nil // All executors die.
 			}
 			b.now = b.now.Add(time.Duration(rng.IntN(2000)) * time.Millisecond)
 		}
 		for _, id := range ids {
 			j := b.Get(id)
-			if want := int64(b.size[j.Roots[0].Path]); j.State != proto.JobState_JOB_DONE || j.Counts.Done != want || j.Counts.Found != want {
+			if want := int64(b.size[j.Roots[0].Path]); j.State != proto.JobState_JOB_DONE || j.Counts.Done != want ||
+				j.Counts.Found != want {
 				t.Fatalf("seed %d: %d files: %v", seed, want, j)
 			}
 		}
@@ -149,9 +156,9 @@ func TestEveryTaskOnce(t *testing.T) {
 	}
 }
 
-// TestFairness: a user with one small job is not held up by one with many large jobs.
+// TestFairness checks that one user's many large jobs do not delay another user's small job.
 func TestFairness(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	for range 50 {
 		b.submit("busy", 1000)
 	}
@@ -164,9 +171,10 @@ func TestFairness(t *testing.T) {
 	}
 }
 
-// TestFailures: what fails for good is counted with its reason; what may pass is tried again after a pause, and not for ever.
+// TestFailures checks that transient failures are retried up to MaxAttempts, and that permanent
+// ones are recorded with their reason.
 func TestFailures(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	id := b.submit("u", 1)
 	b.report(b.done("x", b.lease("x")))
 	tries := 0
@@ -183,10 +191,14 @@ func TestFailures(t *testing.T) {
 		if next := b.lease("y"); next != nil {
 			t.Fatalf("the same task was given twice: %v", next)
 		}
-		b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Problems: []string{"/f: no room"}, Counts: &proto.JobCounts{Failed: 1}})
+		b.report(&proto.ReportTaskRequest{
+			Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Problems: []string{"/f: no room"},
+			Counts: &proto.JobCounts{Failed: 1},
+		})
 	}
 	j := b.Get(id)
-	if tries != MaxAttempts || j.State != proto.JobState_JOB_FAILED || j.Counts.Failed != 1 || j.Problems[0] != "/f: no room" || !strings.Contains(j.Reason, "1 of 1") {
+	if tries != MaxAttempts || j.State != proto.JobState_JOB_FAILED || j.Counts.Failed != 1 ||
+		j.Problems[0] != "/f: no room" || !strings.Contains(j.Reason, "1 of 1") {
 		t.Errorf("after %d tries: %v", tries, j)
 	}
 	id = b.submit("u", 1)
@@ -198,9 +210,10 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// TestControl: a paused job gives out nothing and takes in what was done; a cancelled one forgets its tasks.
+// TestControl checks that a paused job leases no tasks but accepts results, and that a canceled job
+// drops its tasks.
 func TestControl(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	id := b.submit("u", 3)
 	b.report(b.done("x", b.lease("x")))
 	one, two := b.lease("x"), b.lease("x")
@@ -223,7 +236,7 @@ func TestControl(t *testing.T) {
 		t.Errorf("what was done does not count: %v", b.Get(id))
 	}
 	control(proto.ControlJobRequest_RESUME, proto.JobState_JOB_QUEUED)
-	b.now = b.now.Add(ClaimTime)
+	b.now = b.now.Add(ReclaimTime)
 	if task := b.lease("y"); task == nil || task.Id != one.Id && task.Id != 3 {
 		t.Errorf("a resumed job gave out %v", task)
 	}
@@ -240,9 +253,10 @@ func TestControl(t *testing.T) {
 	}
 }
 
-// TestHistoryAndRetries: a submission that comes twice makes one job; what ended is kept up to a bound, and listed newest first.
+// TestHistoryAndRetries checks that a repeated submission creates one job, and that the history is
+// bounded and sorted.
 func TestHistoryAndRetries(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	spec := &proto.JobSpec{Kind: Load, Paths: []string{"/a"}}
 	first, _ := b.Submit(b.now, spec, nil, nil, 5)
 	b.commit()
@@ -260,7 +274,8 @@ func TestHistoryAndRetries(t *testing.T) {
 	}
 	b.failover()
 	all := func(*proto.Job) bool { return true }
-	if jobs, more := b.List(true, 0, DefaultHistory+1, all); len(jobs) != DefaultHistory || more || jobs[0].Id != b.last {
+	if jobs, more := b.List(true, 0, DefaultHistory+1, all); len(jobs) != DefaultHistory || more ||
+		jobs[0].Id != b.last {
 		t.Errorf("%d jobs, more %v", len(jobs), more)
 	}
 	jobs, more := b.List(true, 500, 10, all)
@@ -275,20 +290,23 @@ func TestHistoryAndRetries(t *testing.T) {
 	}
 }
 
-// TestRestoreRefuses: records that no version wrote are named, and nothing panics.
+// TestRestoreRefuses checks that invalid records cause Corrupted rather than a panic.
 func TestRestoreRefuses(t *testing.T) {
-	for _, r := range []Change{{Key: []byte("x")}, {Key: jobKey(3), Value: []byte("no message")}, {Key: append(jobKey(3), jobKey(1)...)}, {Key: jobKey(0), Value: []byte{1}}} {
+	for _, r := range []Change{
+		{Key: []byte("x")}, {Key: jobKey(3), Value: []byte("no message")}, {Key: append(jobKey(3), jobKey(1)...)},
+		{Key: jobKey(0), Value: []byte{1}},
+	} {
 		if _, err := Restore(time.Time{}, []Change{r}); !dfs.IsKind(err, dfs.Corrupted) {
 			t.Errorf("%x: %v", r.Key, err)
 		}
 	}
 }
 
-// BenchmarkTask: what scheduling costs for each task, with one job and with ten thousand.
+// BenchmarkTask measures the scheduling cost per task with one job and with 10,000.
 func BenchmarkTask(bm *testing.B) {
 	for _, jobs := range []int{1, 10_000} {
 		bm.Run(fmt.Sprintf("jobs=%d", jobs), func(bm *testing.B) {
-			b := newBed(bm)
+			b := newHarness(bm)
 			for i := range jobs {
 				b.submit(fmt.Sprint("u", i%100), 1<<40)
 			}

@@ -6,21 +6,21 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Totals is what jobs have come to, for metrics. It only grows, may be read at any time, and may outlive a scheduler: what a restored
-// job had done was counted by the leader before.
+// Totals holds the counters that are exported as metrics. They can be read concurrently, and
+// exclude the work that a restored job did under an earlier leader.
 type Totals struct {
-	Done, Failed, Canceled atomic.Int64 // jobs that have ended so
-	Retries                atomic.Int64 // of tasks
-	Files, Bytes           atomic.Int64 // done, and moved; without those of dry runs
+	Done, Failed, Canceled atomic.Int64 // finished jobs by state
+	Retries                atomic.Int64 // task retries
+	Files, Bytes           atomic.Int64 // excluding dry runs
 }
 
-// CountIn has the scheduler add to t from now on.
-func (s *Scheduler) CountIn(t *Totals) { s.totals = t }
+// SetTotals makes the scheduler add to t from now on.
+func (s *Scheduler) SetTotals(t *Totals) { s.totals = t }
 
-// tally is the part of a job's counts that Totals has.
+// tally is the part of a job's counts that contributes to Totals.
 type tally struct{ retries, files, bytes int64 }
 
-// tallyOf leaves out the files and bytes of a dry run, which counts what it would have done.
+// tallyOf returns j's tally. A dry run contributes only retries.
 func tallyOf(j *proto.Job) tally {
 	if j.Spec.GetDryRun() {
 		return tally{retries: j.Counts.GetRetries()}
@@ -28,7 +28,7 @@ func tallyOf(j *proto.Job) tally {
 	return tally{j.Counts.GetRetries(), j.Counts.GetDone(), j.Counts.GetBytes()}
 }
 
-// progressed adds what a job has done since its record was last put.
+// progressed adds the job's progress since the last call.
 func (t *Totals) progressed(e *entry) {
 	now := tallyOf(e.job)
 	t.Retries.Add(now.retries - e.counted.retries)
@@ -37,7 +37,7 @@ func (t *Totals) progressed(e *entry) {
 	e.counted = now
 }
 
-// ended counts a job's end.
+// ended counts a finished job.
 func (t *Totals) ended(state proto.JobState) {
 	switch state {
 	case proto.JobState_JOB_DONE:

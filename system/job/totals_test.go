@@ -7,12 +7,12 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestTotals: ends, retries, files and bytes are counted once, though a new leader finds them in the records again.
+// TestTotals checks that a new leader does not count restored progress again.
 func TestTotals(t *testing.T) {
-	b, totals := newBed(t), &Totals{}
-	b.CountIn(totals)
+	b, totals := newHarness(t), &Totals{}
+	b.SetTotals(totals)
 	b.submit("ann", 3)
-	for range 2 { // the listing, and one file
+	for range 2 { // the listing and one file
 		b.Report(b.now, b.done("x", b.lease("x")))
 	}
 	bad := b.done("x", b.lease("x"))
@@ -20,13 +20,13 @@ func TestTotals(t *testing.T) {
 	b.Report(b.now, bad)
 	b.commit()
 	b.failover()
-	b.CountIn(totals)
+	b.SetTotals(totals)
 	b.now = b.now.Add(time.Minute)
 	for range 2 {
 		b.Report(b.now, b.done("x", b.lease("x")))
 	}
 	id := b.submit("ann", 1)
-	for range 2 { // these fail with it
+	for range 2 { // These fail with their dependency.
 		if err := b.offered(between(Load, "/a", "", id)); err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +34,10 @@ func TestTotals(t *testing.T) {
 	if _, err := b.Control(b.now, id, proto.ControlJobRequest_CANCEL); err != nil {
 		t.Fatal(err)
 	}
-	got := [...]int64{totals.Done.Load(), totals.Failed.Load(), totals.Canceled.Load(), totals.Retries.Load(), totals.Files.Load(), totals.Bytes.Load()}
+	got := [...]int64{
+		totals.Done.Load(), totals.Failed.Load(), totals.Canceled.Load(), totals.Retries.Load(), totals.Files.Load(),
+		totals.Bytes.Load(),
+	}
 	if want := [...]int64{1, 2, 1, 1, 3, 13}; got != want {
 		t.Errorf("done, failed, canceled, retries, files and bytes are %v, want %v", got, want)
 	}

@@ -9,10 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Compare orders paths as a walk meets them: names by their bytes, and a directory before what lies below it. So "/a/b"
-// comes before "/a-b", although its bytes do not.
-// Whether a path lies in a task's range is decided by this alone, without a look at the tree. For that the slash must
-// come before every other byte, since a walk goes through "/a" with all below it before it meets "/a-b".
+// Compare orders paths as a depth-first walk visits them. A slash sorts before every other byte, so
+// "/a/b" comes before "/a-b". This order defines which paths a task's range contains.
 func Compare(a, b dfs.Path) int {
 	for i := range min(len(a), len(b)) {
 		switch x, y := a[i], b[i]; {
@@ -28,15 +26,14 @@ func Compare(a, b dfs.Path) int {
 	return cmp.Compare(len(a), len(b))
 }
 
-// patternBytes are those that make a name a pattern (path.Match).
+// patternBytes are the metacharacters of path.Match.
 const patternBytes = `*?[\`
 
-// IsPattern tells whether a path can mean several.
+// IsPattern reports whether text contains glob metacharacters.
 func IsPattern(text string) bool { return strings.ContainsAny(text, patternBytes) }
 
-// RootOf is the walk that finds what a pattern means: from the last directory that it names plainly.
-// A path without a pattern is its own root. One like "/logs/2026-*/x" walks "/logs", and Enters keeps it out of what
-// cannot match.
+// RootOf returns the root of the walk for a pattern, which is its longest prefix without
+// metacharacters. For "/logs/2026-*/x" that is "/logs".
 func RootOf(pattern string) (*proto.JobRoot, error) {
 	clean, err := dfs.ParsePath(pattern)
 	if err != nil {
@@ -45,7 +42,8 @@ func RootOf(pattern string) (*proto.JobRoot, error) {
 	from, plain := dfs.Root, true
 	for _, name := range clean.Components() {
 		if _, err := path.Match(name, ""); err != nil {
-			return nil, dfs.Errorf(dfs.InvalidArgument, "read pattern", pattern, "%q: %v; a \\ before a sign takes it as it is", name, err)
+			return nil, dfs.Errorf(dfs.InvalidArgument, "read pattern", pattern,
+				"%q: %v; use \\ to escape a special character", name, err)
 		}
 		if plain = plain && !IsPattern(name); plain {
 			from = from.Join(name)
@@ -54,7 +52,8 @@ func RootOf(pattern string) (*proto.JobRoot, error) {
 	return &proto.JobRoot{Path: string(from), Pattern: string(clean)}, nil
 }
 
-// Distinct leaves out the roots that a plain one has in it, or that were named before: their files would be counted twice.
+// Distinct removes duplicate roots and roots inside a plain path, whose files would be counted
+// twice.
 func Distinct(roots []*proto.JobRoot) (out []*proto.JobRoot) {
 	plain, seen := map[dfs.Path]bool{}, map[string]bool{}
 	for _, r := range roots {
@@ -73,17 +72,18 @@ func Distinct(roots []*proto.JobRoot) (out []*proto.JobRoot) {
 	return out
 }
 
-// Takes tells whether a job with this root is about p: the pattern matches p, or a directory that p lies in.
-func Takes(root *proto.JobRoot, p dfs.Path) bool {
+// Includes reports whether root's pattern matches p or one of its ancestors.
+func Includes(root *proto.JobRoot, p dfs.Path) bool {
 	return root.Pattern == "" || matches(root.Pattern, p, true)
 }
 
-// Enters tells whether something below the directory p can be taken.
-func Enters(root *proto.JobRoot, p dfs.Path) bool {
+// MayContain reports whether anything below the directory p can match root's pattern.
+func MayContain(root *proto.JobRoot, p dfs.Path) bool {
 	return root.Pattern == "" || matches(root.Pattern, p, false)
 }
 
-// matches compares name by name, as far as both go. whole asks for all of the pattern.
+// matches compares pattern and p component by component, up to the shorter one. If whole is set, p
+// must be at least as long as pattern.
 func matches(pattern string, p dfs.Path, whole bool) bool {
 	want, have := dfs.Path(pattern).Components(), p.Components()
 	if whole && len(have) < len(want) {

@@ -8,7 +8,6 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestCompareIsTheOrderOfWalks: each path comes before the next one.
 func TestCompareIsTheOrderOfWalks(t *testing.T) {
 	order := []dfs.Path{"/", "/a", "/a/b", "/a/b/c", "/a/c", "/a b", "/a-b", "/a-b/a", "/a0", "/ab", "/é"}
 	for i, a := range order {
@@ -20,15 +19,17 @@ func TestCompareIsTheOrderOfWalks(t *testing.T) {
 	}
 }
 
-// TestPatterns: what a pattern takes, and where a walk for it goes.
+// TestPatterns checks which paths a pattern includes and which directories its walk enters.
 func TestPatterns(t *testing.T) {
 	for _, test := range []struct {
 		pattern, from string
 		takes, enters []dfs.Path
-		not           []dfs.Path // neither taken nor entered
+		not           []dfs.Path // neither included nor entered
 	}{
-		{"/data/*.csv", "/data", []dfs.Path{"/data/a.csv", "/data/dir.csv/x/y"}, []dfs.Path{"/", "/data"}, []dfs.Path{"/data/a", "/x/a.csv"}},
-		{"/d/[ab]/x?", "/d", []dfs.Path{"/d/a/x1", "/d/b/x2/deep"}, []dfs.Path{"/d/a"}, []dfs.Path{"/d/c", "/d/a/x", "/d/a/y1"}},
+		{"/data/*.csv", "/data", []dfs.Path{"/data/a.csv", "/data/dir.csv/x/y"}, []dfs.Path{"/", "/data"},
+			[]dfs.Path{"/data/a", "/x/a.csv"}},
+		{"/d/[ab]/x?", "/d", []dfs.Path{"/d/a/x1", "/d/b/x2/deep"}, []dfs.Path{"/d/a"},
+			[]dfs.Path{"/d/c", "/d/a/x", "/d/a/y1"}},
 		{`/d/a\*`, "/d", []dfs.Path{"/d/a*"}, []dfs.Path{"/d"}, []dfs.Path{"/d/ab"}},
 		{"/*/x", "/", []dfs.Path{"/a/x"}, []dfs.Path{"/a"}, []dfs.Path{"/a/y"}},
 	} {
@@ -38,10 +39,10 @@ func TestPatterns(t *testing.T) {
 			continue
 		}
 		for _, p := range slices.Concat(test.takes, test.enters, test.not) {
-			if got, want := Takes(root, p), slices.Contains(test.takes, p); got != want {
+			if got, want := Includes(root, p), slices.Contains(test.takes, p); got != want {
 				t.Errorf("%s takes %s: %v", test.pattern, p, got)
 			}
-			if got, want := Enters(root, p), !slices.Contains(test.not, p); got != want {
+			if got, want := MayContain(root, p), !slices.Contains(test.not, p); got != want {
 				t.Errorf("%s enters %s: %v", test.pattern, p, got)
 			}
 		}
@@ -49,17 +50,17 @@ func TestPatterns(t *testing.T) {
 	if _, err := RootOf("/data/[a"); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a bracket that is never closed: %v", err)
 	}
-	if all := (&proto.JobRoot{Path: "/x"}); !Takes(all, "/x/y") || !Enters(all, "/x") {
+	if all := (&proto.JobRoot{Path: "/x"}); !Includes(all, "/x/y") || !MayContain(all, "/x") {
 		t.Error("a root without a pattern means everything")
 	}
 }
 
-// TestCheck: what can never succeed is refused, with a word on what to do.
+// TestCheck checks that invalid jobs are rejected.
 func TestCheck(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		spec *proto.JobSpec
-		want dfs.Kind // Unknown: it is fine
+		want dfs.Kind // Unknown means no error
 	}{
 		{"load", &proto.JobSpec{Kind: Load, Paths: []string{"/a", "/b/*"}}, dfs.Unknown},
 		{"copy", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/ab"}, dfs.Unknown},
@@ -77,27 +78,36 @@ func TestCheck(t *testing.T) {
 		{"over its parent", &proto.JobSpec{Kind: Move, Paths: []string{"/a/b"}, Target: "/a"}, dfs.InvalidArgument},
 		{"the root", &proto.JobSpec{Kind: Copy, Paths: []string{"/"}, Target: "/a"}, dfs.InvalidArgument},
 		{"to the root", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/"}, dfs.InvalidArgument},
-		{"into itself by a detour", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/b/../a/x"}, dfs.InvalidArgument},
-		{"all flags", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/b", Delete: true, Verify: true, DryRun: true}, dfs.Unknown},
-		{"a move that removes", &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/b", Delete: true}, dfs.InvalidArgument},
+		{"into itself by a detour", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/b/../a/x"},
+			dfs.InvalidArgument},
+		{"all flags", &proto.JobSpec{
+			Kind: Copy, Paths: []string{"/a"}, Target: "/b", Delete: true, Verify: true, DryRun: true,
+		}, dfs.Unknown},
+		{"a move that removes", &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/b", Delete: true},
+			dfs.InvalidArgument},
 		{"a load that verifies", &proto.JobSpec{Kind: Load, Paths: []string{"/a"}, Verify: true}, dfs.InvalidArgument},
-		{"a dry run that would free", &proto.JobSpec{Kind: Free, Paths: []string{"/a"}, DryRun: true}, dfs.InvalidArgument},
+		{"a dry run that would free", &proto.JobSpec{Kind: Free, Paths: []string{"/a"}, DryRun: true},
+			dfs.InvalidArgument},
 		{"metadata", &proto.JobSpec{Kind: Load, Paths: []string{"/a"}, MetadataOnly: true}, dfs.Unknown},
-		{"metadata that would pass for moved", &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/b", MetadataOnly: true}, dfs.InvalidArgument},
+		{"metadata that would pass for moved",
+			&proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/b", MetadataOnly: true}, dfs.InvalidArgument},
 		{"the cluster's own repair", &proto.JobSpec{Kind: Repair, Paths: []string{"/a"}}, dfs.InvalidArgument},
-		{"the cluster's own policies", &proto.JobSpec{Kind: Hold, Paths: []string{"/a"}}, dfs.InvalidArgument},
+		{"the cluster's own policies", &proto.JobSpec{Kind: Enforce, Paths: []string{"/a"}}, dfs.InvalidArgument},
 	} {
 		if err := Check(test.spec); (err != nil || test.want != dfs.Unknown) && !dfs.IsKind(err, test.want) {
 			t.Errorf("%s: %v", test.name, err)
 		}
 	}
 	spec := &proto.JobSpec{Paths: []string{"/a/b"}, Target: "/x"}
-	if got := []dfs.Path{TargetOf(spec, "/a/b"), TargetOf(spec, "/a/b/c/d")}; !slices.Equal(got, []dfs.Path{"/x", "/x/c/d"}) {
+	if got := []dfs.Path{
+		TargetOf(spec, "/a/b"), TargetOf(spec, "/a/b/c/d"),
+	}; !slices.Equal(got, []dfs.Path{"/x", "/x/c/d"}) {
 		t.Errorf("targets %v", got)
 	}
 }
 
-// TestListing: tasks are bounded by files and by bytes, follow each other without a gap, and never span two roots.
+// TestListing checks that tasks are bounded in files and bytes, are contiguous, and never span two
+// roots.
 func TestListing(t *testing.T) {
 	l := NewListing(&proto.JobRange{After: "/before"})
 	add := func(path dfs.Path, typ dfs.FileType, length int64) bool {

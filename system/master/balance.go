@@ -13,10 +13,10 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Shed implements proto.JobsServer.
+// DropMisplaced implements proto.JobsServer.
 // It goes by the block map and not by the caller's word: a copy goes only when the workers that are to have the block have told of it
 // themselves. A file that is hot keeps the workers that serve it. Unavailable while the map is being filled.
-func (s *jobsServer) Shed(ctx context.Context, r *proto.ShedRequest) (*proto.ShedResponse, error) {
+func (s *jobsServer) DropMisplaced(ctx context.Context, r *proto.DropMisplacedRequest) (*proto.DropMisplacedResponse, error) {
 	const op = "balance"
 	j, err := s.here(op)
 	if err != nil {
@@ -34,19 +34,19 @@ func (s *jobsServer) Shed(ctx context.Context, r *proto.ShedRequest) (*proto.She
 	case err != nil:
 		return nil, rpc.ToStatus(err)
 	case n.IsDir() || n.Persist != dfs.Persisted: // INV-1 of drops
-		return &proto.ShedResponse{Settled: true}, nil
+		return &proto.DropMisplacedResponse{Settled: true}, nil
 	case j.l.starting():
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still telling the leader what they hold: retry"))
 	}
-	answer, err := j.l.shed(n, job.AtMost(max(r.Copies, n.ReplicationMin, j.l.heat.copies(n.ID), 1), n.ReplicationMax))
+	answer, err := j.l.shed(n, job.CapReplicas(max(r.Replicas, n.ReplicationMin, j.l.heat.copies(n.ID), 1), n.ReplicationMax))
 	return answer, rpc.ToStatus(err)
 }
 
 // shed has each block that is on all of its first workers dropped by the others, and names those blocks that cannot be yet.
 // A block that nobody has stays uncached, and one that is in no wrong place is left as it is, even with too few copies: balancing moves, and
 // does not load. Settled says that this look found nothing to do; after drops it takes another one.
-func (l *leadership) shed(n *inodestore.Inode, copies int32) (*proto.ShedResponse, error) {
-	answer, d := &proto.ShedResponse{Copies: copies}, drops{}
+func (l *leadership) shed(n *inodestore.Inode, copies int32) (*proto.DropMisplacedResponse, error) {
+	answer, d := &proto.DropMisplacedResponse{Replicas: copies}, drops{}
 	version, placement := l.m.workers.Placement()
 	for index := uint32(0); index < blocksOf(n) && len(answer.Missing) < maxLocateBlocks; index++ {
 		b := dfs.BlockID{File: fileOf(n, n.Version), Index: index}

@@ -27,7 +27,7 @@ func TestRefusalsOfShedAndPersistStatus(t *testing.T) {
 		"/closed/f":      dfs.PermissionDenied,
 		"/closed/absent": dfs.PermissionDenied,
 	} {
-		_, shed := r.jobs().Shed(t.Context(), &proto.ShedRequest{Identity: r.identity(), Path: p})
+		_, shed := r.jobs().DropMisplaced(t.Context(), &proto.DropMisplacedRequest{Identity: r.identity(), Path: p})
 		_, status := r.jobs().PersistStatus(t.Context(), &proto.PersistStatusRequest{Identity: r.identity(), Path: p})
 		if !dfs.IsKind(rpc.FromStatus(shed), want) || !dfs.IsKind(rpc.FromStatus(status), want) {
 			t.Errorf("%q: %v and %v, want %v", p, shed, status, want)
@@ -42,7 +42,7 @@ func TestShedWaitsForTheBlockMap(t *testing.T) {
 	r.mustPut("/m/stored", "")
 	r.files([]string{"/dir"}, "/cached")
 	for p, settled := range map[string]bool{"/m/stored": false, "/dir": true, "/cached": true} {
-		answer, err := r.jobs().Shed(t.Context(), &proto.ShedRequest{Identity: r.identity(), Path: p})
+		answer, err := r.jobs().DropMisplaced(t.Context(), &proto.DropMisplacedRequest{Identity: r.identity(), Path: p})
 		if answer.GetSettled() != settled || !settled && !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
 			t.Errorf("%s: %v, %v", p, answer, err)
 		}

@@ -81,7 +81,7 @@ func (c *chore) begin(files []namespace.ToPersist) {
 			c.job = former[0].Id
 			return nil
 		}
-		c.job = s.Begin(now, &proto.JobSpec{Kind: c.kind}, rpc.IdentityToProto(c.l.own().Identity), tasks)
+		c.job = s.StartSystemJob(now, &proto.JobSpec{Kind: c.kind}, rpc.IdentityToProto(c.l.own().Identity), tasks)
 		return nil
 	})
 	if err == nil {

@@ -122,7 +122,7 @@ func TestWhatOnlyALeaderAnswers(t *testing.T) {
 	for call, err := range map[string]error{
 		"ReadIndex":     failure(r.m.ReadIndex(within(t), nil)),
 		"Upgrade":       failure(r.m.Upgrade(within(t), &proto.UpgradeRequest{LatestVersions: ready})),
-		"Shed":          failure(r.jobs().Shed(within(t), &proto.ShedRequest{Identity: r.identity(), Path: "/f"})),
+		"Shed":          failure(r.jobs().DropMisplaced(within(t), &proto.DropMisplacedRequest{Identity: r.identity(), Path: "/f"})),
 		"PersistStatus": failure(r.jobs().PersistStatus(within(t), &proto.PersistStatusRequest{Identity: r.identity(), Path: "/"})),
 	} {
 		if !dfs.IsKind(err, dfs.NotLeader) {

@@ -25,7 +25,7 @@ type heat struct {
 	l      *leadership
 	served atomic.Pointer[map[dfs.InodeID]int32] // workers of each hot file; not changed
 	mu     sync.Mutex
-	files  job.Heat
+	files  job.Hotness
 	held   map[dfs.InodeID]int // copies that a hot file had before, which somebody may have wanted
 }
 
@@ -67,10 +67,10 @@ func (h *heat) look() {
 		return // the leadership is over, or the next look does it
 	}
 	now, live := h.l.m.h.Now(), int32(h.l.m.stayingWorkers())
-	least := job.LeastHotReads(policies)
+	least := job.MinHotReads(policies)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	changed := h.files.Look(now, least, func(w job.Warm) (int32, float64) {
+	changed := h.files.Update(now, least, func(w job.HotFile) (int32, float64) {
 		n, p := h.find(w.FileHeat)
 		if n == nil || n.Persist != dfs.Persisted {
 			// A file that only workers have cannot be fetched by others, and one that is gone needs no copies.
@@ -84,7 +84,7 @@ func (h *heat) look() {
 	if len(changed) == 0 {
 		return
 	}
-	served := h.files.Served()
+	served := h.files.Replicas()
 	h.served.Store(&served) // before copies are dropped, so that new readers do not bring them back
 	for _, w := range changed {
 		h.change(w)
@@ -93,9 +93,9 @@ func (h *heat) look() {
 
 // change does what a new number of workers means for the copies that are there. The caller holds mu.
 // A file that cools falls back to what it had before it was hot, and never below the copies that somebody has asked for.
-func (h *heat) change(w job.Warm) {
+func (h *heat) change(w job.HotFile) {
 	n, p := h.find(w.FileHeat)
-	h.l.m.log.Info("a file is served by another number of workers, since its heat has changed", "path", p, "reads_per_second", int(w.PerSecond), "workers", w.Copies)
+	h.l.m.log.Info("a file is served by another number of workers, since its heat has changed", "path", p, "reads_per_second", int(w.PerSecond), "workers", w.Replicas)
 	if n != nil {
 		h.l.hotter(n)
 	}
@@ -108,11 +108,11 @@ func (h *heat) change(w job.Warm) {
 		before = len(h.l.m.blocks.Locate(dfs.BlockID{File: fileOf(n, n.Version)}))
 		h.held[id] = before
 	}
-	if w.Copies == 1 {
+	if w.Replicas == 1 {
 		delete(h.held, id)
 	}
 	if known && n != nil && n.Persist == dfs.Persisted && !n.Pinned {
-		h.trim(n, max(int(w.Copies), int(n.ReplicationMin), before))
+		h.trim(n, max(int(w.Replicas), int(n.ReplicationMin), before))
 	}
 }
 

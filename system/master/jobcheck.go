@@ -138,7 +138,7 @@ func (j *jobs) checkTarget(ctx context.Context, op string, spec *proto.JobSpec, 
 	if spec.After != 0 { // the job before it may change all that follows
 		return nil
 	}
-	return j.checkPlace(ctx, op, source, target, owner, spec.Kind == job.Hold)
+	return j.checkPlace(ctx, op, source, target, owner, spec.Kind == job.Enforce)
 }
 
 // checkPlace refuses a target without a directory, and one that is a file where the source is a directory, or the other way round. With into the target
@@ -181,7 +181,7 @@ func (j *jobs) checkPolicy(ctx context.Context, p *proto.Policy, owner *proto.Id
 	if p.MoveTo == "" {
 		return nil
 	}
-	return j.checkTarget(ctx, "add policy", &proto.JobSpec{Kind: job.Hold, Paths: []string{root.Path}, Target: p.MoveTo}, owner)
+	return j.checkTarget(ctx, "add policy", &proto.JobSpec{Kind: job.Enforce, Paths: []string{root.Path}, Target: p.MoveTo}, owner)
 }
 
 // shared finds a place in the tree at a that a place in the tree at b shares files with, although their paths differ: a store can be mounted

@@ -46,7 +46,7 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 	err := j.load()
 	if err == nil {
 		now := j.l.m.h.Now()
-		j.scheduler.Age(now)
+		j.scheduler.ExpireHistory(now)
 		err = f(now, j.scheduler)
 		for _, changes := range j.scheduler.Changes() {
 			ticket, failed := j.l.e.PutJobs(j.l.ctx, changes) // not ctx: the scheduler has them already
@@ -86,8 +86,8 @@ func (j *jobs) load() error {
 		return err
 	}
 	if j.scheduler, err = job.Restore(j.l.m.h.Now(), records); err == nil {
-		j.scheduler.CountIn(&j.l.m.jobTotals)
-		j.scheduler.Keep(j.l.m.cfg.JobHistory, func(e *proto.Job) { j.ended = append(j.ended, e) })
+		j.scheduler.SetTotals(&j.l.m.jobTotals)
+		j.scheduler.SetHistory(j.l.m.cfg.JobHistory, func(e *proto.Job) { j.ended = append(j.ended, e) })
 	}
 	return err
 }
@@ -114,7 +114,7 @@ func (j *jobs) lease(ctx context.Context, r *proto.LeaseTaskRequest, wait time.D
 		var work host.Event
 		next := until
 		err := j.with(ctx, func(now time.Time, s *job.Scheduler) error {
-			if r.KnowsAccess || !s.AsksForAccess() { // executors of an older release do nothing until they are upgraded
+			if r.KnowsAccess || !s.NeedsAccessTime() { // executors of an older release do nothing until they are upgraded
 				given = s.Lease(now, r.Executor)
 			}
 			if given == nil && now.Before(until) {

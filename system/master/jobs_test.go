@@ -57,7 +57,7 @@ func TestSubmitRefuses(t *testing.T) {
 		{job.Copy, "/a/dir", "/a/file", dfs.NotDirectory, "where a directory has to be"},
 		{job.Move, "/a/file", "/a/dir", dfs.IsDirectory, "/a/dir/file"},
 		{job.Copy, "/a/*", "/a/copy", dfs.NotFound, "/a/*"},
-		{job.Move, "/a/dir", "/a/dir/in", dfs.InvalidArgument, "lies in the source"},
+		{job.Move, "/a/dir", "/a/dir/in", dfs.InvalidArgument, "inside the source"},
 		{job.Move, "/ro/x", "/a/x", dfs.NotFound, "/ro/x"},
 		{job.Move, "/a", "/a2", dfs.InvalidArgument, "no mount"},
 		{job.Repair, "/a", "", dfs.InvalidArgument, "by itself"},

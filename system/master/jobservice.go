@@ -129,7 +129,7 @@ func (m *Master) visible(all *job.Scheduler, op string, id uint64, who *proto.Id
 	found := all.Get(id)
 	switch {
 	case found == nil:
-		return nil, job.Unknown(op, id)
+		return nil, job.ErrUnknown(op, id)
 	case !m.maySee(who, found):
 		return nil, dfs.Errorf(dfs.PermissionDenied, op, "", "job %d is %s's: ask them, or the superuser", id, found.Owner.GetUser())
 	}
@@ -180,7 +180,7 @@ func (s *jobsServer) Report(ctx context.Context, r *proto.ReportTaskRequest) (*p
 	answer := &proto.ReportTaskResponse{}
 	err = j.with(ctx, func(now time.Time, all *job.Scheduler) error {
 		answer.Revoked = all.Report(now, r)
-		answer.Share = all.Share(r.Job, r.Task)
+		answer.Quota = all.Quota(r.Job, r.Task)
 		return nil
 	})
 	return answer, rpc.ToStatus(err)

@@ -208,10 +208,10 @@ func (m *Master) stayingWorkers() (n int) {
 
 // all lists the live workers that leave, for reports.
 // One that was stopped is done with, and no report need name it.
-func (v *leaving) all() (all []*proto.LeavingWorker) {
+func (v *leaving) all() (all []*proto.DecommissioningWorker) {
 	for _, w := range v.l.m.workers.List() {
 		if w.Live && w.Leaving {
-			all = append(all, &proto.LeavingWorker{Id: w.Id, Address: w.Address})
+			all = append(all, &proto.DecommissioningWorker{Id: w.Id, Address: w.Address})
 		}
 	}
 	return all
@@ -219,13 +219,13 @@ func (v *leaving) all() (all []*proto.LeavingWorker) {
 
 // tell adds to the list of workers that leave how far each of them is.
 // Findings are told only if no worker has come or gone since, which is the last part of INV-1. Until the next round is through nobody is ready then.
-func (v *leaving) tell(all []*proto.LeavingWorker) []*proto.LeavingWorker {
+func (v *leaving) tell(all []*proto.DecommissioningWorker) []*proto.DecommissioningWorker {
 	_, moves := v.l.m.workers.LeavingNow()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	out := make([]*proto.LeavingWorker, len(all))
+	out := make([]*proto.DecommissioningWorker, len(all))
 	for i, w := range all {
-		out[i] = &proto.LeavingWorker{Id: w.Id, Address: w.Address, Since: w.Since}
+		out[i] = &proto.DecommissioningWorker{Id: w.Id, Address: w.Address, Since: w.Since}
 		if f := v.found[dfs.WorkerID(w.Id)]; f != nil && v.moves == moves {
 			out[i].Ready, out[i].Files, out[i].Writing = f.ready, f.files, f.writing
 		}
@@ -267,22 +267,22 @@ func (s *jobsServer) Decommission(ctx context.Context, r *proto.DecommissionRequ
 	if err := j.l.reads.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	var all []*proto.LeavingWorker
+	var all []*proto.DecommissioningWorker
 	err = j.with(ctx, func(now time.Time, scheduler *job.Scheduler) error {
 		if len(r.Workers) > 0 {
-			named, err := s.m.named(op, r.Workers, scheduler.Leaving())
+			named, err := s.m.named(op, r.Workers, scheduler.Decommissioning())
 			if err != nil {
 				return err
 			}
 			if r.Cancel {
-				scheduler.Stay(idsOf(named))
-			} else if err := scheduler.Leave(now, named); err != nil {
+				scheduler.Recommission(idsOf(named))
+			} else if err := scheduler.Decommission(now, named); err != nil {
 				return err
 			}
 			// Under the scheduler's lock, so that the registry has what was decided last.
-			s.m.setLeaving(scheduler.Leaving())
+			s.m.setLeaving(scheduler.Decommissioning())
 		}
-		all = scheduler.Leaving()
+		all = scheduler.Decommissioning()
 		return nil
 	})
 	if err != nil {
@@ -292,7 +292,7 @@ func (s *jobsServer) Decommission(ctx context.Context, r *proto.DecommissionRequ
 }
 
 // idsOf is what the scheduler and the registry know workers by; addresses can change.
-func idsOf(workers []*proto.LeavingWorker) (ids []string) {
+func idsOf(workers []*proto.DecommissioningWorker) (ids []string) {
 	for _, w := range workers {
 		ids = append(ids, w.Id)
 	}
@@ -301,7 +301,7 @@ func idsOf(workers []*proto.LeavingWorker) (ids []string) {
 
 // setLeaving tells the registry who leaves.
 // It is called with the whole list each time, also by a new leader that has just read it.
-func (m *Master) setLeaving(all []*proto.LeavingWorker) {
+func (m *Master) setLeaving(all []*proto.DecommissioningWorker) {
 	var ids []dfs.WorkerID
 	for _, w := range all {
 		ids = append(ids, dfs.WorkerID(w.Id))
@@ -312,7 +312,7 @@ func (m *Master) setLeaving(all []*proto.LeavingWorker) {
 // named finds workers by id or address. Of several at one address the live one is meant. A worker that leaves may be stopped and forgotten
 // by the registry, and is found all the same.
 // Names come back in the order in which they were given. One that is not found refuses all, so that a slip of the pen changes nothing.
-func (m *Master) named(op string, names []string, leaving []*proto.LeavingWorker) (found []*proto.LeavingWorker, err error) {
+func (m *Master) named(op string, names []string, leaving []*proto.DecommissioningWorker) (found []*proto.DecommissioningWorker, err error) {
 	known := m.workers.List()
 	absent, err := m.absentWorkers(known)
 	if err != nil {
@@ -323,10 +323,10 @@ func (m *Master) named(op string, names []string, leaving []*proto.LeavingWorker
 	}
 	slices.SortStableFunc(known, func(a, b *proto.WorkerInfo) int { return cmp.Compare(btoi(b.Live), btoi(a.Live)) })
 	for _, name := range names {
-		var one *proto.LeavingWorker
+		var one *proto.DecommissioningWorker
 		if i := slices.IndexFunc(known, func(w *proto.WorkerInfo) bool { return w.Id == name || w.Address == name }); i >= 0 {
-			one = &proto.LeavingWorker{Id: known[i].Id, Address: known[i].Address}
-		} else if i := slices.IndexFunc(leaving, func(w *proto.LeavingWorker) bool { return w.Id == name || w.Address == name }); i >= 0 {
+			one = &proto.DecommissioningWorker{Id: known[i].Id, Address: known[i].Address}
+		} else if i := slices.IndexFunc(leaving, func(w *proto.DecommissioningWorker) bool { return w.Id == name || w.Address == name }); i >= 0 {
 			one = leaving[i]
 		} else {
 			return nil, dfs.Errorf(dfs.NotFound, op, name, "no worker has this id or address: see `forebay worker ls`")

@@ -13,7 +13,7 @@ import (
 )
 
 // decommission asks as the rig's user.
-func (r *rig) decommission(cancel bool, workers ...string) ([]*proto.LeavingWorker, error) {
+func (r *rig) decommission(cancel bool, workers ...string) ([]*proto.DecommissioningWorker, error) {
 	answer, err := r.jobs().Decommission(context.Background(), &proto.DecommissionRequest{Identity: r.identity(), Workers: workers, Cancel: cancel})
 	return answer.GetWorkers(), rpc.FromStatus(err)
 }
@@ -26,7 +26,7 @@ type leaver struct {
 }
 
 // beats lets ten seconds pass, in which the workers live, and tells how far the first one that leaves is.
-func (r *rig) beats(workers ...*leaver) *proto.LeavingWorker {
+func (r *rig) beats(workers ...*leaver) *proto.DecommissioningWorker {
 	r.t.Helper()
 	for range 20 {
 		for _, w := range workers {

@@ -9,11 +9,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// advertisedAddress returns the address that other processes should dial. Host names are never resolved
-// here, so that they may resolve differently elsewhere or later.
+// advertisedAddress returns the address that other processes should dial. It never resolves host
+// names, which may resolve differently elsewhere.
 //
-// The setting advertise wins, and takes the port from bound if it has none. Otherwise the host is that of
-// the setting listen. If that is a wildcard, the result is fromPeers or, failing that, the machine's name.
+// It uses advertise if set, adding the port of bound if necessary. Otherwise it uses the host of
+// listen. If that is a wildcard, it uses fromPeers or else the machine's name.
 func advertisedAddress(advertise, listen, bound, fromPeers string) (string, error) {
 	_, port, _ := net.SplitHostPort(bound)
 	if _, _, err := net.SplitHostPort(advertise); err == nil {

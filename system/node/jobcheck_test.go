@@ -59,7 +59,7 @@ func TestCheckFindsWrongBytes(t *testing.T) {
 	} {
 		test.spec.Kind, test.spec.Paths = job.Consistency, []string{"/data"}
 		j := await(t, cl, submit(t, cl, test.spec).Id)
-		if n := j.Counts; j.State != test.state || n.Failed != test.failed || n.Mended != test.mended || n.Done != 10-n.Failed {
+		if n := j.Counts; j.State != test.state || n.Failed != test.failed || n.Repaired != test.mended || n.Done != 10-n.Failed {
 			t.Errorf("%v ended as %v", test.spec, j)
 		}
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/forebay/forebay/system/job/executor"
 )
 
-// JobWorker is a process that does the tasks of jobs and holds no data: bytes that are copied pass through it, and not through the executors of workers
-// that are to serve readers. It listens nowhere and keeps nothing on a disk, so that any number of them can come and go.
+// JobWorker is a process that runs job tasks but caches no data, which keeps copy traffic off the
+// workers. It has no listener and no persistent state.
 type JobWorker struct {
 	client *client.Client
 	jobs   *executor.Executor
 }
 
-// RunJobWorker runs one until ctx ends; then it gives its tasks back.
+// RunJobWorker runs a job-worker until ctx ends.
 func RunJobWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
 	return run(ctx, h, log, "job-worker", func() (stoppable, error) {
 		w, err := StartJobWorker(h, cfg, log)
@@ -32,12 +32,12 @@ func RunJobWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slo
 	})
 }
 
-// StartJobWorker needs no master to start: it asks those of client.masters for as long as it runs.
+// StartJobWorker starts a job-worker for the masters in client.masters, without waiting for them.
 func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (*JobWorker, error) {
 	if cfg.Executor.Tasks == 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "start job-worker", "", "executor.tasks is 0, which is for workers: add --set executor.tasks=4")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "start job-worker", "", "executor.tasks is 0, so it would run nothing: add --set executor.tasks=4")
 	}
-	machine, _ := os.Hostname() // for people who read logs
+	machine, _ := os.Hostname() // The name is used only in logs.
 	name := "job-worker " + machine
 	c, err := ownClient(h, cfg.Client.Masters, name)
 	if err != nil {
@@ -46,12 +46,12 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (*JobWork
 	return &JobWorker{client: c, jobs: startExecutor(h, cfg.Executor, c, name, log)}, nil
 }
 
-// Stop may be called more than once.
+// Stop stops the job-worker. It is idempotent.
 func (w *JobWorker) Stop(ctx context.Context) error {
 	return errors.Join(w.jobs.Stop(ctx), w.client.Close())
 }
 
-// ownClient is how a process of the cluster reads: as its own user, and without moving anything in the caches.
+// ownClient returns a client that acts as the process's user and reads without filling the cache.
 func ownClient(h host.Host, masters []string, name string) (*client.Client, error) {
 	user, group := processUser()
 	return client.New(client.Config{Host: h, Masters: masters, Name: name, Identity: dfs.Identity{User: user, Groups: []string{group}}, ReadType: dfs.ReadNoCache})

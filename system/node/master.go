@@ -22,23 +22,19 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
-// Master is a running master: a gRPC server, the service behind it, and an HTTP door.
-//
-// What open sets is not changed afterwards, so that its methods need no lock.
+// Master is a running master with its gRPC and HTTP servers. Its fields are immutable once it has
+// started.
 type Master struct {
 	h       host.Host
-	master  *master.Master // nil when its state could not be opened
+	master  *master.Master // nil if its state could not be opened
 	server  host.Server
-	address string // advertised
-	door    *door
+	address string // the advertised address
+	http    *httpServer
 	stop    once
 }
 
-// RunMaster runs a master until ctx ends, then hands leadership over and stops, within stopTimeout. The process is the
-// master's alone: its garbage collection is set for that.
-//
-// An error to start is returned at once. So is that of the stop, when something could not be closed in time; the process
-// may exit all the same, since nothing that was acknowledged depends on it.
+// RunMaster runs a master until ctx ends, then transfers leadership and stops within stopTimeout.
+// It tunes the garbage collector, so the master must be alone in its process.
 func RunMaster(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
 	tuneMemory(&cfg.Master)
 	return run(ctx, h, log, "master", func() (stoppable, error) {
@@ -46,16 +42,13 @@ func RunMaster(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 		if err != nil {
 			return nil, err
 		}
-		log.Info("master is up", "id", cfg.Master.ID, "address", m.Address(), "http", m.door.Addr())
+		log.Info("master is up", "id", cfg.Master.ID, "address", m.Address(), "http", m.http.Addr())
 		return m, nil
 	})
 }
 
-// StartMaster starts a master. It listens before it opens its state, so that a port in use costs nothing; it answers only
-// once everything is open, and callers that connected meanwhile wait. When it fails, ports and files are free again.
-//
-// It does not wait for a leader: Serving, and the door's readiness, tell of that. A bad address or peer is InvalidArgument
-// or Unavailable, and needs its setting changed; what a damaged state returns is the store's or the journal's own error.
+// StartMaster starts a master, without waiting for a leader to be elected. On error, it releases
+// all ports and files. A bad address or peer causes InvalidArgument or Unavailable.
 func StartMaster(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (*Master, error) {
 	c := &cfg.Master
 	peers, err := parsePeers(c)
@@ -70,15 +63,15 @@ func StartMaster(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	if err := m.open(c, peers, d, metrics.RateLimited(log)); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
-		_ = m.Stop(ctx) // the first error says why
+		_ = m.Stop(ctx) // Report the first error.
 		return nil, err
 	}
 	server.Serve()
 	return m, nil
 }
 
-// open opens state, door and services, in this order: probes must not answer for a master that cannot open its state.
-// What it has opened when it fails is Stop's to close.
+// open opens the state before the HTTP server, so that probes never succeed for a master with
+// damaged state. After an error, the caller must call Stop.
 func (m *Master) open(c *config.Master, peers []journal.Member, d drivers.Drivers, log *slog.Logger) error {
 	reg := metrics.New()
 	var err error
@@ -90,26 +83,26 @@ func (m *Master) open(c *config.Master, peers []journal.Member, d drivers.Driver
 		return err
 	}
 	exportMaster(reg.Part("master"), m.master)
-	if m.door, err = openDoor(c.HTTP, reg, m.master.Healthy, m.master.Ready); err != nil {
+	if m.http, err = startHTTP(c.HTTP, reg, m.master.Healthy, m.master.Ready); err != nil {
 		return err
 	}
 	m.master.RegisterServices(m.server)
 	return m.master.Start()
 }
 
-// RestoreMaster gives a master that has never run the state of a backup, so that it founds a new cluster with its peers at its
-// first start. It returns the journal's index that the backup stands for.
+// RestoreMaster initializes an empty master from a backup, so that it bootstraps a new cluster with
+// its peers. It returns the journal index of the backup.
 func RestoreMaster(h host.Host, cfg *config.Config, backup io.Reader) (uint64, error) {
 	c := &cfg.Master
 	if c.Join {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "restore master", c.ID, "master.join is set: who joins a quorum gets its state from there")
+		return 0, dfs.Errorf(dfs.InvalidArgument, "restore master", c.ID, "master.join is set, but a joining master gets its state from the leader")
 	}
 	peers, err := parsePeers(c)
 	if err != nil {
 		return 0, err
 	}
 	if names, err := os.ReadDir(c.Metadata.Dir); err == nil && len(names) > 0 {
-		return 0, dfs.Errorf(dfs.AlreadyExists, "restore master", c.Metadata.Dir, "the folder has a master's state: move it away first")
+		return 0, dfs.Errorf(dfs.AlreadyExists, "restore master", c.Metadata.Dir, "the directory already holds a master's state: move it away first")
 	}
 	return raftjournal.Restore(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, Peers: peers}, backup)
 }
@@ -129,18 +122,18 @@ func RecoverMaster(h host.Host, cfg *config.Config) (raftjournal.Recovery, error
 	return raftjournal.Recover(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, Peers: []journal.Member{self}})
 }
 
-// Address is where clients find this master.
+// Address returns the address that clients should dial.
 func (m *Master) Address() string { return m.address }
 
-// Serving tells whether this master leads and answers clients. It is false from the moment when Stop was called.
+// Serving reports whether this master is the leader and accepts requests.
 func (m *Master) Serving() bool { return m.master.Serving() }
 
-// Stop ends the master in order: no new requests, leadership handed over, state closed. ctx bounds how long it waits for
-// requests and tasks; it closes everything also when they do not end. Further calls return what the first one did.
+// Stop transfers leadership, stops serving and closes the state. ctx bounds the wait for running
+// requests. Later calls return the result of the first.
 func (m *Master) Stop(ctx context.Context) error {
 	return m.stop.do(ctx, m.h, func() error {
-		m.door.close()
-		if m.master != nil { // first, while clients can still be told who leads now
+		m.http.close()
+		if m.master != nil { // Resign first, while clients can still be redirected.
 			m.master.Resign(ctx)
 		}
 		stopServer(ctx, m.h, m.server)
@@ -151,9 +144,8 @@ func (m *Master) Stop(ctx context.Context) error {
 	})
 }
 
-// openMaster opens the store, and the journal on it. The store's errors come first: a damaged store must not touch the
-// quorum.
-// It owns the store until the master has it: when that cannot be made, the store is closed here.
+// openMaster opens the inode store and then the journal, so that a master with a damaged store
+// never contacts its peers.
 func openMaster(h host.Host, c *config.Master, address string, peers []journal.Member, stores *opener, log *slog.Logger) (*master.Master, error) {
 	advertised, err := journalAddress(c)
 	if err != nil {
@@ -178,16 +170,16 @@ func openMaster(h host.Host, c *config.Master, address string, peers []journal.M
 		},
 	})
 	if err != nil {
-		_ = store.Close() // the first error says why
+		_ = store.Close() // Report the first error.
 	}
 	return m, err
 }
 
-// openInodeStore makes the folder if it is missing; what lies in it is the store's to judge.
-// Unavailable names the setting to change. The caller closes the store.
+// openInodeStore opens the inode store, creating its directory if necessary. The caller must close
+// it.
 func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore.Store, error) {
 	if err := os.MkdirAll(c.Metadata.Dir, 0o700); err != nil {
-		return nil, dfs.Errorf(dfs.Unavailable, "open the inode store", c.Metadata.Dir, "%v: set master.metadata.dir to a folder that can be written", err)
+		return nil, dfs.Errorf(dfs.Unavailable, "open the inode store", c.Metadata.Dir, "%v: set master.metadata.dir to a writable directory", err)
 	}
 	if c.Metadata.Store == "heap" {
 		return inodestore.OpenHeap(h, c.Metadata.Dir)
@@ -197,11 +189,9 @@ func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore
 	})
 }
 
-// parsePeers reads "id=journal-address/client-address". A master without peers is a quorum of its own; one that joins
-// founds none, and so has no members to begin with.
-//
-// The members found the quorum at the first start only; later the journal has its own list, and this one changes nothing
-// (config's doc of master.peers). The client address is not used here: clients have settings of their own.
+// parsePeers returns the members with which to bootstrap, from entries of the form
+// "id=journal-address/client-address". Without peers, the master is the only member. A joining
+// master has none. The list is used only at the first start.
 func parsePeers(c *config.Master) ([]journal.Member, error) {
 	if c.Join {
 		return nil, nil
@@ -227,12 +217,11 @@ func parsePeers(c *config.Master) ([]journal.Member, error) {
 	return members, nil
 }
 
-// rootURI is the under store mounted at / of a new cluster; "" leaves / to be mounted by an operator. A cluster that has a
-// mount already is left as it is.
+// rootURI returns the under store that a new cluster mounts at /, or "".
 func rootURI(c *config.Master) string { return c.Root.URI }
 
-// processUser is who the process runs as: the superuser. Where there is no such thing as a user, as in some containers, it is
-// root.
+// processUser returns the user and group of the process, or root if they are unknown. That user is
+// the cluster's superuser.
 func processUser() (name, group string) {
 	u, err := user.Current()
 	if err != nil {
@@ -245,9 +234,7 @@ func processUser() (name, group string) {
 	return u.Username, group
 }
 
-// exportMaster shows what an operator watches of a master. Gauges are read on each scrape, also of a master that does not
-// lead.
-// It is called before the door opens, so that the first scrape has all of it.
+// exportMaster registers the master's metrics. They are read at each scrape, on followers too.
 func exportMaster(reg *metrics.Registry, m *master.Master) {
 	for name, read := range m.Gauges() {
 		reg.GaugeFunc(name, "see docs/operate.md", read)
@@ -256,7 +243,8 @@ func exportMaster(reg *metrics.Registry, m *master.Master) {
 
 // rootSyncInterval returns the configured interval, or nil for the default if there is none.
 func rootSyncInterval(c *config.Master) *time.Duration {
-	if d, err := dfs.ParseSyncInterval(c.Root.Sync); err == nil { // package config has rejected bad values
+	if d, err := dfs.ParseSyncInterval(c.Root.Sync); err == nil {
+		// Package config has rejected invalid values.
 		return &d
 	}
 	return nil

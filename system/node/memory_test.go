@@ -18,7 +18,7 @@ func TestGCPercent(t *testing.T) {
 			t.Errorf("%d bytes live: %d%%, want %d%%", live, got, want)
 		}
 	}
-	for stacks, want := range map[uint64]int{64 << 20: 100, 192 << 20: 50, 4 << 30: leastGCPercent} {
+	for stacks, want := range map[uint64]int{64 << 20: 100, 192 << 20: 50, 4 << 30: minGCPercent} {
 		if got := gcPercent(64<<20, stacks); got != want {
 			t.Errorf("%d bytes of stacks: %d%%, want %d%%", stacks, got, want)
 		}
@@ -33,7 +33,7 @@ func TestCollectedAlone(t *testing.T) {
 	found := make(chan struct{}, made)
 	for range made {
 		live = append(live, new(int64))
-		runtime.SetFinalizer(&collected{}, func(*collected) { found <- struct{}{} })
+		runtime.SetFinalizer(&gcSentinel{}, func(*gcSentinel) { found <- struct{}{} })
 		live = append(live, new(int64))
 	}
 	runtime.GC()

@@ -16,21 +16,17 @@ import (
 	"github.com/forebay/forebay/system/metrics"
 )
 
-// stopTimeout bounds an orderly stop; after it, what is left is cut off.
+// stopTimeout bounds a clean shutdown.
 const stopTimeout = 15 * time.Second
 
-// once makes a Stop idempotent: the first call does the work, and every other one, also at the same time, waits for it and
-// returns what it returned. Closing a journal or a store twice panics or reports a fault that is none, and both happen: an
-// operator's stop crosses the one of a start that failed half-way.
-//
-// The work's own context is that of the first caller. One that comes later with more time does not give it more.
+// once makes Stop idempotent. The first call does the work, and the others wait for its result.
 type once struct {
-	mu   sync.Mutex // guards what follows; not held while the work runs
+	mu   sync.Mutex // guards done; not held during the work
 	done host.Event // nil before the first call
-	err  error      // of the work; set before done, and only read after it
+	err  error      // valid once done is set
 }
 
-// do runs stop if nobody has yet. A caller that waits for another one's work gives up with ctx; the work goes on.
+// do runs stop on the first call. Later calls wait for it until ctx ends.
 func (o *once) do(ctx context.Context, h host.Host, stop func() error) error {
 	o.mu.Lock()
 	done := o.done
@@ -49,36 +45,33 @@ func (o *once) do(ctx context.Context, h host.Host, stop func() error) error {
 	return o.err
 }
 
-// door is the HTTP door of a process: probes and metrics. nil is a door that was never opened.
-type door struct {
+// httpServer serves a process's probes and metrics. A nil httpServer is valid and does nothing.
+type httpServer struct {
 	server   *http.Server
 	listener net.Listener
 }
 
-// openDoor listens on c's address; an empty one opens none. It answers at once: the checks must be ready before.
-//
-// It is the machine's own port, not the host's: people and monitoring are no part of what is simulated. A client gets 5 seconds
-// for the header of a request, so that one that sends nothing holds no task for ever.
-func openDoor(c config.HTTP, reg *metrics.Registry, healthy, ready metrics.Check) (*door, error) {
+// startHTTP starts serving on c's address, unless that is empty. The checks must be ready to be
+// called.
+func startHTTP(c config.HTTP, reg *metrics.Registry, healthy, ready metrics.Check) (*httpServer, error) {
 	if c.Address == "" {
-		return &door{}, nil
+		return &httpServer{}, nil
 	}
 	l, err := net.Listen("tcp", c.Address)
 	if err != nil {
-		return nil, dfs.Errorf(dfs.Unavailable, "open the http door", c.Address, "%v: set http.address to a free port, or to nothing", err)
+		return nil, dfs.Errorf(dfs.Unavailable, "start the HTTP server", c.Address, "%v: set http.address to a free port, or leave it empty", err)
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/", reg.Handler(healthy, ready))
 	if c.Profiles {
 		handleProfiles(mux)
 	}
-	d := &door{listener: l, server: &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}}
-	go func() { _ = d.server.Serve(l) }() // ends with close
+	d := &httpServer{listener: l, server: &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}}
+	go func() { _ = d.server.Serve(l) }() // Serve returns when close is called.
 	return d, nil
 }
 
-// handleProfiles serves the runtime's profiles under net/http/pprof's paths, which go tool pprof knows. That package also puts
-// them on http.DefaultServeMux, which nothing here serves.
+// handleProfiles serves the standard net/http/pprof endpoints.
 func handleProfiles(mux *http.ServeMux) {
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
@@ -87,31 +80,28 @@ func handleProfiles(mux *http.ServeMux) {
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 }
 
-// Addr is where the door listens; "" when it was never opened.
-func (d *door) Addr() string {
+// Addr returns the listening address, or "" if there is none.
+func (d *httpServer) Addr() string {
 	if d == nil || d.listener == nil {
 		return ""
 	}
 	return d.listener.Addr().String()
 }
 
-// close cuts open requests off: a probe or a scrape can be asked again. It may be called more than once.
-func (d *door) close() {
+// close stops the server without waiting for requests. It is idempotent.
+func (d *httpServer) close() {
 	if d != nil && d.server != nil {
 		_ = d.server.Close()
-		_ = d.listener.Close() // the server knows it only once its task runs, and then would close it some time later
+		_ = d.listener.Close() // Serve may not have started yet.
 	}
 }
 
-// stoppable is a process's service between listening and stopping. Stop ends it within ctx, and may be called again.
+// stoppable is a running service.
 type stoppable interface {
 	Stop(ctx context.Context) error
 }
 
-// run is the life of a process: start it, wait for ctx, stop it within stopTimeout. A start that fails is the caller's to
-// print; it has given back what it took. The stop's time does not depend on ctx, which has ended by then.
-//
-// It waits on ctx's own channel, which virtual time does not see: it is for real processes only.
+// run starts a service, waits for ctx to end, and stops the service within stopTimeout.
 func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start func() (stoppable, error)) error {
 	s, err := start()
 	if err != nil {
@@ -132,16 +122,12 @@ func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start 
 	}
 }
 
-// stopServer ends a gRPC server within ctx. Calls get a grace to end by themselves, then their contexts are cancelled.
-//
-// Streams of clients stay open for as long as the clients do, so that without the grace's end each stop would take all of
-// its time.
+// stopServer stops a gRPC server, canceling the calls that outlast a short grace period.
 func stopServer(ctx context.Context, h host.Host, s host.Server) {
-	const grace = 2 * time.Second // streams of clients do not end by themselves
+	const grace = 2 * time.Second // Clients' streams never end by themselves.
 	inner, cancel := h.WithTimeout(ctx, grace)
 	defer cancel()
 	s.Stop(inner)
 }
 
-// lower is for metric names, which have no capitals.
 func lower(s string) string { return strings.ToLower(s) }

@@ -203,7 +203,7 @@ func TestStopTwice(t *testing.T) {
 	if err := c.Ready(context.Background()); err != nil {
 		t.Error(err)
 	}
-	ports := []string{c.masters[0].Address(), c.workers[0].Address(), c.masters[0].door.Addr(), c.workers[0].door.Addr()}
+	ports := []string{c.masters[0].Address(), c.workers[0].Address(), c.masters[0].http.Addr(), c.workers[0].http.Addr()}
 	var wg sync.WaitGroup
 	for range 4 {
 		for _, s := range []stoppable{c, c.masters[0], c.workers[0]} {
@@ -299,20 +299,20 @@ func TestRunStopsInTime(t *testing.T) {
 
 // TestDoor: a door that is not opened costs nothing to close or to ask, nil included; an open one serves until it is closed.
 func TestDoor(t *testing.T) {
-	var none *door
+	var none *httpServer
 	none.close()
 	if none.Addr() != "" {
 		t.Error("no door has an address")
 	}
-	d, err := openDoor(config.HTTP{}, metrics.New(), nil, nil)
+	d, err := startHTTP(config.HTTP{}, metrics.New(), nil, nil)
 	if err != nil || d.Addr() != "" {
 		t.Errorf("without an address: %v", err)
 	}
 	d.close()
-	if _, err := openDoor(config.HTTP{Address: taken(t)}, metrics.New(), nil, nil); !dfs.IsKind(err, dfs.Unavailable) {
+	if _, err := startHTTP(config.HTTP{Address: taken(t)}, metrics.New(), nil, nil); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("a port in use: %v", err)
 	}
-	d, err = openDoor(config.HTTP{Address: "127.0.0.1:0"}, metrics.New(), nil, nil)
+	d, err = startHTTP(config.HTTP{Address: "127.0.0.1:0"}, metrics.New(), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -325,7 +325,7 @@ func TestDoor(t *testing.T) {
 // TestProfiles: profiles are served where the configuration asks for them, and nowhere else.
 func TestProfiles(t *testing.T) {
 	for on, want := range map[bool]int{true: http.StatusOK, false: http.StatusNotFound} {
-		d, err := openDoor(config.HTTP{Address: "127.0.0.1:0", Profiles: on}, metrics.New(), nil, nil)
+		d, err := startHTTP(config.HTTP{Address: "127.0.0.1:0", Profiles: on}, metrics.New(), nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

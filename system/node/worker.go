@@ -31,7 +31,7 @@ type Worker struct {
 	worker  *worker.Worker // nil when its tiers could not be opened
 	server  host.Server
 	address string // advertised
-	door    *door
+	http    *httpServer
 	client  *client.Client // reads other workers' blocks, and does jobs
 	jobs    *executor.Executor
 	stop    once
@@ -45,7 +45,7 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 		if err != nil {
 			return nil, err
 		}
-		log.Info("worker is up", "worker", w.worker.ID(), "address", w.address, "http", w.door.Addr())
+		log.Info("worker is up", "worker", w.worker.ID(), "address", w.address, "http", w.http.Addr())
 		return w, nil
 	})
 }
@@ -105,7 +105,7 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 		return err
 	}
 	exportWorker(reg.Part("worker"), w.worker)
-	w.door, err = openDoor(c.HTTP, reg, nil, w.worker.Refused)
+	w.http, err = startHTTP(c.HTTP, reg, nil, w.worker.Refused)
 	return err
 }
 
@@ -144,7 +144,7 @@ func (w *Worker) Address() string { return w.address }
 // that was opened only in part. Further calls return what the first one did.
 func (w *Worker) Stop(ctx context.Context) error {
 	return w.stop.do(ctx, w.h, func() error {
-		w.door.close()
+		w.http.close()
 		var err error
 		if w.jobs != nil { // first, while it can still give back what it has
 			err = w.jobs.Stop(ctx)

@@ -28,7 +28,7 @@ const (
 	JobState_JOB_RUNNING  JobState = 1
 	JobState_JOB_PAUSED   JobState = 2
 	JobState_JOB_DONE     JobState = 3
-	JobState_JOB_FAILED   JobState = 4 // it went through everything, and not all of it succeeded; or it could not begin
+	JobState_JOB_FAILED   JobState = 4 // some files failed, or the job could not run
 	JobState_JOB_CANCELED JobState = 5
 )
 
@@ -82,10 +82,10 @@ func (JobState) EnumDescriptor() ([]byte, []int) {
 type JobAction int32
 
 const (
-	JobAction_JOB_WORK   JobAction = 0 // do what the job is for with every file of the range
+	JobAction_JOB_WORK   JobAction = 0 // process every file in the range
 	JobAction_JOB_LIST   JobAction = 1 // find the next ranges
-	JobAction_JOB_FINISH JobAction = 2 // what comes once everything else is done
-	JobAction_JOB_PRUNE  JobAction = 3 // the same for a copy: remove what only its target has
+	JobAction_JOB_FINISH JobAction = 2 // the final step of a move: remove the source's directories
+	JobAction_JOB_PRUNE  JobAction = 3 // the final step of a copy: remove extra entries from the target
 )
 
 // Enum value maps for JobAction.
@@ -134,9 +134,9 @@ func (JobAction) EnumDescriptor() ([]byte, []int) {
 type PendingFile_State int32
 
 const (
-	PendingFile_WAITING PendingFile_State = 0 // for its turn, or for the worker that writes it
-	PendingFile_FAILING PendingFile_State = 1 // a try has failed; it is tried again
-	PendingFile_LOST    PendingFile_State = 2 // no live worker has one of its blocks
+	PendingFile_WAITING PendingFile_State = 0 // queued or being written
+	PendingFile_FAILING PendingFile_State = 1 // an attempt has failed, and will be retried
+	PendingFile_LOST    PendingFile_State = 2 // one of its blocks is on no live worker
 )
 
 // Enum value maps for PendingFile_State.
@@ -235,8 +235,8 @@ func (ControlJobRequest_Action) EnumDescriptor() ([]byte, []int) {
 type PersistStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`  // a file, or a directory with all below it
-	From          uint64                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"` // next of the page before
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`  // a file or a directory tree
+	From          uint64                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"` // next from the previous response
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -294,8 +294,8 @@ func (x *PersistStatusRequest) GetFrom() uint64 {
 
 type PersistStatusResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Files         []*PendingFile         `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // may be none, though there are further pages
-	Next          uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`  // 0: this was the last page
+	Files         []*PendingFile         `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // may be empty even if more pages follow
+	Next          uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`  // 0 after the last page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -344,14 +344,14 @@ func (x *PersistStatusResponse) GetNext() uint64 {
 	return 0
 }
 
-// PendingFile is a file that is to be persisted, and is not yet.
+// PendingFile is a file that is waiting to be persisted.
 type PendingFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
 	State         PendingFile_State      `protobuf:"varint,3,opt,name=state,proto3,enum=forebay.v1.PendingFile_State" json:"state,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Failures      int32                  `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"` // under this leader
+	Failures      int32                  `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"` // since this leader was elected
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,29 +421,29 @@ func (x *PendingFile) GetFailures() int32 {
 	return 0
 }
 
-type ShedRequest struct {
+type DropMisplacedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
 	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	Copies        int32                  `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"` // of each block; the file's own least and most number go before it
+	Replicas      int32                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"` // per block, within the file's own minimum and maximum
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ShedRequest) Reset() {
-	*x = ShedRequest{}
+func (x *DropMisplacedRequest) Reset() {
+	*x = DropMisplacedRequest{}
 	mi := &file_jobs_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ShedRequest) String() string {
+func (x *DropMisplacedRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ShedRequest) ProtoMessage() {}
+func (*DropMisplacedRequest) ProtoMessage() {}
 
-func (x *ShedRequest) ProtoReflect() protoreflect.Message {
+func (x *DropMisplacedRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_jobs_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -455,55 +455,55 @@ func (x *ShedRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ShedRequest.ProtoReflect.Descriptor instead.
-func (*ShedRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use DropMisplacedRequest.ProtoReflect.Descriptor instead.
+func (*DropMisplacedRequest) Descriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *ShedRequest) GetIdentity() *Identity {
+func (x *DropMisplacedRequest) GetIdentity() *Identity {
 	if x != nil {
 		return x.Identity
 	}
 	return nil
 }
 
-func (x *ShedRequest) GetPath() string {
+func (x *DropMisplacedRequest) GetPath() string {
 	if x != nil {
 		return x.Path
 	}
 	return ""
 }
 
-func (x *ShedRequest) GetCopies() int32 {
+func (x *DropMisplacedRequest) GetReplicas() int32 {
 	if x != nil {
-		return x.Copies
+		return x.Replicas
 	}
 	return 0
 }
 
-type ShedResponse struct {
+type DropMisplacedResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Settled       bool                   `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"`        // no worker has a block that is not its to have
-	Missing       []uint32               `protobuf:"varint,2,rep,packed,name=missing,proto3" json:"missing,omitempty"` // the first blocks that stay in wrong places, since right ones lack them
-	Copies        int32                  `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"`          // that were gone by
+	Settled       bool                   `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"`        // no misplaced replica remains
+	Missing       []uint32               `protobuf:"varint,2,rep,packed,name=missing,proto3" json:"missing,omitempty"` // the first blocks that their preferred workers lack
+	Replicas      int32                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`      // the replica count that was applied
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ShedResponse) Reset() {
-	*x = ShedResponse{}
+func (x *DropMisplacedResponse) Reset() {
+	*x = DropMisplacedResponse{}
 	mi := &file_jobs_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ShedResponse) String() string {
+func (x *DropMisplacedResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ShedResponse) ProtoMessage() {}
+func (*DropMisplacedResponse) ProtoMessage() {}
 
-func (x *ShedResponse) ProtoReflect() protoreflect.Message {
+func (x *DropMisplacedResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_jobs_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -515,62 +515,62 @@ func (x *ShedResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ShedResponse.ProtoReflect.Descriptor instead.
-func (*ShedResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use DropMisplacedResponse.ProtoReflect.Descriptor instead.
+func (*DropMisplacedResponse) Descriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *ShedResponse) GetSettled() bool {
+func (x *DropMisplacedResponse) GetSettled() bool {
 	if x != nil {
 		return x.Settled
 	}
 	return false
 }
 
-func (x *ShedResponse) GetMissing() []uint32 {
+func (x *DropMisplacedResponse) GetMissing() []uint32 {
 	if x != nil {
 		return x.Missing
 	}
 	return nil
 }
 
-func (x *ShedResponse) GetCopies() int32 {
+func (x *DropMisplacedResponse) GetReplicas() int32 {
 	if x != nil {
-		return x.Copies
+		return x.Replicas
 	}
 	return 0
 }
 
-// LeavingWorker is a worker that is to be stopped for good.
-type LeavingWorker struct {
+// DecommissioningWorker is a worker that is being drained.
+type DecommissioningWorker struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // when it was told to leave
+	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // its address when decommissioning began
 	Since   int64                  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`    // Unix nanoseconds
-	// The rest is in answers only.
-	Ready         bool   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`     // nothing is lost when it is stopped
-	Files         int64  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`     // that had too few copies elsewhere, when it was looked last
-	Writing       int64  `protobuf:"varint,6,opt,name=writing,proto3" json:"writing,omitempty"` // files of which blocks lie there, and which are still being written
-	Problem       string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`  // what keeps its files from being copied
-	Job           uint64 `protobuf:"varint,8,opt,name=job,proto3" json:"job,omitempty"`         // that copies them
+	// The remaining fields are set only in responses.
+	Ready         bool   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`     // it can be stopped without losing data
+	Files         int64  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`     // files with too few replicas elsewhere, as of the last scan
+	Writing       int64  `protobuf:"varint,6,opt,name=writing,proto3" json:"writing,omitempty"` // incomplete files with blocks on the worker
+	Problem       string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`  // why its files cannot be copied
+	Job           uint64 `protobuf:"varint,8,opt,name=job,proto3" json:"job,omitempty"`         // the job that copies them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *LeavingWorker) Reset() {
-	*x = LeavingWorker{}
+func (x *DecommissioningWorker) Reset() {
+	*x = DecommissioningWorker{}
 	mi := &file_jobs_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LeavingWorker) String() string {
+func (x *DecommissioningWorker) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LeavingWorker) ProtoMessage() {}
+func (*DecommissioningWorker) ProtoMessage() {}
 
-func (x *LeavingWorker) ProtoReflect() protoreflect.Message {
+func (x *DecommissioningWorker) ProtoReflect() protoreflect.Message {
 	mi := &file_jobs_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -582,89 +582,89 @@ func (x *LeavingWorker) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LeavingWorker.ProtoReflect.Descriptor instead.
-func (*LeavingWorker) Descriptor() ([]byte, []int) {
+// Deprecated: Use DecommissioningWorker.ProtoReflect.Descriptor instead.
+func (*DecommissioningWorker) Descriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *LeavingWorker) GetId() string {
+func (x *DecommissioningWorker) GetId() string {
 	if x != nil {
 		return x.Id
 	}
 	return ""
 }
 
-func (x *LeavingWorker) GetAddress() string {
+func (x *DecommissioningWorker) GetAddress() string {
 	if x != nil {
 		return x.Address
 	}
 	return ""
 }
 
-func (x *LeavingWorker) GetSince() int64 {
+func (x *DecommissioningWorker) GetSince() int64 {
 	if x != nil {
 		return x.Since
 	}
 	return 0
 }
 
-func (x *LeavingWorker) GetReady() bool {
+func (x *DecommissioningWorker) GetReady() bool {
 	if x != nil {
 		return x.Ready
 	}
 	return false
 }
 
-func (x *LeavingWorker) GetFiles() int64 {
+func (x *DecommissioningWorker) GetFiles() int64 {
 	if x != nil {
 		return x.Files
 	}
 	return 0
 }
 
-func (x *LeavingWorker) GetWriting() int64 {
+func (x *DecommissioningWorker) GetWriting() int64 {
 	if x != nil {
 		return x.Writing
 	}
 	return 0
 }
 
-func (x *LeavingWorker) GetProblem() string {
+func (x *DecommissioningWorker) GetProblem() string {
 	if x != nil {
 		return x.Problem
 	}
 	return ""
 }
 
-func (x *LeavingWorker) GetJob() uint64 {
+func (x *DecommissioningWorker) GetJob() uint64 {
 	if x != nil {
 		return x.Job
 	}
 	return 0
 }
 
-// LeavingWorkers is the record that masters keep.
-type LeavingWorkers struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Workers       []*LeavingWorker       `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
+// DecommissioningWorkers is the journaled list.
+type DecommissioningWorkers struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Workers       []*DecommissioningWorker `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *LeavingWorkers) Reset() {
-	*x = LeavingWorkers{}
+func (x *DecommissioningWorkers) Reset() {
+	*x = DecommissioningWorkers{}
 	mi := &file_jobs_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LeavingWorkers) String() string {
+func (x *DecommissioningWorkers) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LeavingWorkers) ProtoMessage() {}
+func (*DecommissioningWorkers) ProtoMessage() {}
 
-func (x *LeavingWorkers) ProtoReflect() protoreflect.Message {
+func (x *DecommissioningWorkers) ProtoReflect() protoreflect.Message {
 	mi := &file_jobs_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -676,12 +676,12 @@ func (x *LeavingWorkers) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LeavingWorkers.ProtoReflect.Descriptor instead.
-func (*LeavingWorkers) Descriptor() ([]byte, []int) {
+// Deprecated: Use DecommissioningWorkers.ProtoReflect.Descriptor instead.
+func (*DecommissioningWorkers) Descriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *LeavingWorkers) GetWorkers() []*LeavingWorker {
+func (x *DecommissioningWorkers) GetWorkers() []*DecommissioningWorker {
 	if x != nil {
 		return x.Workers
 	}
@@ -691,8 +691,8 @@ func (x *LeavingWorkers) GetWorkers() []*LeavingWorker {
 type DecommissionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"` // ids or addresses; none: change nothing
-	Cancel        bool                   `protobuf:"varint,3,opt,name=cancel,proto3" json:"cancel,omitempty"`  // have them stay
+	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"` // IDs or addresses; empty to only list
+	Cancel        bool                   `protobuf:"varint,3,opt,name=cancel,proto3" json:"cancel,omitempty"`  // return the workers to service
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -749,8 +749,8 @@ func (x *DecommissionRequest) GetCancel() bool {
 }
 
 type DecommissionResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Workers       []*LeavingWorker       `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"` // all that leave
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Workers       []*DecommissioningWorker `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -785,33 +785,34 @@ func (*DecommissionResponse) Descriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *DecommissionResponse) GetWorkers() []*LeavingWorker {
+func (x *DecommissionResponse) GetWorkers() []*DecommissioningWorker {
 	if x != nil {
 		return x.Workers
 	}
 	return nil
 }
 
-// Policy is a rule: what shall be true of files that fit. A file that several fit is held to the first that speaks of a matter.
+// Policy applies actions to the files that match a pattern and conditions. For each action, the
+// first matching policy that sets it wins. A condition of 0 is not checked.
 type Policy struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Pattern      string                 `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`                 // a path with all below it, or a pattern
-	OlderNs      int64                  `protobuf:"varint,3,opt,name=older_ns,json=olderNs,proto3" json:"older_ns,omitempty"` // changed longer ago than this; 0: whenever, and so on
+	Pattern      string                 `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`                 // a directory tree or a glob
+	OlderNs      int64                  `protobuf:"varint,3,opt,name=older_ns,json=olderNs,proto3" json:"older_ns,omitempty"` // modified longer ago than this
 	YoungerNs    int64                  `protobuf:"varint,4,opt,name=younger_ns,json=youngerNs,proto3" json:"younger_ns,omitempty"`
 	LargerBytes  int64                  `protobuf:"varint,5,opt,name=larger_bytes,json=largerBytes,proto3" json:"larger_bytes,omitempty"`
 	SmallerBytes int64                  `protobuf:"varint,6,opt,name=smaller_bytes,json=smallerBytes,proto3" json:"smaller_bytes,omitempty"`
 	UnreadNs     int64                  `protobuf:"varint,7,opt,name=unread_ns,json=unreadNs,proto3" json:"unread_ns,omitempty"` // not read for this long
 	ReadNs       int64                  `protobuf:"varint,8,opt,name=read_ns,json=readNs,proto3" json:"read_ns,omitempty"`       // read within this time
-	// The matters. What is not set is left as it is.
+	// The actions. An unset action is left to later policies.
 	Pin           *bool  `protobuf:"varint,10,opt,name=pin,proto3,oneof" json:"pin,omitempty"`
-	Replicas      *int32 `protobuf:"varint,11,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`                          // the least number of cached copies
-	Free          *bool  `protobuf:"varint,12,opt,name=free,proto3,oneof" json:"free,omitempty"`                                  // drop cached copies; false: leave them
+	Replicas      *int32 `protobuf:"varint,11,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`                          // minimum number of replicas
+	Free          *bool  `protobuf:"varint,12,opt,name=free,proto3,oneof" json:"free,omitempty"`                                  // drop cached copies
 	Persist       *bool  `protobuf:"varint,13,opt,name=persist,proto3,oneof" json:"persist,omitempty"`                            // write it to the under store
 	Expire        *bool  `protobuf:"varint,14,opt,name=expire,proto3,oneof" json:"expire,omitempty"`                              // remove it, from the under store too
-	HotReplicas   *int32 `protobuf:"varint,15,opt,name=hot_replicas,json=hotReplicas,proto3,oneof" json:"hot_replicas,omitempty"` // the most workers that serve it while it is read much
-	HotReads      int32  `protobuf:"varint,16,opt,name=hot_reads,json=hotReads,proto3" json:"hot_reads,omitempty"`                // with hot_replicas: reads a second that one worker is to serve; 0: DefaultHotReads
-	MoveTo        string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`                       // a directory that gets the content, below the file's whole path; a symbolic link stays in its place
+	HotReplicas   *int32 `protobuf:"varint,15,opt,name=hot_replicas,json=hotReplicas,proto3,oneof" json:"hot_replicas,omitempty"` // maximum replicas while it is hot
+	HotReads      int32  `protobuf:"varint,16,opt,name=hot_reads,json=hotReads,proto3" json:"hot_reads,omitempty"`                // reads per second per hot replica; 0 means the default
+	MoveTo        string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`                       // archive the content under this directory, leaving a stub
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -958,14 +959,14 @@ func (x *Policy) GetMoveTo() string {
 	return ""
 }
 
-// PolicySet is the record that masters keep.
+// PolicySet is the journaled list of policies.
 type PolicySet struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Policies      []*Policy              `protobuf:"bytes,1,rep,name=policies,proto3" json:"policies,omitempty"` // the first one counts most
-	Job           uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`          // that went through them last
-	Next          int64                  `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`        // Unix nanoseconds: not before
-	Again         bool                   `protobuf:"varint,4,opt,name=again,proto3" json:"again,omitempty"`      // whatever next says
-	Owner         *Identity              `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`       // who changed them last, for whom the files are changed
+	Policies      []*Policy              `protobuf:"bytes,1,rep,name=policies,proto3" json:"policies,omitempty"` // in order of precedence
+	Job           uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`          // the latest policy run
+	Next          int64                  `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`        // earliest start of the next run, in Unix nanoseconds
+	Again         bool                   `protobuf:"varint,4,opt,name=again,proto3" json:"again,omitempty"`      // start the next run as soon as possible
+	Owner         *Identity              `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`       // the user who last changed them, as whom they are enforced
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1038,10 +1039,10 @@ func (x *PolicySet) GetOwner() *Identity {
 type PoliciesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	Put           *Policy                `protobuf:"bytes,2,opt,name=put,proto3" json:"put,omitempty"`       // add it at the end, or in the place of the one with its name
-	Before        string                 `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"` // with put: add it before this one
-	Remove        string                 `protobuf:"bytes,4,opt,name=remove,proto3" json:"remove,omitempty"` // this one
-	Run           bool                   `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`      // go through all files now
+	Put           *Policy                `protobuf:"bytes,2,opt,name=put,proto3" json:"put,omitempty"`       // append it, or replace the policy with its name
+	Before        string                 `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"` // with put: insert it before this policy
+	Remove        string                 `protobuf:"bytes,4,opt,name=remove,proto3" json:"remove,omitempty"` // the name of a policy to remove
+	Run           bool                   `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`      // start a policy run
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1155,25 +1156,25 @@ func (x *PoliciesResponse) GetSet() *PolicySet {
 	return nil
 }
 
-// JobSpec is what a user asks for.
+// JobSpec describes the job that a user submits.
 type JobSpec struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Kind           string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                             // load, free, persist, replicate, balance, copy, move, check
-	Paths          []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                           // files, directories with all below them, or patterns
-	Target         string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                         // copy, move: where the source is afterwards
-	Replicas       int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                                    // load, replicate, balance: workers that are to have each block; 0: the file's own minimum, or one
+	Paths          []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                           // files, directory trees or globs
+	Target         string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                         // copy, move: the new path of the source
+	Replicas       int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                                    // load, replicate, balance: replicas per block; 0 means the file's minimum
 	MetadataOnly   bool                   `protobuf:"varint,5,opt,name=metadata_only,json=metadataOnly,proto3" json:"metadata_only,omitempty"`        // load
 	DryRun         bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                          // copy, move: compare and count, change nothing
 	Force          bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                          // free: pinned files too
-	Delete         bool                   `protobuf:"varint,8,opt,name=delete,proto3" json:"delete,omitempty"`                                        // copy: remove in the end what the target has and the source has not
-	Priority       int32                  `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`                                   // -1: behind the owner's other jobs, 1: before them
-	After          uint64                 `protobuf:"varint,11,opt,name=after,proto3" json:"after,omitempty"`                                         // a job that has to be done before this one begins; 0: none
-	MaxRate        int64                  `protobuf:"varint,12,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`                      // bytes a second that it may move, over all executors; 0: no limit
-	MaxRequests    int32                  `protobuf:"varint,13,opt,name=max_requests,json=maxRequests,proto3" json:"max_requests,omitempty"`          // requests a second that it may ask of under stores; 0: no limit
-	Repair         bool                   `protobuf:"varint,14,opt,name=repair,proto3" json:"repair,omitempty"`                                       // check: mend what can be mended without a loss
-	Data           bool                   `protobuf:"varint,15,opt,name=data,proto3" json:"data,omitempty"`                                           // check: compare the bytes that workers have, too
-	Verify         bool                   `protobuf:"varint,9,opt,name=verify,proto3" json:"verify,omitempty"`                                        // copy, move: compare the checksums of both sides, also of what was there before
-	SkipUnmappable bool                   `protobuf:"varint,16,opt,name=skip_unmappable,json=skipUnmappable,proto3" json:"skip_unmappable,omitempty"` // entries of an under store that no path can name are warnings instead of failures
+	Delete         bool                   `protobuf:"varint,8,opt,name=delete,proto3" json:"delete,omitempty"`                                        // copy: finally remove what exists only in the target
+	Priority       int32                  `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`                                   // -1, 0 or 1, relative to the owner's other jobs
+	After          uint64                 `protobuf:"varint,11,opt,name=after,proto3" json:"after,omitempty"`                                         // a job that must succeed first, or 0
+	MaxRate        int64                  `protobuf:"varint,12,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`                      // bytes per second for the whole job; 0 means no limit
+	MaxRequests    int32                  `protobuf:"varint,13,opt,name=max_requests,json=maxRequests,proto3" json:"max_requests,omitempty"`          // under-store requests per second; 0 means no limit
+	Repair         bool                   `protobuf:"varint,14,opt,name=repair,proto3" json:"repair,omitempty"`                                       // check: repair differences where no data is lost
+	Data           bool                   `protobuf:"varint,15,opt,name=data,proto3" json:"data,omitempty"`                                           // check: also compare cached data
+	Verify         bool                   `protobuf:"varint,9,opt,name=verify,proto3" json:"verify,omitempty"`                                        // copy, move: compare checksums, including those of existing copies
+	SkipUnmappable bool                   `protobuf:"varint,16,opt,name=skip_unmappable,json=skipUnmappable,proto3" json:"skip_unmappable,omitempty"` // only warn about store entries that have no valid path
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1320,11 +1321,11 @@ func (x *JobSpec) GetSkipUnmappable() bool {
 	return false
 }
 
-// JobRoot is one of a job's paths as the master understood it.
+// JobRoot is one of a job's paths, as validated by the master.
 type JobRoot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`       // where the walk begins
-	Pattern       string                 `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"` // what is taken of it, with all below; empty: everything
+	Pattern       string                 `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"` // selects entries and their descendants; empty selects all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1373,18 +1374,18 @@ func (x *JobRoot) GetPattern() string {
 	return ""
 }
 
-// JobCounts are of files. Those of tasks that were tried several times count once, except for bytes.
+// JobCounts counts files, unless noted. Each file counts once, even if its task was retried.
 type JobCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Found         int64                  `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"` // by the listing so far
 	FoundBytes    int64                  `protobuf:"varint,2,opt,name=found_bytes,json=foundBytes,proto3" json:"found_bytes,omitempty"`
-	Done          int64                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`           // as they were asked to be, the unchanged included
-	Unchanged     int64                  `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // they were so before
+	Done          int64                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`           // includes unchanged
+	Unchanged     int64                  `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // needed no work
 	Failed        int64                  `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
-	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`     // moved
-	Retries       int64                  `protobuf:"varint,7,opt,name=retries,proto3" json:"retries,omitempty"` // of tasks
-	Mended        int64                  `protobuf:"varint,9,opt,name=mended,proto3" json:"mended,omitempty"`   // by a check: differences that are gone now
-	Removed       int64                  `protobuf:"varint,8,opt,name=removed,proto3" json:"removed,omitempty"` // files and directories of the target that the source has not
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`       // bytes transferred, including by failed attempts
+	Retries       int64                  `protobuf:"varint,7,opt,name=retries,proto3" json:"retries,omitempty"`   // of tasks
+	Repaired      int64                  `protobuf:"varint,9,opt,name=repaired,proto3" json:"repaired,omitempty"` // differences that a check repaired
+	Removed       int64                  `protobuf:"varint,8,opt,name=removed,proto3" json:"removed,omitempty"`   // entries pruned from the target
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1468,9 +1469,9 @@ func (x *JobCounts) GetRetries() int64 {
 	return 0
 }
 
-func (x *JobCounts) GetMended() int64 {
+func (x *JobCounts) GetRepaired() int64 {
 	if x != nil {
-		return x.Mended
+		return x.Repaired
 	}
 	return 0
 }
@@ -1482,7 +1483,7 @@ func (x *JobCounts) GetRemoved() int64 {
 	return 0
 }
 
-// JobRange is a part of the walk below one root: what comes behind after, up to last and including it.
+// JobRange is the range (after, last] of the walk below one root.
 type JobRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Root          uint32                 `protobuf:"varint,1,opt,name=root,proto3" json:"root,omitempty"`
@@ -1543,7 +1544,7 @@ func (x *JobRange) GetLast() string {
 	return ""
 }
 
-// Job is also the record that masters keep.
+// Job is the state of a job, both in responses and in the journal.
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1557,15 +1558,15 @@ type Job struct {
 	Finished      int64                  `protobuf:"varint,9,opt,name=finished,proto3" json:"finished,omitempty"`
 	Counts        *JobCounts             `protobuf:"bytes,10,opt,name=counts,proto3" json:"counts,omitempty"`
 	Listed        bool                   `protobuf:"varint,11,opt,name=listed,proto3" json:"listed,omitempty"`    // all of its tasks are known
-	Next          *JobRange              `protobuf:"bytes,12,opt,name=next,proto3" json:"next,omitempty"`         // where the listing goes on: root and after
+	Next          *JobRange              `protobuf:"bytes,12,opt,name=next,proto3" json:"next,omitempty"`         // where the next listing starts
 	Problems      []string               `protobuf:"bytes,13,rep,name=problems,proto3" json:"problems,omitempty"` // the first files that failed, with the reason
 	Nonce         uint64                 `protobuf:"fixed64,14,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	LastTask      uint64                 `protobuf:"varint,15,opt,name=last_task,json=lastTask,proto3" json:"last_task,omitempty"`
-	Finishing     bool                   `protobuf:"varint,16,opt,name=finishing,proto3" json:"finishing,omitempty"` // its last step is a task, which was made
-	Tasks         int32                  `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`         // open; in answers only, like the next one
+	Finishing     bool                   `protobuf:"varint,16,opt,name=finishing,proto3" json:"finishing,omitempty"` // the task for its final step has been created
+	Tasks         int32                  `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`         // open tasks; like running, set only in responses
 	Running       int32                  `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
-	Planned       []string               `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // of a dry run: the first things that would be done
-	LastRetry     string                 `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // why a task was tried again last
+	Planned       []string               `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
+	LastRetry     string                 `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1740,7 +1741,7 @@ func (x *Job) GetLastRetry() string {
 	return ""
 }
 
-// JobTask is a bounded part of a job. Doing one twice does no harm.
+// JobTask is a bounded, idempotent part of a job.
 type JobTask struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -1749,10 +1750,10 @@ type JobTask struct {
 	Range         *JobRange              `protobuf:"bytes,4,opt,name=range,proto3" json:"range,omitempty"`
 	Files         int64                  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`
 	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Attempts      uint32                 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"` // that failed
+	Attempts      uint32                 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"` // failed attempts so far
 	Reason        string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`      // of the last failure
-	Changed       int64                  `protobuf:"varint,9,opt,name=changed,proto3" json:"changed,omitempty"`   // files that earlier tries have done
-	Paths         []string               `protobuf:"bytes,10,rep,name=paths,proto3" json:"paths,omitempty"`       // the files themselves, in place of a range
+	Changed       int64                  `protobuf:"varint,9,opt,name=changed,proto3" json:"changed,omitempty"`   // files that earlier attempts changed
+	Paths         []string               `protobuf:"bytes,10,rep,name=paths,proto3" json:"paths,omitempty"`       // explicit files, instead of a range
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1920,7 +1921,7 @@ func (x *SubmitJobRequest) GetNonce() uint64 {
 type ListJobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	History       bool                   `protobuf:"varint,2,opt,name=history,proto3" json:"history,omitempty"` // those that have ended in place of those that have not
+	History       bool                   `protobuf:"varint,2,opt,name=history,proto3" json:"history,omitempty"` // list finished jobs instead of unfinished ones
 	Before        uint64                 `protobuf:"varint,3,opt,name=before,proto3" json:"before,omitempty"`   // only jobs with smaller ids: for the next page
 	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2211,11 +2212,11 @@ func (x *LeaseTaskRequest) GetKnowsAccess() bool {
 
 type LeaseTaskResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Task          *JobTask               `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"` // none: there was nothing to do
+	Task          *JobTask               `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"` // unset if there is no work
 	Job           *Job                   `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
-	LeaseNs       int64                  `protobuf:"varint,3,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"` // report before this has passed
-	Policies      []*Policy              `protobuf:"bytes,4,rep,name=policies,proto3" json:"policies,omitempty"`               // with a job that holds files to them
-	Share         uint32                 `protobuf:"varint,5,opt,name=share,proto3" json:"share,omitempty"`                    // of the job's max_rate and max_requests that this task may use, in millionths
+	LeaseNs       int64                  `protobuf:"varint,3,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"` // the lease expires unless renewed within this time
+	Policies      []*Policy              `protobuf:"bytes,4,rep,name=policies,proto3" json:"policies,omitempty"`               // set for a policy run
+	Quota         uint32                 `protobuf:"varint,5,opt,name=quota,proto3" json:"quota,omitempty"`                    // this task's fraction of the job's rate limits, in millionths
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2278,9 +2279,9 @@ func (x *LeaseTaskResponse) GetPolicies() []*Policy {
 	return nil
 }
 
-func (x *LeaseTaskResponse) GetShare() uint32 {
+func (x *LeaseTaskResponse) GetQuota() uint32 {
 	if x != nil {
-		return x.Share
+		return x.Quota
 	}
 	return 0
 }
@@ -2290,18 +2291,18 @@ type ReportTaskRequest struct {
 	Executor string                 `protobuf:"bytes,1,opt,name=executor,proto3" json:"executor,omitempty"`
 	Job      uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`
 	Task     uint64                 `protobuf:"varint,3,opt,name=task,proto3" json:"task,omitempty"`
-	Done     bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`    // false: it goes on, and counts are what it came to so far
-	Counts   *JobCounts             `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"` // of this try
+	Done     bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`    // false for a lease renewal, with the progress so far
+	Counts   *JobCounts             `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"` // of this attempt
 	Error    *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`   // the task as a whole failed
 	Retry    bool                   `protobuf:"varint,7,opt,name=retry,proto3" json:"retry,omitempty"`  // what failed may succeed later
 	Problems []string               `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
-	// Of a listing: the ranges found, and from where it goes on.
+	// For a listing: the tasks found, and where it began and ended.
 	Found         []*JobTask `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`
 	Began         *JobRange  `protobuf:"bytes,10,opt,name=began,proto3" json:"began,omitempty"`
 	Next          *JobRange  `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
-	End           bool       `protobuf:"varint,12,opt,name=end,proto3" json:"end,omitempty"`        // there is nothing more
+	End           bool       `protobuf:"varint,12,opt,name=end,proto3" json:"end,omitempty"`        // the walk is complete
 	Planned       []string   `protobuf:"bytes,13,rep,name=planned,proto3" json:"planned,omitempty"` // see Job
-	Share         uint32     `protobuf:"varint,14,opt,name=share,proto3" json:"share,omitempty"`    // that the executor goes by
+	Quota         uint32     `protobuf:"varint,14,opt,name=quota,proto3" json:"quota,omitempty"`    // the quota that the executor is using
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2427,17 +2428,17 @@ func (x *ReportTaskRequest) GetPlanned() []string {
 	return nil
 }
 
-func (x *ReportTaskRequest) GetShare() uint32 {
+func (x *ReportTaskRequest) GetQuota() uint32 {
 	if x != nil {
-		return x.Share
+		return x.Quota
 	}
 	return 0
 }
 
 type ReportTaskResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revoked       bool                   `protobuf:"varint,1,opt,name=revoked,proto3" json:"revoked,omitempty"` // the lease is over: give the task up
-	Share         uint32                 `protobuf:"varint,2,opt,name=share,proto3" json:"share,omitempty"`     // as in LeaseTaskResponse, from now on
+	Revoked       bool                   `protobuf:"varint,1,opt,name=revoked,proto3" json:"revoked,omitempty"` // the executor must abandon the task
+	Quota         uint32                 `protobuf:"varint,2,opt,name=quota,proto3" json:"quota,omitempty"`     // the task's new quota
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2479,9 +2480,9 @@ func (x *ReportTaskResponse) GetRevoked() bool {
 	return false
 }
 
-func (x *ReportTaskResponse) GetShare() uint32 {
+func (x *ReportTaskResponse) GetQuota() uint32 {
 	if x != nil {
-		return x.Share
+		return x.Quota
 	}
 	return 0
 }
@@ -2509,16 +2510,16 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05State\x12\v\n" +
 	"\aWAITING\x10\x00\x12\v\n" +
 	"\aFAILING\x10\x01\x12\b\n" +
-	"\x04LOST\x10\x02\"k\n" +
-	"\vShedRequest\x120\n" +
+	"\x04LOST\x10\x02\"x\n" +
+	"\x14DropMisplacedRequest\x120\n" +
 	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
-	"\x06copies\x18\x03 \x01(\x05R\x06copies\"Z\n" +
-	"\fShedResponse\x12\x18\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1a\n" +
+	"\breplicas\x18\x03 \x01(\x05R\breplicas\"g\n" +
+	"\x15DropMisplacedResponse\x12\x18\n" +
 	"\asettled\x18\x01 \x01(\bR\asettled\x12\x18\n" +
-	"\amissing\x18\x02 \x03(\rR\amissing\x12\x16\n" +
-	"\x06copies\x18\x03 \x01(\x05R\x06copies\"\xc1\x01\n" +
-	"\rLeavingWorker\x12\x0e\n" +
+	"\amissing\x18\x02 \x03(\rR\amissing\x12\x1a\n" +
+	"\breplicas\x18\x03 \x01(\x05R\breplicas\"\xc9\x01\n" +
+	"\x15DecommissioningWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05since\x18\x03 \x01(\x03R\x05since\x12\x14\n" +
@@ -2526,15 +2527,15 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\x03R\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\x03R\awriting\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x12\x10\n" +
-	"\x03job\x18\b \x01(\x04R\x03job\"E\n" +
-	"\x0eLeavingWorkers\x123\n" +
-	"\aworkers\x18\x01 \x03(\v2\x19.forebay.v1.LeavingWorkerR\aworkers\"y\n" +
+	"\x03job\x18\b \x01(\x04R\x03job\"U\n" +
+	"\x16DecommissioningWorkers\x12;\n" +
+	"\aworkers\x18\x01 \x03(\v2!.forebay.v1.DecommissioningWorkerR\aworkers\"y\n" +
 	"\x13DecommissionRequest\x120\n" +
 	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
-	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"K\n" +
-	"\x14DecommissionResponse\x123\n" +
-	"\aworkers\x18\x01 \x03(\v2\x19.forebay.v1.LeavingWorkerR\aworkers\"\x9f\x04\n" +
+	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"S\n" +
+	"\x14DecommissionResponse\x12;\n" +
+	"\aworkers\x18\x01 \x03(\v2!.forebay.v1.DecommissioningWorkerR\aworkers\"\x9f\x04\n" +
 	"\x06Policy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x19\n" +
@@ -2595,7 +2596,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x0fskip_unmappable\x18\x10 \x01(\bR\x0eskipUnmappable\"7\n" +
 	"\aJobRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
-	"\apattern\x18\x02 \x01(\tR\apattern\"\xee\x01\n" +
+	"\apattern\x18\x02 \x01(\tR\apattern\"\xf2\x01\n" +
 	"\tJobCounts\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\x03R\x05found\x12\x1f\n" +
 	"\vfound_bytes\x18\x02 \x01(\x03R\n" +
@@ -2604,8 +2605,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\tunchanged\x18\x04 \x01(\x03R\tunchanged\x12\x16\n" +
 	"\x06failed\x18\x05 \x01(\x03R\x06failed\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x18\n" +
-	"\aretries\x18\a \x01(\x03R\aretries\x12\x16\n" +
-	"\x06mended\x18\t \x01(\x03R\x06mended\x12\x18\n" +
+	"\aretries\x18\a \x01(\x03R\aretries\x12\x1a\n" +
+	"\brepaired\x18\t \x01(\x03R\brepaired\x12\x18\n" +
 	"\aremoved\x18\b \x01(\x03R\aremoved\"H\n" +
 	"\bJobRange\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\rR\x04root\x12\x14\n" +
@@ -2681,7 +2682,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x03job\x18\x02 \x01(\v2\x0f.forebay.v1.JobR\x03job\x12\x19\n" +
 	"\blease_ns\x18\x03 \x01(\x03R\aleaseNs\x12.\n" +
 	"\bpolicies\x18\x04 \x03(\v2\x12.forebay.v1.PolicyR\bpolicies\x12\x14\n" +
-	"\x05share\x18\x05 \x01(\rR\x05share\"\xb6\x03\n" +
+	"\x05quota\x18\x05 \x01(\rR\x05quota\"\xb6\x03\n" +
 	"\x11ReportTaskRequest\x12\x1a\n" +
 	"\bexecutor\x18\x01 \x01(\tR\bexecutor\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x12\n" +
@@ -2697,10 +2698,10 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04next\x18\v \x01(\v2\x14.forebay.v1.JobRangeR\x04next\x12\x10\n" +
 	"\x03end\x18\f \x01(\bR\x03end\x12\x18\n" +
 	"\aplanned\x18\r \x03(\tR\aplanned\x12\x14\n" +
-	"\x05share\x18\x0e \x01(\rR\x05share\"D\n" +
+	"\x05quota\x18\x0e \x01(\rR\x05quota\"D\n" +
 	"\x12ReportTaskResponse\x12\x18\n" +
 	"\arevoked\x18\x01 \x01(\bR\arevoked\x12\x14\n" +
-	"\x05share\x18\x02 \x01(\rR\x05share*k\n" +
+	"\x05quota\x18\x02 \x01(\rR\x05quota*k\n" +
 	"\bJobState\x12\x0e\n" +
 	"\n" +
 	"JOB_QUEUED\x10\x00\x12\x0f\n" +
@@ -2716,7 +2717,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\bJOB_LIST\x10\x01\x12\x0e\n" +
 	"\n" +
 	"JOB_FINISH\x10\x02\x12\r\n" +
-	"\tJOB_PRUNE\x10\x032\xaa\x05\n" +
+	"\tJOB_PRUNE\x10\x032\xc5\x05\n" +
 	"\x04Jobs\x127\n" +
 	"\x06Submit\x12\x1c.forebay.v1.SubmitJobRequest\x1a\x0f.forebay.v1.Job\x12A\n" +
 	"\x04List\x12\x1b.forebay.v1.ListJobsRequest\x1a\x1c.forebay.v1.ListJobsResponse\x121\n" +
@@ -2726,8 +2727,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06Report\x12\x1d.forebay.v1.ReportTaskRequest\x1a\x1e.forebay.v1.ReportTaskResponse\x12E\n" +
 	"\bPolicies\x12\x1b.forebay.v1.PoliciesRequest\x1a\x1c.forebay.v1.PoliciesResponse\x12Q\n" +
 	"\fDecommission\x12\x1f.forebay.v1.DecommissionRequest\x1a .forebay.v1.DecommissionResponse\x12T\n" +
-	"\rPersistStatus\x12 .forebay.v1.PersistStatusRequest\x1a!.forebay.v1.PersistStatusResponse\x129\n" +
-	"\x04Shed\x12\x17.forebay.v1.ShedRequest\x1a\x18.forebay.v1.ShedResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\rPersistStatus\x12 .forebay.v1.PersistStatusRequest\x1a!.forebay.v1.PersistStatusResponse\x12T\n" +
+	"\rDropMisplaced\x12 .forebay.v1.DropMisplacedRequest\x1a!.forebay.v1.DropMisplacedResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_jobs_proto_rawDescOnce sync.Once
@@ -2744,49 +2745,49 @@ func file_jobs_proto_rawDescGZIP() []byte {
 var file_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_jobs_proto_goTypes = []any{
-	(JobState)(0),                 // 0: forebay.v1.JobState
-	(JobAction)(0),                // 1: forebay.v1.JobAction
-	(PendingFile_State)(0),        // 2: forebay.v1.PendingFile.State
-	(ControlJobRequest_Action)(0), // 3: forebay.v1.ControlJobRequest.Action
-	(*PersistStatusRequest)(nil),  // 4: forebay.v1.PersistStatusRequest
-	(*PersistStatusResponse)(nil), // 5: forebay.v1.PersistStatusResponse
-	(*PendingFile)(nil),           // 6: forebay.v1.PendingFile
-	(*ShedRequest)(nil),           // 7: forebay.v1.ShedRequest
-	(*ShedResponse)(nil),          // 8: forebay.v1.ShedResponse
-	(*LeavingWorker)(nil),         // 9: forebay.v1.LeavingWorker
-	(*LeavingWorkers)(nil),        // 10: forebay.v1.LeavingWorkers
-	(*DecommissionRequest)(nil),   // 11: forebay.v1.DecommissionRequest
-	(*DecommissionResponse)(nil),  // 12: forebay.v1.DecommissionResponse
-	(*Policy)(nil),                // 13: forebay.v1.Policy
-	(*PolicySet)(nil),             // 14: forebay.v1.PolicySet
-	(*PoliciesRequest)(nil),       // 15: forebay.v1.PoliciesRequest
-	(*PoliciesResponse)(nil),      // 16: forebay.v1.PoliciesResponse
-	(*JobSpec)(nil),               // 17: forebay.v1.JobSpec
-	(*JobRoot)(nil),               // 18: forebay.v1.JobRoot
-	(*JobCounts)(nil),             // 19: forebay.v1.JobCounts
-	(*JobRange)(nil),              // 20: forebay.v1.JobRange
-	(*Job)(nil),                   // 21: forebay.v1.Job
-	(*JobTask)(nil),               // 22: forebay.v1.JobTask
-	(*SubmitJobRequest)(nil),      // 23: forebay.v1.SubmitJobRequest
-	(*ListJobsRequest)(nil),       // 24: forebay.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),      // 25: forebay.v1.ListJobsResponse
-	(*GetJobRequest)(nil),         // 26: forebay.v1.GetJobRequest
-	(*ControlJobRequest)(nil),     // 27: forebay.v1.ControlJobRequest
-	(*LeaseTaskRequest)(nil),      // 28: forebay.v1.LeaseTaskRequest
-	(*LeaseTaskResponse)(nil),     // 29: forebay.v1.LeaseTaskResponse
-	(*ReportTaskRequest)(nil),     // 30: forebay.v1.ReportTaskRequest
-	(*ReportTaskResponse)(nil),    // 31: forebay.v1.ReportTaskResponse
-	(*Identity)(nil),              // 32: forebay.v1.Identity
-	(*Error)(nil),                 // 33: forebay.v1.Error
+	(JobState)(0),                  // 0: forebay.v1.JobState
+	(JobAction)(0),                 // 1: forebay.v1.JobAction
+	(PendingFile_State)(0),         // 2: forebay.v1.PendingFile.State
+	(ControlJobRequest_Action)(0),  // 3: forebay.v1.ControlJobRequest.Action
+	(*PersistStatusRequest)(nil),   // 4: forebay.v1.PersistStatusRequest
+	(*PersistStatusResponse)(nil),  // 5: forebay.v1.PersistStatusResponse
+	(*PendingFile)(nil),            // 6: forebay.v1.PendingFile
+	(*DropMisplacedRequest)(nil),   // 7: forebay.v1.DropMisplacedRequest
+	(*DropMisplacedResponse)(nil),  // 8: forebay.v1.DropMisplacedResponse
+	(*DecommissioningWorker)(nil),  // 9: forebay.v1.DecommissioningWorker
+	(*DecommissioningWorkers)(nil), // 10: forebay.v1.DecommissioningWorkers
+	(*DecommissionRequest)(nil),    // 11: forebay.v1.DecommissionRequest
+	(*DecommissionResponse)(nil),   // 12: forebay.v1.DecommissionResponse
+	(*Policy)(nil),                 // 13: forebay.v1.Policy
+	(*PolicySet)(nil),              // 14: forebay.v1.PolicySet
+	(*PoliciesRequest)(nil),        // 15: forebay.v1.PoliciesRequest
+	(*PoliciesResponse)(nil),       // 16: forebay.v1.PoliciesResponse
+	(*JobSpec)(nil),                // 17: forebay.v1.JobSpec
+	(*JobRoot)(nil),                // 18: forebay.v1.JobRoot
+	(*JobCounts)(nil),              // 19: forebay.v1.JobCounts
+	(*JobRange)(nil),               // 20: forebay.v1.JobRange
+	(*Job)(nil),                    // 21: forebay.v1.Job
+	(*JobTask)(nil),                // 22: forebay.v1.JobTask
+	(*SubmitJobRequest)(nil),       // 23: forebay.v1.SubmitJobRequest
+	(*ListJobsRequest)(nil),        // 24: forebay.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),       // 25: forebay.v1.ListJobsResponse
+	(*GetJobRequest)(nil),          // 26: forebay.v1.GetJobRequest
+	(*ControlJobRequest)(nil),      // 27: forebay.v1.ControlJobRequest
+	(*LeaseTaskRequest)(nil),       // 28: forebay.v1.LeaseTaskRequest
+	(*LeaseTaskResponse)(nil),      // 29: forebay.v1.LeaseTaskResponse
+	(*ReportTaskRequest)(nil),      // 30: forebay.v1.ReportTaskRequest
+	(*ReportTaskResponse)(nil),     // 31: forebay.v1.ReportTaskResponse
+	(*Identity)(nil),               // 32: forebay.v1.Identity
+	(*Error)(nil),                  // 33: forebay.v1.Error
 }
 var file_jobs_proto_depIdxs = []int32{
 	32, // 0: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
 	6,  // 1: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
 	2,  // 2: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
-	32, // 3: forebay.v1.ShedRequest.identity:type_name -> forebay.v1.Identity
-	9,  // 4: forebay.v1.LeavingWorkers.workers:type_name -> forebay.v1.LeavingWorker
+	32, // 3: forebay.v1.DropMisplacedRequest.identity:type_name -> forebay.v1.Identity
+	9,  // 4: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
 	32, // 5: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
-	9,  // 6: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.LeavingWorker
+	9,  // 6: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
 	13, // 7: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
 	32, // 8: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
 	32, // 9: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
@@ -2824,7 +2825,7 @@ var file_jobs_proto_depIdxs = []int32{
 	15, // 41: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
 	11, // 42: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
 	4,  // 43: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
-	7,  // 44: forebay.v1.Jobs.Shed:input_type -> forebay.v1.ShedRequest
+	7,  // 44: forebay.v1.Jobs.DropMisplaced:input_type -> forebay.v1.DropMisplacedRequest
 	21, // 45: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
 	25, // 46: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
 	21, // 47: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
@@ -2834,7 +2835,7 @@ var file_jobs_proto_depIdxs = []int32{
 	16, // 51: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
 	12, // 52: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
 	5,  // 53: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
-	8,  // 54: forebay.v1.Jobs.Shed:output_type -> forebay.v1.ShedResponse
+	8,  // 54: forebay.v1.Jobs.DropMisplaced:output_type -> forebay.v1.DropMisplacedResponse
 	45, // [45:55] is the sub-list for method output_type
 	35, // [35:45] is the sub-list for method input_type
 	35, // [35:35] is the sub-list for extension type_name

@@ -28,32 +28,33 @@ const (
 	Jobs_Policies_FullMethodName      = "/forebay.v1.Jobs/Policies"
 	Jobs_Decommission_FullMethodName  = "/forebay.v1.Jobs/Decommission"
 	Jobs_PersistStatus_FullMethodName = "/forebay.v1.Jobs/PersistStatus"
-	Jobs_Shed_FullMethodName          = "/forebay.v1.Jobs/Shed"
+	Jobs_DropMisplaced_FullMethodName = "/forebay.v1.Jobs/DropMisplaced"
 )
 
 // JobsClient is the client API for Jobs service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Jobs is the job service of the leading master. Users submit jobs and watch them; executors lease their tasks and report.
+// Jobs is the leader's job service. Users submit and control jobs, and executors lease their tasks.
 type JobsClient interface {
-	// Submit may be sent again with the same nonce: it answers the job that the first try made.
+	// Submit creates a job. A retry with the same nonce returns the same job.
 	Submit(ctx context.Context, in *SubmitJobRequest, opts ...grpc.CallOption) (*Job, error)
 	List(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
 	Get(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*Job, error)
 	Control(ctx context.Context, in *ControlJobRequest, opts ...grpc.CallOption) (*Job, error)
-	// Lease waits for a task, for as long as it is told to.
+	// Lease waits up to wait_ns for a task.
 	Lease(ctx context.Context, in *LeaseTaskRequest, opts ...grpc.CallOption) (*LeaseTaskResponse, error)
-	// Report renews a lease, or ends it with what became of the task.
+	// Report renews a lease, or ends it with the task's result.
 	Report(ctx context.Context, in *ReportTaskRequest, opts ...grpc.CallOption) (*ReportTaskResponse, error)
-	// Policies answers the rules that files are held to, after a change if one is asked for.
+	// Policies applies the requested change, if any, and returns all policies.
 	Policies(ctx context.Context, in *PoliciesRequest, opts ...grpc.CallOption) (*PoliciesResponse, error)
-	// Decommission answers the workers that are to be stopped, after a change if one is asked for.
+	// Decommission applies the requested change, if any, and returns all decommissioning workers.
 	Decommission(ctx context.Context, in *DecommissionRequest, opts ...grpc.CallOption) (*DecommissionResponse, error)
-	// PersistStatus answers one page of the files that are on their way to under stores.
+	// PersistStatus returns one page of the files that are waiting to be persisted.
 	PersistStatus(ctx context.Context, in *PersistStatusRequest, opts ...grpc.CallOption) (*PersistStatusResponse, error)
-	// Shed has workers drop a file's copies that lie in the wrong place, as far as the right places have them.
-	Shed(ctx context.Context, in *ShedRequest, opts ...grpc.CallOption) (*ShedResponse, error)
+	// DropMisplaced drops the replicas of a file that are not on their preferred workers, provided
+	// that the preferred workers have the blocks.
+	DropMisplaced(ctx context.Context, in *DropMisplacedRequest, opts ...grpc.CallOption) (*DropMisplacedResponse, error)
 }
 
 type jobsClient struct {
@@ -154,10 +155,10 @@ func (c *jobsClient) PersistStatus(ctx context.Context, in *PersistStatusRequest
 	return out, nil
 }
 
-func (c *jobsClient) Shed(ctx context.Context, in *ShedRequest, opts ...grpc.CallOption) (*ShedResponse, error) {
+func (c *jobsClient) DropMisplaced(ctx context.Context, in *DropMisplacedRequest, opts ...grpc.CallOption) (*DropMisplacedResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ShedResponse)
-	err := c.cc.Invoke(ctx, Jobs_Shed_FullMethodName, in, out, cOpts...)
+	out := new(DropMisplacedResponse)
+	err := c.cc.Invoke(ctx, Jobs_DropMisplaced_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -168,25 +169,26 @@ func (c *jobsClient) Shed(ctx context.Context, in *ShedRequest, opts ...grpc.Cal
 // All implementations must embed UnimplementedJobsServer
 // for forward compatibility.
 //
-// Jobs is the job service of the leading master. Users submit jobs and watch them; executors lease their tasks and report.
+// Jobs is the leader's job service. Users submit and control jobs, and executors lease their tasks.
 type JobsServer interface {
-	// Submit may be sent again with the same nonce: it answers the job that the first try made.
+	// Submit creates a job. A retry with the same nonce returns the same job.
 	Submit(context.Context, *SubmitJobRequest) (*Job, error)
 	List(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
 	Get(context.Context, *GetJobRequest) (*Job, error)
 	Control(context.Context, *ControlJobRequest) (*Job, error)
-	// Lease waits for a task, for as long as it is told to.
+	// Lease waits up to wait_ns for a task.
 	Lease(context.Context, *LeaseTaskRequest) (*LeaseTaskResponse, error)
-	// Report renews a lease, or ends it with what became of the task.
+	// Report renews a lease, or ends it with the task's result.
 	Report(context.Context, *ReportTaskRequest) (*ReportTaskResponse, error)
-	// Policies answers the rules that files are held to, after a change if one is asked for.
+	// Policies applies the requested change, if any, and returns all policies.
 	Policies(context.Context, *PoliciesRequest) (*PoliciesResponse, error)
-	// Decommission answers the workers that are to be stopped, after a change if one is asked for.
+	// Decommission applies the requested change, if any, and returns all decommissioning workers.
 	Decommission(context.Context, *DecommissionRequest) (*DecommissionResponse, error)
-	// PersistStatus answers one page of the files that are on their way to under stores.
+	// PersistStatus returns one page of the files that are waiting to be persisted.
 	PersistStatus(context.Context, *PersistStatusRequest) (*PersistStatusResponse, error)
-	// Shed has workers drop a file's copies that lie in the wrong place, as far as the right places have them.
-	Shed(context.Context, *ShedRequest) (*ShedResponse, error)
+	// DropMisplaced drops the replicas of a file that are not on their preferred workers, provided
+	// that the preferred workers have the blocks.
+	DropMisplaced(context.Context, *DropMisplacedRequest) (*DropMisplacedResponse, error)
 	mustEmbedUnimplementedJobsServer()
 }
 
@@ -224,8 +226,8 @@ func (UnimplementedJobsServer) Decommission(context.Context, *DecommissionReques
 func (UnimplementedJobsServer) PersistStatus(context.Context, *PersistStatusRequest) (*PersistStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PersistStatus not implemented")
 }
-func (UnimplementedJobsServer) Shed(context.Context, *ShedRequest) (*ShedResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Shed not implemented")
+func (UnimplementedJobsServer) DropMisplaced(context.Context, *DropMisplacedRequest) (*DropMisplacedResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DropMisplaced not implemented")
 }
 func (UnimplementedJobsServer) mustEmbedUnimplementedJobsServer() {}
 func (UnimplementedJobsServer) testEmbeddedByValue()              {}
@@ -410,20 +412,20 @@ func _Jobs_PersistStatus_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Jobs_Shed_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ShedRequest)
+func _Jobs_DropMisplaced_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DropMisplacedRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(JobsServer).Shed(ctx, in)
+		return srv.(JobsServer).DropMisplaced(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Jobs_Shed_FullMethodName,
+		FullMethod: Jobs_DropMisplaced_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(JobsServer).Shed(ctx, req.(*ShedRequest))
+		return srv.(JobsServer).DropMisplaced(ctx, req.(*DropMisplacedRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -472,8 +474,8 @@ var Jobs_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Jobs_PersistStatus_Handler,
 		},
 		{
-			MethodName: "Shed",
-			Handler:    _Jobs_Shed_Handler,
+			MethodName: "DropMisplaced",
+			Handler:    _Jobs_DropMisplaced_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -188,7 +188,7 @@ func (m *PendingFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *ShedRequest) MarshalVT() (dAtA []byte, err error) {
+func (m *DropMisplacedRequest) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -201,12 +201,12 @@ func (m *ShedRequest) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *ShedRequest) MarshalToVT(dAtA []byte) (int, error) {
+func (m *DropMisplacedRequest) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *ShedRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *DropMisplacedRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -218,8 +218,8 @@ func (m *ShedRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Copies != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Copies))
+	if m.Replicas != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Replicas))
 		i--
 		dAtA[i] = 0x18
 	}
@@ -243,7 +243,7 @@ func (m *ShedRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *ShedResponse) MarshalVT() (dAtA []byte, err error) {
+func (m *DropMisplacedResponse) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -256,12 +256,12 @@ func (m *ShedResponse) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *ShedResponse) MarshalToVT(dAtA []byte) (int, error) {
+func (m *DropMisplacedResponse) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *ShedResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *DropMisplacedResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -273,8 +273,8 @@ func (m *ShedResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Copies != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Copies))
+	if m.Replicas != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Replicas))
 		i--
 		dAtA[i] = 0x18
 	}
@@ -311,7 +311,7 @@ func (m *ShedResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *LeavingWorker) MarshalVT() (dAtA []byte, err error) {
+func (m *DecommissioningWorker) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -324,12 +324,12 @@ func (m *LeavingWorker) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *LeavingWorker) MarshalToVT(dAtA []byte) (int, error) {
+func (m *DecommissioningWorker) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *LeavingWorker) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *DecommissioningWorker) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -395,7 +395,7 @@ func (m *LeavingWorker) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *LeavingWorkers) MarshalVT() (dAtA []byte, err error) {
+func (m *DecommissioningWorkers) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -408,12 +408,12 @@ func (m *LeavingWorkers) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *LeavingWorkers) MarshalToVT(dAtA []byte) (int, error) {
+func (m *DecommissioningWorkers) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *LeavingWorkers) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *DecommissioningWorkers) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -1125,8 +1125,8 @@ func (m *JobCounts) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Mended != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Mended))
+	if m.Repaired != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Repaired))
 		i--
 		dAtA[i] = 0x48
 	}
@@ -1875,8 +1875,8 @@ func (m *LeaseTaskResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Share != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Share))
+	if m.Quota != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Quota))
 		i--
 		dAtA[i] = 0x28
 	}
@@ -1950,8 +1950,8 @@ func (m *ReportTaskRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Share != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Share))
+	if m.Quota != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Quota))
 		i--
 		dAtA[i] = 0x70
 	}
@@ -2105,8 +2105,8 @@ func (m *ReportTaskResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Share != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Share))
+	if m.Quota != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Quota))
 		i--
 		dAtA[i] = 0x10
 	}
@@ -2190,7 +2190,7 @@ func (m *PendingFile) SizeVT() (n int) {
 	return n
 }
 
-func (m *ShedRequest) SizeVT() (n int) {
+func (m *DropMisplacedRequest) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -2204,14 +2204,14 @@ func (m *ShedRequest) SizeVT() (n int) {
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if m.Copies != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Copies))
+	if m.Replicas != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Replicas))
 	}
 	n += len(m.unknownFields)
 	return n
 }
 
-func (m *ShedResponse) SizeVT() (n int) {
+func (m *DropMisplacedResponse) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -2227,14 +2227,14 @@ func (m *ShedResponse) SizeVT() (n int) {
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
 	}
-	if m.Copies != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Copies))
+	if m.Replicas != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Replicas))
 	}
 	n += len(m.unknownFields)
 	return n
 }
 
-func (m *LeavingWorker) SizeVT() (n int) {
+func (m *DecommissioningWorker) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -2271,7 +2271,7 @@ func (m *LeavingWorker) SizeVT() (n int) {
 	return n
 }
 
-func (m *LeavingWorkers) SizeVT() (n int) {
+func (m *DecommissioningWorkers) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -2570,8 +2570,8 @@ func (m *JobCounts) SizeVT() (n int) {
 	if m.Removed != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Removed))
 	}
-	if m.Mended != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Mended))
+	if m.Repaired != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Repaired))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2871,8 +2871,8 @@ func (m *LeaseTaskResponse) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.Share != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Share))
+	if m.Quota != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Quota))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2937,8 +2937,8 @@ func (m *ReportTaskRequest) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.Share != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Share))
+	if m.Quota != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Quota))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2953,8 +2953,8 @@ func (m *ReportTaskResponse) SizeVT() (n int) {
 	if m.Revoked {
 		n += 2
 	}
-	if m.Share != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Share))
+	if m.Quota != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Quota))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3383,7 +3383,7 @@ func (m *PendingFile) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *ShedRequest) UnmarshalVT(dAtA []byte) error {
+func (m *DropMisplacedRequest) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -3406,10 +3406,10 @@ func (m *ShedRequest) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: ShedRequest: wiretype end group for non-group")
+			return fmt.Errorf("proto: DropMisplacedRequest: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: ShedRequest: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: DropMisplacedRequest: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -3485,9 +3485,9 @@ func (m *ShedRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 3:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Copies", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Replicas", wireType)
 			}
-			m.Copies = 0
+			m.Replicas = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -3497,7 +3497,7 @@ func (m *ShedRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Copies |= int32(b&0x7F) << shift
+				m.Replicas |= int32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -3524,7 +3524,7 @@ func (m *ShedRequest) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *ShedResponse) UnmarshalVT(dAtA []byte) error {
+func (m *DropMisplacedResponse) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -3547,10 +3547,10 @@ func (m *ShedResponse) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: ShedResponse: wiretype end group for non-group")
+			return fmt.Errorf("proto: DropMisplacedResponse: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: ShedResponse: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: DropMisplacedResponse: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -3651,9 +3651,9 @@ func (m *ShedResponse) UnmarshalVT(dAtA []byte) error {
 			}
 		case 3:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Copies", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Replicas", wireType)
 			}
-			m.Copies = 0
+			m.Replicas = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -3663,7 +3663,7 @@ func (m *ShedResponse) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Copies |= int32(b&0x7F) << shift
+				m.Replicas |= int32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -3690,7 +3690,7 @@ func (m *ShedResponse) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *LeavingWorker) UnmarshalVT(dAtA []byte) error {
+func (m *DecommissioningWorker) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -3713,10 +3713,10 @@ func (m *LeavingWorker) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: LeavingWorker: wiretype end group for non-group")
+			return fmt.Errorf("proto: DecommissioningWorker: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: LeavingWorker: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: DecommissioningWorker: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -3942,7 +3942,7 @@ func (m *LeavingWorker) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *LeavingWorkers) UnmarshalVT(dAtA []byte) error {
+func (m *DecommissioningWorkers) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -3965,10 +3965,10 @@ func (m *LeavingWorkers) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: LeavingWorkers: wiretype end group for non-group")
+			return fmt.Errorf("proto: DecommissioningWorkers: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: LeavingWorkers: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: DecommissioningWorkers: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -4000,7 +4000,7 @@ func (m *LeavingWorkers) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Workers = append(m.Workers, &LeavingWorker{})
+			m.Workers = append(m.Workers, &DecommissioningWorker{})
 			if err := m.Workers[len(m.Workers)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -4227,7 +4227,7 @@ func (m *DecommissionResponse) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Workers = append(m.Workers, &LeavingWorker{})
+			m.Workers = append(m.Workers, &DecommissioningWorker{})
 			if err := m.Workers[len(m.Workers)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -5861,9 +5861,9 @@ func (m *JobCounts) UnmarshalVT(dAtA []byte) error {
 			}
 		case 9:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Mended", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Repaired", wireType)
 			}
-			m.Mended = 0
+			m.Repaired = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -5873,7 +5873,7 @@ func (m *JobCounts) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Mended |= int64(b&0x7F) << shift
+				m.Repaired |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -7796,9 +7796,9 @@ func (m *LeaseTaskResponse) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 5:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Share", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Quota", wireType)
 			}
-			m.Share = 0
+			m.Quota = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -7808,7 +7808,7 @@ func (m *LeaseTaskResponse) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Share |= uint32(b&0x7F) << shift
+				m.Quota |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -8247,9 +8247,9 @@ func (m *ReportTaskRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 14:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Share", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Quota", wireType)
 			}
-			m.Share = 0
+			m.Quota = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -8259,7 +8259,7 @@ func (m *ReportTaskRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Share |= uint32(b&0x7F) << shift
+				m.Quota |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -8337,9 +8337,9 @@ func (m *ReportTaskResponse) UnmarshalVT(dAtA []byte) error {
 			m.Revoked = bool(v != 0)
 		case 2:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Share", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Quota", wireType)
 			}
-			m.Share = 0
+			m.Quota = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -8349,7 +8349,7 @@ func (m *ReportTaskResponse) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Share |= uint32(b&0x7F) << shift
+				m.Quota |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

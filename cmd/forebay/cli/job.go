@@ -84,7 +84,7 @@ func describeJob(j *pb.Job) jobInfo {
 		Found: n.GetFound(), FoundBytes: n.GetFoundBytes(), Done: n.GetDone(), Unchanged: n.GetUnchanged(),
 		Failed: n.GetFailed(), Bytes: n.GetBytes(),
 		Retries: n.GetRetries(), Tasks: j.Tasks, Running: j.Running, Problems: j.Problems, Removed: n.GetRemoved(),
-		Repaired: n.GetMended(), Planned: j.Planned,
+		Repaired: n.GetRepaired(), Planned: j.Planned,
 		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(),
 		MaxReqs:   j.GetSpec().GetMaxRequests(),
 		LastRetry: j.LastRetry,
@@ -103,7 +103,7 @@ glob pattern: * and ? match within one name, and [ab] matches one of several cha
 	}
 	var kinds []*cobra.Command
 	for _, k := range job.Kinds {
-		if !k.Own {
+		if !k.System {
 			kinds = append(kinds, jobKindCommand(a, k))
 		}
 	}
@@ -111,7 +111,7 @@ glob pattern: * and ? match within one name, and [ab] matches one of several cha
 }
 
 // syncKind exists only on the command line. It submits a copy job with Delete set.
-var syncKind = job.Kind{Name: "sync", Short: "make one tree identical to another by copying and deleting", Moves: true}
+var syncKind = job.Kind{Name: "sync", Short: "make one tree identical to another by copying and deleting", HasTarget: true}
 
 var jobExamples = map[string]string{
 	job.Load: "  forebay job submit load /dataset --watch\n  forebay job submit load '/logs/2026-*/*.parquet' " +
@@ -175,7 +175,7 @@ func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 	if k.Name == job.Load {
 		f.BoolVar(&spec.MetadataOnly, "metadata-only", false, "load metadata but not file contents")
 	}
-	if k.Moves {
+	if k.HasTarget {
 		cmd.Use, cmd.Args = k.Name+" SOURCE TARGET", cobra.ExactArgs(2)
 		cmd.Long = cmd.Short +
 			".\n\nTARGET is the new path of SOURCE itself. Files in TARGET that differ are replaced.\n" +
@@ -195,7 +195,7 @@ file that the under store has lost is reported, and kept while a worker has any 
 		f.BoolVar(&spec.Repair, "repair", false, "repair the differences that can be repaired without losing data")
 		f.BoolVar(&spec.Data, "data", false, "also compare all cached data with the under store")
 	}
-	if k.Moves || k.Name == job.Load || k.Name == job.Consistency {
+	if k.HasTarget || k.Name == job.Load || k.Name == job.Consistency {
 		f.BoolVar(&spec.SkipUnmappable, "skip-unmappable", false, skipUnmappableUsage)
 	}
 	if k.Name == job.Copy {
@@ -206,7 +206,7 @@ file that the under store has lost is reported, and kept while a worker has any 
 			return dfs.Wrap(err, "read --max-rate", rate)
 		}
 		spec.Paths = args
-		if k.Moves {
+		if k.HasTarget {
 			spec.Paths, spec.Target = args[:1], args[1]
 		}
 		j, err := c.SubmitJob(ctx, spec)
@@ -495,7 +495,7 @@ func printJob(a *app, j *pb.Job) error {
 	}
 	if j.Spec.Kind == job.Consistency {
 		a.printf("\n  %d of %d files agree, %d paths differ, %d were repaired; %s of cached data compared\n",
-			n.Done, n.Found, n.Failed, n.Mended, bytesText(n.Bytes, true))
+			n.Done, n.Found, n.Failed, n.Repaired, bytesText(n.Bytes, true))
 	} else {
 		a.printf("\n  %d of %d files %s, %d unchanged, %d failed; %s %s\n",
 			n.Done, n.Found, done, n.Unchanged, n.Failed, bytesText(n.Bytes, true), moved)
@@ -517,8 +517,8 @@ func printJob(a *app, j *pb.Job) error {
 		a.printf("  would %s\n", escape(p))
 	}
 	for _, p := range j.Problems {
-		if text, mended := strings.CutPrefix(p, "mended: "); mended {
-			a.printf("  mended: %s\n", escape(text))
+		if text, repaired := strings.CutPrefix(p, "repaired: "); repaired {
+			a.printf("  repaired: %s\n", escape(text))
 			continue
 		}
 		a.printf("  problem: %s\n", escape(p))

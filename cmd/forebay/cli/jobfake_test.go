@@ -30,7 +30,7 @@ type fakeJobs struct {
 	changed   []*pb.PoliciesRequest
 	listed    int
 
-	decommission  [][]*pb.LeavingWorker // successive responses; the last one repeats
+	decommission  [][]*pb.DecommissioningWorker // successive responses; the last one repeats
 	decommissions []*pb.DecommissionRequest
 }
 

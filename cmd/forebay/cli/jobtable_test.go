@@ -39,11 +39,11 @@ func TestPrintJob(t *testing.T) {
 		{&pb.Job{
 			Id: 6, State: pb.JobState_JOB_FAILED, Reason: "2 paths differ", Started: second, Finished: second,
 			Spec:     &pb.JobSpec{Kind: "check", Paths: []string{"/"}, Repair: true},
-			Counts:   &pb.JobCounts{Found: 9, Done: 7, Failed: 2, Mended: 1, Bytes: 1024},
-			Problems: []string{"/a: gone", "mended: /b: \n"},
+			Counts:   &pb.JobCounts{Found: 9, Done: 7, Failed: 2, Repaired: 1, Bytes: 1024},
+			Problems: []string{"/a: gone", "repaired: /b: \n"},
 		},
 			"job 6: check /\n  failed: 2 paths differ, 0s\n  7 of 9 files agree, 2 paths differ, 1 were repaired; " +
-				"1.0KiB of cached data compared\n  problem: /a: gone\n" + `  mended: /b: \n` + "\n"},
+				"1.0KiB of cached data compared\n  problem: /a: gone\n" + `  repaired: /b: \n` + "\n"},
 		{&pb.Job{
 			Id: 5, Spec: &pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MaxRate: 3 << 19, MaxRequests: 7},
 			Counts: &pb.JobCounts{},
@@ -132,7 +132,7 @@ func TestJobChains(t *testing.T) {
 	})
 	failed := strconv.Itoa(int(s.array("job", "history")[0]["id"].(float64)))
 	s.play(at, "", []step{
-		{line: "job submit free AT/a --after " + failed, code: exitWrongState, errs: "never will be"},
+		{line: "job submit free AT/a --after " + failed, code: exitWrongState, errs: "failed or was canceled"},
 		{line: "job watch " + first + " " + failed, code: exitError, has: "no file matches"},
 		{line: "job cancel " + first, code: exitWrongState, errs: "has ended"},
 		{line: "job cancel 0", code: exitNotFound, errs: "no job 0"},

@@ -175,7 +175,7 @@ func policyListCommand(a *app) *cobra.Command {
 			}
 			return a.table("NAME\tPATTERN\tCONDITIONS\tACTIONS", func(row func(...any)) {
 				for _, p := range set.Policies {
-					row(p.Name, p.Pattern, conditionsText(p), job.Says(p))
+					row(p.Name, p.Pattern, conditionsText(p), job.DescribeActions(p))
 				}
 			})
 		}),
@@ -250,17 +250,17 @@ func policyExplainCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s = job.Judged(s, way)
+			s = job.PolicyStatus(s, way)
 			set, err := c.Policies(ctx)
 			if err != nil {
 				return err
 			}
 			now := a.h.Now()
-			together := job.Says(job.Decide(set.Policies, s, now))
+			together := job.DescribeActions(job.Decide(set.Policies, s, now))
 			var all []explanation
 			for _, p := range set.Policies {
-				fits, why := job.Fits(p, s, now)
-				all = append(all, explanation{p.Name, fits, why, job.Says(p)})
+				fits, why := job.Matches(p, s, now)
+				all = append(all, explanation{p.Name, fits, why, job.DescribeActions(p)})
 			}
 			if a.asJSON() {
 				return a.printJSON(map[string]any{"path": path, "actions": together, "policies": all})

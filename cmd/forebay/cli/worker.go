@@ -46,7 +46,7 @@ type decommissionInfo struct {
 
 // describeWorker combines a worker's registry entry with its decommissioning state, which is nil
 // for a worker in service.
-func describeWorker(w *client.Worker, decommission *pb.LeavingWorker) workerInfo {
+func describeWorker(w *client.Worker, decommission *pb.DecommissioningWorker) workerInfo {
 	info := workerInfo{
 		ID: string(w.ID), Address: w.Address, State: admin.StateOf(w.Live, w.Registered, false), Blocks: w.Blocks,
 		UsedBytes: w.UsedBytes(), CapacityBytes: w.CapacityBytes(), LastHeartbeat: w.LastHeartbeat.UTC(),
@@ -126,7 +126,7 @@ func workerListCommand(a *app) *cobra.Command {
 
 // findDecommission returns the entry with the given worker ID or address, or nil. If several
 // workers have used the address, it returns the latest.
-func findDecommission(all []*pb.LeavingWorker, name string) *pb.LeavingWorker {
+func findDecommission(all []*pb.DecommissioningWorker, name string) *pb.DecommissioningWorker {
 	for _, w := range slices.Backward(all) {
 		if w.Id == name || w.Address == name {
 			return w
@@ -195,7 +195,7 @@ earlier with 'forebay job submit load'.`,
 
 // awaitDecommission polls until all named workers can be stopped, printing progress to standard
 // error. It returns Conflict if a decommissioning is canceled meanwhile.
-func awaitDecommission(ctx context.Context, a *app, c *client.Client, names []string) ([]*pb.LeavingWorker, error) {
+func awaitDecommission(ctx context.Context, a *app, c *client.Client, names []string) ([]*pb.DecommissioningWorker, error) {
 	for said := ""; ; {
 		all, err := c.Decommission(ctx)
 		if err != nil {

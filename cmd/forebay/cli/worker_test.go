@@ -17,26 +17,26 @@ import (
 func TestDecommissionCommand(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
-	one := func(w *pb.LeavingWorker) []*pb.LeavingWorker {
+	one := func(w *pb.DecommissioningWorker) []*pb.DecommissioningWorker {
 		w.Id, w.Address = "w1", "a:1"
-		return []*pb.LeavingWorker{{Id: "w0", Address: "z:1", Problem: "of another one"}, w}
+		return []*pb.DecommissioningWorker{{Id: "w0", Address: "z:1", Problem: "of another one"}, w}
 	}
-	full := one(&pb.LeavingWorker{Files: 3, Problem: "no room\x1b"})
+	full := one(&pb.DecommissioningWorker{Files: 3, Problem: "no room\x1b"})
 	for _, test := range []struct {
 		line      string
-		answers   [][]*pb.LeavingWorker
+		answers   [][]*pb.DecommissioningWorker
 		asked     *pb.DecommissionRequest // the first request, or nil if none is expected
 		code      int
 		out, errs string
 	}{
-		{"w1", [][]*pb.LeavingWorker{one(&pb.LeavingWorker{Files: 3})},
+		{"w1", [][]*pb.DecommissioningWorker{one(&pb.DecommissioningWorker{Files: 3})},
 			&pb.DecommissionRequest{Workers: []string{"w1"}}, exitOK, "w1 at a:1: decommissioning\n", ""},
-		{"a:1 -w", [][]*pb.LeavingWorker{
-			nil, full, full, one(&pb.LeavingWorker{Writing: 1}), one(&pb.LeavingWorker{Ready: true}),
+		{"a:1 -w", [][]*pb.DecommissioningWorker{
+			nil, full, full, one(&pb.DecommissioningWorker{Writing: 1}), one(&pb.DecommissioningWorker{Ready: true}),
 		},
 			&pb.DecommissionRequest{Workers: []string{"a:1"}}, exitOK, "w1 at a:1: decommissioned\n",
 			`a:1: no room\x1b` + "\na:1: 1 files are still being written\n"},
-		{"w1 -w", [][]*pb.LeavingWorker{full, nil}, &pb.DecommissionRequest{Workers: []string{"w1"}}, exitWrongState,
+		{"w1 -w", [][]*pb.DecommissioningWorker{full, nil}, &pb.DecommissionRequest{Workers: []string{"w1"}}, exitWrongState,
 			"", "was canceled"},
 		{"--cancel w1 w2", nil, &pb.DecommissionRequest{Workers: []string{"w1", "w2"}, Cancel: true}, exitOK, "", ""},
 		{"--cancel -w w1", nil, nil, exitUsage, "", "watch"},
@@ -66,12 +66,12 @@ func TestDecommissionCommand(t *testing.T) {
 func TestDecommissionAtOneAddress(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
-	both := func(w *pb.LeavingWorker) []*pb.LeavingWorker {
+	both := func(w *pb.DecommissioningWorker) []*pb.DecommissioningWorker {
 		w.Id, w.Address = "new", "a:1"
-		return []*pb.LeavingWorker{{Id: "former", Address: "a:1", Ready: w.Ready}, w}
+		return []*pb.DecommissioningWorker{{Id: "former", Address: "a:1", Ready: w.Ready}, w}
 	}
-	f.decommission = [][]*pb.LeavingWorker{
-		both(&pb.LeavingWorker{}), both(&pb.LeavingWorker{Files: 2}), both(&pb.LeavingWorker{Ready: true}),
+	f.decommission = [][]*pb.DecommissioningWorker{
+		both(&pb.DecommissioningWorker{}), both(&pb.DecommissioningWorker{Files: 2}), both(&pb.DecommissioningWorker{Ready: true}),
 	}
 	if code, out, errs := forebay(t, environ, "worker", "decommission", "--watch", "a:1"); code != exitOK ||
 		out != "new at a:1: decommissioned\n" ||
@@ -84,21 +84,21 @@ func TestDecommissionAtOneAddress(t *testing.T) {
 func TestWorkerStates(t *testing.T) {
 	for _, test := range []struct {
 		worker       client.Worker
-		decommission *pb.LeavingWorker
+		decommission *pb.DecommissioningWorker
 		state        string
 		waits        string
 	}{
 		{client.Worker{Live: true, Registered: true}, nil, "live", ""},
 		{client.Worker{Live: true}, nil, "registering", ""},
 		{client.Worker{}, nil, "lost", ""},
-		{client.Worker{}, &pb.LeavingWorker{}, "stopped", ""},
-		{client.Worker{Live: true}, &pb.LeavingWorker{}, "decommissioning", ""},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Files: 2, Writing: 1}, "decommissioning",
+		{client.Worker{}, &pb.DecommissioningWorker{}, "stopped", ""},
+		{client.Worker{Live: true}, &pb.DecommissioningWorker{}, "decommissioning", ""},
+		{client.Worker{Live: true}, &pb.DecommissioningWorker{Files: 2, Writing: 1}, "decommissioning",
 			"2 files have to be copied"},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Writing: 1}, "decommissioning",
+		{client.Worker{Live: true}, &pb.DecommissioningWorker{Writing: 1}, "decommissioning",
 			"1 files are still being written"},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Files: 2, Problem: "no room"}, "decommissioning", "no room"},
-		{client.Worker{Live: true}, &pb.LeavingWorker{Ready: true, Problem: "of before"}, "decommissioned", ""},
+		{client.Worker{Live: true}, &pb.DecommissioningWorker{Files: 2, Problem: "no room"}, "decommissioning", "no room"},
+		{client.Worker{Live: true}, &pb.DecommissioningWorker{Ready: true, Problem: "of before"}, "decommissioned", ""},
 	} {
 		info := describeWorker(&test.worker, test.decommission)
 		if string(info.State) != test.state || info.Decommission.waitsFor() != test.waits {

@@ -12,24 +12,28 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestListsAreCopied: a job takes them along. No under store, and no copy without the list, gives the group what was meant for ann.
-func TestListsAreCopied(t *testing.T) {
+// TestACLsAreCopied checks that a job copies ACLs, and that no copy gives the group the permissions
+// of the ACL mask.
+func TestACLsAreCopied(t *testing.T) {
 	const list = "user::rwx,user:ann:rwx,group::---,mask::rwx,other::---"
 	c, ctx := connect(t), t.Context()
 	from, to := mount(t, c, "/a"), mount(t, c, "/b")
 	through := client.WithWriteType(dfs.WriteThrough)
-	if err := errors.Join(c.SetXattr(ctx, "/a", dfs.DefaultACLXattr, []byte(list), client.XattrAny), c.Mkdir(ctx, "/a/d"),
+	if err := errors.Join(c.SetXattr(ctx, "/a", dfs.DefaultACLXattr, []byte(list), client.XattrAny),
+		c.Mkdir(ctx, "/a/d"),
 		c.WriteFile(ctx, "/a/d/f", []byte("text"), through), c.Copy(ctx, "/a/d/f", "/b/plain", through)); err != nil {
 		t.Fatal(err)
 	}
 	work(t, c, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a/d"}, Target: "/b/d"})
 	for _, p := range []dfs.Path{"/d", "/d/f"} {
 		source, copied := stat(t, c, "/a"+p), stat(t, c, "/b"+p)
-		if source.Xattr[dfs.ACLXattr] == nil || !source.SameRights(copied) || copied.IsDir() && string(copied.Xattr[dfs.DefaultACLXattr]) != list {
+		if source.Xattr[dfs.ACLXattr] == nil || !source.SameRights(copied) ||
+			copied.IsDir() && string(copied.Xattr[dfs.DefaultACLXattr]) != list {
 			t.Errorf("%s: %o %q became %o %q", p, source.Mode, source.Xattr, copied.Mode, copied.Xattr)
 		}
 	}
-	for _, p := range []string{from + "/d", from + "/d/f", to + "/d/f", to + "/plain"} { // the store makes the target directory by itself when the file comes first
+	// The store may create the target directory implicitly, so it is not checked.
+	for _, p := range []string{from + "/d", from + "/d/f", to + "/d/f", to + "/plain"} {
 		if s, err := os.Stat(filepath.Clean(p)); err != nil {
 			t.Error(err)
 		} else if s.Mode()&0o077 != 0 {

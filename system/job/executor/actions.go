@@ -9,26 +9,27 @@ import (
 	"github.com/forebay/forebay/system/job"
 )
 
-// outcome is what became of one file without an error.
+// outcome is the result of processing one file successfully.
 type outcome struct {
-	bytes     int64 // moved
-	unchanged bool  // it was as it should be
-	later     bool  // it is on its way: the task waits for it in the end
+	bytes     int64 // bytes transferred
+	unchanged bool  // there was nothing to do
+	later     bool  // the work is asynchronous, and the task waits for it at the end
 }
 
-// action does what a kind of job is for with one file; with directories too for kinds that move. It may be called again for the same
-// file, after a failure or a failover.
-type action func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error)
+// action processes one file, or one directory if the job's kind visits them. It must be idempotent.
+type action func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error)
 
-// actions has every kind.
+// actions maps each job kind to its action.
 var actions = map[string]action{
-	job.Load: ofContent(load), job.Replicate: ofContent(replicate), job.Free: ofContent(free), job.Balance: ofContent(balance),
-	job.Persist: persist, job.Copy: copyOne, job.Move: moveOne, job.Repair: repair, job.Hold: hold, job.Evacuate: evacuate, job.Consistency: check,
+	job.Load: onContent(load), job.Replicate: onContent(replicate), job.Free: onContent(free),
+	job.Balance: onContent(balance),
+	job.Persist: persist, job.Copy: copyOne, job.Move: moveOne, job.Repair: repair, job.Enforce: enforce,
+	job.Evacuate: evacuate, job.Consistency: check,
 }
 
-// ofContent has an action done to a file's content, wherever a policy has moved that.
-func ofContent(do action) action {
-	return func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+// onContent wraps an action so that it applies to an archived file's content rather than its stub.
+func onContent(do action) action {
+	return func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 		s, err := t.c.Content(ctx, s)
 		if err != nil {
 			return outcome{}, err
@@ -37,151 +38,152 @@ func ofContent(do action) action {
 	}
 }
 
-// hollow tells whether a file has no content to cache: it is empty, or was never completed.
-func hollow(s *dfs.FileStatus) bool { return s.Length == 0 || !s.Completed }
+// hasNoData reports whether a file is empty or incomplete.
+func hasNoData(s *dfs.FileStatus) bool { return s.Length == 0 || !s.Completed }
 
-// load makes as many copies as the job asks for, or the file itself if that is more: a load must not end with fewer than
-// the repair would make a moment later.
-func load(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	if hollow(s) {
+// load caches the larger of the job's replica count and the file's minimum.
+func load(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+	if hasNoData(s) {
 		return outcome{unchanged: true}, nil
 	}
 	return t.cache(ctx, s, max(t.job.Spec.Replicas, s.ReplicationMin, 1))
 }
 
-// replicate leaves alone what asks for no copies.
-func replicate(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+// replicate is like load, but skips files that require no replicas.
+func replicate(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	copies := max(t.job.Spec.Replicas, s.ReplicationMin)
-	if hollow(s) || copies < 1 {
+	if hasNoData(s) || copies < 1 {
 		return outcome{unchanged: true}, nil
 	}
 	return t.cache(ctx, s, copies)
 }
 
-// countedFor is how long a number of workers is gone by: their list has thousands of them, and a task a thousand files.
-const countedFor = time.Second
+// workerCountTTL is how long an attempt caches the number of workers, whose list is expensive to
+// fetch.
+const workerCountTTL = time.Second
 
-// stayingWorkers is how many workers live and are not about to leave.
-func (t *try) stayingWorkers(ctx context.Context) (int32, error) {
+// inServiceWorkers returns the number of live workers that are not decommissioning.
+func (t *attempt) inServiceWorkers(ctx context.Context) (int32, error) {
 	t.mu.Lock()
-	staying, counted := t.staying, t.counted
+	inService, counted := t.inService, t.counted
 	t.mu.Unlock()
-	if !counted.IsZero() && t.h.Now().Sub(counted) < countedFor {
-		return staying, nil
+	if !counted.IsZero() && t.h.Now().Sub(counted) < workerCountTTL {
+		return inService, nil
 	}
 	workers, err := t.c.Workers(ctx)
 	if err != nil {
 		return 0, err
 	}
-	staying = 0
+	inService = 0
 	for _, w := range workers {
 		if w.Live && !w.Leaving {
-			staying++
+			inService++
 		}
 	}
 	t.mu.Lock()
-	t.staying, t.counted = staying, t.h.Now()
+	t.inService, t.counted = inService, t.h.Now()
 	t.mu.Unlock()
-	return staying, nil
+	return inService, nil
 }
 
-// repair makes as many copies as there are workers for: more are made when more have come.
-func repair(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	live, err := t.stayingWorkers(ctx)
+// repair restores a file's minimum replication, as far as there are enough workers.
+func repair(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+	live, err := t.inServiceWorkers(ctx)
 	if err != nil {
 		return outcome{}, err
 	}
-	if hollow(s) || s.ReplicationMin < 1 || s.Persist != dfs.Persisted {
+	if hasNoData(s) || s.ReplicationMin < 1 || s.Persist != dfs.Persisted {
 		return outcome{unchanged: true}, nil
 	}
 	return t.cache(ctx, s, max(min(s.ReplicationMin, live), 1))
 }
 
-// evacuate has as many copies as the file's writer asked for on workers that stay. Once the under store has the file it needs none.
-func evacuate(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	if hollow(s) || s.Persist == dfs.Persisted {
+// evacuate re-replicates an unpersisted file to workers that are in service.
+func evacuate(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+	if hasNoData(s) || s.Persist == dfs.Persisted {
 		return outcome{unchanged: true}, nil
 	}
 	copied, err := t.c.Spread(ctx, s, int(max(s.ReplicationDurable, 1)))
 	return outcome{bytes: copied, unchanged: copied == 0}, err
 }
 
-// cache has workers fetch what is missing. The bytes do not pass through this process.
-func (t *try) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
-	fetched, err := t.c.CachePaced(ctx, s, int(job.AtMost(copies, s.ReplicationMax)), t.budget.fetches())
+// cache makes workers fetch the missing replicas. The data does not pass through this process.
+func (t *attempt) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
+	fetched, err := t.c.CachePaced(ctx, s, int(job.CapReplicas(copies, s.ReplicationMax)), t.limiter.fetches())
 	return outcome{bytes: fetched, unchanged: fetched == 0}, err
 }
 
-// free is asked for one file at a time, since the walk goes through directories. Whether a copy may go at all is the
-// master's to say.
-func free(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+// free drops a file's cached copies, if the master allows it.
+func free(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	n, err := t.c.Free(ctx, s.Path, false, t.job.Spec.Force)
 	return outcome{unchanged: n == 0}, err
 }
 
-// persist puts a file on the master's queue. That its bytes are there is seen later, for all files of the task together.
-func persist(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+// persist queues a file for persistence. awaitPersisted later waits for all of the task's files
+// together.
+func persist(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if s.Persist == dfs.Persisted || !s.Completed || s.Symlink() != "" || s.Special() != "" {
 		return outcome{unchanged: true}, nil
 	}
-	if err := t.budget.take(ctx, s.Length, requestsFor(s.Length)+1); err != nil {
+	if err := t.limiter.take(ctx, s.Length, requestsFor(s.Length)+1); err != nil {
 		return outcome{}, err
 	}
 	_, err := t.c.Persist(ctx, s.Path, false)
 	return outcome{later: true}, err
 }
 
-// Waiting for files to be persisted: a pause between two looks, and how long one try waits.
+// The polling interval and the timeout of awaitPersisted.
 const (
-	persistLook = 500 * time.Millisecond
-	persistWait = time.Minute
+	persistPoll    = 500 * time.Millisecond
+	persistTimeout = time.Minute
 )
 
-// awaitPersisted waits until the under store has what the task asked for. What takes longer than persistWait is asked for again
-// by the next try, and failed by the last one.
-// It begins when all files of the task were asked for, so that the wait is one for all of them. A task has about
-// job.TaskFiles files, which bounds what one look asks.
-func (t *try) awaitPersisted(ctx context.Context) error {
-	until := t.h.Now().Add(persistWait)
+// awaitPersisted waits until the task's pending files are persisted. Files that take longer than
+// persistTimeout fail this attempt.
+func (t *attempt) awaitPersisted(ctx context.Context) error {
+	until := t.h.Now().Add(persistTimeout)
 	for waiting := t.pending; ; {
 		late := !t.h.Now().Before(until)
 		if waiting = t.stillWaiting(ctx, waiting, late); len(waiting) == 0 || late {
 			return ctx.Err()
 		}
-		if err := t.h.Sleep(ctx, persistLook); err != nil {
+		if err := t.h.Sleep(ctx, persistPoll); err != nil {
 			return err
 		}
 	}
 }
 
-// stillWaiting looks at each file once, and counts those that are settled; all of them when it is too late to wait.
-// A status that cannot be had is waited on like a file that is not persisted yet, since a failover ends by itself. When ctx ends nothing is counted.
-func (t *try) stillWaiting(ctx context.Context, files []*dfs.FileStatus, late bool) (waiting []*dfs.FileStatus) {
+// stillWaiting checks each file once, counts the finished ones and returns the rest. If late is
+// set, it fails the rest instead. A Stat error counts as unfinished, since it may be due to a
+// failover.
+func (t *attempt) stillWaiting(ctx context.Context, files []*dfs.FileStatus, late bool) (waiting []*dfs.FileStatus) {
 	now := make([]*dfs.FileStatus, len(files))
 	errs := make([]error, len(files))
 	g := host.NewGroup(t.h, t.files)
 	for i, s := range files {
 		if g.Go(ctx, "job-file", func() error { now[i], errs[i] = t.c.Stat(ctx, s.Path); return nil }) != nil {
-			break // ctx has ended, which is looked at below
+			break // ctx has ended.
 		}
 	}
-	_ = g.Wait(context.WithoutCancel(ctx)) // each ends with ctx
+	_ = g.Wait(context.WithoutCancel(ctx)) // The goroutines observe ctx themselves.
 	if ctx.Err() != nil {
 		return nil
 	}
 	for i, s := range files {
 		switch {
-		case dfs.IsKind(errs[i], dfs.NotFound): // removed meanwhile
-			t.note(s, outcome{unchanged: true}, nil)
+		case dfs.IsKind(errs[i], dfs.NotFound): // removed concurrently
+			t.record(s, outcome{unchanged: true}, nil)
 		case errs[i] == nil && now[i].Persist == dfs.Persisted:
-			t.add(now[i].Length)
-			t.note(s, outcome{}, nil)
+			t.addBytes(now[i].Length)
+			t.record(s, outcome{}, nil)
 		case !late:
 			waiting = append(waiting, s)
 		case errs[i] != nil:
-			t.note(s, outcome{}, errs[i])
+			t.record(s, outcome{}, errs[i])
 		default:
-			t.note(s, outcome{}, dfs.Errorf(dfs.Unavailable, "persist", string(s.Path), "the under store does not have it after %v: 'forebay fs persist --status' says why", persistWait))
+			t.record(s, outcome{},
+				dfs.Errorf(dfs.Unavailable, "persist", string(s.Path),
+					"it is not persisted after %v: 'forebay fs persist --status' shows why", persistTimeout))
 		}
 	}
 	return waiting

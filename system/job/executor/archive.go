@@ -10,54 +10,54 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// archive moves a file's content to another place, mostly in a slower and cheaper store, and leaves a symbolic link in its place, so that it is
-// read at its path as before. The link takes the file's place in one step, and only if the file is still what was copied: no reader
-// ever finds nothing there, and no writer's work is lost.
+// archive moves a file's content to target, usually in a cheaper store, and leaves a symbolic link
+// (the stub) at its path. It copies the file, checks that the source is unchanged, creates the stub
+// under a hidden name, and atomically replaces the file with it. The replacement is conditional on
+// the file's version, so readers always find the file and no write is lost.
 //
-// A crash before that step leaves a copy, which the next round believes by its mark, and at worst a hidden link, which that round uses.
-// The order is what makes that so: copy, then look whether the file is still what was copied, then the link beside it with the file's owner, and last the
-// link in its place. Policies alone do it (hold), with the rights of the superuser, who alone sets them.
-func archive(t *try, ctx context.Context, s *dfs.FileStatus, target dfs.Path) (outcome, error) {
-	if err := t.directoriesAlike(ctx, s.Path.Parent(), target.Parent()); err != nil {
+// A crash can leave the copy and the hidden stub behind. The next policy run reuses both.
+func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, target dfs.Path) (outcome, error) {
+	if err := t.copyParents(ctx, s.Path.Parent(), target.Parent()); err != nil {
 		return outcome{}, err
 	}
 	target, done, err := t.copyAside(ctx, s, target)
 	if err == nil {
-		err = t.isOriginal(ctx, s, target)
+		err = t.checkUnchanged(ctx, s, target)
 	}
 	if err == nil {
-		err = t.leaveLink(ctx, s, target)
+		err = t.leaveStub(ctx, s, target)
 	}
 	if err == nil {
 		return done, nil
 	}
-	if now, gone := t.c.Stat(ctx, s.Path); gone == nil && now.Moved() && now.Symlink() == string(target) { // another try was faster, and this one has undone its mark
+	if now, gone := t.c.Stat(ctx, s.Path); gone == nil && now.Moved() && now.Symlink() == string(target) {
+		// A concurrent attempt won, and this one has overwritten its mark. Restore the mark.
 		return done, t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, now.ID), client.XattrAny)
 	}
 	return done, unlessStale(err)
 }
 
-// leaveLink puts a link to target in the place of s.
-func (t *try) leaveLink(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
-	// The name has the content's version: what is left of a try for an older one is never taken for this one's.
+// leaveStub replaces s with a stub that points to target.
+func (t *attempt) leaveStub(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
+	// The name includes the version, so a leftover from an older version is never reused.
 	link := s.Path.Parent().Join(fmt.Sprintf(".forebay-link-%d-%d", s.ID, s.Version))
-	err := t.prepareLink(ctx, s, link, target)
+	err := t.prepareStub(ctx, s, link, target)
 	if err == nil {
 		err = t.c.Replace(ctx, link, s.Path, s.File())
 	}
 	if err != nil {
-		_ = t.c.Remove(ctx, link, client.RemoveOptions{FileOnly: true}) // the next round makes it anew
+		_ = t.c.Remove(ctx, link, client.RemoveOptions{FileOnly: true}) // The next run creates it again.
 	}
 	return err
 }
 
-// copyAside has a copy of s at target, or beside it if something else lies there (INV-6): a file that had this path before, whose link has
-// another name by now, as when logs are rotated. The copy says whose it is before it has a byte.
-func (t *try) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (dfs.Path, outcome, error) {
-	have, err := t.begunFor(ctx, s, target)
+// copyAside copies s to target. If another file is there, such as the content of a rotated log, it
+// uses a unique name next to target. The copy is marked with its source before any data is written.
+func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (dfs.Path, outcome, error) {
+	have, err := t.earlierCopy(ctx, s, target)
 	if dfs.IsKind(err, dfs.Conflict) {
-		target = beside(target, s.ID)
-		have, err = t.begunFor(ctx, s, target)
+		target = uniqueName(target, s.ID)
+		have, err = t.earlierCopy(ctx, s, target)
 	}
 	if err != nil || have != nil && have.CopyOf(s) {
 		return target, outcome{}, err
@@ -68,7 +68,8 @@ func (t *try) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path)
 	}
 	w, err := t.createCopy(ctx, s, target, how...)
 	if dfs.IsKind(err, dfs.AlreadyExists) {
-		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "somebody has just made %s: another name is chosen", target)
+		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path),
+			"%s was created concurrently; the next attempt chooses another name", target)
 	}
 	if err != nil {
 		return target, outcome{}, err
@@ -80,10 +81,12 @@ func (t *try) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path)
 	return target, done, err
 }
 
-// begunFor is what an earlier try for s has made at p; nil: nothing is there. Conflict: something else is.
-// When a try's answer was lost the store has the copy, and the namespace has dropped the marks with the write: then it is known by its bytes, and by its
-// time, which is the file's or, in stores that set their own, of this round.
-func (t *try) begunFor(ctx context.Context, s *dfs.FileStatus, p dfs.Path) (*dfs.FileStatus, error) {
+// earlierCopy returns the copy of s that an earlier attempt made at p, or nil if p does not exist.
+// It returns Conflict if p is another file.
+//
+// After a lost response, the store can hold a copy whose marks the namespace has dropped. Such a
+// copy is recognized by its content and modification time.
+func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path) (*dfs.FileStatus, error) {
 	have, err := t.c.Stat(ctx, p, fresh)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return nil, nil
@@ -103,28 +106,31 @@ func (t *try) begunFor(ctx context.Context, s *dfs.FileStatus, p dfs.Path) (*dfs
 	return have, err
 }
 
-// beside is a name for one file alone: "app.log.~17~", as cp and mv number their backups.
-func beside(target dfs.Path, id dfs.InodeID) dfs.Path {
+// uniqueName returns target with a suffix like ".~17~", in the style of cp's numbered backups.
+func uniqueName(target dfs.Path, id dfs.InodeID) dfs.Path {
 	name, suffix := target.Name(), fmt.Sprintf(".~%d~", id)
 	return target.Parent().Join(strings.ToValidUTF8(name[:min(len(name), dfs.MaxNameBytes-len(suffix))], "") + suffix)
 }
 
-// prepareLink makes the link that is to take a file's place, and has the content name it.
-func (t *try) prepareLink(ctx context.Context, s *dfs.FileStatus, link, target dfs.Path) error {
-	if err := t.c.Symlink(ctx, string(target), link, client.WithWriteType(dfs.WriteMustCache)); err != nil && !dfs.IsKind(err, dfs.AlreadyExists) {
+// prepareStub creates the stub at link, and marks the content with the stub's inode.
+func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, target dfs.Path) error {
+	if err := t.c.Symlink(ctx, string(target), link, client.WithWriteType(dfs.WriteMustCache)); err != nil &&
+		!dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
 	made, err := t.c.Stat(ctx, link)
-	if err == nil && made.Symlink() != string(target) { // left by a round before the policy got another target
-		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "%s leads elsewhere: it is made anew", link)
+	if err == nil && made.Symlink() != string(target) {
+		// It is left over from before the policy's target changed.
+		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "%s points elsewhere and will be recreated", link)
 	}
 	if err == nil {
-		_, err = t.giveAway(ctx, s, made)
+		_, err = t.copyOwner(ctx, s, made)
 	}
 	if err == nil {
 		err = t.c.SetXattr(ctx, link, dfs.MovedXattr, nil, client.XattrAny)
 	}
-	if mark := s.Xattr[dfs.ArchivedXattr]; mark != nil && err == nil { // it is the content of another link, for which this one stands from now on
+	if mark := s.Xattr[dfs.ArchivedXattr]; mark != nil && err == nil {
+		// S is itself the content of another stub, so the new stub inherits the mark.
 		err = t.c.SetXattr(ctx, link, dfs.ArchivedXattr, mark, client.XattrAny)
 	}
 	if err != nil {
@@ -133,46 +139,55 @@ func (t *try) prepareLink(ctx context.Context, s *dfs.FileStatus, link, target d
 	return t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, made.ID), client.XattrAny)
 }
 
-// dropArchived removes what was kept for a link that is gone (client.Archived), as far as it is still what was seen. The link goes first, since it
-// may be renamed at any moment. So no later try would come here again: what stays is told, and so costs room and nothing else.
-func (t *try) dropArchived(ctx context.Context, link *dfs.FileStatus, way []*dfs.FileStatus) {
-	for _, s := range way {
-		err := t.insist(ctx, func() error { return t.c.Remove(ctx, s.Path, client.RemoveOptions{FileOnly: true, Only: s.File()}) })
+// dropArchived removes the unchanged content of a stub that has been removed. No later attempt can
+// find that content, so a failure is reported as a warning.
+func (t *attempt) dropArchived(ctx context.Context, link *dfs.FileStatus, chain []*dfs.FileStatus) {
+	for _, s := range chain {
+		err := t.withRetries(ctx, func() error {
+			return t.c.Remove(ctx, s.Path, client.RemoveOptions{FileOnly: true, Only: s.File()})
+		})
 		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
-			t.warn(fmt.Sprintf("%s is gone, and its moved content %s stays: %v", link.Path, s.Path, err))
+			t.warn(fmt.Sprintf("%s was removed, but its archived content %s remains: %v", link.Path, s.Path, err))
 			return
 		}
 	}
 }
 
-// remove removes an entry, and what was kept for it.
-func (t *try) remove(ctx context.Context, s *dfs.FileStatus, way []*dfs.FileStatus, how client.RemoveOptions) error {
+// remove removes an entry and, if it was the last link to a stub, the archived content.
+func (t *attempt) remove(
+	ctx context.Context, s *dfs.FileStatus, chain []*dfs.FileStatus, how client.RemoveOptions,
+) error {
 	left, err := t.c.Unlink(ctx, s.Path, how)
-	if err == nil && left == nil { // else it has other names
-		t.dropArchived(ctx, s, way)
+	if err == nil && left == nil { // Otherwise it has other hard links.
+		t.dropArchived(ctx, s, chain)
 	}
 	return err
 }
 
-// inSource refuses to drop what was kept for a link of a job's target where that is part of the job's source: its turn may be yet to come.
-func (t *try) inSource(link *dfs.FileStatus, way []*dfs.FileStatus) error {
-	for _, kept := range way {
+// checkNotInSource returns an error if a stub in the job's target points into the job's source,
+// which must not be removed.
+func (t *attempt) checkNotInSource(link *dfs.FileStatus, chain []*dfs.FileStatus) error {
+	for _, kept := range chain {
 		if dfs.MustPath(t.job.Spec.Paths[0]).Contains(kept.Path) {
-			return dfs.Errorf(dfs.AlreadyExists, "replace", string(link.Path), "it stands for another file of the source, %s: bring that back by `forebay fs cp`", kept.Path)
+			return dfs.Errorf(dfs.AlreadyExists, "replace", string(link.Path),
+				"it is the stub of %s, which is in the source: restore that file with `forebay fs cp`", kept.Path)
 		}
 	}
 	return nil
 }
 
-// spare refuses to replace or take away what a policy has moved to where it is (INV-6): a link somewhere leads to it, and it is the only copy.
-func spare(op string, s *dfs.FileStatus) error {
+// checkNotArchived returns an error if s is the content of an archived file, which jobs must not
+// replace or remove.
+func checkNotArchived(op string, s *dfs.FileStatus) error {
 	if file, _ := s.ArchivedFor(); file == 0 {
 		return nil
 	}
-	return dfs.Errorf(dfs.AlreadyExists, op, string(s.Path), "a policy has moved a file's content here, and its link needs it: `forebay fs rm` removes it if nobody does")
+	return dfs.Errorf(dfs.AlreadyExists, op, string(s.Path),
+		"it holds the content of an archived file: remove it with `forebay fs rm` if it is no longer needed")
 }
 
-// unlessStale passes over a file that has changed meanwhile: it is not that old any more, and the next round looks at it anew.
+// unlessStale ignores the error for a file that changed concurrently. The next policy run evaluates
+// it again.
 func unlessStale(err error) error {
 	if dfs.IsKind(err, dfs.Stale) {
 		return nil
@@ -180,17 +195,16 @@ func unlessStale(err error) error {
 	return err
 }
 
-// directoriesAlike makes the directories of a target that are missing, with the rights of those that the file comes from: who may not go
-// into them must not find its content elsewhere.
-// It is called for each file, and mostly ends with its first question. Directories that exist keep their rights, whoever made them.
-func (t *try) directoriesAlike(ctx context.Context, source, target dfs.Path) error {
+// copyParents creates the missing directories of target with the permissions of the corresponding
+// source directories, so that archiving exposes no content. Existing directories are unchanged.
+func (t *attempt) copyParents(ctx context.Context, source, target dfs.Path) error {
 	if _, err := t.c.Stat(ctx, target); !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
 	if source.IsRoot() {
 		return t.c.Mkdir(ctx, target, client.WithParents())
 	}
-	if err := t.directoriesAlike(ctx, source.Parent(), target.Parent()); err != nil {
+	if err := t.copyParents(ctx, source.Parent(), target.Parent()); err != nil {
 		return err
 	}
 	s, err := t.c.Stat(ctx, source)

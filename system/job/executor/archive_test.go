@@ -15,7 +15,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// mount puts a directory of the test's into the namespace.
+// mount mounts a new temporary directory at p and returns it.
 func mount(t *testing.T, c *client.Client, p dfs.Path) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -25,15 +25,19 @@ func mount(t *testing.T, c *client.Client, p dfs.Path) (dir string) {
 	return dir
 }
 
-// archiving does one round of a policy that moves all of /hot to /cold.
+// archiving runs a policy that moves /hot to /cold once.
 func archiving(ctx context.Context, c *client.Client) *proto.ReportTaskRequest {
-	j := &proto.Job{Spec: &proto.JobSpec{Kind: job.Hold}, Roots: []*proto.JobRoot{{Path: "/hot"}}, Owner: &proto.Identity{User: "root"}, Counts: &proto.JobCounts{}}
-	return executor.TryTask(ctx, c, j, &proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}},
+	j := &proto.Job{
+		Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: "/hot"}},
+		Owner: &proto.Identity{User: "root"}, Counts: &proto.JobCounts{},
+	}
+	return executor.TryTask(ctx, c, j,
+		&proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}},
 		&proto.Policy{Name: "old", Pattern: "/hot", MoveTo: "/cold"})
 }
 
-// TestArchive: content goes to the other store and is read at its old path, by a link. Owners, rights and times stay, and a
-// second round finds nothing to do.
+// TestArchive checks that archived content is readable at its old path, keeps its owner, mode and
+// time, and is skipped by a second run.
 func TestArchive(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -48,12 +52,14 @@ func TestArchive(t *testing.T) {
 		}
 	}
 	before := stat(t, c, "/hot/f")
-	// What a round that was killed has left: a link that leads nowhere yet.
-	if err := c.Symlink(ctx, "/cold/hot/f", dfs.Path(fmt.Sprintf("/hot/.forebay-link-%d-%d", before.ID, before.Version))); err != nil {
+	// An interrupted run has left a dangling stub.
+	if err := c.Symlink(ctx, "/cold/hot/f",
+		dfs.Path(fmt.Sprintf("/hot/.forebay-link-%d-%d", before.ID, before.Version))); err != nil {
 		t.Fatal(err)
 	}
 	for round, changed := range []int64{2, 0} {
-		if r := archiving(ctx, c); r.Error != nil || r.Counts.Failed != 0 || r.Counts.Done-r.Counts.Unchanged != changed {
+		if r := archiving(ctx, c); r.Error != nil || r.Counts.Failed != 0 ||
+			r.Counts.Done-r.Counts.Unchanged != changed {
 			t.Fatalf("round %d: %v", round+1, r)
 		}
 	}
@@ -71,7 +77,8 @@ func TestArchive(t *testing.T) {
 	if s := stat(t, c, "/hot/closed/passing"); s.Symlink() != "" {
 		t.Error("a file that removes itself some day was moved")
 	}
-	if s := stat(t, c, "/cold/hot/f"); s.Mode&0o777 != 0o640 || s.Owner != "daemon" || !s.ModTime.Equal(before.ModTime) {
+	if s := stat(t, c, "/cold/hot/f"); s.Mode&0o777 != 0o640 || s.Owner != "daemon" ||
+		!s.ModTime.Equal(before.ModTime) {
 		t.Errorf("it was %+v and is %+v", before, s)
 	}
 	if s := stat(t, c, "/cold/hot/closed"); s.Mode&0o777 != 0o700 {
@@ -93,7 +100,7 @@ func TestArchive(t *testing.T) {
 	}
 }
 
-// TestArchiveAndWriters: a file that is written while it is copied stays where it is, with what was written.
+// TestArchiveAndWriters checks that a file that is overwritten during the copy is not replaced.
 func TestArchiveAndWriters(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -107,19 +114,21 @@ func TestArchiveAndWriters(t *testing.T) {
 	if err := executor.Archive(ctx, c, old, "/cold/hot/f"); err != nil {
 		t.Error(err)
 	}
-	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "new" || stat(t, c, "/hot/f").Symlink() != "" {
+	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "new" ||
+		stat(t, c, "/hot/f").Symlink() != "" {
 		t.Errorf("after an archiving that came too late it holds %q: %v", got, err)
 	}
 	if r := archiving(ctx, c); r.Counts.Failed != 0 {
 		t.Fatal(r)
 	}
-	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "new" || stat(t, c, "/hot/f").Symlink() == "" {
+	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "new" ||
+		stat(t, c, "/hot/f").Symlink() == "" {
 		t.Errorf("archived it holds %q: %v", got, err)
 	}
 }
 
-// TestArchiveToAnotherPlace: a link that a former round has left before its policy was changed leads to the former place. It never takes the file's
-// place, and does not keep the file from being archived.
+// TestArchiveToAnotherPlace checks that a leftover stub with an old target is recreated rather than
+// used.
 func TestArchiveToAnotherPlace(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -127,7 +136,8 @@ func TestArchiveToAnotherPlace(t *testing.T) {
 	mount(t, c, "/cold")
 	write(t, c, "/hot/f")
 	s := stat(t, c, "/hot/f")
-	if err := c.Symlink(ctx, "/former/hot/f", dfs.Path(fmt.Sprintf("/hot/.forebay-link-%d-%d", s.ID, s.Version))); err != nil {
+	if err := c.Symlink(ctx, "/former/hot/f",
+		dfs.Path(fmt.Sprintf("/hot/.forebay-link-%d-%d", s.ID, s.Version))); err != nil {
 		t.Fatal(err)
 	}
 	if r := archiving(ctx, c); r.Error != nil || r.Counts.Failed != 0 {

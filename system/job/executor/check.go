@@ -13,35 +13,34 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// A check compares directory by directory, since an under store lists a thousand entries as fast as it tells of one. Both sides change while it
-// looks. So what seems to differ is looked at again after a pause, and counts only if it still does.
+// A check compares whole directories, because an under store lists a thousand entries in one
+// request. Both sides can change meanwhile, so each apparent difference is checked again after a
+// pause.
 
-// asKnown has the namespace say what it believes.
-// Every question of a check to the namespace has to carry it, but for that of a repair: a single one without it may compare the path with the store, and bring the two in
-// line before their difference is told.
-var asKnown = []client.Option{client.WithoutSync()}
+// noSync reads the namespace without syncing it. A check must use it for every read, except when
+// repairing, or the sync would hide the difference.
+var noSync = []client.Option{client.WithoutSync()}
 
 const (
-	suspectsAtOnce = 1000            // that wait for their second look
-	suspectPause   = 2 * time.Second // longer than what lies between a change of the store and the master's word of it
+	suspectsAtOnce = 1000            // suspects that are collected before they are rechecked
+	suspectPause   = 2 * time.Second // longer than the delay between a store change and its journal entry
 )
 
-// check compares a directory's entries with the under store's, and of a file the bytes that workers have, if that was asked for. A file that was
-// named itself, or by a pattern, has no directory that is compared.
-// Each directory of the range is visited for its entries, and each file for its bytes. So a file that differs is met twice: findings.files
-// counts it, and run takes it from those that are done.
-func check(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+// check compares a directory's entries with the under store or, with Data set, a file's cached
+// bytes. A file that was named directly or by a pattern is also compared by itself, because its
+// directory is not visited.
+func check(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	f := &findings{}
 	if s.IsDir() {
 		err := t.compareDirectory(ctx, s, f)
 		if err == nil {
-			t.tell(f)
+			t.addFindings(f)
 		}
 		return outcome{}, err
 	}
 	root := t.job.Roots[t.task.Range.GetRoot()]
-	if s.Path == dfs.Path(root.Path) || !job.Takes(root, s.Path.Parent()) {
-		if !certain(s) {
+	if s.Path == dfs.Path(root.Path) || !job.Includes(root, s.Path.Parent()) {
+		if !mustMatchStore(s) {
 			return outcome{unchanged: true}, nil
 		}
 		e, err := t.storeEntry(ctx, s)
@@ -50,26 +49,27 @@ func check(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 		}
 		if differs(s, e) != "" {
 			if err = t.confirm(ctx, []suspect{{s.Path, s, e}}, f); err == nil {
-				t.tell(f)
+				t.addFindings(f)
 			}
 			return outcome{unchanged: true}, err
 		}
 	}
-	if !t.job.Spec.Data || !certain(s) || s.Length == 0 {
+	if !t.job.Spec.Data || !mustMatchStore(s) || s.Length == 0 {
 		return outcome{unchanged: true}, nil
 	}
 	return t.compareBytes(ctx, s)
 }
 
-// findings is what one look has found. It counts when the look is over: one that fails is begun anew, and finds the same again.
+// findings collects the differences from one comparison. They are counted only if it completes,
+// because a failed comparison is repeated.
 type findings struct {
-	differ int64    // paths
-	files  int64    // of those, that the namespace knows
-	texts  []string // the first of them
+	differ int64    // paths that differ
+	files  int64    // of those, files that the namespace has
+	texts  []string // the first few messages
 }
 
-// tell adds findings to what the try reports.
-func (t *try) tell(f *findings) {
+// addFindings adds f to the attempt's report.
+func (t *attempt) addFindings(f *findings) {
 	for _, text := range f.texts {
 		t.warn(text)
 	}
@@ -79,30 +79,29 @@ func (t *try) tell(f *findings) {
 	t.wrong += f.files
 }
 
-// certain tells whether the under store must have a file as the namespace has it. What is being written, or waits to be persisted, it may
-// have otherwise or not at all.
-func certain(s *dfs.FileStatus) bool {
+// mustMatchStore reports whether s is complete and persisted, so that the under store must agree
+// with it.
+func mustMatchStore(s *dfs.FileStatus) bool {
 	return !s.MountPoint && s.MountID != 0 && s.Persist == dfs.Persisted && (s.IsDir() || s.Completed)
 }
 
-// suspect is a path of which the two sides seem to say different things; nil: nothing.
-// A suspect is worth a second look and nothing more: the store is asked some time after the namespace, or before it, and a file that was written
-// in between differs though nothing is wrong.
+// suspect is a path at which the namespace and the store appeared to differ. A nil field means that
+// side has no entry.
 type suspect struct {
 	path  dfs.Path
 	known *dfs.FileStatus
 	there *proto.StoreEntry
 }
 
-// differs says how what the under store has is not what the namespace has; "": it is the same.
-// Sizes come before fingerprints, since they say more to people. Where the store cannot tell a size (below 0) only presence and type are compared.
+// differs describes how a store entry differs from the namespace's, or returns "". If the store's
+// size is unknown (negative), only existence and type are compared.
 func differs(known *dfs.FileStatus, there *proto.StoreEntry) string {
 	switch {
 	case known == nil && there == nil:
 		return ""
 	case known == nil:
 		return "the namespace does not know it"
-	case !certain(known):
+	case !mustMatchStore(known):
 		return ""
 	case there == nil:
 		return "the under store does not have it"
@@ -113,23 +112,22 @@ func differs(known *dfs.FileStatus, there *proto.StoreEntry) string {
 	case there.Directory:
 		return "the under store has a directory where the namespace has a file"
 	case known.Symlink() != string(there.Symlink):
-		return fmt.Sprintf("its link target is %q in the under store and %q in the namespace", there.Symlink, known.Symlink())
+		return fmt.Sprintf("its link target is %q in the under store and %q in the namespace",
+			there.Symlink, known.Symlink())
 	case there.Size >= 0 && there.Size != known.Length:
 		return fmt.Sprintf("the under store has %d bytes, the namespace %d", there.Size, known.Length)
 	case there.Size >= 0 && there.Fingerprint != known.Fingerprint:
-		return "the under store has another content"
+		return "the under store has different content"
 	}
 	return ""
 }
 
-// compareDirectory goes through both lists side by side: each is in the order of names, and one entry of each is held.
-// So a directory of any size takes the same memory, but for the suspects, of which there are suspectsAtOnce at most. A mistake of the order would
-// show as differences on both sides; the second look, which asks path by path, would find none.
-func (t *try) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *findings) error {
-	if dir.MountID == 0 { // no under store has a part in it
+// compareDirectory merges the two sorted listings, using constant memory apart from the suspects.
+func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *findings) error {
+	if dir.MountID == 0 { // No under store is mounted here.
 		return nil
 	}
-	if err := t.budget.take(ctx, 0, 1); err != nil {
+	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
 	}
 	there, stop := iter.Pull2(t.c.StoreEntries(ctx, dir))
@@ -139,7 +137,7 @@ func (t *try) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *find
 	met := 0
 	next := func() *proto.StoreEntry {
 		if met++; met%listPageEntries == 0 && failed == nil {
-			failed = t.budget.take(ctx, 0, 1)
+			failed = t.limiter.take(ctx, 0, 1)
 		}
 		e, err, ok := there()
 		if ok && err != nil {
@@ -159,7 +157,7 @@ func (t *try) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *find
 		if known != nil {
 			s.path = known.Path
 		} else if s.path = dir.Path.Join(there.Name); dfs.CheckName(there.Name) != nil {
-			return nil // no path can carry it
+			return nil // The name is not valid in the namespace.
 		}
 		if suspects = append(suspects, s); len(suspects) < suspectsAtOnce {
 			return nil
@@ -168,9 +166,9 @@ func (t *try) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *find
 		suspects = nil
 		return t.confirm(ctx, all, f)
 	}
-	for s, err := range t.c.List(ctx, dir.Path, asKnown...) {
+	for s, err := range t.c.List(ctx, dir.Path, noSync...) {
 		if dfs.IsKind(err, dfs.NotFound) {
-			return nil // removed meanwhile
+			return nil // removed concurrently
 		}
 		if err != nil {
 			return err
@@ -180,7 +178,7 @@ func (t *try) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *find
 				return err
 			}
 		}
-		if failed != nil { // what comes behind it would seem to be missing
+		if failed != nil { // The remaining entries would appear to be missing.
 			return failed
 		}
 		var same *proto.StoreEntry
@@ -202,18 +200,17 @@ func (t *try) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *find
 	return t.confirm(ctx, suspects, f)
 }
 
-// storeEntry asks the under store for one path.
-func (t *try) storeEntry(ctx context.Context, s *dfs.FileStatus) (*proto.StoreEntry, error) {
-	if err := t.budget.take(ctx, 0, 1); err != nil {
+// storeEntry returns the under store's entry for s.
+func (t *attempt) storeEntry(ctx context.Context, s *dfs.FileStatus) (*proto.StoreEntry, error) {
+	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return nil, err
 	}
 	return t.c.StoreEntry(ctx, s)
 }
 
-// confirm looks at suspects once more, after a pause. Those that still differ are told, or mended.
-// An error ends it, and the whole directory is compared again: what was found by then is in f alone, which nobody counts before the end. Only
-// what was mended is counted at once, since another look would not find it.
-func (t *try) confirm(ctx context.Context, suspects []suspect, f *findings) error {
+// confirm rechecks suspects after a pause, and reports or repairs those that still differ. After an
+// error, the caller compares the whole directory again.
+func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) error {
 	if len(suspects) == 0 {
 		return nil
 	}
@@ -221,31 +218,33 @@ func (t *try) confirm(ctx context.Context, suspects []suspect, f *findings) erro
 		return err
 	}
 	for _, s := range suspects {
-		known, err := t.c.Stat(ctx, s.path, asKnown...)
+		known, err := t.c.Stat(ctx, s.path, noSync...)
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			known = nil
 		} else if err != nil {
 			return err
 		}
 		if (known == nil) != (s.known == nil) {
-			continue // it came or went meanwhile, as it should
+			continue // It was created or removed concurrently.
 		}
 		at := known
-		if at == nil { // its place in the store follows from its directory's
-			dir, err := t.c.Stat(ctx, s.path.Parent(), asKnown...)
+		if at == nil { // Derive its store path from its parent's.
+			dir, err := t.c.Stat(ctx, s.path.Parent(), noSync...)
 			if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
-				continue // it went with its directory
+				continue // Its parent was removed.
 			} else if err != nil {
 				return err
 			}
-			at = &dfs.FileStatus{Path: s.path, MountID: dir.MountID, UfsPath: strings.TrimPrefix(dir.UfsPath+"/"+s.path.Name(), "/")}
+			at = &dfs.FileStatus{
+				Path: s.path, MountID: dir.MountID, UfsPath: strings.TrimPrefix(dir.UfsPath+"/"+s.path.Name(), "/"),
+			}
 		}
 		there, err := t.storeEntry(ctx, at)
 		if err != nil {
 			return err
 		}
 		if how := differs(known, there); how != "" {
-			if err := t.settle(ctx, s.path, known, there, how, f); err != nil {
+			if err := t.handleDifference(ctx, s.path, known, there, how, f); err != nil {
 				return err
 			}
 		}
@@ -253,33 +252,34 @@ func (t *try) confirm(ctx context.Context, suspects []suspect, f *findings) erro
 	return nil
 }
 
-// settle tells of a difference, or mends it if that loses nothing.
-// A repair changes the namespace and never the store: it does what any access does to a path whose metadata is old (WithSyncInterval), by
-// the same rules.
-func (t *try) settle(ctx context.Context, p dfs.Path, known *dfs.FileStatus, there *proto.StoreEntry, how string, f *findings) error {
-	mended := false
+// handleDifference reports a difference, or repairs it if that loses no data. A repair syncs the
+// namespace and never changes the store.
+func (t *attempt) handleDifference(
+	ctx context.Context, p dfs.Path, known *dfs.FileStatus, there *proto.StoreEntry, how string, f *findings,
+) error {
+	repaired := false
 	if t.job.Spec.Repair {
-		keep, err := t.onlyHere(ctx, known, there)
+		keep, err := t.dataAtRisk(ctx, known, there)
 		if err != nil {
 			return err
 		}
 		if keep != "" {
 			how += ", and " + keep
 		} else {
-			if err := t.budget.take(ctx, 0, 1); err != nil {
+			if err := t.limiter.take(ctx, 0, 1); err != nil {
 				return err
 			}
-			_, err := t.c.Stat(ctx, p, fresh) // it brings the path in line with the store
+			_, err := t.c.Stat(ctx, p, fresh) // This syncs the path.
 			if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 				return err
 			}
-			mended = true
+			repaired = true
 		}
 	}
-	if mended { // which no further look would find
-		t.warn(fmt.Sprintf("mended: %s: %s", p, how))
+	if repaired { // Count it now, because a repeated comparison would not find it.
+		t.warn(fmt.Sprintf("repaired: %s: %s", p, how))
 		t.mu.Lock()
-		t.counts.Mended++
+		t.counts.Repaired++
 		t.mu.Unlock()
 		return nil
 	}
@@ -287,26 +287,25 @@ func (t *try) settle(ctx context.Context, p dfs.Path, known *dfs.FileStatus, the
 	if known != nil && !known.IsDir() {
 		f.files++
 	}
-	if len(f.texts) < maxTryProblems {
+	if len(f.texts) < maxAttemptProblems {
 		f.texts = append(f.texts, fmt.Sprintf("%s: %s", p, how))
 	}
 	return nil
 }
 
-// onlyHere says what would be lost if the namespace followed the under store at a path; "": nothing. The store may have lost a file of which workers
-// have copies: those are then the last ones, and it is for people to say whether the file was to go.
-// It errs on the side of keeping: a worker that is away may come back with the only copy. One that was told to leave is not expected back, and would
-// hold up repairs for ever.
-func (t *try) onlyHere(ctx context.Context, known *dfs.FileStatus, there *proto.StoreEntry) (string, error) {
+// dataAtRisk describes what a sync of the path could lose, or returns "". If the store has lost a
+// file, cached replicas may be the last copy. A lost worker may hold one too, unless it was
+// decommissioned.
+func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *proto.StoreEntry) (string, error) {
 	if known == nil || there != nil && !there.Directory && !known.IsDir() {
 		return "", nil
 	}
 	if known.IsDir() {
-		for s, err := range t.c.List(ctx, known.Path, asKnown...) {
+		for s, err := range t.c.List(ctx, known.Path, noSync...) {
 			if err != nil {
 				return "", err
 			}
-			return fmt.Sprintf("the namespace has %s in it: mend or remove that first", s.Name), nil
+			return fmt.Sprintf("the namespace has %s in it: repair or remove that first", s.Name), nil
 		}
 		return "", nil
 	}
@@ -315,45 +314,47 @@ func (t *try) onlyHere(ctx context.Context, known *dfs.FileStatus, there *proto.
 		return "", err
 	}
 	if len(holders) > 0 {
-		return fmt.Sprintf("%v may have the last copy: copy it elsewhere with `forebay fs cp`, or remove it", holders), nil
+		return fmt.Sprintf("%v may have the last copy: copy it elsewhere with `forebay fs cp`, or remove it",
+			holders), nil
 	}
 	workers, err := t.c.Workers(ctx)
 	for _, w := range workers {
 		if !w.Live && !w.Leaving {
-			return fmt.Sprintf("%s, which is lost, may have the last copy: start it again, or remove the file", w.Address), nil
+			return fmt.Sprintf("%s, which is lost, may have the last copy: start it again, or remove the file",
+				w.Address), nil
 		}
 	}
 	return "", err
 }
 
-// compareBytes has the workers that hold a file compare it with the under store's. Copies that differ are dropped by a repair.
-// The job's budget is charged once for the file, though every holder reads from the store what it has. What was not held, and so not read, is
-// given back.
-func (t *try) compareBytes(ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+// compareBytes makes the workers that cache a file compare it with the under store. A repair drops
+// the replicas that differ. The rate limit is charged once per file, not per replica.
+func (t *attempt) compareBytes(ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	spent := func(int64) {}
-	if turn := t.budget.fetches(); turn != nil {
+	if turn := t.limiter.fetches(); turn != nil {
 		var err error
 		if spent, err = turn(ctx, s.Length); err != nil {
 			return outcome{}, err
 		}
 	}
 	compared, wrong, err := t.c.CompareCached(ctx, s, t.job.Spec.Repair)
-	if err == nil { // else the store was asked, and nobody knows for how much
+	if err == nil { // After an error, the amount read is unknown.
 		spent(compared)
 	}
-	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) { // that the store has another content is found with its directory
+	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) {
+		// The directory comparison reports a changed file.
 		err = nil
 	}
 	if err != nil || len(wrong) == 0 {
 		return outcome{bytes: compared, unchanged: true}, err
 	}
-	how := "workers have other bytes than the under store: " + strings.Join(wrong, ", ")
+	how := "cached data differs from the under store: " + strings.Join(wrong, ", ")
 	if !t.job.Spec.Repair {
 		return outcome{bytes: compared}, dfs.Errorf(dfs.DataLost, "compare", string(s.Path), "%s", how)
 	}
-	t.warn("mended: " + string(s.Path) + ": " + how)
+	t.warn("repaired: " + string(s.Path) + ": " + how)
 	t.mu.Lock()
-	t.counts.Mended++
+	t.counts.Repaired++
 	t.mu.Unlock()
 	return outcome{bytes: compared, unchanged: true}, nil
 }

@@ -8,10 +8,12 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestDiffers: only what the under store must have as the namespace has it can differ; whatever Forebay has newer, or alone, does not.
+// TestDiffers checks that only complete, persisted entries can differ from the store.
 func TestDiffers(t *testing.T) {
 	file := func(change func(*dfs.FileStatus)) *dfs.FileStatus {
-		s := &dfs.FileStatus{MountID: 1, Type: dfs.TypeFile, Length: 5, Fingerprint: "a", Persist: dfs.Persisted, Completed: true}
+		s := &dfs.FileStatus{
+			MountID: 1, Type: dfs.TypeFile, Length: 5, Fingerprint: "a", Persist: dfs.Persisted, Completed: true,
+		}
 		if change != nil {
 			change(s)
 		}
@@ -25,28 +27,34 @@ func TestDiffers(t *testing.T) {
 	for name, test := range map[string]struct {
 		known *dfs.FileStatus
 		there *proto.StoreEntry
-		want  string // "": they agree
+		want  string // "" if they agree
 	}{
 		"neither has it":           {nil, nil, ""},
 		"the same":                 {file(nil), there(5, "a"), ""},
 		"only the store":           {nil, there(5, "a"), "does not know it"},
 		"only the namespace":       {file(nil), nil, "does not have it"},
 		"another length":           {file(nil), there(6, "a"), "has 6 bytes, the namespace 5"},
-		"another content":          {file(nil), there(5, "b"), "another content"},
-		"a size that nobody knows": {file(nil), there(-1, "b"), ""},
+		"another content":          {file(nil), there(5, "b"), "different content"},
+		"unknown size":             {file(nil), there(-1, "b"), ""},
 		"a file for a directory":   {dir, there(5, "a"), "has a file"},
 		"a directory for a file":   {file(nil), &proto.StoreEntry{Directory: true}, "has a directory"},
 		"two directories":          {dir, &proto.StoreEntry{Directory: true}, ""},
 		"a directory that is gone": {dir, nil, "does not have it"},
 		"not persisted":            {file(func(s *dfs.FileStatus) { s.Persist = dfs.NotPersisted }), nil, ""},
-		"newer than the store's":   {file(func(s *dfs.FileStatus) { s.Persist = dfs.ToBePersisted }), there(9, "b"), ""},
-		"still being written":      {file(func(s *dfs.FileStatus) { s.Completed = false }), nil, ""},
-		"a mount lies over it":     {&dfs.FileStatus{MountID: 2, MountPoint: true, Type: dfs.TypeDirectory, Persist: dfs.Persisted}, there(5, "a"), ""},
-		"outside of all mounts":    {file(func(s *dfs.FileStatus) { s.MountID = 0 }), nil, ""},
-		"a link that is gone":      {link, nil, "does not have it"},
-		"a file for a link":        {link, there(5, "a"), "link target"},
+		"newer than the store's": {file(func(s *dfs.FileStatus) {
+			s.Persist = dfs.ToBePersisted
+		}), there(9, "b"), ""},
+		"still being written": {file(func(s *dfs.FileStatus) { s.Completed = false }), nil, ""},
+		"a mount lies over it": {
+			&dfs.FileStatus{MountID: 2, MountPoint: true, Type: dfs.TypeDirectory, Persist: dfs.Persisted},
+			there(5, "a"), "",
+		},
+		"outside of all mounts": {file(func(s *dfs.FileStatus) { s.MountID = 0 }), nil, ""},
+		"a link that is gone":   {link, nil, "does not have it"},
+		"a file for a link":     {link, there(5, "a"), "link target"},
 	} {
-		if got := differs(test.known, test.there); (got == "") != (test.want == "") || !strings.Contains(got, test.want) {
+		if got := differs(test.known, test.there); (got == "") != (test.want == "") ||
+			!strings.Contains(got, test.want) {
 			t.Errorf("%s: %q, want %q", name, got, test.want)
 		}
 	}

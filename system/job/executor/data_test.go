@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// write puts files into the cluster, each with its own path as content.
+// write creates files that contain their own paths.
 func write(t *testing.T, c *client.Client, paths ...dfs.Path) {
 	t.Helper()
 	for _, p := range paths {
@@ -24,7 +24,7 @@ func write(t *testing.T, c *client.Client, paths ...dfs.Path) {
 	}
 }
 
-// stat is a file that must be there.
+// stat returns the status of a path that must exist.
 func stat(t *testing.T, c *client.Client, p dfs.Path, opts ...client.Option) *dfs.FileStatus {
 	t.Helper()
 	s, err := c.Stat(t.Context(), p, opts...)
@@ -34,14 +34,13 @@ func stat(t *testing.T, c *client.Client, p dfs.Path, opts ...client.Option) *df
 	return s
 }
 
-// work does the work of a job over its first path.
+// work runs a job's action on its first path.
 func work(t *testing.T, c *client.Client, spec *proto.JobSpec) *proto.ReportTaskRequest {
 	t.Helper()
 	return executor.Try(t.Context(), c, spec, proto.JobAction_JOB_WORK)
 }
 
-// TestExtraNeedsASource: what a source has not is extra only while there is a source. One that is unmounted while a copy removes would make
-// all of the target extra.
+// TestExtraNeedsASource checks that nothing is pruned once the source's root has disappeared.
 func TestExtraNeedsASource(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/a/both", "/a/file", "/b/both", "/b/only", "/b/file/below")
@@ -64,8 +63,9 @@ func TestExtraNeedsASource(t *testing.T) {
 	}
 }
 
-// TestClosedDirectoriesAreCopied: a directory that even its owner may not write to is copied with what is in it, whoever asks.
-func TestClosedDirectoriesAreCopied(t *testing.T) {
+// TestReadOnlyDirectoriesAreCopied checks that any user can copy a directory that is not writable
+// by its owner.
+func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 	root := connect(t)
 	ctx := t.Context()
 	write(t, root, "/a/closed/deep/file", "/mine/x")
@@ -74,11 +74,18 @@ func TestClosedDirectoriesAreCopied(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for user, c := range map[string]*client.Client{"root": root, "daemon": root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}})} {
+	for user, c := range map[string]*client.Client{
+		"root": root, "daemon": root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}}),
+	} {
 		target := dfs.Path("/mine/" + user)
-		j := &proto.Job{Spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: string(target)}, Roots: []*proto.JobRoot{{Path: "/a"}}, Owner: &proto.Identity{User: user}}
-		r := executor.TryTask(ctx, c, j, &proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}})
-		if got, err := root.ReadFile(ctx, target+"/closed/deep/file"); r.Counts.Failed != 0 || r.Error != nil || err != nil || string(got) != "/a/closed/deep/file" {
+		j := &proto.Job{
+			Spec:  &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: string(target)},
+			Roots: []*proto.JobRoot{{Path: "/a"}}, Owner: &proto.Identity{User: user},
+		}
+		r := executor.TryTask(ctx, c, j,
+			&proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}})
+		if got, err := root.ReadFile(ctx, target+"/closed/deep/file"); r.Counts.Failed != 0 || r.Error != nil ||
+			err != nil || string(got) != "/a/closed/deep/file" {
 			t.Errorf("%s: %v; %q, %v", user, r, got, err)
 		}
 	}
@@ -87,7 +94,7 @@ func TestClosedDirectoriesAreCopied(t *testing.T) {
 	}
 }
 
-// TestActions: what each kind of job does to files in each state, and that a second time finds nothing to do.
+// TestActions checks each job kind on files in each state, and that a second run changes nothing.
 func TestActions(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -126,7 +133,7 @@ func TestActions(t *testing.T) {
 		cached    string
 		failed    int64
 	}{
-		{&proto.JobSpec{Kind: job.Replicate}, 5, "cached pinned volatile", 0}, // none asks for copies
+		{&proto.JobSpec{Kind: job.Replicate}, 5, "cached pinned volatile", 0}, // No file requires replicas.
 		{&proto.JobSpec{Kind: job.Load}, 4, "cached cold pinned volatile", 0},
 		{&proto.JobSpec{Kind: job.Load}, 5, "cached cold pinned volatile", 0},
 		{&proto.JobSpec{Kind: job.Free}, 1, "pinned volatile", 1},
@@ -136,10 +143,11 @@ func TestActions(t *testing.T) {
 	} {
 		step.spec.Paths = []string{"/d"}
 		r := work(t, c, step.spec)
-		if r.Error != nil || r.Counts.Done != 5-step.failed || r.Counts.Failed != step.failed || r.Counts.Unchanged != step.unchanged {
+		if r.Error != nil || r.Counts.Done != 5-step.failed || r.Counts.Failed != step.failed ||
+			r.Counts.Unchanged != step.unchanged {
 			t.Errorf("step %d, %s: %v", i, step.spec.Kind, r)
 		}
-		if i < 6 { // workers tell once a second; the last step shows itself below
+		if i < 6 { // Wait for the workers' next report. The last step is checked below.
 			awaits(step.cached)
 		}
 	}
@@ -150,17 +158,21 @@ func TestActions(t *testing.T) {
 	}
 }
 
-// TestHold: what policies make of files; what is so already is left alone, and what changed since it was looked at does not expire.
-func TestHold(t *testing.T) {
+// TestEnforce checks that policies are applied once and that compliant files are unchanged.
+func TestEnforce(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/d/a", "/d/b", "/d/c")
-	if err := c.WriteFile(t.Context(), "/d/volatile", []byte("x"), client.WithWriteType(dfs.WriteMustCache)); err != nil {
+	if err := c.WriteFile(t.Context(), "/d/volatile", []byte("x"),
+		client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		t.Fatal(err)
 	}
-	j := &proto.Job{Spec: &proto.JobSpec{Kind: job.Hold}, Roots: []*proto.JobRoot{{Path: "/d"}}, Counts: &proto.JobCounts{}}
+	j := &proto.Job{
+		Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: "/d"}}, Counts: &proto.JobCounts{},
+	}
 	hold := func(unchanged int64, policies ...*proto.Policy) {
 		t.Helper()
-		r := executor.TryTask(t.Context(), c, j, &proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}}, policies...)
+		r := executor.TryTask(t.Context(), c, j,
+			&proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}}, policies...)
 		if r.Error != nil || r.Counts.Failed != 0 || r.Counts.Unchanged != unchanged {
 			t.Errorf("%v: %v", policies, r)
 		}
@@ -176,7 +188,7 @@ func TestHold(t *testing.T) {
 	}
 	hold(3, persist)
 	hold(4, persist)
-	hold(3, pin, free) // a is kept by the first
+	hold(3, pin, free) // The first policy keeps /d/a cached.
 	if s := stat(t, c, "/d/a", client.WithLocations()); s.CachedBytes == 0 {
 		t.Error("what is pinned was freed")
 	}
@@ -187,8 +199,8 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// TestListings: a job's files are found whole, in tasks that follow each other; roots that are gone end a job of a user, and none of the
-// cluster's own.
+// TestListings checks that listings find all files, and that a missing root fails a user's job but
+// not a system job.
 func TestListings(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/a/1", "/a/d/2", "/a/d/3", "/b/4", "/b/x")
@@ -199,21 +211,22 @@ func TestListings(t *testing.T) {
 		kind  string
 		roots []*proto.JobRoot
 		files int64
-		last  string // of each task
+		last  string // the last path of each task
 		fails dfs.Kind
 	}{
 		{job.Load, []*proto.JobRoot{{Path: "/a"}}, 3, "/a/d/3", 0},
-		{job.Copy, []*proto.JobRoot{{Path: "/a"}}, 3, "/a/empty", 0}, // directories are copied too
+		{job.Copy, []*proto.JobRoot{{Path: "/a"}}, 3, "/a/empty", 0}, // Directories are copied too.
 		{job.Load, []*proto.JobRoot{{Path: "/a"}, {Path: "/b", Pattern: "/b/[0-9]"}}, 4, "/a/d/3 /b/4", 0},
 		{job.Load, []*proto.JobRoot{{Path: "/a/1"}}, 1, "/a/1", 0},
 		{job.Load, []*proto.JobRoot{{Path: "/a/empty"}}, 0, "", 0},
 		{job.Load, []*proto.JobRoot{{Path: "/a/none"}}, 0, "", dfs.NotFound},
-		{job.Hold, []*proto.JobRoot{{Path: "/a/none"}, {Path: "/b"}}, 2, "/b/x", 0},
+		{job.Enforce, []*proto.JobRoot{{Path: "/a/none"}, {Path: "/b"}}, 2, "/b/x", 0},
 		{"dance", []*proto.JobRoot{{Path: "/a"}}, 0, "", dfs.InvalidArgument},
 	} {
 		var files int64
 		var last []string
-		reports := executor.ListAll(t.Context(), c, &proto.JobSpec{Kind: test.kind, Paths: []string{"/a"}, Target: "/copy"}, test.roots)
+		reports := executor.ListAll(t.Context(), c,
+			&proto.JobSpec{Kind: test.kind, Paths: []string{"/a"}, Target: "/copy"}, test.roots)
 		for _, r := range reports {
 			for _, found := range r.Found {
 				files += found.Files
@@ -221,28 +234,35 @@ func TestListings(t *testing.T) {
 			}
 		}
 		end := reports[len(reports)-1]
-		if files != test.files || strings.Join(last, " ") != test.last || dfs.Kind(end.Error.GetKind()) != test.fails || end.Retry {
+		if files != test.files || strings.Join(last, " ") != test.last ||
+			dfs.Kind(end.Error.GetKind()) != test.fails || end.Retry {
 			t.Errorf("%s %v: %d files, %q, %v", test.kind, test.roots, files, last, end)
 		}
 	}
 }
 
-// TestTasksThatName: a task of named files passes over those that are gone, and one for an unknown step says what to do.
-func TestTasksThatName(t *testing.T) {
+// TestTasksWithPaths checks that missing files are skipped, and that an unknown action is a
+// permanent error.
+func TestTasksWithPaths(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/d/a", "/d/b")
 	j := &proto.Job{Spec: &proto.JobSpec{Kind: job.Repair}, Counts: &proto.JobCounts{}}
-	r := executor.TryTask(t.Context(), c, j, &proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Paths: []string{"/d/a", "/d/gone", "/d/a/below", "/none/x", "/d/b"}})
+	r := executor.TryTask(t.Context(), c, j,
+		&proto.JobTask{
+			Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK,
+			Paths: []string{"/d/a", "/d/gone", "/d/a/below", "/none/x", "/d/b"},
+		})
 	if r.Error != nil || r.Counts.Done != 2 || r.Counts.Failed != 0 {
 		t.Errorf("of five names two are there: %v", r)
 	}
 	r = executor.TryTask(t.Context(), c, j, &proto.JobTask{Job: 1, Id: 1, Action: 99})
-	if dfs.Kind(r.Error.GetKind()) != dfs.UnsupportedFeature || r.Retry || !strings.Contains(r.Error.Detail, "upgrade") {
+	if dfs.Kind(r.Error.GetKind()) != dfs.UnsupportedFeature || r.Retry ||
+		!strings.Contains(r.Error.Detail, "upgrade") {
 		t.Errorf("a step of the future: %v", r)
 	}
 }
 
-// TestMovesBetweenStores: what goes with a file that is moved to another store, and what is left when the last step is over.
+// TestMovesBetweenStores checks which attributes a move preserves, and that the source is removed.
 func TestMovesBetweenStores(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -258,14 +278,17 @@ func TestMovesBetweenStores(t *testing.T) {
 		t.Fatal(err)
 	}
 	mode := uint32(0o640)
-	if err := c.SetAttr(ctx, "/a/file", client.Attributes{Mode: &mode, Pinned: new(true), TTL: new(time.Hour), TTLAction: new(dfs.TTLFree)}); err != nil {
+	if err := c.SetAttr(ctx, "/a/file", client.Attributes{
+		Mode: &mode, Pinned: new(true), TTL: new(time.Hour), TTLAction: new(dfs.TTLFree),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.SetXattr(ctx, "/a/file", "user.kept", []byte("yes"), client.XattrAny); err != nil {
 		t.Fatal(err)
 	}
 	spec := &proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/other/a", DryRun: true}
-	if r := work(t, c, spec); r.Error != nil || r.Counts.Done != 4 || len(r.Planned) != 4 || tree(t, c, "/other") != "" {
+	if r := work(t, c, spec); r.Error != nil || r.Counts.Done != 4 || len(r.Planned) != 4 ||
+		tree(t, c, "/other") != "" {
 		t.Errorf("a dry run: %v", r)
 	}
 	spec.Kind, spec.DryRun = job.Copy, false
@@ -275,7 +298,8 @@ func TestMovesBetweenStores(t *testing.T) {
 	if stat(t, c, "/other/a/file").Pinned {
 		t.Error("the copy of a pinned file is pinned")
 	}
-	if err := os.Remove(filepath.Join(other, "a", "gone")); err != nil { // which the cluster does not know
+	if err := os.Remove(filepath.Join(other, "a", "gone")); err != nil {
+		// Remove it without the cluster's knowledge.
 		t.Fatal(err)
 	}
 	spec.Kind = job.Move
@@ -297,7 +321,8 @@ func TestMovesBetweenStores(t *testing.T) {
 		t.Errorf("arrived are %q", got)
 	}
 	s := stat(t, c, "/other/a/file")
-	if s.Mode&0o777 != mode || s.TTL != time.Hour || s.TTLAction != dfs.TTLFree || string(s.Xattr["user.kept"]) != "yes" || !s.Pinned {
+	if s.Mode&0o777 != mode || s.TTL != time.Hour || s.TTLAction != dfs.TTLFree ||
+		string(s.Xattr["user.kept"]) != "yes" || !s.Pinned {
 		t.Errorf("the file is %+v", s)
 	}
 	if s := stat(t, c, "/other/a/empty"); s.Mode&0o777 != 0o711 {

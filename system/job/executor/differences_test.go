@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// behind changes an under store behind the cluster's back.
-func behind(t *testing.T, dir string, remove []string, files ...string) {
+// changeStore removes and creates files directly in an under store.
+func changeStore(t *testing.T, dir string, remove []string, files ...string) {
 	t.Helper()
 	for _, name := range remove {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
@@ -32,8 +32,8 @@ func behind(t *testing.T, dir string, remove []string, files ...string) {
 	}
 }
 
-// TestCheckOfOtherTypes: where one side has a file and the other a directory a repair follows the under store only if the namespace has nothing there
-// that would go with it. What it has left alone is told again, and what it has mended is not.
+// TestCheckOfOtherTypes checks that a repair resolves a file-directory mismatch only if no
+// namespace entry would be lost, and that only unrepaired differences are reported again.
 func TestCheckOfOtherTypes(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -52,44 +52,53 @@ func TestCheckOfOtherTypes(t *testing.T) {
 		"/m/gone: the under store does not have it, and the namespace has y in it",
 	}
 	for _, test := range []struct {
-		name           string
-		remove, create []string // behind the cluster's back
-		repair         bool
-		failed, mended int64
-		texts          []string // their beginnings, sorted
+		name             string
+		remove, create   []string // changed directly in the store
+		repair           bool
+		failed, repaired int64
+		texts            []string // sorted prefixes of the messages
 	}{
 		{"nothing has changed", nil, nil, false, 0, 0, nil},
-		{"told", []string{"file", "full", "empty", "lost", "gone"}, []string{"file/below", "full", "empty", "new"}, false, 6, 0, []string{
-			"/m/empty: the under store has a file", "/m/file: the under store has a directory", "/m/full: the under store has a file", "/m/gone: the under store does not",
-			"/m/lost: the under store does not", "/m/new: the namespace does not know it"}},
-		{"mended", []string{"file"}, []string{"file"}, true, 2, 4, append(slices.Clone(left),
-			"mended: /m/empty: ", "mended: /m/file: the under store has 11 bytes, the namespace 7", "mended: /m/lost: ", "mended: /m/new: ")},
+		{"told", []string{"file", "full", "empty", "lost", "gone"}, []string{"file/below", "full", "empty", "new"},
+			false, 6, 0, []string{
+				"/m/empty: the under store has a file", "/m/file: the under store has a directory",
+				"/m/full: the under store has a file", "/m/gone: the under store does not",
+				"/m/lost: the under store does not", "/m/new: the namespace does not know it"}},
+		{"repaired", []string{"file"}, []string{"file"}, true, 2, 4, append(slices.Clone(left),
+			"repaired: /m/empty: ", "repaired: /m/file: the under store has 11 bytes, the namespace 7",
+			"repaired: /m/lost: ", "repaired: /m/new: ")},
 		{"the rest", nil, nil, true, 2, 0, left},
 	} {
-		behind(t, dir, test.remove, test.create...)
+		changeStore(t, dir, test.remove, test.create...)
 		r := executor.Check(ctx, c, &proto.JobSpec{Paths: []string{"/m"}, Repair: test.repair}, nil, nil)
-		// Directories that only the namespace has are compared like others, and say the same of what is in them.
-		texts := slices.DeleteFunc(slices.Clone(r.Problems), func(text string) bool { return strings.Contains(text, "/x: ") || strings.Contains(text, "/y: ") })
+		// Ignore the messages about entries inside directories that only the namespace has.
+		texts := slices.DeleteFunc(slices.Clone(r.Problems), func(text string) bool {
+			return strings.Contains(text, "/x: ") || strings.Contains(text, "/y: ")
+		})
 		below := int64(len(r.Problems) - len(texts))
 		slices.Sort(texts)
-		if r.Error != nil || r.Counts.Failed-below != test.failed || r.Counts.Mended != test.mended || !slices.EqualFunc(texts, test.texts, strings.HasPrefix) {
+		if r.Error != nil || r.Counts.Failed-below != test.failed || r.Counts.Repaired != test.repaired ||
+			!slices.EqualFunc(texts, test.texts, strings.HasPrefix) {
 			t.Errorf("%s: %v\nwant %q", test.name, r, test.texts)
 		}
 	}
-	for p, want := range map[dfs.Path]string{"/m/file": "from behind", "/m/empty": "from behind", "/m/new": "from behind", "/m/full/x": "/m/full/x", "/m/same": "/m/same"} {
+	for p, want := range map[dfs.Path]string{
+		"/m/file": "from behind", "/m/empty": "from behind", "/m/new": "from behind", "/m/full/x": "/m/full/x",
+		"/m/same": "/m/same",
+	} {
 		if got, err := c.ReadFile(ctx, p); err != nil || string(got) != want {
 			t.Errorf("%s holds %q, %v", p, got, err)
 		}
 	}
 }
 
-// TestCheckThatIsHindered: a look that fails is taken again, and finds what the first would have. It does not bring the namespace in line on the way,
-// though every other access to this mount does.
-func TestCheckThatIsHindered(t *testing.T) {
+// TestCheckRetries checks that a retried comparison does not sync the namespace, and so still finds
+// the difference.
+func TestCheckRetries(t *testing.T) {
 	c := connect(t)
 	dir := mount(t, c, "/m")
 	write(t, c, "/m/f")
-	behind(t, dir, nil, "f")
+	changeStore(t, dir, nil, "f")
 	for _, failures := range []int{0, 1, 3} {
 		n := 0
 		r := executor.Check(t.Context(), c, &proto.JobSpec{Paths: []string{"/m/f"}}, func(dfs.Path) error {
@@ -104,13 +113,14 @@ func TestCheckThatIsHindered(t *testing.T) {
 	}
 }
 
-// TestCheckThatCannotLook: what seemed to differ and could not be looked at again is no agreement: the check says that it failed.
-func TestCheckThatCannotLook(t *testing.T) {
+// TestCheckCannotConfirm checks that a suspect that cannot be rechecked is not reported as
+// agreeing.
+func TestCheckCannotConfirm(t *testing.T) {
 	root := connect(t)
 	ctx := t.Context()
 	dir := mount(t, root, "/m")
 	write(t, root, "/m/way/d/f")
-	behind(t, dir, nil, "way/d/new")
+	changeStore(t, dir, nil, "way/d/new")
 	c := root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}})
 	looks := 0
 	for closed := range 6 {

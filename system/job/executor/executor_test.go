@@ -19,7 +19,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// connect starts a small cluster and gives its superuser's client.
+// connect starts a small cluster and returns a superuser's client.
 func connect(t *testing.T) *client.Client {
 	t.Helper()
 	const ports = 82
@@ -28,11 +28,14 @@ func connect(t *testing.T) *client.Client {
 		t.Fatal(err)
 	}
 	h := host.NewReal()
-	c, err := node.StartCluster(h, node.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "64MiB"})
+	c, err := node.StartCluster(h,
+		node.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "64MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	cl, err := client.New(client.Config{Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second})
+	cl, err := client.New(client.Config{
+		Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,9 +51,9 @@ func connect(t *testing.T) *client.Client {
 	return cl
 }
 
-// TestWalksMeetEverythingOnce: a tree is walked whole, and in pieces that are cut anywhere, also behind what is gone by then. The pieces
-// together are the whole, in the order of job.Compare.
-func TestWalksMeetEverythingOnce(t *testing.T) {
+// TestWalksVisitEverythingOnce checks that walks over adjacent ranges, even with missing
+// boundaries, add up to one whole walk in order.
+func TestWalksVisitEverythingOnce(t *testing.T) {
 	c := connect(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	names := []string{"a", "a-b", "a b", "b", "é", "c.x"}
@@ -59,12 +62,16 @@ func TestWalksMeetEverythingOnce(t *testing.T) {
 		for range rng.IntN(4) + 1 {
 			p = p.Join(names[rng.IntN(len(names))])
 		}
-		if err := c.WriteFile(t.Context(), p, nil, client.WithParents(), client.WithWriteType(dfs.WriteMustCache)); err != nil &&
+		if err := c.WriteFile(t.Context(), p, nil, client.WithParents(),
+			client.WithWriteType(dfs.WriteMustCache)); err != nil &&
 			!dfs.IsKind(err, dfs.NotDirectory) && !dfs.IsKind(err, dfs.IsDirectory) {
 			t.Fatal(err)
 		}
 	}
-	for _, root := range []*proto.JobRoot{{Path: "/tree"}, {Path: "/tree", Pattern: "/tree/a*"}, {Path: "/tree", Pattern: "/tree/*/b"}, {Path: "/tree", Pattern: "/tree/???/[a-cé]*"}} {
+	for _, root := range []*proto.JobRoot{
+		{Path: "/tree"}, {Path: "/tree", Pattern: "/tree/a*"}, {Path: "/tree", Pattern: "/tree/*/b"},
+		{Path: "/tree", Pattern: "/tree/???/[a-cé]*"},
+	} {
 		piece := func(after, last dfs.Path) []dfs.Path {
 			met, err := executor.Walk(t.Context(), c, root, after, last)
 			if err != nil {
@@ -92,7 +99,8 @@ func TestWalksMeetEverythingOnce(t *testing.T) {
 	}
 }
 
-// TestCopiesAreMadeOnce: a copy is left alone until its source, or it, has changed; then it is made again.
+// TestCopiesAreMadeOnce checks that a file is copied again only if the source or the copy has
+// changed.
 func TestCopiesAreMadeOnce(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -115,8 +123,8 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 	}{
 		{func() {}, 0, "two"},
 		{func() {}, 3, "two"},
-		{func() { write("/a/two", "new") }, 2, "new"}, // of the same length
-		{func() { write("/b/two", "own") }, 2, "new"}, // somebody wrote over the copy
+		{func() { write("/a/two", "new") }, 2, "new"}, // same length
+		{func() { write("/b/two", "own") }, 2, "new"}, // The copy is overwritten.
 		{func() { write("/b/more", "is left alone") }, 3, "new"},
 		{func() { _ = c.Remove(ctx, "/b/link", client.RemoveOptions{}) }, 2, "new"},
 	} {
@@ -134,7 +142,7 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 	}
 }
 
-// TestObstacles: what stands in the way of a copy is told with its path; the rest is copied.
+// TestObstacles checks that each conflicting path is reported and that the rest is copied.
 func TestObstacles(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -148,14 +156,15 @@ func TestObstacles(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer writing.Abort()
-	r := executor.Try(ctx, c, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b"}, proto.JobAction_JOB_WORK)
+	r := executor.Try(ctx, c, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b"},
+		proto.JobAction_JOB_WORK)
 	told := strings.Join(r.Problems, "\n")
 	for _, part := range []string{"/a/file", "/a/dir", "/a/writing", "still being written"} {
 		if !strings.Contains(told, part) {
 			t.Errorf("%q is not told in\n%s", part, told)
 		}
 	}
-	if r.Counts.Done != 1 || r.Counts.Failed != 4 || !r.Retry { // what is being written may be whole later
+	if r.Counts.Done != 1 || r.Counts.Failed != 4 || !r.Retry { // The incomplete file may be finished later.
 		t.Errorf("the try ended as %v", r)
 	}
 	if _, err := c.ReadFile(ctx, "/b/good"); err != nil {
@@ -163,12 +172,14 @@ func TestObstacles(t *testing.T) {
 	}
 }
 
-// TestMoveLeavesWhatCameIn: what is put into the source behind the walk stays, and the job says so.
-func TestMoveLeavesWhatCameIn(t *testing.T) {
+// TestMoveKeepsLateFiles checks that a file that is added after the walk stays in the source and is
+// reported.
+func TestMoveKeepsLateFiles(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	for i := range 5 {
-		if err := c.WriteFile(ctx, dfs.Path(fmt.Sprintf("/a/d%d/f", i)), []byte("x"), client.WithParents()); err != nil {
+		if err := c.WriteFile(ctx, dfs.Path(fmt.Sprintf("/a/d%d/f", i)), []byte("x"),
+			client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -179,7 +190,8 @@ func TestMoveLeavesWhatCameIn(t *testing.T) {
 	if err := c.WriteFile(ctx, "/a/d3/late", []byte("late")); err != nil {
 		t.Fatal(err)
 	}
-	if r := executor.Try(ctx, c, move, proto.JobAction_JOB_FINISH); r.Error == nil || r.Retry || !strings.Contains(r.Error.Path+r.Error.Detail, "/a/d3") {
+	if r := executor.Try(ctx, c, move, proto.JobAction_JOB_FINISH); r.Error == nil || r.Retry ||
+		!strings.Contains(r.Error.Path+r.Error.Detail, "/a/d3") {
 		t.Errorf("the last step ended as %v", r)
 	}
 	if got, err := c.ReadFile(ctx, "/a/d3/late"); err != nil || string(got) != "late" {
@@ -201,12 +213,14 @@ func tree(t *testing.T, c *client.Client, root dfs.Path) string {
 	return strings.Join(out, " ")
 }
 
-// TestPrune: what only the target has goes, and is counted; a dry run tells the same and removes nothing. Nothing goes when the source
-// cannot be asked.
+// TestPrune checks that extra entries are removed and counted, that a dry run removes nothing, and
+// that a missing source is an error.
 func TestPrune(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
-	for _, p := range []dfs.Path{"/a/both", "/a/dir/x", "/b/both", "/b/dir/x", "/b/dir/only", "/b/gone/deep/y", "/b/gone/z", "/b/only"} {
+	for _, p := range []dfs.Path{
+		"/a/both", "/a/dir/x", "/b/both", "/b/dir/x", "/b/dir/only", "/b/gone/deep/y", "/b/gone/z", "/b/only",
+	} {
 		if err := c.WriteFile(ctx, p, []byte("x"), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
@@ -224,8 +238,12 @@ func TestPrune(t *testing.T) {
 		{source: "/a", removed: 6, left: left},
 		{source: "/a", removed: 0, left: left},
 	} {
-		r := executor.Try(ctx, c, &proto.JobSpec{Kind: job.Copy, Paths: []string{step.source}, Target: "/b", Delete: true, DryRun: step.dry}, proto.JobAction_JOB_PRUNE)
-		if r.Counts.Removed != step.removed || dfs.Kind(r.Error.GetKind()) != step.fails || step.dry != (len(r.Planned) == 6) {
+		r := executor.Try(ctx, c,
+			&proto.JobSpec{
+				Kind: job.Copy, Paths: []string{step.source}, Target: "/b", Delete: true, DryRun: step.dry,
+			}, proto.JobAction_JOB_PRUNE)
+		if r.Counts.Removed != step.removed || dfs.Kind(r.Error.GetKind()) != step.fails ||
+			step.dry != (len(r.Planned) == 6) {
 			t.Errorf("%+v: %v", step, r)
 		}
 		if have := tree(t, c, "/b"); have != step.left {
@@ -234,7 +252,7 @@ func TestPrune(t *testing.T) {
 	}
 }
 
-// TestVerify: a copy that has other bytes than its source is found, although its mark, length and version fit, and made anew.
+// TestVerify checks that Verify replaces a copy with different content but a valid mark.
 func TestVerify(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -247,7 +265,8 @@ func TestVerify(t *testing.T) {
 	try := func(what string, unchanged, bytes int64, want string) {
 		t.Helper()
 		r := executor.Try(ctx, c, spec, proto.JobAction_JOB_WORK)
-		if got, err := c.ReadFile(ctx, "/b/one"); r.Error != nil || r.Counts.Done != 2 || r.Counts.Failed != 0 || r.Counts.Unchanged != unchanged ||
+		if got, err := c.ReadFile(ctx, "/b/one"); r.Error != nil || r.Counts.Done != 2 || r.Counts.Failed != 0 ||
+			r.Counts.Unchanged != unchanged ||
 			r.Counts.Bytes != bytes || err != nil || string(got) != want {
 			t.Errorf("%s: %v; %q, %v", what, r, got, err)
 		}
@@ -271,7 +290,8 @@ func TestVerify(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, rest, _ := strings.Cut(string(before), " ")
-	if err := c.SetXattr(ctx, "/b/one", dfs.CopiedXattr, fmt.Appendf(nil, "%d %s", s.Version, rest), client.XattrAny); err != nil {
+	if err := c.SetXattr(ctx, "/b/one", dfs.CopiedXattr, fmt.Appendf(nil, "%d %s", s.Version, rest),
+		client.XattrAny); err != nil {
 		t.Fatal(err)
 	}
 	spec.Verify = false
@@ -279,5 +299,5 @@ func TestVerify(t *testing.T) {
 	spec.Verify, spec.DryRun = true, true
 	try("dry", 1, 5, "wrong")
 	spec.DryRun = false
-	try("made anew", 1, 5, "right")
+	try("copied again", 1, 5, "right")
 }

@@ -13,51 +13,64 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// The tests run on a cluster, whose workers import this package: so they are a package of their own, and this is what they see of it.
+// The tests need a cluster, whose workers import this package, so they are in an external package.
+// This file exports internals to them.
 
-// Walk gives what lies below root, behind after and up to last, in the order in which it is met.
-func Walk(ctx context.Context, c *client.Client, root *proto.JobRoot, after, last dfs.Path) (met []dfs.Path, err error) {
-	w := &walk{ctx: ctx, c: c, root: root, last: last, visit: func(s *dfs.FileStatus) error { met = append(met, s.Path); return nil }}
+// Walk returns the paths below root in the range (after, last].
+func Walk(
+	ctx context.Context, c *client.Client, root *proto.JobRoot, after, last dfs.Path,
+) (met []dfs.Path, err error) {
+	w := &walk{ctx: ctx, c: c, root: root, last: last, visit: func(s *dfs.FileStatus) error {
+		met = append(met, s.Path)
+		return nil
+	}}
 	if err := w.run(after); !errors.Is(err, errEnough) {
 		return met, err
 	}
 	return met, nil
 }
 
-// Try does one step of a job over all of its first path.
+// Try runs one step of a job on its first path.
 func Try(ctx context.Context, c *client.Client, spec *proto.JobSpec, step proto.JobAction) *proto.ReportTaskRequest {
-	t := &try{
-		h: host.NewReal(), c: c, files: 4, executor: "test", job: &proto.Job{Spec: spec, Roots: []*proto.JobRoot{{Path: spec.Paths[0]}}, Counts: &proto.JobCounts{Found: 1}},
+	t := &attempt{
+		h: host.NewReal(), c: c, files: 4, executor: "test", job: &proto.Job{
+			Spec: spec, Roots: []*proto.JobRoot{{Path: spec.Paths[0]}}, Counts: &proto.JobCounts{Found: 1},
+		},
 		task: &proto.JobTask{Job: 1, Id: 1, Action: step, Range: &proto.JobRange{}},
 	}
 	return t.run(ctx)
 }
 
-// TryStopped does the work of a job whose executor is stopped when its first file begins.
+// TryStopped is like Try, but cancels the attempt when its first file starts.
 func TryStopped(ctx context.Context, c *client.Client, spec *proto.JobSpec) *proto.ReportTaskRequest {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	real := actions[spec.Kind]
 	defer func() { actions[spec.Kind] = real }()
-	actions[spec.Kind] = func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+	actions[spec.Kind] = func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 		stop()
 		return real(t, ctx, s)
 	}
 	return Try(ctx, c, spec, proto.JobAction_JOB_WORK)
 }
 
-// IsExtra tells whether a copy that removes would remove a path of its target.
+// IsExtra reports whether pruning would remove path.
 func IsExtra(ctx context.Context, c *client.Client, spec *proto.JobSpec, path dfs.Path) (bool, error) {
-	p := &pruning{t: &try{c: c, job: &proto.Job{Spec: spec}}, ctx: ctx}
+	p := &pruning{t: &attempt{c: c, job: &proto.Job{Spec: spec}}, ctx: ctx}
 	return p.isExtra(path)
 }
 
-// ListAll lists a job from its beginning, one listing after the other.
-func ListAll(ctx context.Context, c *client.Client, spec *proto.JobSpec, roots []*proto.JobRoot) (reports []*proto.ReportTaskRequest) {
+// ListAll runs all listings of a job.
+func ListAll(
+	ctx context.Context, c *client.Client, spec *proto.JobSpec, roots []*proto.JobRoot,
+) (reports []*proto.ReportTaskRequest) {
 	next := &proto.JobRange{}
 	for {
-		t := &try{h: host.NewReal(), c: c, files: 4, executor: "test", job: &proto.Job{Spec: spec, Roots: roots, Counts: &proto.JobCounts{}},
-			task: &proto.JobTask{Job: 1, Action: proto.JobAction_JOB_LIST, Range: next}}
+		t := &attempt{
+			h: host.NewReal(), c: c, files: 4, executor: "test",
+			job:  &proto.Job{Spec: spec, Roots: roots, Counts: &proto.JobCounts{}},
+			task: &proto.JobTask{Job: 1, Action: proto.JobAction_JOB_LIST, Range: next},
+		}
 		r := t.run(ctx)
 		if reports = append(reports, r); r.Error != nil || r.End {
 			return reports
@@ -66,39 +79,49 @@ func ListAll(ctx context.Context, c *client.Client, spec *proto.JobSpec, roots [
 	}
 }
 
-// TryTask does a task as it is, under the policies.
-func TryTask(ctx context.Context, c *client.Client, j *proto.Job, task *proto.JobTask, policies ...*proto.Policy) *proto.ReportTaskRequest {
-	t := &try{h: host.NewReal(), c: c, files: 4, executor: "test", job: j, task: task, policies: policies}
+// TryTask runs the given task with the given policies.
+func TryTask(
+	ctx context.Context, c *client.Client, j *proto.Job, task *proto.JobTask, policies ...*proto.Policy,
+) *proto.ReportTaskRequest {
+	t := &attempt{h: host.NewReal(), c: c, files: 4, executor: "test", job: j, task: task, policies: policies}
 	return t.run(ctx)
 }
 
-// Archive archives one file as it was when s was told.
+// Archive archives the version of a file described by s.
 func Archive(ctx context.Context, c *client.Client, s *dfs.FileStatus, target dfs.Path) error {
-	t := &try{h: host.NewReal(), c: c, job: &proto.Job{Spec: &proto.JobSpec{Kind: "policy"}, Owner: &proto.Identity{User: "root"}}}
+	t := &attempt{
+		h: host.NewReal(), c: c,
+		job: &proto.Job{Spec: &proto.JobSpec{Kind: "policy"}, Owner: &proto.Identity{User: "root"}},
+	}
 	_, err := archive(t, ctx, s, target)
 	return err
 }
 
 // RemoveMoved is the last step of moving the file s to copied.
 func RemoveMoved(ctx context.Context, c *client.Client, s, copied *dfs.FileStatus) error {
-	t := &try{h: host.NewReal(), c: c, job: &proto.Job{Spec: &proto.JobSpec{Kind: job.Move}, Owner: &proto.Identity{User: "root"}}}
+	t := &attempt{
+		h: host.NewReal(), c: c,
+		job: &proto.Job{Spec: &proto.JobSpec{Kind: job.Move}, Owner: &proto.Identity{User: "root"}},
+	}
 	return t.removeMoved(ctx, s, s, copied, copied.Path)
 }
 
-// atOnce is a host on which pauses take no time: what a check looks at twice does not change in a test.
-type atOnce struct{ host.Host }
+// noSleepHost is a host whose Sleep returns immediately.
+type noSleepHost struct{ host.Host }
 
 // Sleep implements host.Host.
-func (atOnce) Sleep(ctx context.Context, _ time.Duration) error { return ctx.Err() }
+func (noSleepHost) Sleep(ctx context.Context, _ time.Duration) error { return ctx.Err() }
 
-// Check compares its first path with the under store. fails, if set, is asked before each file or directory is compared, and looks is called
-// before each question to the namespace.
-func Check(ctx context.Context, c *client.Client, spec *proto.JobSpec, fails func(dfs.Path) error, looks func()) *proto.ReportTaskRequest {
+// Check runs a check job on its first path. If set, fails is called before each comparison, and
+// looks before each namespace read.
+func Check(
+	ctx context.Context, c *client.Client, spec *proto.JobSpec, fails func(dfs.Path) error, looks func(),
+) *proto.ReportTaskRequest {
 	spec.Kind = job.Consistency
-	real, known := actions[spec.Kind], asKnown
-	defer func() { actions[spec.Kind], asKnown = real, known }()
+	real, known := actions[spec.Kind], noSync
+	defer func() { actions[spec.Kind], noSync = real, known }()
 	if fails != nil {
-		actions[spec.Kind] = func(t *try, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+		actions[spec.Kind] = func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 			if err := fails(s.Path); err != nil {
 				return outcome{}, err
 			}
@@ -106,11 +129,12 @@ func Check(ctx context.Context, c *client.Client, spec *proto.JobSpec, fails fun
 		}
 	}
 	if looks != nil {
-		var mu sync.Mutex // the walk goes on while a directory is compared
-		asKnown = []client.Option{before(func() { mu.Lock(); defer mu.Unlock(); looks() }, known[0])}
+		var mu sync.Mutex // The walk runs concurrently with the comparison.
+		noSync = []client.Option{before(func() { mu.Lock(); defer mu.Unlock(); looks() }, known[0])}
 	}
-	t := &try{
-		h: atOnce{host.NewReal()}, c: c, files: 1, executor: "test", job: &proto.Job{Spec: spec, Roots: []*proto.JobRoot{{Path: spec.Paths[0]}}, Counts: &proto.JobCounts{}},
+	t := &attempt{
+		h: noSleepHost{host.NewReal()}, c: c, files: 1, executor: "test",
+		job:  &proto.Job{Spec: spec, Roots: []*proto.JobRoot{{Path: spec.Paths[0]}}, Counts: &proto.JobCounts{}},
 		task: &proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}},
 	}
 	return t.run(ctx)

@@ -13,17 +13,14 @@ import (
 )
 
 const (
-	listingTime      = 2 * time.Second        // after which a listing reports what it has, so that work on it begins
-	firstListingTime = 250 * time.Millisecond // likewise for a job's first one, during which nobody has anything to do
+	listingTime      = 2 * time.Second        // a listing reports after this time, so that work can start
+	firstListingTime = 250 * time.Millisecond // the same for a job's first listing, while executors are idle
 )
 
-// list finds the job's next tasks.
-// It asks the under stores what is new, so that a job finds what the cluster has not seen yet. The tasks that work on
-// the ranges trust the namespace then: it was compared a moment ago.
-//
-// Time is looked at where something is found. So each listing comes at least one entry further, and a job of any size
-// comes to its end.
-func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
+// list finds the job's next tasks. It syncs directories with the under store, so the tasks can rely
+// on the namespace. It checks its deadline only after finding an entry, so every listing makes
+// progress.
+func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	kind, err := job.KindOf(t.job.Spec.Kind)
 	if err != nil {
 		return err
@@ -34,9 +31,9 @@ func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	if t.task.Range.Root == 0 && after == "" {
 		until = t.h.Now().Add(firstListingTime)
 	}
-	var next *ahead
-	if kind.Name != job.Consistency && t.budget == nil { // limits are kept by asking for one thing after the other
-		next = newAhead(t.h, until)
+	var next *prefetcher
+	if kind.Name != job.Consistency && t.limiter == nil { // Rate limits are enforced by listing sequentially.
+		next = newPrefetcher(t.h, until)
 	}
 	defer next.wait()
 	ctx, cancel := t.h.WithCancel(ctx)
@@ -46,7 +43,7 @@ func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 		return l.Add(s) || late > 0 && !next.busy() || late > 2*listingTime
 	}
 	for _, root := range t.job.Roots[t.task.Range.Root:] {
-		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, ahead: next}, kind, after, add)
+		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, prefetcher: next}, kind, after, add)
 		if errors.Is(err, errEnough) {
 			break
 		}
@@ -58,21 +55,22 @@ func (t *try) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	}
 	r.Found, r.Next = l.Found()
 	r.End = err == nil
-	t.tellOfRoom(ctx, r.Found)
+	t.warnIfTooLarge(ctx, r.Found)
 	return nil
 }
 
-// listRoot gives add what comes behind after, until that has enough (errEnough). What would pass for done with nothing done is told.
-func (t *try) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.FileStatus) (enough bool)) error {
+// listRoot passes the entries that follow after to add, and returns errEnough when add is full. It
+// warns about roots that match nothing.
+func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.FileStatus) (enough bool)) error {
 	ctx, root, met := w.ctx, w.root, after != ""
 	if w.opts = []client.Option{fresh}; kind.Name == job.Consistency {
-		w.opts = asKnown // else there would be nothing left to find
+		w.opts = noSync // A sync would hide the differences.
 	}
-	w.asks = func() error { return t.budget.take(ctx, 0, 1) }
-	w.closed = func(dir dfs.Path, err error) { t.note(&dfs.FileStatus{Path: dir}, outcome{}, err) }
-	if kind.Moves || kind.Name == job.Load || kind.Name == job.Consistency {
+	w.beforePage = func() error { return t.limiter.take(ctx, 0, 1) }
+	w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
+	if kind.HasTarget || kind.Name == job.Load || kind.Name == job.Consistency {
 		w.unmappable = func(u dfs.Unmappable) {
-			if job.Takes(root, u.Dir) {
+			if job.Includes(root, u.Dir) {
 				t.noteUnmappable(u)
 			}
 		}
@@ -80,11 +78,11 @@ func (t *try) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.Fil
 	w.visit = func(s *dfs.FileStatus) error {
 		named := string(s.Path) == root.Path
 		switch met = true; {
-		case kind.Moves && (s.IsDir() || named):
-			if err := t.seeTarget(ctx, s); err != nil {
+		case kind.HasTarget && (s.IsDir() || named):
+			if err := t.syncTarget(ctx, s); err != nil {
 				return err
 			}
-		case named && !kind.Own && s.Symlink() != "" && !s.Moved():
+		case named && !kind.System && s.Symlink() != "" && !s.Moved():
 			t.warn(fmt.Sprintf("%s is a symbolic link, which jobs do not follow: name %s", s.Path, s.Symlink()))
 		}
 		if (!s.IsDir() || kind.Directories) && add(s) {
@@ -93,10 +91,11 @@ func (t *try) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.Fil
 		return nil
 	}
 	err := w.run(after)
-	if kind.Own && dfs.IsKind(err, dfs.NotFound) { // a policy may be about what is not there yet
+	if kind.System && dfs.IsKind(err, dfs.NotFound) { // A policy's directory need not exist.
 		return nil
 	}
-	if err == nil && !met && !kind.Own && len(t.job.Roots) > 1 { // a job that finds nothing at all fails
+	if err == nil && !met && !kind.System && len(t.job.Roots) > 1 {
+		// A job whose only root matches nothing fails instead.
 		t.warn("nothing matches " + root.Pattern)
 	}
 	return err
@@ -104,7 +103,7 @@ func (t *try) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.Fil
 
 // noteUnmappable reports entries that the job cannot reach. They count as failed unless the job's
 // owner has chosen to skip them.
-func (t *try) noteUnmappable(u dfs.Unmappable) {
+func (t *attempt) noteUnmappable(u dfs.Unmappable) {
 	for _, err := range u.Errors() {
 		t.warn(err.Error())
 	}
@@ -115,30 +114,30 @@ func (t *try) noteUnmappable(u dfs.Unmappable) {
 	}
 }
 
-// seeTarget has the target of s compared with its store, a directory with all its entries: a copy that the store has lost must not pass for done.
-// What lasts is for the files to meet, and to tell.
-func (t *try) seeTarget(ctx context.Context, s *dfs.FileStatus) error {
-	if err := t.budget.take(ctx, 0, 1); err != nil {
+// syncTarget syncs the target of s, so that a copy that the store has lost is made again. Permanent
+// errors are left for the per-file work to report.
+func (t *attempt) syncTarget(ctx context.Context, s *dfs.FileStatus) error {
+	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
 	}
 	for _, err := range t.c.List(ctx, job.TargetOf(t.job.Spec, s.Path), fresh) {
-		if !lasting(err) {
-			return err // the first page does it
+		if !isPermanent(err) {
+			return err // Fetching the first page syncs the directory.
 		}
 	}
 	return nil
 }
 
-// tellOfRoom warns once a load has found more than all caches hold: it would end as done, with its first files evicted by its last ones.
-// Without an answer nothing is said.
-func (t *try) tellOfRoom(ctx context.Context, found []*proto.JobTask) {
+// warnIfTooLarge warns once if a load exceeds the total cache capacity, since its last files would
+// evict its first.
+func (t *attempt) warnIfTooLarge(ctx context.Context, found []*proto.JobTask) {
 	spec := t.job.Spec
 	if spec.Kind != job.Load && spec.Kind != job.Replicate || spec.MetadataOnly {
 		return
 	}
 	copies := int64(max(spec.Replicas, 1))
 	before := copies * t.job.Counts.GetFoundBytes()
-	after, room := before, int64(0)
+	after, capacity := before, int64(0)
 	for _, task := range found {
 		after += copies * task.Bytes
 	}
@@ -149,11 +148,12 @@ func (t *try) tellOfRoom(ctx context.Context, found []*proto.JobTask) {
 	for _, w := range workers {
 		for _, tier := range w.Tiers {
 			if w.Live && !w.Leaving && !tier.Failed {
-				room += tier.CapacityBytes
+				capacity += tier.CapacityBytes
 			}
 		}
 	}
-	if err == nil && room > 0 && before <= room && room < after {
-		t.warn(fmt.Sprintf("the files take more than the %d MiB that all workers have, so that not all of them stay cached: load a part, or add workers", room>>20))
+	if err == nil && capacity > 0 && before <= capacity && capacity < after {
+		t.warn(fmt.Sprintf("the files need more than the %d MiB of cache that all workers have, so some will be "+
+			"evicted: load less, or add workers", capacity>>20))
 	}
 }

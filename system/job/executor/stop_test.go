@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestStoppedWorkIsNotDone: a worker that is stopped says farewell with a report. Files that it has given up are not done, and the report
-// must not say so: the master would forget them.
+// TestStoppedWorkIsNotDone checks that the final report of a stopped executor does not count
+// abandoned files as done.
 func TestStoppedWorkIsNotDone(t *testing.T) {
 	c := connect(t)
 	if err := c.WriteFile(t.Context(), "/file", []byte("x")); err != nil {
@@ -22,7 +22,7 @@ func TestStoppedWorkIsNotDone(t *testing.T) {
 	} {
 		r := executor.TryStopped(t.Context(), c, spec)
 		if !r.Done || r.Error == nil || !r.Retry || r.Counts.Done != 0 || r.Counts.Failed != 0 {
-			t.Errorf("%s: the farewell is %v", spec.Kind, r)
+			t.Errorf("%s: the final report is %v", spec.Kind, r)
 		}
 	}
 	if there, err := c.Exists(t.Context(), dfs.Path("/file")); !there || err != nil {

@@ -11,33 +11,33 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// errEnough ends a walk that has come far enough.
+// errEnough stops a walk early.
 var errEnough = errors.New("enough")
 
-// walk goes through what one root of a job means, in the order of job.Compare. It can begin behind any path, whether that is
-// there still or not, and keeps one page of entries for each level.
-// Nothing is locked meanwhile. An entry that stays where it is, is visited once; one that comes, goes or is renamed
-// during the walk may be visited or not.
+// walk visits the entries of one job root in the order of job.Compare. It can resume after any
+// path, even one that no longer exists. It takes no locks, so entries that change during the walk
+// may or may not be visited.
 type walk struct {
 	ctx   context.Context
 	c     *client.Client
 	root  *proto.JobRoot
 	opts  []client.Option
-	last  dfs.Path // it ends behind this; "": with the tree
+	last  dfs.Path // the last path to visit, or "" for all
 	visit func(*dfs.FileStatus) error
-	// closed is told of directories that the job's owner may not list; the walk goes on behind them. nil: nobody wants to know.
-	closed func(dir dfs.Path, err error)
+	// denied, if not nil, is called for directories that the job's owner may not list. The walk
+	// skips them.
+	denied func(dir dfs.Path, err error)
 	// unmappable, if not nil, is called with the under-store entries that the walk cannot visit.
 	unmappable func(dfs.Unmappable)
-	asks       func() error // before each page of entries that an under store is asked for; nil: it is not asked
-	ahead      *ahead
+	beforePage func() error // called before each page is fetched from the store, if not nil
+	prefetcher *prefetcher
 }
 
-// listPageEntries is how many entries an under store lists in one request.
+// listPageEntries is the number of entries in one under-store list response.
 const listPageEntries = 1000
 
-// run visits what comes behind after; "" is the beginning. errEnough says that visit, or last, has ended it.
-// NotFound: the root is not there. Below it nothing that goes away is an error.
+// run visits the entries that follow after, or all if after is "". It returns errEnough if it
+// stopped early, and NotFound only if the root is missing.
 func (w *walk) run(after dfs.Path) error {
 	root := dfs.Path(w.root.Path)
 	s, err := w.c.Stat(w.ctx, root, w.opts...)
@@ -55,20 +55,18 @@ func (w *walk) run(after dfs.Path) error {
 	return w.below(root, after)
 }
 
-// meet visits one entry if the job is about it.
+// meet visits s if it matches the root's pattern.
 func (w *walk) meet(s *dfs.FileStatus) error {
 	if w.last != "" && job.Compare(s.Path, w.last) > 0 {
 		return errEnough
 	}
-	if !job.Takes(w.root, s.Path) {
+	if !job.Includes(w.root, s.Path) {
 		return nil
 	}
 	return w.visit(s)
 }
 
-// below visits what lies below dir and behind after, which lies below dir too, or is "". A directory that was removed
-// meanwhile has nothing.
-// The listing begins behind the entry that after leads through; what is left in that one comes before it, by resume.
+// below visits the entries below dir that follow after, which is either below dir or "".
 func (w *walk) below(dir, after dfs.Path) error {
 	start := ""
 	if after != "" && after != dir {
@@ -77,23 +75,25 @@ func (w *walk) below(dir, after dfs.Path) error {
 			return err
 		}
 	}
-	if w.asks == nil {
-		w.asks = func() error { return nil }
+	if w.beforePage == nil {
+		w.beforePage = func() error { return nil }
 	}
-	if err := w.asks(); err != nil {
+	if err := w.beforePage(); err != nil {
 		return err
 	}
 	met, opts := 0, w.opts
-	if w.ahead.take(w.ctx, dir) {
-		opts = asKnown
+	if w.prefetcher.take(w.ctx, dir) {
+		opts = noSync
 	}
-	for s, err := range w.ahead.through(w, w.c.List(w.ctx, dir, append([]client.Option{client.WithStartAfter(start), client.WithUnmappable(w.unmappable)}, opts...)...)) {
+	for s, err := range w.prefetcher.through(w,
+		w.c.List(w.ctx, dir,
+			append([]client.Option{client.WithStartAfter(start), client.WithUnmappable(w.unmappable)}, opts...)...)) {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			return nil
 		}
 		if dfs.IsKind(err, dfs.PermissionDenied) && string(dir) != w.root.Path {
-			if w.closed != nil {
-				w.closed(dir, err)
+			if w.denied != nil {
+				w.denied(dir, err)
 			}
 			return nil
 		}
@@ -101,11 +101,11 @@ func (w *walk) below(dir, after dfs.Path) error {
 			return err
 		}
 		if met++; met%listPageEntries == 0 {
-			if err := w.asks(); err != nil {
+			if err := w.beforePage(); err != nil {
 				return err
 			}
 		}
-		if !job.Enters(w.root, s.Path) {
+		if !job.MayContain(w.root, s.Path) {
 			continue
 		}
 		if err := w.meet(s); err != nil {
@@ -120,8 +120,8 @@ func (w *walk) below(dir, after dfs.Path) error {
 	return nil
 }
 
-// resume goes on in the entry that after is, or lies in: it was visited itself.
-// What was a directory when it was listed may be gone, or a file by now: then nothing is left of it to visit.
+// resume continues the walk inside entry, which is after or one of its ancestors. entry may have
+// been removed or replaced by a file.
 func (w *walk) resume(entry, after dfs.Path) error {
 	s, err := w.c.Stat(w.ctx, entry, w.opts...)
 	switch {
@@ -129,7 +129,7 @@ func (w *walk) resume(entry, after dfs.Path) error {
 		return nil
 	case err != nil:
 		return err
-	case !s.IsDir() || !job.Enters(w.root, entry):
+	case !s.IsDir() || !job.MayContain(w.root, entry):
 		return nil
 	}
 	return w.below(entry, after)

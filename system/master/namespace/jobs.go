@@ -26,11 +26,11 @@ func (e *Evaluator) PutJobs(ctx context.Context, changes []job.Change) (*Ticket,
 
 // Leaving are the workers that are to be stopped for good, as the applied records of the job service have them. A new leader asks before it
 // serves.
-func (m *Machine) Leaving() (all []*proto.LeavingWorker, err error) {
+func (m *Machine) Leaving() (all []*proto.DecommissioningWorker, err error) {
 	err = m.View(func(r inodestore.Reader) error {
-		value, err := r.Record(inodestore.TableJob, job.LeavingKey)
+		value, err := r.Record(inodestore.TableJob, job.DecommissionKey)
 		if err == nil {
-			all, err = job.ReadLeaving(value)
+			all, err = job.DecodeDecommissioning(value)
 		}
 		return err
 	})

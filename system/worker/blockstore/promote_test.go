@@ -24,7 +24,7 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// TestHeat: which read makes a block hot.
+// TestHotness: which read makes a block hot.
 func TestHeat(t *testing.T) {
 	for name, tt := range map[string]struct {
 		size, read int64

@@ -9,28 +9,31 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// share is what the scheduler has an executor go by, which it keeps until it hears otherwise.
-type share struct {
+// heldQuota is the quota that an executor last received.
+type heldQuota struct {
 	task *proto.JobTask
 	part uint32
 }
 
-// TestSharesAreNeverMore (INV-5): over random leases, reports, ends, deaths and failovers the executors of a job never go by more than its
-// budget together. When nothing changes any more each has about the same part, and together nearly all of it.
-func TestSharesAreNeverMore(t *testing.T) {
+// TestQuotasNeverExceedLimit checks that the quotas in use never exceed the job's limit under
+// random leases, reports, crashes and failovers, and that they converge to an equal split.
+func TestQuotasNeverExceedLimit(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		b := newBed(t)
+		b := newHarness(t)
 		p := "/ann/1"
 		b.size[p] = 100_000
-		if _, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{p}, MaxRate: 1}, []*proto.JobRoot{{Path: p}}, &proto.Identity{User: "ann"}, 7); err != nil {
+		if _, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{p}, MaxRate: 1},
+			[]*proto.JobRoot{{Path: p}}, &proto.Identity{User: "ann"}, 7); err != nil {
 			t.Fatal(err)
 		}
 		b.commit()
-		working := map[string]*share{}
+		working := map[string]*heldQuota{}
 		report := func(name string, done bool) {
 			w := working[name]
-			r := &proto.ReportTaskRequest{Executor: name, Job: w.task.Job, Task: w.task.Id, Share: w.part, Counts: &proto.JobCounts{}}
+			r := &proto.ReportTaskRequest{
+				Executor: name, Job: w.task.Job, Task: w.task.Id, Quota: w.part, Counts: &proto.JobCounts{},
+			}
 			if done {
 				r = b.done(name, w.task)
 			}
@@ -38,7 +41,7 @@ func TestSharesAreNeverMore(t *testing.T) {
 				delete(working, name)
 				return
 			}
-			w.part = b.Share(w.task.Job, w.task.Id)
+			w.part = b.Quota(w.task.Job, w.task.Id)
 		}
 		check := func(what string) {
 			t.Helper()
@@ -46,8 +49,8 @@ func TestSharesAreNeverMore(t *testing.T) {
 			for _, w := range working {
 				sum += w.part
 			}
-			if sum > WholeBudget {
-				t.Fatalf("seed %d: after %s %d executors go by %d millionths", seed, what, len(working), sum)
+			if sum > FullQuota {
+				t.Fatalf("seed %d: after %s, %d executors use %d millionths", seed, what, len(working), sum)
 			}
 		}
 		for step := range 2000 {
@@ -55,7 +58,7 @@ func TestSharesAreNeverMore(t *testing.T) {
 			switch w, n := working[name], rng.IntN(100); {
 			case w == nil:
 				if given := b.Lease(b.now, name); given != nil {
-					working[name] = &share{given.Task, given.Share}
+					working[name] = &heldQuota{given.Task, given.Quota}
 				}
 				b.commit()
 				check("a lease")
@@ -65,7 +68,7 @@ func TestSharesAreNeverMore(t *testing.T) {
 			case n < 98 || step > 1900:
 				report(name, true)
 				check("an end")
-			case n < 99: // it dies; its lease runs out while the others report
+			case n < 99: // The executor dies, and its lease expires later.
 				delete(working, name)
 			default:
 				b.failover()
@@ -73,7 +76,7 @@ func TestSharesAreNeverMore(t *testing.T) {
 					report(name, false)
 				}
 				check("a failover")
-				b.now = b.now.Add(ClaimTime)
+				b.now = b.now.Add(ReclaimTime)
 			}
 			b.now = b.now.Add(10 * time.Millisecond)
 		}
@@ -82,21 +85,21 @@ func TestSharesAreNeverMore(t *testing.T) {
 				if name := fmt.Sprint("x", i); working[name] != nil {
 					report(name, false)
 				} else if given := b.Lease(b.now, name); given != nil && round < 10 {
-					working[name] = &share{given.Task, given.Share}
+					working[name] = &heldQuota{given.Task, given.Quota}
 				}
 			}
 			check("a round")
 			b.now = b.now.Add(RenewTime)
-			b.expire(b.now) // the leases of the dead
+			b.expire(b.now) // Expire the leases of dead executors.
 		}
 		sum := uint32(0)
 		for name, w := range working {
 			sum += w.part
-			if fair := uint32(WholeBudget / len(working)); w.part < fair-fair/10 || w.part > fair {
+			if fair := uint32(FullQuota / len(working)); w.part < fair-fair/10 || w.part > fair {
 				t.Errorf("seed %d: %s has %d of %d", seed, name, w.part, fair)
 			}
 		}
-		if sum < WholeBudget*9/10 {
+		if sum < FullQuota*9/10 {
 			t.Errorf("seed %d: %d executors use %d millionths", seed, len(working), sum)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// with submits a job of one task.
-func (b *bed) with(user string, spec *proto.JobSpec) (uint64, error) {
+// with submits a job that has one task.
+func (b *harness) with(user string, spec *proto.JobSpec) (uint64, error) {
 	p := fmt.Sprintf("/%s/%d", user, b.last+1)
 	b.size[p] = 1
 	spec.Kind, spec.Paths = Load, []string{p}
@@ -22,8 +22,8 @@ func (b *bed) with(user string, spec *proto.JobSpec) (uint64, error) {
 	return j.GetId(), err
 }
 
-// all works until nothing is left, and tells which job had each turn.
-func (b *bed) all() (turns []uint64) {
+// all runs every task, and returns the job ID of each in order.
+func (b *harness) all() (turns []uint64) {
 	for task := b.lease("x"); task != nil; task = b.lease("x") {
 		if task.Action != proto.JobAction_JOB_LIST {
 			turns = append(turns, task.Job)
@@ -34,9 +34,9 @@ func (b *bed) all() (turns []uint64) {
 	return turns
 }
 
-// TestPriority: of a user's jobs the more urgent ones have the first turns; another user's turns come in between all the same.
+// TestPriority checks that priorities order one user's jobs but do not delay another user's.
 func TestPriority(t *testing.T) {
-	b := newBed(t)
+	b := newHarness(t)
 	for _, j := range []struct {
 		user     string
 		priority int32
@@ -55,21 +55,22 @@ func TestPriority(t *testing.T) {
 	}
 }
 
-// TestAfter: a job waits until another one is done, over failovers; it ends with it when that fails or is cancelled, as do those behind it.
+// TestAfter checks that a job waits for its dependency across failovers, and fails if the
+// dependency fails or is canceled.
 func TestAfter(t *testing.T) {
 	for _, test := range []struct {
 		cancel uint64
 		turns  string
 		failed string
 	}{{0, "[1 2 3]", "[]"}, {1, "[]", "[2 3]"}, {2, "[1]", "[3]"}, {3, "[1 2]", "[]"}} {
-		b := newBed(t)
+		b := newHarness(t)
 		for before := range uint64(3) {
 			if _, err := b.with([]string{"ann", "bob", "cat"}[before], &proto.JobSpec{After: before}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		b.failover()
-		b.now = b.now.Add(2 * ClaimTime)
+		b.now = b.now.Add(2 * ReclaimTime)
 		if test.cancel != 0 {
 			if _, err := b.Control(b.now, test.cancel, proto.ControlJobRequest_CANCEL); err != nil {
 				t.Fatal(err)
@@ -78,15 +79,17 @@ func TestAfter(t *testing.T) {
 		}
 		turns, failed := fmt.Sprint(b.all()), []uint64{}
 		for id := range uint64(3) {
-			if j := b.Get(id + 1); j.State == proto.JobState_JOB_FAILED && strings.Contains(j.Reason, fmt.Sprintf("job %d, which had to be done", id)) {
+			if j := b.Get(id + 1); j.State == proto.JobState_JOB_FAILED &&
+				strings.Contains(j.Reason, fmt.Sprintf("job %d, on which it depends", id)) {
 				failed = append(failed, id+1)
 			}
 		}
-		if turns != test.turns || fmt.Sprint(failed) != test.failed || len(b.behind) != 0 && len(b.behind[2]) != 0 || b.Stats() != (Stats{}) {
-			t.Errorf("%+v: turns %s, failed %v, %v wait, %+v", test, turns, failed, b.behind, b.Stats())
+		if turns != test.turns || fmt.Sprint(failed) != test.failed ||
+			len(b.dependents) != 0 && len(b.dependents[2]) != 0 || b.Stats() != (Stats{}) {
+			t.Errorf("%+v: turns %s, failed %v, %v wait, %+v", test, turns, failed, b.dependents, b.Stats())
 		}
 	}
-	b := newBed(t)
+	b := newHarness(t)
 	if _, err := b.with("ann", &proto.JobSpec{After: 7}); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("behind a job that is not there: %v", err)
 	}

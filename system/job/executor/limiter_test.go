@@ -14,26 +14,27 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestBudget: however many ask, and in whatever pieces, they get what the limit allows and hardly more; the limit that binds is the tighter one.
-func TestBudget(t *testing.T) {
+// TestLimiter checks that concurrent callers get the rate of the tighter limit, for any request
+// size.
+func TestLimiter(t *testing.T) {
 	for _, test := range []struct {
 		name            string
 		spec            *proto.JobSpec
-		share           uint32
-		bytes, requests int64 // of each piece
-		pieces          int64 // in a minute
+		quota           uint32
+		bytes, requests int64 // per call
+		pieces          int64 // calls expected in a minute
 	}{
-		{"bytes", &proto.JobSpec{MaxRate: 1000}, job.WholeBudget, 100, 1, 600},
-		{"pieces larger than a second's worth", &proto.JobSpec{MaxRate: 1000}, job.WholeBudget, 10_000, 1, 6},
-		{"requests", &proto.JobSpec{MaxRate: 1000, MaxRequests: 3}, job.WholeBudget, 100, 1, 180},
-		{"a tenth", &proto.JobSpec{MaxRate: 1000}, job.WholeBudget / 10, 100, 1, 60},
-		{"what costs nothing of the limit", &proto.JobSpec{MaxRate: 1}, job.WholeBudget, 0, 5, 60_000},
+		{"bytes", &proto.JobSpec{MaxRate: 1000}, job.FullQuota, 100, 1, 600},
+		{"pieces larger than a second's worth", &proto.JobSpec{MaxRate: 1000}, job.FullQuota, 10_000, 1, 6},
+		{"requests", &proto.JobSpec{MaxRate: 1000, MaxRequests: 3}, job.FullQuota, 100, 1, 180},
+		{"a tenth", &proto.JobSpec{MaxRate: 1000}, job.FullQuota / 10, 100, 1, 60},
+		{"what costs nothing of the limit", &proto.JobSpec{MaxRate: 1}, job.FullQuota, 0, 5, 60_000},
 		{"nothing yet", &proto.JobSpec{MaxRate: 1000}, 0, 100, 1, 0},
 	} {
 		v := hosttest.NewVirtual(1)
 		got := int64(0)
 		if err := v.Run(func() {
-			b := newBudget(v, test.spec, test.share)
+			b := newLimiter(v, test.spec, test.quota)
 			ctx, cancel := v.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
 			g := host.NewGroup(v, 0)
@@ -57,16 +58,16 @@ func TestBudget(t *testing.T) {
 	}
 }
 
-// TestShareGrows: who waits for a turn that would come late gets it soon when the share grows; what was there already costs nothing.
-func TestShareGrows(t *testing.T) {
+// TestQuotaGrows checks that waiters benefit from a larger quota, and that cached data is refunded.
+func TestQuotaGrows(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	if err := v.Run(func() {
 		ctx, began := context.Background(), v.Now()
-		b := newBudget(v, &proto.JobSpec{MaxRate: 1000, MaxRequests: 10}, 1)
-		_ = b.take(ctx, 1_000_000, 1) // an hour's worth, and more
+		b := newLimiter(v, &proto.JobSpec{MaxRate: 1000, MaxRequests: 10}, 1)
+		_ = b.take(ctx, 1_000_000, 1) // a debt of more than an hour
 		v.Go("report", func() {
 			_ = v.Sleep(ctx, 4*time.Second)
-			b.set(job.WholeBudget)
+			b.setQuota(job.FullQuota)
 		})
 		_ = b.take(ctx, 1, 0)
 		if took := v.Now().Sub(began); took < 1000*time.Second || took > 1006*time.Second {
@@ -87,23 +88,22 @@ func TestShareGrows(t *testing.T) {
 	}); err != nil {
 		t.Error(err)
 	}
-	var none *budget
-	none.set(1)
-	if none.take(t.Context(), 1<<60, 1<<60) != nil || none.fetches() != nil || none.shared() != 0 {
+	var none *limiter
+	none.setQuota(1)
+	if none.take(t.Context(), 1<<60, 1<<60) != nil || none.fetches() != nil || none.currentQuota() != 0 {
 		t.Error("a job without a limit has one")
 	}
 }
 
-// TestGivenBackIsNoBurst: turns that were under way for long and fetched nothing are given back, but are not saved up. What comes next is held to
-// the limit like everything else.
-func TestGivenBackIsNoBurst(t *testing.T) {
+// TestRefundIsNoBurst checks that refunds cannot accumulate beyond one second's worth.
+func TestRefundIsNoBurst(t *testing.T) {
 	const rate, piece, turns = 1000, 5000, 20
 	for _, test := range []struct {
 		name     string
 		spec     *proto.JobSpec
-		bytes    int64 // of each piece that comes next
+		bytes    int64 // per later call
 		requests int64
-		most     int64 // of them in the next ten seconds: the limit's, a second's worth, and one more
+		most     int64 // calls allowed in the next ten seconds
 	}{
 		{"bytes", &proto.JobSpec{MaxRate: rate}, rate / 10, 0, 10*10 + 10 + 1},
 		{"requests", &proto.JobSpec{MaxRequests: 2}, 0, 1, 10*2 + 2 + 1},
@@ -111,7 +111,7 @@ func TestGivenBackIsNoBurst(t *testing.T) {
 		v := hosttest.NewVirtual(1)
 		if err := v.Run(func() {
 			ctx := context.Background()
-			b := newBudget(v, test.spec, job.WholeBudget)
+			b := newLimiter(v, test.spec, job.FullQuota)
 			turn := b.fetches()
 			var under []func(int64)
 			for range turns {
@@ -139,13 +139,14 @@ func TestGivenBackIsNoBurst(t *testing.T) {
 	}
 }
 
-// TestTurnsThatEnd: who gives up waiting has cost nothing and holds nobody up; a clock that is set back neither pays nor stops the others.
-func TestTurnsThatEnd(t *testing.T) {
+// TestLimiterCancellation checks that a canceled call consumes nothing, and that setting the clock
+// back is harmless.
+func TestLimiterCancellation(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	if err := v.Run(func() {
 		ctx := context.Background()
-		b := newBudget(v, &proto.JobSpec{MaxRate: 1000}, job.WholeBudget)
-		_ = b.take(ctx, 5000, 0) // five seconds' worth
+		b := newLimiter(v, &proto.JobSpec{MaxRate: 1000}, job.FullQuota)
+		_ = b.take(ctx, 5000, 0)
 		short, cancel := v.WithTimeout(ctx, time.Second)
 		defer cancel()
 		var kept strings.Builder
@@ -165,7 +166,7 @@ func TestTurnsThatEnd(t *testing.T) {
 			t.Errorf("the next one waited %v for what others gave up", took)
 		}
 		b.mu.Lock()
-		b.at = b.at.Add(time.Hour) // as if the clock had been set back since
+		b.at = b.at.Add(time.Hour) // Simulate a clock that was set back.
 		b.mu.Unlock()
 		began = v.Now()
 		_ = b.take(ctx, 2000, 0)

@@ -16,7 +16,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// stores is a cluster with three local stores, in which /hot/d/log has held MONDAY, and a policy has moved that to /cold/hot/d/log.
+// stores is a cluster with three local stores, in which /hot/d/log contains MONDAY and is archived
+// at /cold/hot/d/log.
 type stores struct {
 	*testing.T
 	c    *client.Client
@@ -45,25 +46,29 @@ func (s *stores) put(p dfs.Path, text string) {
 	s.must(s.c.WriteFile(s.Context(), p, []byte(text), client.WithParents()))
 }
 
-// rotate gives Monday's link another name, and its old one to Tuesday's file.
+// rotate renames the stub to log.1 and writes a new log.
 func (s *stores) rotate() {
 	s.must(s.c.Rename(s.Context(), "/hot/d/log", "/hot/d/log.1"))
 	s.put("/hot/d/log", "TUESDAY")
 }
 
-// hold is one round of a policy, by default about /hot.
+// hold enforces one policy, on /hot by default.
 func (s *stores) hold(p *proto.Policy) {
 	s.Helper()
 	if p.Name = "p"; p.Pattern == "" {
 		p.Pattern = "/hot"
 	}
-	j := &proto.Job{Spec: &proto.JobSpec{Kind: job.Hold}, Roots: []*proto.JobRoot{{Path: p.Pattern}}, Owner: &proto.Identity{User: "root"}, Counts: &proto.JobCounts{}}
-	if r := executor.TryTask(s.Context(), s.c, j, &proto.JobTask{Job: 1, Id: 1, Range: &proto.JobRange{}}, p); r.Error != nil || len(r.Problems) > 0 {
+	j := &proto.Job{
+		Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: p.Pattern}},
+		Owner: &proto.Identity{User: "root"}, Counts: &proto.JobCounts{},
+	}
+	if r := executor.TryTask(s.Context(), s.c, j, &proto.JobTask{Job: 1, Id: 1, Range: &proto.JobRange{}},
+		p); r.Error != nil || len(r.Problems) > 0 {
 		s.Fatal(r)
 	}
 }
 
-// job lists, works and prunes, and wants so many files to fail.
+// job runs all steps of a job and expects the given number of failed files.
 func (s *stores) job(kind, from, to string, failed int64, change ...func(*proto.JobSpec)) *proto.ReportTaskRequest {
 	s.Helper()
 	spec := &proto.JobSpec{Kind: kind, Paths: []string{from}, Target: to}
@@ -101,7 +106,7 @@ func (s *stores) onDisks() map[string]string {
 	return all
 }
 
-// rot changes a file's first byte on its disk, and leaves length and time.
+// rot corrupts a file's first byte in its store, keeping its length and time.
 func (s *stores) rot(mount, name string) {
 	p := filepath.Join(s.dirs[mount], name)
 	info, err := os.Stat(p)
@@ -114,17 +119,18 @@ func (s *stores) rot(mount, name string) {
 	s.must(os.Chtimes(p, info.ModTime(), info.ModTime()))
 }
 
-// TestMovedFiles: to jobs and policies a file that was moved is its content. None of them loses that, and what is removed leaves nothing behind.
-func TestMovedFiles(t *testing.T) {
+// TestArchivedFiles checks that jobs and policies treat an archived file as its content, never lose
+// that content, and remove it with its stub.
+func TestArchivedFiles(t *testing.T) {
 	type files = map[string]string
 	const log, kept = "/hot/d/log", "/cold/hot/d/log"
 	for name, c := range map[string]struct {
 		do            func(s *stores)
-		reads, stored files // "" is read as not there
+		reads, stored files // "" in reads means NotFound
 	}{
 		"rotated": {func(s *stores) { s.rotate(); s.hold(&proto.Policy{MoveTo: "/cold"}) },
 			files{log + ".1": "MONDAY", log: "TUESDAY"}, files{kept: "MONDAY", kept + ".~": "TUESDAY"}},
-		"somebody's file in its way": {func(s *stores) {
+		"another file in its way": {func(s *stores) {
 			s.put("/hot/d/f", "moved")
 			s.put("/cold/hot/d/f", "own")
 			s.hold(&proto.Policy{MoveTo: "/cold"})
@@ -137,29 +143,44 @@ func TestMovedFiles(t *testing.T) {
 		}, files{"/hot/d/g": "stays"}, files{kept: "MONDAY", "/hot/d/f": "stays"}},
 		"copied": {func(s *stores) { s.job(job.Copy, "/hot/d", "/other/d", 0, verifying) },
 			files{log: "MONDAY"}, files{kept: "MONDAY", "/other/d/log": "MONDAY"}},
-		"moved on": {func(s *stores) { s.job(job.Move, "/hot/d", "/other/d", 0) }, files{log: ""}, files{"/other/d/log": "MONDAY"}},
-		"renamed":  {func(s *stores) { s.job(job.Move, "/hot/d", "/hot/e", 0) }, files{"/hot/e/log": "MONDAY"}, files{kept: "MONDAY"}},
+		"moved on": {func(s *stores) {
+			s.job(job.Move, "/hot/d", "/other/d", 0)
+		}, files{log: ""}, files{"/other/d/log": "MONDAY"}},
+		"renamed": {func(s *stores) {
+			s.job(job.Move, "/hot/d", "/hot/e", 0)
+		}, files{"/hot/e/log": "MONDAY"}, files{kept: "MONDAY"}},
 		"moved onto its content": {func(s *stores) {
 			s.job(job.Move, "/hot/d", "/cold/hot/d", 0, verifying)
-			s.put("/other/log", "NEW") // which is a file like any other now
+			s.put("/other/log", "NEW") // It is an ordinary file again.
 			s.job(job.Copy, "/other/log", kept, 0)
 		}, files{log: ""}, files{kept: "NEW", "/other/log": "NEW"}},
-		"synced onto its content": {func(s *stores) { s.job(job.Copy, "/hot/d", "/cold/hot/d", 0, deleting, verifying) }, files{log: "MONDAY"}, files{kept: "MONDAY"}},
+		"synced onto its content": {func(s *stores) {
+			s.job(job.Copy, "/hot/d", "/cold/hot/d", 0, deleting, verifying)
+		}, files{log: "MONDAY"}, files{kept: "MONDAY"}},
 		"another synced onto it": {func(s *stores) { s.rotate(); s.job(job.Copy, "/hot/d", "/cold/hot/d", 1) },
 			files{log + ".1": "MONDAY"}, files{kept: "MONDAY", kept + ".1": "MONDAY", log: "TUESDAY"}},
-		"another renamed onto it": {func(s *stores) { s.put("/cold/e/log", "NEW"); s.job(job.Move, "/cold/e", "/cold/hot/d", 1) },
+		"another renamed onto it": {func(s *stores) {
+			s.put("/cold/e/log", "NEW")
+			s.job(job.Move, "/cold/e", "/cold/hot/d", 1)
+		},
 			files{log: "MONDAY"}, files{kept: "MONDAY", "/cold/e/log": "NEW"}},
 		"not pruned": {func(s *stores) { s.put("/other/f", "f"); s.job(job.Copy, "/other", "/cold/hot", 0, deleting) },
 			files{log: "MONDAY"}, files{kept: "MONDAY", "/other/f": "f", "/cold/hot/f": "f"}},
-		"pruned with its link": {func(s *stores) { s.put("/other/f", "f"); s.job(job.Copy, "/other", "/hot/d", 0, deleting) },
+		"pruned with its link": {func(s *stores) {
+			s.put("/other/f", "f")
+			s.job(job.Copy, "/other", "/hot/d", 0, deleting)
+		},
 			files{log: ""}, files{"/other/f": "f", "/hot/d/f": "f"}},
-		"brought back": {func(s *stores) { s.job(job.Move, "/cold/hot/d", "/hot/d", 0) }, files{log: "MONDAY"}, files{log: "MONDAY"}},
+		"brought back": {func(s *stores) {
+			s.job(job.Move, "/cold/hot/d", "/hot/d", 0)
+		}, files{log: "MONDAY"}, files{log: "MONDAY"}},
 		"brought back after a rotation": {func(s *stores) {
 			s.rotate()
 			s.hold(&proto.Policy{MoveTo: "/cold"})
 			s.job(job.Move, "/cold/hot/d", "/hot/d", 2)
 			s.job(job.Copy, "/cold/hot/d", "/hot/d", 1, deleting)
-		}, files{log + ".1": "MONDAY", log: "TUESDAY"}, files{kept: "MONDAY", kept + ".~": "TUESDAY", log + ".~": "TUESDAY"}},
+		}, files{log + ".1": "MONDAY", log: "TUESDAY"},
+			files{kept: "MONDAY", kept + ".~": "TUESDAY", log + ".~": "TUESDAY"}},
 		"brought back from further away": {func(s *stores) {
 			s.hold(&proto.Policy{Pattern: "/cold", MoveTo: "/other"})
 			s.job(job.Move, "/cold/hot/d", "/hot/d", 0)
@@ -176,7 +197,8 @@ func TestMovedFiles(t *testing.T) {
 			s.hold(&proto.Policy{Pattern: "/hot/d", Expire: new(true)})
 		}, files{log: "", "/hot/second": "MONDAY"}, files{kept: "MONDAY"}},
 		"of its length and time": {func(s *stores) {
-			s.must(s.c.WriteFile(s.Context(), "/other/log", []byte("FRIDAY"), client.WithModTime(stat(s.T, s.c, kept).ModTime)))
+			s.must(s.c.WriteFile(s.Context(), "/other/log", []byte("FRIDAY"),
+				client.WithModTime(stat(s.T, s.c, kept).ModTime)))
 			s.job(job.Move, "/other/log", log, 0)
 		}, files{log: "FRIDAY"}, files{log: "FRIDAY"}},
 		"a link in its content's place": {func(s *stores) {
@@ -189,7 +211,8 @@ func TestMovedFiles(t *testing.T) {
 			s.put("/hot/d/f", "twice")
 			before := stat(s.T, s.c, "/hot/d/f")
 			s.hold(&proto.Policy{MoveTo: "/cold"})
-			s.must(s.c.SetXattr(s.Context(), "/cold/hot/d/f", dfs.ArchivedXattr, dfs.ArchiveMark(before.ID, 0), client.XattrAny))
+			s.must(s.c.SetXattr(s.Context(), "/cold/hot/d/f", dfs.ArchivedXattr,
+				dfs.ArchiveMark(before.ID, 0), client.XattrAny))
 			s.must(executor.Archive(s.Context(), s.c, before, "/cold/hot/d/f"))
 			s.hold(&proto.Policy{Expire: new(true)})
 		}, nil, files{}},
@@ -201,8 +224,12 @@ func TestMovedFiles(t *testing.T) {
 			s.hold(&proto.Policy{MoveTo: "/cold"})
 			s.job(job.Copy, "/other", "/hot/e", 0, verifying)
 		}, files{"/hot/e/f": "f"}, files{kept: "MONDAY", "/other/f": "f", "/cold/hot/e/f": "f"}},
-		"expired by its length": {func(s *stores) { s.hold(&proto.Policy{Expire: new(true), LargerBytes: 5}) }, files{log: ""}, files{}},
-		"too short to expire":   {func(s *stores) { s.hold(&proto.Policy{Expire: new(true), LargerBytes: 6}) }, files{log: "MONDAY"}, files{kept: "MONDAY"}},
+		"expired by its length": {func(s *stores) {
+			s.hold(&proto.Policy{Expire: new(true), LargerBytes: 5})
+		}, files{log: ""}, files{}},
+		"too short to expire": {func(s *stores) {
+			s.hold(&proto.Policy{Expire: new(true), LargerBytes: 6})
+		}, files{log: "MONDAY"}, files{kept: "MONDAY"}},
 		"moved twice, and expired": {func(s *stores) {
 			s.hold(&proto.Policy{Pattern: "/cold", MoveTo: "/other"})
 			s.hold(&proto.Policy{Expire: new(true), LargerBytes: 5})
@@ -212,7 +239,7 @@ func TestMovedFiles(t *testing.T) {
 			s.must(s.c.SetXattr(s.Context(), "/other/forged", dfs.MovedXattr, nil, client.XattrAny))
 			s.hold(&proto.Policy{Pattern: "/other", Expire: new(true)})
 		}, files{log: "MONDAY", "/other/forged": ""}, files{kept: "MONDAY"}},
-		"a link of somebody's onto its file": {func(s *stores) {
+		"a user's link onto its file": {func(s *stores) {
 			s.put("/other/f", "f")
 			s.must(s.c.Symlink(s.Context(), "../other/f", "/hot/f"))
 			s.job(job.Copy, "/hot/f", "/other/f", 1)
@@ -221,7 +248,8 @@ func TestMovedFiles(t *testing.T) {
 		}, files{"/hot/f": "f"}, files{kept: "MONDAY", "/other/f": "f"}},
 		"loaded and pinned": {func(s *stores) {
 			s.hold(&proto.Policy{Pin: new(true)})
-			if r := s.job(job.Load, "/hot", "", 0); r.Counts.Bytes != int64(len("MONDAY")) || !stat(s.T, s.c, kept).Pinned {
+			if r := s.job(job.Load, "/hot", "", 0); r.Counts.Bytes != int64(len("MONDAY")) ||
+				!stat(s.T, s.c, kept).Pinned {
 				s.Error(r)
 			}
 		}, files{log: "MONDAY"}, files{kept: "MONDAY"}},
@@ -234,7 +262,8 @@ func TestMovedFiles(t *testing.T) {
 			s := newStores(t)
 			c.do(s)
 			for p, want := range c.reads {
-				if got, err := s.c.ReadFile(t.Context(), dfs.Path(p)); string(got) != want || dfs.IsKind(err, dfs.NotFound) != (want == "") {
+				if got, err := s.c.ReadFile(t.Context(), dfs.Path(p)); string(got) != want ||
+					dfs.IsKind(err, dfs.NotFound) != (want == "") {
 					t.Errorf("%s holds %q, %v; want %q", p, got, err, want)
 				}
 			}
@@ -245,15 +274,18 @@ func TestMovedFiles(t *testing.T) {
 	}
 }
 
-// TestMarksAreTheSuperusers: everybody may write to a link, and nobody can make one pass for a moved file, or a moved file for a mere link.
-func TestMarksAreTheSuperusers(t *testing.T) {
+// TestMarksNeedSuperuser checks that ordinary users cannot forge or strip the attributes that
+// identify stubs and archived content.
+func TestMarksNeedSuperuser(t *testing.T) {
 	s := newStores(t)
 	const link, content = "/hot/d/log", "/cold/hot/d/log"
 	ctx, owner, other := t.Context(), s.c.As(dfs.Identity{User: "daemon"}), s.c.As(dfs.Identity{User: "nobody"})
 	s.must(s.c.SetAttr(ctx, content, client.Attributes{Owner: new("daemon"), Mode: new(uint32(0o666))}))
 	for i, err := range []error{
-		other.SetXattr(ctx, link, dfs.ArchivedXattr, dfs.ArchiveMark(1, 2), client.XattrAny), other.RemoveXattr(ctx, link, dfs.MovedXattr),
-		other.RemoveXattr(ctx, content, dfs.ArchivedXattr), owner.SetXattr(ctx, content, dfs.ArchivedXattr, nil, client.XattrAny),
+		other.SetXattr(ctx, link, dfs.ArchivedXattr, dfs.ArchiveMark(1, 2), client.XattrAny),
+		other.RemoveXattr(ctx, link, dfs.MovedXattr),
+		other.RemoveXattr(ctx, content, dfs.ArchivedXattr),
+		owner.SetXattr(ctx, content, dfs.ArchivedXattr, nil, client.XattrAny),
 		owner.SetXattr(ctx, content, dfs.MovedXattr, nil, client.XattrAny),
 	} {
 		if !dfs.IsKind(err, dfs.PermissionDenied) {
@@ -263,12 +295,13 @@ func TestMarksAreTheSuperusers(t *testing.T) {
 	s.must(owner.RemoveXattr(ctx, content, dfs.ArchivedXattr))
 }
 
-// TestTargetsStoreCounts: a copy is one if the target's store has it. What the cluster remembers of it, or has cached, is not enough.
-func TestTargetsStoreCounts(t *testing.T) {
+// TestTargetStoreDecides checks that a copy counts only if the target's store has it, regardless of
+// cached state.
+func TestTargetStoreDecides(t *testing.T) {
 	s := newStores(t)
 	s.put("/other/d/f", "right")
 	for _, from := range []string{"/other/d", "/other/d", "/other/d/f"} {
-		_ = os.Remove(filepath.Join(s.dirs["/cold"], "d/f")) // the first time it is not there yet
+		_ = os.Remove(filepath.Join(s.dirs["/cold"], "d/f")) // It does not exist the first time.
 		if r := s.job(job.Copy, from, "/cold"+strings.TrimPrefix(from, "/other"), 0); r.Counts.Unchanged != 0 {
 			t.Errorf("%s: %v", from, r)
 		}
@@ -281,24 +314,28 @@ func TestTargetsStoreCounts(t *testing.T) {
 	}
 }
 
-// TestListingsWarn: what would pass for done and is not what somebody meant is told, once.
+// TestListingsWarn checks the warnings for unmatched patterns, symbolic links and loads that exceed
+// the cache.
 func TestListingsWarn(t *testing.T) {
 	s := newStores(t)
 	s.must(s.c.Symlink(t.Context(), "/hot/d", "/other/link"))
 	large := filepath.Join(s.dirs["/other"], "large")
 	s.must(os.WriteFile(large, nil, 0o644))
-	s.must(os.Truncate(large, 40<<20)) // the worker has 64 MiB
+	s.must(os.Truncate(large, 40<<20)) // The worker has 64 MiB.
 	for want, c := range map[string]struct {
 		roots    []*proto.JobRoot
 		replicas int32
 	}{
-		"":                         {roots: []*proto.JobRoot{{Path: "/other/large"}, {Path: "/hot/d/log"}, {Path: "/hot", Pattern: "/hot/*"}}},
+		"": {
+			roots: []*proto.JobRoot{{Path: "/other/large"}, {Path: "/hot/d/log"}, {Path: "/hot", Pattern: "/hot/*"}},
+		},
 		"nothing matches /hot/*.x": {roots: []*proto.JobRoot{{Path: "/hot", Pattern: "/hot/*.x"}, {Path: "/cold"}}},
 		"name /hot/d":              {roots: []*proto.JobRoot{{Path: "/other/link"}}},
 		"more than the 64 MiB":     {roots: []*proto.JobRoot{{Path: "/other"}}, replicas: 2},
 	} {
 		var told []string
-		for _, r := range executor.ListAll(t.Context(), s.c, &proto.JobSpec{Kind: job.Load, Replicas: c.replicas}, c.roots) {
+		for _, r := range executor.ListAll(t.Context(), s.c,
+			&proto.JobSpec{Kind: job.Load, Replicas: c.replicas}, c.roots) {
 			told = append(told, r.Problems...)
 		}
 		if len(told) != min(len(want), 1) || !strings.Contains(strings.Join(told, ""), want) {

@@ -1,0 +1,73 @@
+package job
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// TestDecommissioningIsJournaled checks that the list keeps its order across failovers, and that an
+// empty list has no record.
+func TestDecommissioningIsJournaled(t *testing.T) {
+	b := newHarness(t)
+	leave := func(ids ...string) {
+		t.Helper()
+		var all []*proto.DecommissioningWorker
+		for _, id := range ids {
+			all = append(all, &proto.DecommissioningWorker{
+				Id: id, Address: id + b.now.Format(":5"), Ready: true, Problem: "not to be kept",
+			})
+		}
+		if err := b.Decommission(b.now, all); err != nil {
+			t.Fatal(err)
+		}
+		b.commit()
+	}
+	want := func(text string) {
+		t.Helper()
+		for range 2 {
+			var got []string
+			for _, w := range b.Decommissioning() {
+				got = append(got, w.Address+"@"+time.Unix(0, w.Since).Format("5"))
+				if w.Ready || w.Problem != "" {
+					t.Errorf("the record has %v", w)
+				}
+			}
+			if strings.Join(got, " ") != text {
+				t.Errorf("%v leave, want %s", got, text)
+			}
+			b.failover()
+		}
+	}
+	at := func(second int64) { b.now = time.Unix(960+second, 0) }
+	at(1)
+	leave("b", "a")
+	want("b:1@1 a:1@1")
+	at(2)
+	leave("c", "b") // b has a new address.
+	want("b:2@1 a:1@1 c:2@2")
+	b.Recommission([]string{"a", "missing"})
+	b.commit()
+	want("b:2@1 c:2@2")
+	many := make([]*proto.DecommissioningWorker, maxDecommissioning)
+	for i := range many {
+		many[i] = &proto.DecommissioningWorker{Id: time.Unix(int64(i), 0).String()}
+	}
+	if err := b.Decommission(b.now, many); !dfs.IsKind(err, dfs.ResourceExhausted) {
+		t.Errorf("more than there may be: %v", err)
+	}
+	want("b:2@1 c:2@2")
+	b.Recommission([]string{"b", "c"})
+	b.commit()
+	want("")
+	if _, there := b.log[string(DecommissionKey)]; there {
+		t.Error("a record is left")
+	}
+	if _, err := Restore(b.now,
+		[]Change{{Key: DecommissionKey, Value: []byte("no message")}}); !dfs.IsKind(err, dfs.Corrupted) {
+		t.Errorf("a damaged record: %v", err)
+	}
+}

@@ -1,0 +1,285 @@
+package executor
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Limits of one attempt.
+const (
+	fileTries  = 3 // tries per file before it is reported as failed
+	checkTries = 8 // tries in a check, whose next attempt would start over
+	filePause  = 100 * time.Millisecond
+	// maxAttemptProblems bounds the problems that one attempt reports, because each goes into the
+	// job's record.
+	maxAttemptProblems = 100
+)
+
+// attempt is one execution of a task. The fields above mu are immutable. mu guards the results,
+// which several goroutines update.
+type attempt struct {
+	h        host.Host
+	c        *client.Client // acts as the job's owner
+	job      *proto.Job
+	task     *proto.JobTask
+	policies []*proto.Policy
+	files    int
+	leaseNs  int64
+	executor string
+	limiter  *limiter // nil if the job has no rate limit
+
+	mu        sync.Mutex
+	counts    proto.JobCounts
+	retry     bool
+	problems  []string
+	planned   []string // actions of a dry run
+	full      error    // set once the target has run out of space
+	wrong     int64    // files that a check counted as done, but found to differ
+	inService int32    // cached result of inServiceWorkers
+	counted   time.Time
+	pending   []*dfs.FileStatus // files that await persistence or balancing
+}
+
+// report returns a report with only the identifying fields set.
+func (t *attempt) report() *proto.ReportTaskRequest {
+	return &proto.ReportTaskRequest{Executor: t.executor, Job: t.task.Job, Task: t.task.Id}
+}
+
+// progress returns a report that renews the lease. It omits failures, which a retry may fix.
+func (t *attempt) progress() *proto.ReportTaskRequest {
+	r := t.report()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r.Quota = t.limiter.currentQuota()
+	r.Counts = &proto.JobCounts{
+		Done: t.counts.Done, Unchanged: t.counts.Unchanged, Bytes: t.counts.Bytes, Removed: t.counts.Removed,
+	}
+	return r
+}
+
+// run performs the task and returns the final report, even if ctx has ended.
+func (t *attempt) run(ctx context.Context) *proto.ReportTaskRequest {
+	r := t.report()
+	r.Done = true
+	var err error
+	switch t.task.Action {
+	case proto.JobAction_JOB_LIST:
+		err = t.list(ctx, r)
+	case proto.JobAction_JOB_WORK:
+		err = t.work(ctx)
+	case proto.JobAction_JOB_FINISH:
+		err = t.removeEmpty(ctx, dfs.Path(t.job.Roots[0].Path))
+	case proto.JobAction_JOB_PRUNE:
+		err = t.prune(ctx)
+	default:
+		err = dfs.Errorf(dfs.UnsupportedFeature, "work on task", "",
+			"this worker does not support action %d: upgrade it", t.task.Action)
+	}
+	if err != nil {
+		r.Error = rpc.ErrorToProto(err)
+		t.retry = t.retry || !isPermanent(err)
+	}
+	t.counts.Done = max(t.counts.Done-t.wrong, 0)
+	r.Counts, r.Problems, r.Planned, r.Retry = &t.counts, t.problems, t.planned, t.retry
+	return r
+}
+
+// work applies the job's action to every file of the task. It returns only errors that concern the
+// whole task. A failed file is counted and does not stop the others, unless the target is full.
+func (t *attempt) work(ctx context.Context) error {
+	do, ok := actions[t.job.Spec.Kind]
+	if !ok {
+		return dfs.Errorf(dfs.UnsupportedFeature, "work on task", "",
+			"this worker does not support %s jobs: upgrade it", t.job.Spec.Kind)
+	}
+	kind, err := job.KindOf(t.job.Spec.Kind)
+	if err != nil {
+		return err
+	}
+	g := host.NewGroup(t.h, t.concurrency())
+	err = t.each(ctx, func(s *dfs.FileStatus) error {
+		if s.IsDir() && !kind.Directories {
+			return nil
+		}
+		if err := t.fullError(); err != nil {
+			return err
+		}
+		return g.Go(ctx, "job-file", func() error { t.processFile(ctx, do, s); return nil })
+	})
+	_ = g.Wait(context.WithoutCancel(ctx)) // The goroutines observe ctx and record their own results.
+	if ctx.Err() != nil {
+		// Abandoned files are not counted, so the task must not appear to have succeeded.
+		return ctx.Err()
+	}
+	if full := t.fullError(); full != nil {
+		return full
+	}
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	if err == nil && len(t.pending) > 0 {
+		await := t.awaitPersisted
+		if kind.Name == job.Balance {
+			await = t.awaitBalanced
+		}
+		err = await(ctx)
+	}
+	if dfs.IsKind(err, dfs.NotFound) { // The root was removed after the listing.
+		return nil
+	}
+	return err
+}
+
+// A load of small files keeps smallFactor times as many in flight. The client batches them, and
+// workers bound their own requests to the store.
+const (
+	smallBytes  = 256 << 10 // average file size
+	smallFactor = 8
+)
+
+// concurrency returns the number of files to process at a time.
+func (t *attempt) concurrency() int {
+	if t.job.Spec.Kind == job.Load && t.task.Bytes < t.task.Files*smallBytes {
+		return t.files * smallFactor
+	}
+	return t.files
+}
+
+// statOptions returns the options for reading the status of the task's files.
+func (t *attempt) statOptions() []client.Option {
+	if t.job.Spec.Kind == job.Consistency {
+		return noSync // A sync would hide the differences.
+	}
+	if slices.ContainsFunc(t.policies, job.NeedsAccessTime) {
+		return []client.Option{client.WithAccess()}
+	}
+	return nil
+}
+
+// each visits the task's named files, or the current contents of its range.
+func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) error {
+	if len(t.task.Paths) == 0 {
+		w := &walk{
+			ctx: ctx, c: t.c, root: t.job.Roots[t.task.Range.Root], last: dfs.Path(t.task.Range.Last), visit: visit,
+			opts: t.statOptions(),
+		}
+		if k := t.job.Spec.Kind; k == job.Load || k == job.Replicate {
+			// Locations avoid querying workers for files that are not cached.
+			w.opts = []client.Option{client.WithLocations()}
+		}
+		return w.run(dfs.Path(t.task.Range.After))
+	}
+	for _, p := range t.task.Paths {
+		s, err := t.c.Stat(ctx, dfs.Path(p), t.statOptions()...)
+		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
+			continue // removed or moved concurrently
+		}
+		if err == nil {
+			err = visit(s)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// processFile applies the action to one file, with a few quick retries. Longer outages are left to
+// the scheduler's backoff.
+func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus) {
+	var done outcome
+	var err error
+	tries, look := fileTries, t.statOptions()
+	if t.job.Spec.Kind == job.Consistency {
+		tries = checkTries
+	}
+	for n := 1; ; n++ {
+		done, err = do(t, ctx, s)
+		t.addBytes(done.bytes)
+		if err == nil || isPermanent(err) || n == tries || t.h.Sleep(ctx, filePause<<n) != nil {
+			break
+		}
+		now, gone := t.c.Stat(ctx, s.Path, look...) // The file may have been overwritten.
+		if gone == nil {
+			s = now
+		} else if err = gone; isPermanent(err) {
+			break
+		}
+	}
+	if ctx.Err() != nil {
+		return // The task was abandoned.
+	}
+	if dfs.IsKind(err, dfs.NotFound) {
+		if _, gone := t.c.Stat(ctx, s.Path, look...); dfs.IsKind(gone, dfs.NotFound) {
+			// It was removed concurrently, so there is nothing to do.
+			done, err = outcome{unchanged: true}, nil
+		}
+	}
+	t.record(s, done, err)
+}
+
+// fullError returns the NoSpace error that a file has hit, if any.
+func (t *attempt) fullError() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.full
+}
+
+// plan records an action of a dry run.
+func (t *attempt) plan(what string, p dfs.Path) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.planned) < job.MaxPlanned {
+		t.planned = append(t.planned, what+" "+string(p))
+	}
+}
+
+// addBytes counts transferred bytes, including those of failed tries.
+func (t *attempt) addBytes(bytes int64) {
+	t.mu.Lock()
+	t.counts.Bytes += bytes
+	t.mu.Unlock()
+}
+
+// warn records a problem without counting a failure.
+func (t *attempt) warn(text string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.problems) < maxAttemptProblems {
+		t.problems = append(t.problems, text)
+	}
+}
+
+// record counts the result of one file. Directories are counted only if they fail.
+func (t *attempt) record(s *dfs.FileStatus, done outcome, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case err != nil:
+		t.counts.Failed++
+		t.retry = t.retry || !isPermanent(err)
+		if dfs.IsKind(err, dfs.NoSpace) {
+			t.full = err
+		}
+		if len(t.problems) < maxAttemptProblems {
+			t.problems = append(t.problems, dfs.Wrap(err, t.job.Spec.Kind, string(s.Path)).Error())
+		}
+	case done.later:
+		t.pending = append(t.pending, s)
+	case !s.IsDir():
+		t.counts.Done++
+		if done.unchanged {
+			t.counts.Unchanged++
+		}
+	}
+}

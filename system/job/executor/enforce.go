@@ -1,0 +1,67 @@
+package executor
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+)
+
+// enforce applies the policies to one file. It only sets the minimum replication; the master
+// creates the replicas. A file that it unpins or persists is freed by the next run. For an archived
+// file, all actions except expiry apply to the content.
+func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+	name := s
+	chain, err := t.c.Archived(ctx, s, t.statOptions()...)
+	if err != nil {
+		return outcome{}, err
+	}
+	if len(chain) > 0 {
+		s = chain[len(chain)-1]
+	}
+	want := job.Decide(t.policies, job.PolicyStatus(name, chain), t.h.Now())
+	if want.GetExpire() {
+		err := t.remove(ctx, name, chain, client.RemoveOptions{FileOnly: true, Only: name.File()})
+		if dfs.IsKind(err, dfs.Stale) { // The file has changed, so the next run evaluates it again.
+			return outcome{unchanged: true}, nil
+		}
+		return outcome{}, err
+	}
+	done := outcome{unchanged: true}
+	var set client.Attributes
+	if want.Pin != nil && *want.Pin != s.Pinned {
+		set.Pinned = want.Pin
+	}
+	if least := job.CapReplicas(want.GetReplicas(), s.ReplicationMax); want.Replicas != nil &&
+		least != s.ReplicationMin {
+		set.ReplicationMin = &least
+	}
+	if set.Pinned != nil || set.ReplicationMin != nil {
+		if err := t.c.SetAttr(ctx, s.Path, set); err != nil {
+			return outcome{}, err
+		}
+		done.unchanged = false
+	}
+	if want.GetPersist() && s.Persist == dfs.NotPersisted && s.Completed {
+		return persist(t, ctx, s)
+	}
+	if want.MoveTo != "" && movable(name) {
+		return archive(t, ctx, s, job.ArchivePath(want.MoveTo, s.Path))
+	}
+	if want.GetFree() && s.Persist == dfs.Persisted && !s.Pinned {
+		if now, err := t.c.Stat(ctx, s.Path, client.WithLocations()); err != nil || now.CachedBytes == 0 {
+			return done, err
+		}
+		_, err := t.c.Free(ctx, s.Path, false, false)
+		return outcome{}, err
+	}
+	return done, nil
+}
+
+// movable reports whether s can be archived. Files with a deleting TTL would leave a dangling stub,
+// and files with several hard links would stay in their store.
+func movable(s *dfs.FileStatus) bool {
+	return s.Completed && s.Symlink() == "" && s.Special() == "" && s.Links <= 1 &&
+		(s.TTL == 0 || s.TTLAction == dfs.TTLFree)
+}

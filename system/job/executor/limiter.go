@@ -1,0 +1,181 @@
+package executor
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// limiter enforces one attempt's quota of the job's byte and request rates. A nil limiter imposes
+// no limit.
+//
+// It is a token bucket that allows debt: a request of any size proceeds if the balance is not
+// negative, and later requests wait until the debt is paid. The burst is one second's worth plus
+// one request.
+type limiter struct {
+	h        host.Host
+	rate     float64 // the job's bytes per second, or 0 for no limit
+	requests float64 // the job's requests per second, or 0
+
+	queue *host.Mutex // held while waiting, so that callers proceed in order
+
+	mu      sync.Mutex
+	quota   uint32
+	at      time.Time  // time of the last refill
+	balance [2]float64 // balances of bytes and requests; negative means debt
+}
+
+// maxLimiterWait bounds each sleep, because the quota may grow meanwhile.
+const maxLimiterWait = time.Second
+
+// newLimiter returns a limiter for a quota in units of job.FullQuota. It starts empty, or many
+// short attempts could exceed the limit.
+func newLimiter(h host.Host, spec *proto.JobSpec, quota uint32) *limiter {
+	if spec.MaxRate <= 0 && spec.MaxRequests <= 0 {
+		return nil
+	}
+	return &limiter{
+		h: h, rate: float64(spec.MaxRate), requests: float64(spec.MaxRequests), queue: host.NewMutex(h),
+		quota: quota, at: h.Now(),
+	}
+}
+
+// setQuota changes the quota from now on.
+func (b *limiter) setQuota(quota uint32) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.refill()
+	b.quota = quota
+}
+
+// currentQuota returns the quota.
+func (b *limiter) currentQuota() uint32 {
+	if b == nil {
+		return 0
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.quota
+}
+
+// limits returns this attempt's byte and request rates. b.mu must be held.
+func (b *limiter) limits() [2]float64 {
+	part := float64(b.quota) / job.FullQuota
+	return [2]float64{b.rate * part, b.requests * part}
+}
+
+// refill adds the tokens earned since the last refill. b.mu must be held.
+func (b *limiter) refill() {
+	now := b.h.Now()
+	passed := max(now.Sub(b.at).Seconds(), 0) // The clock may have been set back.
+	b.at = now
+	limits := b.limits()
+	b.credit(limits[0]*passed, limits[1]*passed)
+}
+
+// credit adds tokens, up to one second's worth. The cap also applies to refunds, which could
+// otherwise cause a burst. b.mu must be held.
+func (b *limiter) credit(bytes, requests float64) {
+	limits := b.limits()
+	for i, more := range [2]float64{bytes, requests} {
+		b.balance[i] = max(b.balance[i], min(b.balance[i]+more, limits[i]))
+	}
+}
+
+// take blocks until the given bytes and requests are allowed, or ctx ends. Callers proceed in
+// arrival order, and a canceled call consumes nothing.
+func (b *limiter) take(ctx context.Context, bytes, requests int64) error {
+	if b == nil {
+		return nil
+	}
+	if err := b.queue.Lock(ctx); err != nil {
+		return err
+	}
+	defer b.queue.Unlock()
+	for {
+		wait := b.tryTake(bytes, requests)
+		if wait == 0 {
+			return nil
+		}
+		if err := b.h.Sleep(ctx, wait); err != nil {
+			return err
+		}
+	}
+}
+
+// tryTake consumes the tokens and returns 0, or returns how long to wait. A debt in bytes does not
+// delay a request without bytes.
+func (b *limiter) tryTake(bytes, requests int64) (wait time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.refill()
+	limits, cost := b.limits(), [2]float64{float64(bytes), float64(requests)}
+	for i, whole := range []float64{b.rate, b.requests} {
+		if whole == 0 || cost[i] == 0 || b.balance[i] >= 0 && limits[i] > 0 {
+			continue
+		}
+		one := maxLimiterWait
+		if limits[i] > 0 {
+			one = min(one, time.Duration(-b.balance[i]/limits[i]*float64(time.Second))+time.Millisecond)
+		}
+		wait = max(wait, one)
+	}
+	if wait == 0 {
+		b.balance[0] -= cost[0]
+		b.balance[1] -= cost[1]
+	}
+	return wait
+}
+
+// requestsFor estimates the under-store requests needed to read or write a file of the given size.
+func requestsFor(bytes int64) int64 { return max((bytes+client.PacedBytes-1)/client.PacedBytes, 1) }
+
+// fetches returns the hook that the client calls before a worker fetches data, or nil if there is
+// no limit. The hook charges in advance and refunds what was already cached.
+func (b *limiter) fetches() client.Turn {
+	if b == nil {
+		return nil
+	}
+	return func(ctx context.Context, bytes int64) (func(int64), error) {
+		return func(fetched int64) {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			requests := 0.0
+			if fetched == 0 {
+				requests = 1
+			}
+			b.credit(float64(max(bytes-fetched, 0)), requests)
+		}, b.take(ctx, bytes, 1)
+	}
+}
+
+// writer returns w with each Write subject to the limit.
+func (b *limiter) writer(ctx context.Context, w io.Writer) io.Writer {
+	if b == nil {
+		return w
+	}
+	return &limitedWriter{ctx, b, w}
+}
+
+type limitedWriter struct {
+	ctx context.Context
+	b   *limiter
+	w   io.Writer
+}
+
+// Write implements io.Writer.
+func (p *limitedWriter) Write(data []byte) (int, error) {
+	if err := p.b.take(p.ctx, int64(len(data)), 0); err != nil {
+		return 0, err
+	}
+	return p.w.Write(data)
+}
