@@ -9,11 +9,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestAddresses: which texts are addresses that one can listen on or dial, alone, in lists, and where none will do.
+// TestAddresses checks the validation of addresses, address lists and peers.
 func TestAddresses(t *testing.T) {
 	for text, ok := range map[string]bool{
 		"h:1": true, ":0": true, ":65535": true, "0.0.0.0:80": true, "[::1]:80": true, "h.example.org:19998": true,
-		"": false, "h": false, "h:": false, ":65536": false, "h:-1": false, "h:http": false, "::1:80": false, "[::1]": false, "h:1:2": false, "h: 1": false, "h:0x10": false,
+		"": false, "h": false, "h:": false, ":65536": false, "h:-1": false, "h:http": false, "::1:80": false,
+		"[::1]": false, "h:1:2": false, "h: 1": false, "h:0x10": false,
 	} {
 		if p := address("k", text); (p.why == "") != ok || !ok && p.key != "k" {
 			t.Errorf("address %q: %+v", text, p)
@@ -34,35 +35,37 @@ func TestAddresses(t *testing.T) {
 		}
 	}
 	if addresses("k", nil).why == "" || peers(nil).why != "" {
-		t.Error("a client without masters, or a master alone, is judged wrongly")
+		t.Error("an empty master list was accepted, or an empty peer list rejected")
 	}
 	for _, peer := range []string{"", "m", "=a:1/b:2", "a:1/b:2", "m=a:1", "m=/", "m=a:1/b:2/c:3"} {
 		if peers([]string{peer}).why == "" {
-			t.Errorf("peer %q will do", peer)
+			t.Errorf("invalid peer %q was accepted", peer)
 		}
 	}
 }
 
-// TestBlockSizes: blocks are whole pages; nothing but "not set" is allowed beside them, and only where that has a meaning.
+// TestBlockSizes checks that block sizes must be whole pages, or 0 where that is allowed.
 func TestBlockSizes(t *testing.T) {
 	const page = Size(dfs.PageSizeBytes)
 	for _, test := range []struct {
 		size     Size
-		ok, zero bool // whether it will do, and whether it will where 0 does
+		ok, zero bool // whether the size is valid, without and with allowZero
 	}{
-		{page, true, true}, {64 * page, true, true}, {math.MaxInt64 / page * page, true, true}, {0, false, true}, {-page, false, false},
-		{page - 1, false, false}, {page + 1, false, false}, {page / 2, false, false}, {3*page + page/2, false, false}, {1, false, false},
+		{page, true, true}, {64 * page, true, true}, {math.MaxInt64 / page * page, true, true}, {0, false, true},
+		{-page, false, false},
+		{page - 1, false, false}, {page + 1, false, false}, {page / 2, false, false}, {3*page + page/2, false, false},
+		{1, false, false},
 	} {
 		if got := blockSize("k", test.size, false).why == ""; got != test.ok {
 			t.Errorf("%v: %v", test.size, got)
 		}
 		if got := blockSize("k", test.size, true).why == ""; got != test.zero {
-			t.Errorf("%v where 0 will do: %v", test.size, got)
+			t.Errorf("%v with allowZero: %v", test.size, got)
 		}
 	}
 }
 
-// TestTierChecks: the first tier that cannot work is told; the same medium may come twice, and names are as documented.
+// TestTierChecks checks that invalid tiers are reported, and that tier names may repeat.
 func TestTierChecks(t *testing.T) {
 	good := Tier{Name: "SSD", Dir: "/d", Capacity: Size(dfs.PageSizeBytes)}
 	with := func(change func(*Tier)) Tier { tier := good; change(&tier); return tier }
@@ -79,17 +82,19 @@ func TestTierChecks(t *testing.T) {
 			}
 		}
 	}
-	if p := tiers([]Tier{good, good, {Name: "MEM", Dir: "/m", Capacity: 1 << 40}, {Name: "HDD", Dir: "/h", Capacity: 1 << 40}}); p.why != "" {
+	if p := tiers([]Tier{
+		good, good, {Name: "MEM", Dir: "/m", Capacity: 1 << 40}, {Name: "HDD", Dir: "/h", Capacity: 1 << 40},
+	}); p.why != "" {
 		t.Errorf("good tiers: %+v", p)
 	}
 	if tiers(nil).why == "" {
-		t.Error("a worker without tiers will do")
+		t.Error("an empty tier list was accepted")
 	}
 }
 
-// TestCheckTellsWhere: a value that is well formed and cannot work is told with its key and its origin, the first in the order
-// of the list, and without what looks like a secret.
-func TestCheckTellsWhere(t *testing.T) {
+// TestCheckReportsOrigin checks that the first invalid value is reported with its key and origin,
+// and with secrets masked.
+func TestCheckReportsOrigin(t *testing.T) {
 	for key, test := range map[string]struct {
 		change func(c *Config)
 		word   string
@@ -129,18 +134,19 @@ func TestCheckTellsWhere(t *testing.T) {
 		if strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %q shows a secret", key, err)
 		}
-		l.Config.Client.Timeout = 0 // behind most in the list
-		l.Config.Log.Level = "none" // the first
+		l.Config.Client.Timeout = 0 // checked late
+		l.Config.Log.Level = "none" // checked first
 		if err := l.check(); !strings.Contains(err.Error(), "log.level") {
-			t.Errorf("%s: of several problems %v is told", key, err)
+			t.Errorf("%s: with several problems, got %v", key, err)
 		}
 	}
 }
 
-// TestSizeText writes sizes in the largest unit that keeps them exact.
+// TestSizeText checks the formatting and parsing of sizes.
 func TestSizeText(t *testing.T) {
 	for size, want := range map[Size]string{
-		0: "0", 1: "1B", 1023: "1023B", 1024: "1KiB", 1025: "1025B", 1536: "1536B", 1 << 20: "1MiB", 3 << 29: "1536MiB", 1 << 50: "1PiB",
+		0: "0", 1: "1B", 1023: "1023B", 1024: "1KiB", 1025: "1025B", 1536: "1536B", 1 << 20: "1MiB",
+		3 << 29: "1536MiB", 1 << 50: "1PiB",
 		1 << 60: "1024PiB", 10e9: "9765625KiB", math.MaxInt64: "9223372036854775807B", 5 << 40: "5TiB",
 	} {
 		if got := size.String(); got != want {
@@ -148,22 +154,28 @@ func TestSizeText(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]Size{
-		"8191PiB": 8191 << 50, "9223372036854775807": math.MaxInt64, ".5KiB": 512, "1e3": 1000, "1.9B": 1, "0PiB": 0, "1 GB ": 1e9, "1Gb": 1e9, "1g": 1 << 30,
+		"8191PiB": 8191 << 50, "9223372036854775807": math.MaxInt64, ".5KiB": 512, "1e3": 1000, "1.9B": 1, "0PiB": 0,
+		"1 GB ": 1e9, "1Gb": 1e9, "1g": 1 << 30,
 	} {
 		if got, err := ParseSize(text); err != nil || got != want {
 			t.Errorf("%q: %d, %v, want %d", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"8192PiB", "9223372036854775808", "-1", "-0.5KiB", "Inf", "+InfB", "1,5GiB", "1Mi", "1 2", "KiB1", "0x"} {
+	for _, text := range []string{
+		"8192PiB", "9223372036854775808", "-1", "-0.5KiB", "Inf", "+InfB", "1,5GiB", "1Mi", "1 2", "KiB1", "0x",
+	} {
 		if got, err := ParseSize(text); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%q: %d, %v", text, got, err)
 		}
 	}
 }
 
-// TestVariables: only what could be ours is looked at, the last of two wins, and a value may hold an "=".
+// TestVariables checks how the environment is filtered, and that every key has a unique variable.
 func TestVariables(t *testing.T) {
-	got := variables([]string{"FOREBAY_A=1", "HOME=/root", "FOREBAY_A=2", "FOREBAY_B", "=x", "", "FOREBAY_C=", "FOREBAY_D=a=b", "XFOREBAY_E=1", "forebay_f=1"})
+	got := variables([]string{
+		"FOREBAY_A=1", "HOME=/root", "FOREBAY_A=2", "FOREBAY_B", "=x", "", "FOREBAY_C=", "FOREBAY_D=a=b",
+		"XFOREBAY_E=1", "forebay_f=1",
+	})
 	want := map[string]string{"FOREBAY_A": "2", "FOREBAY_C": "", "FOREBAY_D": "a=b"}
 	if len(got) != len(want) {
 		t.Errorf("got %v", got)

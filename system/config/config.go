@@ -1,40 +1,30 @@
-// Package config is what people may set: one tree for masters, workers and clients, read from defaults, a YAML file,
-// the environment and flags, in that order. It owns the keys, their units and their checks, and remembers where each
-// value came from. It never acts on a value; package node and the command line do.
+// Package config defines and loads the configuration of masters, workers and clients. It validates
+// values and records where each came from, but never acts on them.
 //
-// A key is the path of yaml tags, "master.journal.dir". Its environment variable is FOREBAY_MASTER_JOURNAL_DIR. Sizes
-// take units ("64MiB", "10GB"), durations too ("500ms"). Every address is loopback unless it is set: opening a service
-// to a network is a decision.
+// A key is a path of yaml tags, such as "master.journal.dir", whose environment variable is
+// FOREBAY_MASTER_JOURNAL_DIR. Sizes and durations take units ("64MiB", "10GB", "500ms"). All
+// addresses default to loopback.
 //
-// # The life of a value
+// # Sources
 //
-// Load begins with Default, then lets each source set what it has: file, environment, flags. Whatever the source, a value
-// arrives as text at loader.set, which parses it as its field's type and notes the place it came from ("/etc/x.yaml:7",
-// "environment FOREBAY_CLIENT_TIMEOUT", "flag --timeout"). Only lists and tiers that a file writes as sequences go another
-// way, since their entries may hold the separators of the text form. When all sources are done, check looks at the values
-// together. The result is not changed any more.
+// Load starts from Default and applies a YAML file, the environment and flags, in that order. Each
+// value's origin is recorded, for example "/etc/x.yaml:7" or "flag --timeout". The result is
+// read-only and is not reloaded: a changed file takes effect at the next start.
 //
-// # Mistakes
+// # Errors
 //
-// A key that does not exist, a value of the wrong form, and one that cannot work are errors, never warnings: a process that
-// starts with a setting other than the one that was meant is found out much later. Each names the place, the key, what was
-// found and what would be right, for a key also the nearest one that exists.
+// An unknown key, a malformed value and an unusable value are errors, never warnings. The message
+// gives the origin, the key and the expected form, or the closest existing key.
 //
 // # Secrets
 //
-// What people see passes through field.shown: fields with the tag secret are masked whole, and in every other value the
-// passwords of URIs and the parameters with a secret's name (MaskURI). The program gets values as they were set.
+// Listings and errors mask fields that have the tag "secret", as well as URI passwords and
+// secret-looking parameters in any other value (see MaskURI).
 //
-// # Concurrency
+// # Adding a key
 //
-// Load is for one task, and may run in several at a time, as each has a loader of its own. What it gives is only read from
-// then on, by any number of tasks, without a lock. There is no reload: a changed file takes effect at the next start, for all
-// of its keys together.
-//
-// # A new key
-//
-// Add a field with the tags yaml and doc, its default, and a check if not every value of its type works. File, environment,
-// flags, listing and documentation follow from the field.
+// Add a field with yaml and doc tags, a default, and a check if necessary. The file, environment,
+// flag and documentation support follow from the field.
 package config
 
 import (
@@ -43,8 +33,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Config is the whole tree. Every process reads the same one and uses its own sections, so that one file can serve a machine
-// that runs several.
+// Config is the whole configuration. Each process uses only its own sections, so one file can serve
+// all processes on a machine.
 type Config struct {
 	Log      Log      `yaml:"log"`
 	Master   Master   `yaml:"master"`
@@ -53,29 +43,28 @@ type Config struct {
 	Client   Client   `yaml:"client"`
 }
 
-// Log says how processes log, to standard error.
+// Log configures logging to standard error.
 type Log struct {
-	Level  string `yaml:"level" doc:"debug, info, warn or error"`
-	Format string `yaml:"format" doc:"text or json"`
+	Level  string `yaml:"level" doc:"minimum log level: debug, info, warn or error"`
+	Format string `yaml:"format" doc:"log format: text or json"`
 }
 
-// HTTP is a process's door for people and monitoring.
-//
-// It asks for no name or password: whoever reaches the address may read what it shows, so that it is loopback by default.
+// HTTP configures a process's monitoring endpoint. It has no authentication, so it listens on
+// loopback by default.
 type HTTP struct {
-	Address  string `yaml:"address" doc:"of /metrics, /healthz and /readyz; empty: none"`
-	Profiles bool   `yaml:"profiles" doc:"also /debug/pprof, for go tool pprof; profiles show command lines and cost CPU while they are taken"`
+	Address  string `yaml:"address" doc:"listen address for /metrics, /healthz and /readyz; empty disables them"`
+	Profiles bool   `yaml:"profiles" doc:"also serve /debug/pprof, which exposes the command line and costs CPU while profiling"`
 }
 
 // Master configures one master.
 type Master struct {
-	ID        string        `yaml:"id" doc:"name of this master in the quorum, never used again for another"`
-	Address   string        `yaml:"address" doc:"where it listens for clients and workers"`
-	Advertise string        `yaml:"advertise" doc:"host or host:port that clients and workers dial; empty: master.address"`
+	ID        string        `yaml:"id" doc:"unique name of this master; never reuse it for another"`
+	Address   string        `yaml:"address" doc:"listen address for clients and workers"`
+	Advertise string        `yaml:"advertise" doc:"host or host:port that clients and workers dial; defaults to master.address"`
 	HTTP      HTTP          `yaml:"http"`
 	Journal   Journal       `yaml:"journal"`
-	Peers     []string      `yaml:"peers" doc:"all masters at first start as id=journal-address/client-address; empty: this one alone"`
-	Join      bool          `yaml:"join" doc:"at its first start, wait to be added to a quorum instead of founding one"`
+	Peers     []string      `yaml:"peers" doc:"all initial masters, each as id=journal-address/client-address; empty for a single master"`
+	Join      bool          `yaml:"join" doc:"on the first start, wait to be added to a cluster instead of bootstrapping one"`
 	Bootstrap Bootstrap     `yaml:"bootstrap"`
 	Metadata  Metadata      `yaml:"metadata"`
 	Root      Root          `yaml:"root"`
@@ -85,166 +74,155 @@ type Master struct {
 	Jobs      MasterJobs    `yaml:"jobs"`
 }
 
-// Bootstrap configures how empty masters create a cluster. By default they wait until all of master.peers
-// have answered that they are empty too, because one that does not answer may have the cluster's history.
+// Bootstrap configures how empty masters create a cluster. By default they wait until all of
+// master.peers have reported that they are empty too, because an unreachable peer may have the
+// cluster's history.
 type Bootstrap struct {
-	Force bool `yaml:"force" doc:"create a new cluster although a minority of master.peers does not answer; for one start only"`
+	Force bool `yaml:"force" doc:"create a new cluster even if a minority of master.peers is unreachable; use for one start only"`
 }
 
-// MasterJobs says what is remembered of jobs that have ended. The leader's values count.
+// MasterJobs configures the history of finished jobs. The leader's values apply.
 type MasterJobs struct {
-	History   int           `yaml:"history" doc:"how many jobs are remembered after their end"`
-	Retention time.Duration `yaml:"retention" doc:"for how long; 0: until others need their place"`
+	History   int           `yaml:"history" doc:"maximum number of finished jobs to keep"`
+	Retention time.Duration `yaml:"retention" doc:"how long to keep finished jobs; 0 keeps them until the history is full"`
 }
 
-// Executor configures what does the tasks of jobs: in each worker, and in each forebay job-worker.
+// Executor configures the task executor in each worker and each forebay job-worker process.
 type Executor struct {
-	Tasks int `yaml:"tasks" doc:"of jobs, at a time; 0: a worker leaves them to others"`
-	Files int `yaml:"files" doc:"of one task at a time; loads of small files take eight times as many"`
+	Tasks int `yaml:"tasks" doc:"number of job tasks to run concurrently; 0 disables a worker's executor"`
+	Files int `yaml:"files" doc:"number of files that a task processes concurrently; eight times as many when loading small files"`
 }
 
-// Journal configures the replicated log.
-//
-// Every mutation waits for a sync of this disk on most of the masters, so that its speed is that of
-// the cluster's mutations.
+// Journal configures the replicated log. Every mutation waits for a sync of this disk on a majority
+// of the masters.
 type Journal struct {
-	Address   string `yaml:"address" doc:"where it listens for other masters"`
-	Advertise string `yaml:"advertise" doc:"host or host:port that other masters dial; empty: master.journal.address"`
-	Dir       string `yaml:"dir" doc:"of the log; on a disk that syncs fast"`
+	Address   string `yaml:"address" doc:"listen address for other masters"`
+	Advertise string `yaml:"advertise" doc:"host or host:port that other masters dial; defaults to master.journal.address"`
+	Dir       string `yaml:"dir" doc:"directory of the journal; use a disk with low sync latency"`
 }
 
-// Metadata configures the inode store.
-//
-// Its folder is the master's own, as the journal's is: two masters on one machine need two.
+// Metadata configures the inode store. Each master needs its own directory.
 type Metadata struct {
-	Dir   string        `yaml:"dir" doc:"of the inode store"`
-	Store string        `yaml:"store" doc:"pebble, or heap (all in memory, for comparison)"`
+	Dir   string        `yaml:"dir" doc:"directory of the inode store"`
+	Store string        `yaml:"store" doc:"inode store driver: pebble, or heap (in memory, for comparison)"`
 	Cache MetadataCache `yaml:"cache"`
 }
 
-// MetadataCache sizes the inode store's caches.
-//
-// With the pebble store the two bound most of a master's memory; the collector's mark is set by them as well (package node).
+// MetadataCache sizes the Pebble inode store's caches, which account for most of a master's memory.
+// Package node also derives the garbage collector's target from them.
 type MetadataCache struct {
-	Size   Size `yaml:"size" doc:"of the cache of hot inodes"`
-	Blocks Size `yaml:"blocks" doc:"of the cache of the store's own blocks"`
+	Size   Size `yaml:"size" doc:"size of the inode cache"`
+	Blocks Size `yaml:"blocks" doc:"size of the inode store's block cache"`
 }
 
-// Root is the under store mounted at / when a cluster is made.
-//
-// A cluster that has a mount already is left as it is, so that a changed value does nothing to it.
+// Root configures the under store that is mounted at / when a cluster is created. It has no effect
+// on a cluster that already has an under-store mount.
 type Root struct {
-	URI  string `yaml:"uri" doc:"under store of / when the cluster is made; empty: none"`
-	Sync string `yaml:"sync" doc:"sync interval of that mount: a duration or never; later changes need 'forebay fs mount update'"`
+	URI  string `yaml:"uri" doc:"under store to mount at / when the cluster is created; empty for none"`
+	Sync string `yaml:"sync" doc:"initial sync interval of the root mount: a duration or never; change it with 'forebay fs mount update'"`
 }
 
-// Block sizes blocks.
-//
-// It counts for files that are made from then on: a file keeps the block size that it was made with.
+// Block configures the block size of new files. Existing files keep theirs.
 type Block struct {
-	Size Size `yaml:"size" doc:"of new files' blocks, unless a client asks for another"`
+	Size Size `yaml:"size" doc:"default block size of new files"`
 }
 
-// MasterSession configures clients' sessions.
-//
-// It must be well above client.keepalive: a mutation that is in doubt when its session is forgotten stays in doubt.
+// MasterSession configures client sessions. The timeout must be well above client.keepalive,
+// because the outcome of an in-flight mutation is lost when its session expires.
 type MasterSession struct {
-	Timeout time.Duration `yaml:"timeout" doc:"after which a silent client's session is forgotten"`
+	Timeout time.Duration `yaml:"timeout" doc:"time without contact after which a client's session expires"`
 }
 
-// MasterWorker configures what the master thinks of workers.
+// MasterWorker configures how the master tracks workers.
 type MasterWorker struct {
 	Lost Lost `yaml:"lost"`
 }
 
-// Lost says when a worker is lost.
-//
-// It must be well above worker.heartbeat. Shorter means that readers learn of a death sooner, and that a pause counts as one.
+// Lost configures worker failure detection. The timeout must be well above worker.heartbeat. A
+// shorter one detects failures sooner, but mistakes more pauses for failures.
 type Lost struct {
-	Timeout time.Duration `yaml:"timeout" doc:"after which a silent worker counts as lost"`
+	Timeout time.Duration `yaml:"timeout" doc:"time without a heartbeat after which a worker is considered lost"`
 }
 
 // Worker configures one worker.
 type Worker struct {
-	Address   string        `yaml:"address" doc:"where it listens for clients"`
-	Advertise string        `yaml:"advertise" doc:"host or host:port that clients dial; empty: worker.address"`
+	Address   string        `yaml:"address" doc:"listen address for clients"`
+	Advertise string        `yaml:"advertise" doc:"host or host:port that clients dial; defaults to worker.address"`
 	HTTP      HTTP          `yaml:"http"`
 	Masters   []string      `yaml:"masters" doc:"addresses of all masters"`
-	Dir       string        `yaml:"dir" doc:"of this worker's identity and, by default, its cache"`
-	Tiers     []Tier        `yaml:"tiers" doc:"storage, fastest first: name, dir, capacity; in one text NAME:DIR:CAPACITY,..."`
+	Dir       string        `yaml:"dir" doc:"directory for this worker's identity and, by default, its cache"`
+	Tiers     []Tier        `yaml:"tiers" doc:"storage tiers, fastest first, each with name, dir and capacity; as a string: NAME:DIR:CAPACITY,..."`
 	Watermark Watermark     `yaml:"watermark"`
-	Eviction  string        `yaml:"eviction" doc:"what a full tier gives up: s3-fifo, lru, sieve, w-tinylfu, or epoch for training on more than fits"`
-	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval of signs of life"`
+	Eviction  string        `yaml:"eviction" doc:"eviction policy: s3-fifo, lru, sieve, w-tinylfu, or epoch (for training sets larger than the cache)"`
+	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval between heartbeats to the master"`
 	Scrub     Scrub         `yaml:"scrub"`
 	Promote   Promote       `yaml:"promote"`
 	Demote    Demote        `yaml:"demote"`
 }
 
-// Tier is one kind of storage of a worker. Capacity is what the worker fills, not what the disk has: leave room for others.
-//
-// Two tiers of one worker may have one name; what tells them apart is their order.
+// Tier is one storage tier of a worker. Capacity is how much the worker may use, so leave headroom
+// on the disk. Several tiers may have the same name.
 type Tier struct {
 	Name     string `yaml:"name"` // MEM, SSD or HDD
 	Dir      string `yaml:"dir"`
 	Capacity Size   `yaml:"capacity"`
 }
 
-// Watermark says when a tier makes room in the background, as shares of its capacity. Low is below High: the distance is
-// what one run of eviction frees.
+// Watermark configures background eviction, as fractions of a tier's capacity. Low must be below
+// High.
 type Watermark struct {
-	High float64 `yaml:"high" doc:"share of a tier's capacity at which eviction begins"`
-	Low  float64 `yaml:"low" doc:"share at which it stops"`
+	High float64 `yaml:"high" doc:"fraction of a tier's capacity at which background eviction starts"`
+	Low  float64 `yaml:"low" doc:"fraction of a tier's capacity at which background eviction stops"`
 }
 
-// Promote bounds moves to the fastest tier, of blocks that are read often or with CACHE_PROMOTE.
+// Promote limits the promotion of hot and CACHE_PROMOTE blocks to the fastest tier.
 type Promote struct {
-	Rate Size `yaml:"rate" doc:"bytes a second moved to the fastest tier; 0: none"`
+	Rate Size `yaml:"rate" doc:"maximum bytes per second promoted to the fastest tier; 0 disables promotion"`
 }
 
-// Demote bounds moves of what a full tier gives up. What exceeds it is dropped, so that writers need not wait for a slow disk.
+// Demote limits the demotion of evicted blocks to a lower tier. Blocks beyond the limit are
+// dropped, so that writers do not wait for a slow disk.
 type Demote struct {
-	Rate Size `yaml:"rate" doc:"bytes a second moved to a lower tier instead of being dropped; 0: none"`
+	Rate Size `yaml:"rate" doc:"maximum bytes per second demoted to a lower tier instead of dropped; 0 disables demotion"`
 }
 
-// Scrub configures the background check of cached pages.
-//
-// It reads beside what readers ask for, so that a high rate costs them.
+// Scrub configures the background verification of cached pages, which competes with reads for the
+// disk.
 type Scrub struct {
-	Rate Size `yaml:"rate" doc:"bytes a second read to verify checksums; 0: none"`
+	Rate Size `yaml:"rate" doc:"bytes per second read in the background to verify checksums; 0 disables scrubbing"`
 }
 
-// Client configures clients: the command line, gateways and mounts. Programs that use package client directly have its
-// Config instead.
+// Client configures the command line, gateways and FUSE mounts. Go programs that use package client
+// configure it directly instead.
 type Client struct {
 	Masters     []string      `yaml:"masters" doc:"addresses of all masters"`
-	User        string        `yaml:"user" doc:"on whose behalf; empty: the user of the process"`
-	Groups      []string      `yaml:"groups" doc:"of the user; empty: those of the process's user"`
-	ReadType    string        `yaml:"readtype" doc:"CACHE, CACHE_PROMOTE or NO_CACHE"`
-	Consistency string        `yaml:"consistency" doc:"of commands' metadata reads: linearizable, followers (the same, off the leader), lease or stale"`
-	WriteType   string        `yaml:"writetype" doc:"CACHE_THROUGH, MUST_CACHE, THROUGH or ASYNC_THROUGH"`
+	User        string        `yaml:"user" doc:"user to act as; defaults to the user of the process"`
+	Groups      []string      `yaml:"groups" doc:"groups of the user; defaults to those of the process's user"`
+	ReadType    string        `yaml:"readtype" doc:"default read type: CACHE, CACHE_PROMOTE or NO_CACHE"`
+	Consistency string        `yaml:"consistency" doc:"consistency of metadata reads: linearizable, followers (linearizable, served by followers), lease or stale"`
+	WriteType   string        `yaml:"writetype" doc:"default write type: CACHE_THROUGH, MUST_CACHE, THROUGH or ASYNC_THROUGH"`
 	Block       ClientBlock   `yaml:"block"`
 	Replication Replication   `yaml:"replication"`
-	Timeout     time.Duration `yaml:"timeout" doc:"of operations that have no deadline of their own"`
-	KeepAlive   time.Duration `yaml:"keepalive" doc:"interval of a session's signs of life"`
-	ReadAhead   Size          `yaml:"readahead" doc:"largest range asked for ahead of a sequential reader"`
-	ReadBuffers Size          `yaml:"readbuffers" doc:"memory for what all open files of a process read ahead; 0: the default"`
-	Local       bool          `yaml:"local" doc:"read what a worker on this machine has from its files, without asking it for the bytes"`
+	Timeout     time.Duration `yaml:"timeout" doc:"timeout for operations that have no deadline of their own"`
+	KeepAlive   time.Duration `yaml:"keepalive" doc:"interval between session keepalives"`
+	ReadAhead   Size          `yaml:"readahead" doc:"maximum readahead for a sequential reader"`
+	ReadBuffers Size          `yaml:"readbuffers" doc:"total readahead memory for all open files of a process; 0 uses the default"`
+	Local       bool          `yaml:"local" doc:"use short-circuit reads for data cached by a worker on this machine"`
 }
 
-// ClientBlock sizes blocks of the files that a client writes.
+// ClientBlock configures the block size of the files that a client creates.
 type ClientBlock struct {
-	Size Size `yaml:"size" doc:"of new files' blocks; 0: the master's"`
+	Size Size `yaml:"size" doc:"block size of new files; 0 uses master.block.size"`
 }
 
-// Replication says how many copies writes make.
-//
-// With 1 the death of one worker loses what it had acknowledged of such writes and the under store does not have yet.
+// Replication configures the number of replicas of unpersisted data. With 1, the loss of a worker
+// loses the acknowledged writes that have not reached the under store.
 type Replication struct {
-	Durable int `yaml:"durable" doc:"workers that have a block before an ASYNC_THROUGH write is acknowledged"`
+	Durable int `yaml:"durable" doc:"number of workers that must have a block before an ASYNC_THROUGH write is acknowledged"`
 }
 
-// Default is the configuration of a process that was told nothing. It is made anew for each caller, and passes check. Its
-// directories are relative to where the process runs, for trying out; an installation names absolute ones.
+// Default returns a new, valid default configuration. Its directories are relative to the working
+// directory, which suits a trial; a deployment should set absolute paths.
 func Default() *Config {
 	return &Config{
 		Log: Log{Level: "info", Format: "text"},
@@ -264,12 +242,15 @@ func Default() *Config {
 		Worker: Worker{
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},
-			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "s3-fifo", Heartbeat: time.Second, Scrub: Scrub{Rate: 16 << 20},
+			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "s3-fifo", Heartbeat: time.Second,
+			Scrub:   Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
 		},
 		Client: Client{
-			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable", WriteType: "CACHE_THROUGH",
-			Replication: Replication{Durable: 1}, Timeout: 30 * time.Second, KeepAlive: 30 * time.Second, ReadAhead: 64 << 20, ReadBuffers: 512 << 20, Local: true,
+			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable",
+			WriteType:   "CACHE_THROUGH",
+			Replication: Replication{Durable: 1}, Timeout: 30 * time.Second, KeepAlive: 30 * time.Second,
+			ReadAhead: 64 << 20, ReadBuffers: 512 << 20, Local: true,
 		},
 	}
 }

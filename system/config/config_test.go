@@ -20,7 +20,8 @@ func write(t *testing.T, text string) string {
 	return path
 }
 
-// TestSourcesInOrder: each source wins over the one before, and every key knows where it came from.
+// TestSourcesInOrder checks that each source overrides the previous one, and that origins are
+// recorded.
 func TestSourcesInOrder(t *testing.T) {
 	path := write(t, `
 master:
@@ -49,8 +50,14 @@ client:
 		t.Fatal(err)
 	}
 	c := l.Config
-	got := []any{c.Master.ID, c.Master.Journal.Dir, c.Master.Metadata.Cache.Size, c.Worker.Heartbeat, c.Client.Timeout, c.Worker.Masters, c.Client.Masters}
-	want := []any{"m9", "/j", Size(3 << 29), 500 * time.Millisecond, 6 * time.Second, []string{"x:1", "y:2"}, []string{"x:1", "y:2"}}
+	got := []any{
+		c.Master.ID, c.Master.Journal.Dir, c.Master.Metadata.Cache.Size, c.Worker.Heartbeat, c.Client.Timeout,
+		c.Worker.Masters, c.Client.Masters,
+	}
+	want := []any{
+		"m9", "/j", Size(3 << 29), 500 * time.Millisecond, 6 * time.Second, []string{"x:1", "y:2"},
+		[]string{"x:1", "y:2"},
+	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -69,8 +76,8 @@ client:
 	}
 }
 
-// TestSettingsAreSources: what is shown can be set again, for every key.
-func TestSettingsAreSources(t *testing.T) {
+// TestSettingsRoundTrip checks that every key's displayed value can be set again.
+func TestSettingsRoundTrip(t *testing.T) {
 	flags := make(map[string]Flag)
 	for _, s := range Keys() {
 		if s.Doc == "" {
@@ -89,8 +96,8 @@ func TestSettingsAreSources(t *testing.T) {
 	}
 }
 
-// TestInvalidCommandLines: each mistake is refused with the place, the key and what would be right.
-func TestMistakes(t *testing.T) {
+// TestInvalidConfigurations checks that each error names the origin, the key and the expected form.
+func TestInvalidConfigurations(t *testing.T) {
 	tests := []struct {
 		yaml string
 		want []string
@@ -128,21 +135,26 @@ func TestMistakes(t *testing.T) {
 	if _, err := Load(Sources{File: "/does/not/exist"}); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a missing file: got %v", err)
 	}
-	for name, want := range map[string]string{"FOREBAY_CLIENT_TIMEOT": "FOREBAY_CLIENT_TIMEOUT", "FOREBAY_MASTER": "FOREBAY_MASTERS"} {
+	for name, want := range map[string]string{
+		"FOREBAY_CLIENT_TIMEOT": "FOREBAY_CLIENT_TIMEOUT", "FOREBAY_MASTER": "FOREBAY_MASTERS",
+	} {
 		_, err := Load(Sources{File: write(t, ""), Environ: []string{name + "=1s"}})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the mistyped variable %s: got %v", name, err)
 		}
 	}
-	if _, err := Load(Sources{File: write(t, ""), Environ: []string{"FOREBAY_BIN=/x", "FOREBAY_REQUIRE_S3=1"}}); err != nil {
+	if _, err := Load(Sources{
+		File: write(t, ""), Environ: []string{"FOREBAY_BIN=/x", "FOREBAY_REQUIRE_S3=1"},
+	}); err != nil {
 		t.Errorf("variables of scripts: %v", err)
 	}
 }
 
-// TestSizes: sizes read as people write them.
+// TestSizes checks that common size spellings parse and malformed ones do not.
 func TestSizes(t *testing.T) {
 	for text, want := range map[string]Size{
-		"0": 0, "4096": 4096, "64MiB": 64 << 20, "64 mib": 64 << 20, "1.5GiB": 3 << 29, "10GB": 10e9, "2k": 2048, "7B": 7, "1TiB": 1 << 40,
+		"0": 0, "4096": 4096, "64MiB": 64 << 20, "64 mib": 64 << 20, "1.5GiB": 3 << 29, "10GB": 10e9, "2k": 2048,
+		"7B": 7, "1TiB": 1 << 40,
 	} {
 		if got, err := ParseSize(text); err != nil || got != want {
 			t.Errorf("%q: got %d, %v, want %d", text, got, err, want)

@@ -10,12 +10,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// field is one key and the place of its value in a Config. The tree of structs is the one list of keys: file, environment,
-// flags, listings and documentation are all made from it, so that none of them can lack a key.
+// field is one configuration key and its value in a Config. The Config struct is the only list of
+// keys; all sources and listings are derived from it.
 type field struct {
 	key    string        // "master.journal.dir"
-	doc    string        // one line for people
-	secret bool          // tag secret: the whole value is never shown
+	doc    string        // a one-line description
+	secret bool          // mask the whole value
 	value  reflect.Value // settable
 }
 
@@ -26,11 +26,10 @@ var (
 	tiersType    = reflect.TypeFor[[]Tier]()
 )
 
-// fields lists c's keys in the order of the tree.
+// fields returns c's keys in declaration order.
 func fields(c *Config) []field { return walk(reflect.ValueOf(c).Elem(), "") }
 
-// walk lists the leaves below a struct. A field's yaml tag is its part of the key; every struct is a section.
-// The values are those of the struct itself: who sets one changes the Config.
+// walk returns the leaf fields of the struct v. Their values alias v.
 func walk(v reflect.Value, prefix string) (all []field) {
 	t := v.Type()
 	for i := range t.NumField() {
@@ -45,15 +44,13 @@ func walk(v reflect.Value, prefix string) (all []field) {
 	return all
 }
 
-// EnvironmentName is the environment variable of a key: "master.journal.dir" is FOREBAY_MASTER_JOURNAL_DIR. No two keys
-// share one, as long as no key has a '-' or '_' where another has a '.'.
-// The way back is by a table of all keys, since the names cannot be taken apart.
+// EnvironmentName returns the environment variable for a key: "master.journal.dir" becomes
+// FOREBAY_MASTER_JOURNAL_DIR.
 func EnvironmentName(key string) string {
 	return "FOREBAY_" + strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(key))
 }
 
-// kind is what the field takes, for messages: "want ...". Every type that a field may have has one, as it has a parser.
-// It goes into the same sentence for every source, so it names the form and not the Go type.
+// kind describes the values that the field accepts, for error messages.
 func (f field) kind() string {
 	switch f.value.Type() {
 	case durationType:
@@ -76,20 +73,17 @@ func (f field) kind() string {
 	return "a text"
 }
 
-// set parses text into the field. On an error, InvalidArgument with what would be right, the field keeps its value.
-// The text may come from a file, the environment or a flag, and all three mean the same by it. The wrong text is in
-// the message, masked as shown does it, since a secret that was put into the wrong key must not end in a log.
+// set parses text into the field. After an error, which has secrets masked, the field is unchanged.
 func (f field) set(text string) error {
 	parsed, err := f.parse(text)
 	if err != nil {
-		return dfs.Errorf(dfs.InvalidArgument, "set", f.key, "%q is not %s", f.shown(text), f.kind())
+		return dfs.Errorf(dfs.InvalidArgument, "set", f.key, "%q is not %s", f.redact(text), f.kind())
 	}
 	f.value.Set(reflect.ValueOf(parsed).Convert(f.value.Type()))
 	return nil
 }
 
-// parse reads text as the field's type. The result converts to that type.
-// The errors are for set, which says what would be right instead of what was wrong.
+// parse parses text and returns a value that is convertible to the field's type.
 func (f field) parse(text string) (any, error) {
 	switch f.value.Type() {
 	case durationType:
@@ -111,21 +105,20 @@ func (f field) parse(text string) (any, error) {
 	case reflect.String:
 		return text, nil
 	}
-	// A type without a case is a mistake in Config itself, which the first load of any program shows.
-	panic(fmt.Sprintf("config: key %s has type %s, which nothing parses", f.key, f.value.Type()))
+	// Config has a field of an unsupported type.
+	panic(fmt.Sprintf("config: key %s has unsupported type %s", f.key, f.value.Type()))
 }
 
-// shown is a text for this field, right or wrong, as people may see it: in listings and in errors, which end up in logs.
-func (f field) shown(text string) string {
+// redact returns text with secrets masked, for listings and errors.
+func (f field) redact(text string) string {
 	if f.secret && text != "" {
 		return masked
 	}
 	return MaskURI(text)
 }
 
-// String is the value as it could be set again, its secrets included: shown is for people.
-// A tier whose directory has a comma, or a list whose entry has one, cannot be read back from it; files have sequences
-// for that.
+// String returns the value, including secrets, in the form that set accepts. List entries and tier
+// directories that contain commas do not round-trip.
 func (f field) String() string {
 	switch v := f.value.Interface().(type) {
 	case []string:
@@ -141,8 +134,7 @@ func (f field) String() string {
 	}
 }
 
-// splitList reads a list from one text, separated by commas. It drops blanks and empty entries, so that a trailing comma
-// does no harm.
+// splitList splits a comma-separated list, trimming spaces and dropping empty entries.
 func splitList(text string) []string {
 	var list []string
 	for part := range strings.SplitSeq(text, ",") {
@@ -153,8 +145,7 @@ func splitList(text string) []string {
 	return list
 }
 
-// parseTiers reads "NAME:DIR:CAPACITY,...". A directory may contain colons, but no comma: that takes a file with a sequence.
-// Whether names and capacities make sense is for check, which sees tiers from all sources.
+// parseTiers parses "NAME:DIR:CAPACITY,...". A directory may contain colons but not commas.
 func parseTiers(text string) ([]Tier, error) {
 	var tiers []Tier
 	for _, part := range splitList(text) {
@@ -171,8 +162,8 @@ func parseTiers(text string) ([]Tier, error) {
 	return tiers, nil
 }
 
-// nearest is the key most like text, for whoever mistyped one; of several the first. "" when there are no keys.
-// It is for messages alone: nothing is ever set by a key that was guessed.
+// nearest returns the first of keys with the smallest edit distance to text, or "" if keys is
+// empty.
 func nearest(text string, keys []string) string {
 	best, bestDistance := "", -1
 	for _, key := range keys {
@@ -183,8 +174,7 @@ func nearest(text string, keys []string) string {
 	return best
 }
 
-// distance is the edit distance (Levenshtein) of two texts, in bytes: how many insertions, deletions and replacements make
-// one of the other. One row of the table is enough, since each depends on the one before.
+// distance returns the Levenshtein distance between a and b, in bytes.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

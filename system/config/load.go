@@ -11,53 +11,48 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// DefaultFile is read when it exists and no other file was named.
+// DefaultFile is read if it exists and no other file is named.
 const DefaultFile = "/etc/forebay/forebay.yaml"
 
-// Sources is where values come from, besides the defaults.
-//
-// Nothing else of the process is looked at, beside the file: a test gives what it wants to have found.
+// Sources lists the inputs of Load. Load reads no other process state.
 type Sources struct {
-	File    string          // "": FOREBAY_CONFIG from Environ, otherwise DefaultFile if it exists
-	Environ []string        // "NAME=value"; os.Environ()
+	File    string          // if empty, FOREBAY_CONFIG from Environ, or else DefaultFile
+	Environ []string        // "NAME=value" pairs, as from os.Environ
 	Flags   map[string]Flag // by key
 }
 
-// Flag is a flag that was given.
-// Name is as it was typed, for errors.
+// Flag is a command-line flag that sets a key. Name is the flag as typed, for error messages.
 type Flag struct{ Name, Value string }
 
-// Setting is one key as it was resolved.
-//
-// It is for people and for programs that show it (its JSON names are stable); the program itself reads Loaded.Config.
+// Setting describes one resolved key for display. Its JSON field names are stable.
 type Setting struct {
 	Key    string `json:"key"`
-	Value  string `json:"value"` // as it could be set again, but for secrets, which are masked
+	Value  string `json:"value"` // in the form that a flag accepts, with secrets masked
 	Origin string `json:"origin"`
 	Doc    string `json:"doc"`
 }
 
-// Loaded is a configuration and where it came from. It is not changed after Load, so that it may be shared.
+// Loaded is a configuration with the origin of each value. It is read-only and may be shared.
 type Loaded struct {
-	Config  *Config           // with its secrets: it is for the program, Settings is for people
-	origins map[string]string // by key; absent: default
+	Config  *Config           // includes secrets; use Settings for display
+	origins map[string]string // by key; absent for defaults
 }
 
-// aliases are environment variables that set several keys. A variable of a key itself comes after them in the order of
-// names, which is the order of setting, and so wins: FOREBAY_WORKER_MASTERS over FOREBAY_MASTERS.
+// aliases are shorthand environment variables. Variables are applied in name order, so
+// FOREBAY_WORKER_MASTERS overrides FOREBAY_MASTERS.
 var aliases = map[string][]string{
 	"FOREBAY_MASTERS": {"client.masters", "worker.masters"},
 	"FOREBAY_USER":    {"client.user"},
 }
 
-// mistypedDistance is how near a variable outside of the sections must be to one that exists to be taken for a mistake;
-// others with our prefix belong to tests and scripts.
+// mistypedDistance is the edit distance within which an unknown FOREBAY_ variable counts as a typo.
+// Other variables outside the sections are ignored, since tests and scripts use the prefix too.
 const mistypedDistance = 2
 
-// Load resolves the configuration: defaults, then the file, the environment, and flags, each over the one before. An
-// unknown key, a wrong type or an impossible value is InvalidArgument, naming the place, the key and the remedy; a file
-// that was named and does not exist is NotFound. The first mistake found is the one told: sources in their order, then
-// values that are well formed and cannot work. A value that another source replaces must still be well formed.
+// Load resolves the configuration from the defaults, the file, the environment and the flags, each
+// overriding the previous. It returns NotFound if a named file does not exist, and InvalidArgument
+// for the first unknown key or invalid value. A value must be well formed even if a later source
+// overrides it.
 func Load(from Sources) (*Loaded, error) {
 	l := newLoader()
 	environ := variables(from.Environ)
@@ -75,18 +70,16 @@ func Load(from Sources) (*Loaded, error) {
 	return l.loaded, l.loaded.check()
 }
 
-// Settings lists every key, in the order of the tree, as people may see it: secrets are masked, those inside URIs too.
-//
-// Each call makes the list anew, so that it may be changed.
+// Settings returns every key in declaration order, with secrets masked.
 func (l *Loaded) Settings() []Setting {
 	var all []Setting
 	for _, f := range fields(l.Config) {
-		all = append(all, Setting{Key: f.key, Value: f.shown(f.String()), Origin: l.origin(f.key), Doc: f.doc})
+		all = append(all, Setting{Key: f.key, Value: f.redact(f.String()), Origin: l.origin(f.key), Doc: f.doc})
 	}
 	return all
 }
 
-// origin is where a key's value came from: "default", or what the source's set noted.
+// origin returns where a key's value came from.
 func (l *Loaded) origin(key string) string {
 	if o, ok := l.origins[key]; ok {
 		return o
@@ -94,19 +87,17 @@ func (l *Loaded) origin(key string) string {
 	return "default"
 }
 
-// Keys lists all keys with their documentation and defaults.
-// Their origin is "default".
+// Keys returns every key with its documentation and default value.
 func Keys() []Setting { return (&Loaded{Config: Default()}).Settings() }
 
-// loader is a Load under way. Its fields point into loaded.Config, and each source sets what it has: the order of the
-// sources is the order of the calls, and nothing else knows it.
+// loader holds the state of one Load. Its fields alias loaded.Config.
 type loader struct {
 	loaded *Loaded
 	byKey  map[string]field
-	keys   []string // in the order of the tree
+	keys   []string // in declaration order
 }
 
-// newLoader makes a loader that has the defaults.
+// newLoader returns a loader that holds the defaults.
 func newLoader() *loader {
 	l := &loader{loaded: &Loaded{Config: Default(), origins: make(map[string]string)}, byKey: make(map[string]field)}
 	for _, f := range fields(l.loaded.Config) {
@@ -116,9 +107,7 @@ func newLoader() *loader {
 	return l
 }
 
-// set parses text into a key, and notes where it came from: later sources call it again and win.
-//
-// After an error the key keeps its value and its origin, and the load as a whole fails.
+// set parses text into key and records its origin.
 func (l *loader) set(key, text, origin string) error {
 	f, ok := l.byKey[key]
 	if !ok {
@@ -131,17 +120,14 @@ func (l *loader) set(key, text, origin string) error {
 	return nil
 }
 
-// unknown is the error for a key that does not exist. It is one, and not passed over: a key with a slip in it would leave
-// the default in force without a word.
+// unknown returns the error for an unknown key.
 func (l *loader) unknown(key, origin string) error {
-	return dfs.Errorf(dfs.InvalidArgument, "configure", origin, "there is no key %s; the nearest is %s", key, nearest(key, l.keys))
+	return dfs.Errorf(dfs.InvalidArgument, "configure", origin, "there is no key %s; the nearest is %s",
+		key, nearest(key, l.keys))
 }
 
-// file applies a file: the one named by a flag, else by the environment, else the default one. One that was named must exist;
-// the default one may be absent, and must be readable if it is there.
-//
-// An empty file is a file without settings. What cannot be read is InvalidArgument, since it is the naming of it that is
-// wrong for this process.
+// file applies the file named by a flag, or else by the environment, or else DefaultFile. Only
+// DefaultFile may be missing.
 func (l *loader) file(named, fromEnvironment string) error {
 	path := named
 	if path == "" {
@@ -156,19 +142,17 @@ func (l *loader) file(named, fromEnvironment string) error {
 	case optional && errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return dfs.Errorf(dfs.NotFound, "read configuration", path, "there is no such file: make it, or leave --config and FOREBAY_CONFIG away")
+		return dfs.Errorf(dfs.NotFound, "read configuration", path,
+			"no such file: create it, or omit --config and FOREBAY_CONFIG")
 	case err != nil:
 		return dfs.Errorf(dfs.InvalidArgument, "read configuration", path, "%v", err)
 	}
 	return l.yaml(path, text)
 }
 
-// environment applies the variables that are keys. One with our prefix that is none is a mistake worth telling, if it begins
-// as those of keys do or is nearly one of them. They are applied in the order of their names, so that errors and aliases do
-// not depend on the environment's order.
-//
-// FOREBAY_CONFIG names the file and is no key. A variable that is set and empty is set: the empty text must then be a value of
-// the key's type.
+// environment applies the variables that name keys, in name order. An unknown variable is an error
+// if it has a section's prefix or is close to a known one. A variable that is set to "" counts as
+// set.
 func (l *loader) environment(environ map[string]string) error {
 	names := make(map[string]string, len(l.keys))
 	for _, key := range l.keys {
@@ -182,7 +166,8 @@ func (l *loader) environment(environ map[string]string) error {
 		}
 		if best := nearest(name, known); keys == nil && name != "FOREBAY_CONFIG" &&
 			(inSection(name) || distance(name, best) <= mistypedDistance) {
-			return dfs.Errorf(dfs.InvalidArgument, "configure", "environment "+name, "there is no such variable; the nearest is %s", best)
+			return dfs.Errorf(dfs.InvalidArgument, "configure", "environment "+name,
+				"there is no such variable; the nearest is %s", best)
 		}
 		for _, key := range keys {
 			if err := l.set(key, environ[name], "environment "+name); err != nil {
@@ -193,9 +178,11 @@ func (l *loader) environment(environ map[string]string) error {
 	return nil
 }
 
-// inSection tells whether a variable's name begins as those of keys do.
+// inSection reports whether a variable's name has the prefix of a configuration section.
 func inSection(name string) bool {
-	for _, section := range []string{"FOREBAY_LOG_", "FOREBAY_MASTER_", "FOREBAY_WORKER_", "FOREBAY_EXECUTOR_", "FOREBAY_CLIENT_"} {
+	for _, section := range []string{
+		"FOREBAY_LOG_", "FOREBAY_MASTER_", "FOREBAY_WORKER_", "FOREBAY_EXECUTOR_", "FOREBAY_CLIENT_",
+	} {
 		if strings.HasPrefix(name, section) {
 			return true
 		}
@@ -203,8 +190,7 @@ func inSection(name string) bool {
 	return false
 }
 
-// variables picks what could be ours from the environment; the last of two entries wins, as in exec.
-// An entry without "=" is passed over, as programs do.
+// variables returns the FOREBAY_ variables in environ. The last of duplicate entries wins.
 func variables(environ []string) map[string]string {
 	all := make(map[string]string)
 	for _, entry := range environ {
@@ -215,7 +201,7 @@ func variables(environ []string) map[string]string {
 	return all
 }
 
-// sortedKeys is m's keys in order, for whatever people see or what depends on order.
+// sortedKeys returns the keys of m in sorted order.
 func sortedKeys[V any](m map[string]V) []string {
 	keys := make([]string, 0, len(m))
 	for k := range m {
@@ -225,5 +211,5 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// place is where in a file a value stands.
-func place(path string, line int) string { return fmt.Sprintf("%s:%d", path, line) }
+// position formats a file position as path:line.
+func position(path string, line int) string { return fmt.Sprintf("%s:%d", path, line) }

@@ -5,15 +5,14 @@ import (
 	"strings"
 )
 
-// masked stands for a secret wherever values are shown. It cannot be set back: TestSettingsAreSources leaves secrets out.
+// masked replaces secrets in listings and errors.
 const masked = "***"
 
-// secretWords are the words that make the name of a parameter or an option that of a secret. They are those by which the
-// master hides the options of mounts.
+// secretWords mark a parameter name as secret. The master uses the same words to mask under-store
+// mount options.
 var secretWords = []string{"secret", "password", "passwd", "token", "access_key", "accesskey", "credential"}
 
-// isSecret tells whether the value with this name must not be shown.
-// Any part of the name counts, in any case, so that "s3.secretKey" is one.
+// isSecret reports whether name contains one of secretWords, ignoring case.
 func isSecret(name string) bool {
 	name = strings.ToLower(strings.ReplaceAll(name, "-", "_"))
 	for _, word := range secretWords {
@@ -24,12 +23,11 @@ func isSecret(name string) bool {
 	return false
 }
 
-// MaskURI is text with what must not be seen replaced: the password of every URI in it, and the values of parameters
-// whose names are those of secrets. Everything else stays byte for byte, so that people recognize what they wrote. It
-// works on any text, since it serves messages about values that are not URIs at all, lists of them included.
+// MaskURI returns text with URI passwords and the values of secret parameters masked. text need not
+// be a valid URI, and everything else is left unchanged.
 //
-// It errs on the side of hiding, and is no parser: what it lets through was taken for no secret, which is not a promise for
-// secrets whose names do not say so. A key that holds one has the tag secret.
+// It is a heuristic that prefers masking too much, but it cannot detect a secret with an innocuous
+// name. Give such a field the tag "secret".
 func MaskURI(text string) string {
 	if !strings.ContainsAny(text, "@=") {
 		return text
@@ -37,10 +35,9 @@ func MaskURI(text string) string {
 	return maskParameters(maskUserinfo(text))
 }
 
-// maskUserinfo replaces the password of "scheme://user:password@host". A password may hold '/', ',' and '@' when whoever
-// wrote it did not escape them, and no parser takes it then; so everything from the first ':' of the authority to the last
-// '@' before the next URI counts as the password. That may hide a part of a path that has an '@', which is better than to
-// show a part of a secret.
+// maskUserinfo masks the password in each "scheme://user:password@host". A password may contain
+// unescaped '/', ',' and '@', so everything from the first ':' to the last '@' before the next URI
+// is masked, even if that hides part of a path.
 func maskUserinfo(text string) string {
 	const mark = "://"
 	var out strings.Builder
@@ -63,8 +60,7 @@ func maskUserinfo(text string) string {
 	}
 }
 
-// maskParameters hides what options and queries hold. It replaces the values of "name=value" where name is that of a
-// secret, between the separators of a query or of a list.
+// maskParameters masks the value of each "name=value" whose name is secret.
 func maskParameters(text string) string {
 	var out strings.Builder
 	for {
@@ -81,7 +77,7 @@ func maskParameters(text string) string {
 		if !isSecret(name) {
 			continue
 		}
-		if text != "" && strings.IndexByte("\"'", text[0]) >= 0 { // a quoted value: the quotes stay
+		if text != "" && strings.IndexByte("\"'", text[0]) >= 0 { // Keep the quotes of a quoted value.
 			out.WriteByte(text[0])
 			text = text[1:]
 		}

@@ -9,7 +9,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestMaskURI: passwords and secret parameters are replaced, whatever surrounds them, and everything else stays as it is.
+// TestMaskURI checks that passwords and secret parameters are masked and all other text is
+// unchanged.
 func TestMaskURI(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                  "",
@@ -46,8 +47,8 @@ func TestMaskURI(t *testing.T) {
 	}
 }
 
-// TestMaskedURIsKeepNoSecret: of whatever URI a library makes with a user, a password and secret parameters, no secret is
-// left, the host and the harmless parameters are, and masking twice is masking once.
+// TestMaskedURIsKeepNoSecret checks on random URIs that masking removes all secrets, keeps the
+// rest, and is idempotent.
 func TestMaskedURIsKeepNoSecret(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	word := func(alphabet string) string {
@@ -66,10 +67,11 @@ func TestMaskedURIsKeepNoSecret(t *testing.T) {
 		if strings.Contains(got, "S3CR3T") || strings.Contains(got, "END") {
 			t.Fatalf("%s became %s", u.String(), got)
 		}
-		if !strings.HasSuffix(strings.SplitN(got, "?", 2)[0], "@host:9000/bucket") || !strings.Contains(got, "region=eu") || MaskURI(got) != got {
+		if !strings.HasSuffix(strings.SplitN(got, "?", 2)[0], "@host:9000/bucket") ||
+			!strings.Contains(got, "region=eu") || MaskURI(got) != got {
 			t.Fatalf("%s became %s, and again %s", u.String(), got, MaskURI(got))
 		}
-		// As people write it, nothing escaped; "://" begins another URI, also in a password.
+		// Also try an unescaped password. It must not contain "://", which starts another URI.
 		raw := "s3://key:" + strings.ReplaceAll(word("aB0/+=@:,~-_."), "://", "") + "@host/bucket"
 		if got := MaskURI(raw); got != "s3://key:***@host/bucket" {
 			t.Fatalf("%s became %s", raw, got)
@@ -77,9 +79,12 @@ func TestMaskedURIsKeepNoSecret(t *testing.T) {
 	}
 }
 
-// FuzzMaskURI: no text panics, masking is stable, and a text without '=' and '@' is untouched.
+// FuzzMaskURI checks that masking is idempotent, and leaves text without '=' or '@' unchanged.
 func FuzzMaskURI(f *testing.F) {
-	for _, s := range []string{"", "s3://k:p@h/b?secret=x&a=b", "://", "a=b=c", "=", "@", "x://:@://:@", "token=", "%zz=1", "p://a:b@c d://e:f@g"} {
+	for _, s := range []string{
+		"", "s3://k:p@h/b?secret=x&a=b", "://", "a=b=c", "=", "@", "x://:@://:@", "token=", "%zz=1",
+		"p://a:b@c d://e:f@g",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -93,9 +98,9 @@ func FuzzMaskURI(f *testing.F) {
 	})
 }
 
-// TestSecretsStayInside: a password in a URI reaches the program, and neither the settings nor any error, whatever source it
-// came from and whatever is wrong with it.
-func TestSecretsStayInside(t *testing.T) {
+// TestSecretsAreMasked checks that a password in a URI reaches the program but appears in no
+// setting or error, for every source and key.
+func TestSecretsAreMasked(t *testing.T) {
 	const uri = "s3://key:hunter2@host/b?secret_key=hunter3"
 	sources := map[string]Sources{
 		"file":        {File: write(t, "master: {root: {uri: '"+uri+"'}}")},
@@ -119,7 +124,7 @@ func TestSecretsStayInside(t *testing.T) {
 			}
 		}
 	}
-	for _, s := range Keys() { // the value in the wrong place
+	for _, s := range Keys() { // Put the URI into every key.
 		l, err := Load(Sources{Flags: map[string]Flag{s.Key: {"--set", uri}}})
 		if err != nil && strings.Contains(err.Error(), "hunter") {
 			t.Errorf("%s: the error shows it: %v", s.Key, err)
@@ -137,13 +142,13 @@ func TestSecretsStayInside(t *testing.T) {
 	}
 }
 
-// TestSecretTag: a field that is a secret as a whole shows nothing of its value, and that it is empty.
+// TestSecretTag checks that a secret field is masked entirely unless it is empty.
 func TestSecretTag(t *testing.T) {
 	for _, tt := range []struct {
 		secret     bool
 		text, want string
 	}{{true, "abc", masked}, {true, "", ""}, {false, "abc", "abc"}, {false, "a://b:c@d", "a://b:***@d"}} {
-		if got := (field{secret: tt.secret}).shown(tt.text); got != tt.want {
+		if got := (field{secret: tt.secret}).redact(tt.text); got != tt.want {
 			t.Errorf("%+v is shown as %q", tt, got)
 		}
 	}

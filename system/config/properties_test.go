@@ -9,7 +9,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestSizesReadBack: whatever a size is, its text gives the same size again, in any case and with blanks around it.
+// TestSizesReadBack checks that a formatted size parses to the same value, in any case and with
+// surrounding spaces.
 func TestSizesReadBack(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	sizes := []Size{0, 1, 1023, 1024, 1025, 1 << 20, 1<<50 + 1, 1 << 62, math.MaxInt64}
@@ -26,7 +27,7 @@ func TestSizesReadBack(t *testing.T) {
 	}
 }
 
-// slowDistance is the definition of the edit distance: the cheapest of a deletion, an insertion and a replacement.
+// slowDistance computes the edit distance by its recursive definition.
 func slowDistance(a, b string) int {
 	if a == "" || b == "" {
 		return len(a) + len(b)
@@ -38,8 +39,8 @@ func slowDistance(a, b string) int {
 	return min(replaced, slowDistance(a[1:], b)+1, slowDistance(a, b[1:])+1)
 }
 
-// TestDistanceIsTheDefinition compares the table of one row with the recursive definition, on short random texts.
-func TestDistanceIsTheDefinition(t *testing.T) {
+// TestDistanceMatchesDefinition checks distance against slowDistance on short random strings.
+func TestDistanceMatchesDefinition(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	text := func() string {
 		b := make([]byte, rng.IntN(6))
@@ -56,8 +57,8 @@ func TestDistanceIsTheDefinition(t *testing.T) {
 	}
 }
 
-// TestTierEntries: every way in which a tier of a file can be wrong is refused with its line, and says what is wrong;
-// what is right is taken in any order of keys.
+// TestTierEntries checks that each invalid tier in a file is reported with its line, and that tier
+// keys may come in any order.
 func TestTierEntries(t *testing.T) {
 	const head = "worker:\n  tiers:\n"
 	for entry, want := range map[string]string{
@@ -70,7 +71,8 @@ func TestTierEntries(t *testing.T) {
 		"    - SSD":                                             "want a list of tiers",
 	} {
 		_, err := load(t, head+entry+"\n")
-		if !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), ":3") {
+		if !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), want) ||
+			!strings.Contains(err.Error(), ":3") {
 			t.Errorf("%s: %v, want %q at line 3", entry, err, want)
 		}
 	}
@@ -78,12 +80,14 @@ func TestTierEntries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := l.Config.Worker.Tiers; len(got) != 2 || got[0] != (Tier{Name: "SSD", Dir: "/d", Capacity: 1 << 30}) || got[1].Name != "HDD" {
+	if got := l.Config.Worker.Tiers; len(got) != 2 || got[0] != (Tier{Name: "SSD", Dir: "/d", Capacity: 1 << 30}) ||
+		got[1].Name != "HDD" {
 		t.Errorf("tiers %v", got)
 	}
 }
 
-// TestTiersAsText: tiers read back from their text, colons in directories included; what has too few parts is refused.
+// TestTiersAsText checks that the string form of tiers round-trips, including colons in
+// directories, and that incomplete tiers are rejected.
 func TestTiersAsText(t *testing.T) {
 	const text = "MEM:/m:1GiB,SSD:/with:colons:in:it:2TiB"
 	tiers, err := parseTiers(text)

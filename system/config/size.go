@@ -9,12 +9,10 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Size is a number of bytes, written with a unit.
-//
-// 0 is a size; whether it means "none", "the default" or a mistake is said by the key's documentation.
+// Size is a number of bytes that is written with a unit.
 type Size int64
 
-// units, the longest names first, so that "MiB" is not read as "B".
+// units lists the size suffixes, longest first so that "MiB" is not matched as "B".
 var units = []struct {
 	name  string
 	bytes int64
@@ -24,9 +22,9 @@ var units = []struct {
 	{"K", 1 << 10}, {"M", 1 << 20}, {"G", 1 << 30}, {"T", 1 << 40}, {"B", 1}, {"", 1},
 }
 
-// ParseSize reads "64MiB", "1.5GiB", "10GB" or "4096". KiB and its like are powers of 1024, as are K, M, G and T; KB and
-// its like are powers of 1000. The case does not matter. Fractions of a byte are cut off. What is negative, no number, or
-// does not fit in 63 bits is InvalidArgument.
+// ParseSize parses a size such as "64MiB", "1.5GiB", "10GB" or "4096", ignoring case. KiB, MiB and
+// so on, and K, M, G and T, are powers of 1024; KB, MB and so on are powers of 1000. Fractions of a
+// byte are truncated. It returns InvalidArgument for a malformed, negative or overflowing size.
 func ParseSize(text string) (Size, error) {
 	trimmed := strings.TrimSpace(text)
 	for _, u := range units {
@@ -35,7 +33,7 @@ func ParseSize(text string) (Size, error) {
 		}
 		digits := strings.TrimSpace(trimmed[:len(trimmed)-len(u.name)])
 		if whole, err := strconv.ParseInt(digits, 10, 64); err == nil && whole >= 0 && whole <= math.MaxInt64/u.bytes {
-			return Size(whole * u.bytes), nil // exact, which a float is not above 2^53
+			return Size(whole * u.bytes), nil // Integers stay exact above 2^53, unlike floats.
 		}
 		number, err := strconv.ParseFloat(digits, 64)
 		if err != nil {
@@ -50,9 +48,7 @@ func ParseSize(text string) (Size, error) {
 	return 0, dfs.Errorf(dfs.InvalidArgument, "parse size", text, "want a number and a unit, such as 64MiB or 10GB")
 }
 
-// String writes the size in the largest binary unit that keeps it exact; ParseSize reads the same size from it.
-// Decimal units are never written: a size that was given as 10GB comes back as the same number of bytes in another
-// unit.
+// String formats the size in the largest binary unit that represents it exactly.
 func (s Size) String() string {
 	names := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
 	n, i := int64(s), 0

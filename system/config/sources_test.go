@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// sample gives a right value for a key, other than its default, and what Settings shows of it.
+// sample returns a valid non-default value for a key, and the form in which Settings displays it.
 func sample(f field) (text, shown string) {
 	switch f.key {
 	case "log.level":
@@ -60,7 +60,7 @@ func sample(f field) (text, shown string) {
 	return "text", "text"
 }
 
-// asYAML is a key with a value as a file has it.
+// asYAML returns a YAML document that sets key to text.
 func asYAML(key, text string) string {
 	var out strings.Builder
 	parts := strings.Split(key, ".")
@@ -73,8 +73,8 @@ func asYAML(key, text string) string {
 	return out.String() + " " + text + "\n"
 }
 
-// TestEverySourceOfEveryKey: each key can be set by file, environment and flag alike, each wins over the ones before it and
-// is told as the origin, and no other key changes.
+// TestEverySourceOfEveryKey checks that each source can set each key, with the right precedence and
+// origin, and without affecting other keys.
 func TestEverySourceOfEveryKey(t *testing.T) {
 	standard := map[string]string{}
 	for _, s := range Keys() {
@@ -114,8 +114,8 @@ func TestEverySourceOfEveryKey(t *testing.T) {
 	}
 }
 
-// TestWrongValuesOfEveryKey: a text that is no value of a key's type is refused by every source, with place, key, the text
-// and what would be right; the configuration is not half-changed by it, since there is none.
+// TestWrongValuesOfEveryKey checks that every source rejects a malformed value, and reports the
+// origin, key, value and expected form.
 func TestWrongValuesOfEveryKey(t *testing.T) {
 	wrong := map[string][]string{
 		"a duration with a unit, such as 500ms": {"5", "abc", "", "1h30", "5 s", "10MiB"},
@@ -142,15 +142,17 @@ func TestWrongValuesOfEveryKey(t *testing.T) {
 					continue
 				}
 				for _, word := range []string{place, f.key, fmt.Sprintf("%q", text), f.kind()} {
-					if !strings.Contains(err.Error(), word) && !strings.Contains(err.Error(), strings.ReplaceAll(word, `"`, `\"`)) {
+					if !strings.Contains(err.Error(), word) &&
+						!strings.Contains(err.Error(), strings.ReplaceAll(word, `"`, `\"`)) {
 						t.Errorf("%s=%q: %q does not say %s", f.key, text, err, word)
 					}
 				}
 			}
 		}
-		for _, node := range []string{"~", "{a: b}"} { // nothing, and a section, where a value belongs
+		for _, node := range []string{"~", "{a: b}"} { // null and a mapping in place of a value
 			path := write(t, asYAML(f.key, node))
-			if _, err := Load(Sources{File: path}); !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), f.key) {
+			if _, err := Load(Sources{File: path}); !dfs.IsKind(err, dfs.InvalidArgument) ||
+				!strings.Contains(err.Error(), f.key) {
 				t.Errorf("%s: %s: %v", f.key, node, err)
 			}
 		}
@@ -160,26 +162,27 @@ func TestWrongValuesOfEveryKey(t *testing.T) {
 	}
 }
 
-// TestContradictions: a value that is well formed and cannot work is told with where it came from, also when
-// two keys contradict each other.
+// TestContradictions checks that conflicting values are reported with their origin.
 func TestContradictions(t *testing.T) {
 	path := write(t, "worker:\n  watermark:\n    high: 0.5\n")
 	_, err := Load(Sources{File: path, Flags: map[string]Flag{"worker.watermark.low": {"--low", "0.6"}}})
-	if !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "flag --low") || !strings.Contains(err.Error(), "below worker.watermark.high") {
+	if !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "flag --low") ||
+		!strings.Contains(err.Error(), "below worker.watermark.high") {
 		t.Errorf("low over high: %v", err)
 	}
 	if _, err := Load(Sources{File: path}); err == nil || !strings.Contains(err.Error(), "default") {
 		t.Errorf("the default of low is over the file's high: %v", err)
 	}
 	if _, err := Load(Sources{File: path, Environ: []string{"FOREBAY_WORKER_WATERMARK_LOW=0.4"}}); err != nil {
-		t.Errorf("both set well: %v", err)
+		t.Errorf("consistent values: %v", err)
 	}
-	if _, err := Load(Sources{Flags: map[string]Flag{"client.tiemout": {"--it", "1s"}}}); !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "client.timeout") {
-		t.Errorf("a flag of no key: %v", err)
+	if _, err := Load(Sources{Flags: map[string]Flag{"client.tiemout": {"--it", "1s"}}}); !dfs.IsKind(err,
+		dfs.InvalidArgument) || !strings.Contains(err.Error(), "client.timeout") {
+		t.Errorf("a flag for an unknown key: %v", err)
 	}
 }
 
-// TestLimitsAreInclusive: the smallest and the largest value that a check takes are taken, and the next one is not.
+// TestLimitsAreInclusive checks the values on both sides of each limit.
 func TestLimitsAreInclusive(t *testing.T) {
 	for key, tt := range map[string]struct{ good, bad []string }{
 		"worker.heartbeat":           {[]string{"10ms"}, []string{"9.999ms"}},
@@ -197,12 +200,14 @@ func TestLimitsAreInclusive(t *testing.T) {
 		"client.block.size":          {[]string{"0", "1MiB"}, []string{"1048575"}},
 		"worker.address":             {[]string{":0", "h:65535", "[::1]:1"}, []string{"h:65536", "::1:1", "h"}},
 		"worker.http.address":        {[]string{"", "h:1"}, []string{"h"}},
-		"worker.tiers":               {[]string{"SSD:/x:1MiB", "SSD:/a:b:1MiB"}, []string{"SSD:/x:1048575", "ssd:/x:1MiB", ":/x:1MiB"}},
-		"client.masters":             {[]string{"h:1", "h:1,"}, []string{",", "h:1,h"}},
-		"client.readtype":            {[]string{"no_cache", "Cache"}, []string{"NOCACHE"}},
-		"worker.promote.rate":        {[]string{"0", "1B"}, []string{"-1"}},
-		"worker.demote.rate":         {[]string{"0", "1B"}, []string{"-1"}},
-		"worker.scrub.rate":          {[]string{"0", "1B"}, []string{"-1"}},
+		"worker.tiers": {
+			[]string{"SSD:/x:1MiB", "SSD:/a:b:1MiB"}, []string{"SSD:/x:1048575", "ssd:/x:1MiB", ":/x:1MiB"},
+		},
+		"client.masters":      {[]string{"h:1", "h:1,"}, []string{",", "h:1,h"}},
+		"client.readtype":     {[]string{"no_cache", "Cache"}, []string{"NOCACHE"}},
+		"worker.promote.rate": {[]string{"0", "1B"}, []string{"-1"}},
+		"worker.demote.rate":  {[]string{"0", "1B"}, []string{"-1"}},
+		"worker.scrub.rate":   {[]string{"0", "1B"}, []string{"-1"}},
 	} {
 		for _, value := range tt.good {
 			if _, err := Load(Sources{Flags: map[string]Flag{key: {"--it", value}}}); err != nil {
@@ -210,16 +215,16 @@ func TestLimitsAreInclusive(t *testing.T) {
 			}
 		}
 		for _, value := range tt.bad {
-			if _, err := Load(Sources{Flags: map[string]Flag{key: {"--it", value}}}); !dfs.IsKind(err, dfs.InvalidArgument) {
+			if _, err := Load(Sources{Flags: map[string]Flag{key: {"--it", value}}}); !dfs.IsKind(err,
+				dfs.InvalidArgument) {
 				t.Errorf("%s=%s: got %v", key, value, err)
 			}
 		}
 	}
 }
 
-// TestWhichFile: a file that is named wins over the environment's, which wins over the default one; only the default one may
-// be absent.
-func TestWhichFile(t *testing.T) {
+// TestFilePrecedence checks that a named file overrides FOREBAY_CONFIG, and that either must exist.
+func TestFilePrecedence(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a", "b"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte("master: {id: "+name+"}"), 0o600); err != nil {
@@ -227,7 +232,9 @@ func TestWhichFile(t *testing.T) {
 		}
 	}
 	a, b := filepath.Join(dir, "a"), filepath.Join(dir, "b")
-	for _, tt := range []struct{ named, environment, id string }{{a, "", "a"}, {"", b, "b"}, {a, b, "a"}, {a, "/none", "a"}, {"", "/none", ""}, {"/none", a, ""}} {
+	for _, tt := range []struct{ named, environment, id string }{
+		{a, "", "a"}, {"", b, "b"}, {a, b, "a"}, {a, "/none", "a"}, {"", "/none", ""}, {"/none", a, ""},
+	} {
 		l, err := Load(Sources{File: tt.named, Environ: []string{"FOREBAY_CONFIG=" + tt.environment}})
 		if tt.id == "" {
 			if !dfs.IsKind(err, dfs.NotFound) || !strings.Contains(err.Error(), "/none") {
@@ -241,7 +248,8 @@ func TestWhichFile(t *testing.T) {
 	}
 }
 
-// TestAliasAndItsKey: an alias sets all its keys, a key's own variable wins over it, and the last of two entries counts.
+// TestAliasAndItsKey checks that an alias sets all its keys, that a key's own variable overrides
+// it, and that the last duplicate wins.
 func TestAliasAndItsKey(t *testing.T) {
 	l, err := Load(Sources{File: write(t, ""), Environ: []string{
 		"FOREBAY_WORKER_MASTERS=w:1", "FOREBAY_MASTERS=old:1", "FOREBAY_MASTERS=a:1,b:2", "FOREBAY_USER=ann",
@@ -250,7 +258,8 @@ func TestAliasAndItsKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := l.Config
-	if got := strings.Join(c.Client.Masters, " "); got != "a:1 b:2" || strings.Join(c.Worker.Masters, " ") != "w:1" || c.Client.User != "ann" {
+	if got := strings.Join(c.Client.Masters, " "); got != "a:1 b:2" || strings.Join(c.Worker.Masters, " ") != "w:1" ||
+		c.Client.User != "ann" {
 		t.Errorf("client %s, worker %v, user %s", got, c.Worker.Masters, c.Client.User)
 	}
 	if o := l.origin("client.masters"); o != "environment FOREBAY_MASTERS" {
@@ -258,7 +267,8 @@ func TestAliasAndItsKey(t *testing.T) {
 	}
 }
 
-// TestDefaultsAreValidAndFresh: the defaults pass the checks, listen on loopback only, and are nobody's to change.
+// TestDefaultsAreValidAndFresh checks that the defaults are valid, listen only on loopback, and
+// share no memory between calls.
 func TestDefaultsAreValidAndFresh(t *testing.T) {
 	a, b := Default(), Default()
 	if err := (&Loaded{Config: a}).check(); err != nil {
@@ -266,7 +276,7 @@ func TestDefaultsAreValidAndFresh(t *testing.T) {
 	}
 	for _, s := range Keys() {
 		if strings.HasSuffix(s.Key, "address") && !strings.HasPrefix(s.Value, "127.0.0.1:") {
-			t.Errorf("%s is %s: opening a service to a network is a decision", s.Key, s.Value)
+			t.Errorf("%s is %s, want a loopback address", s.Key, s.Value)
 		}
 	}
 	a.Worker.Masters[0], a.Worker.Tiers[0].Dir, a.Client.Timeout = "x", "x", time.Hour
@@ -283,11 +293,12 @@ func TestDefaultsAreValidAndFresh(t *testing.T) {
 	}
 }
 
-// TestListsInFiles: a list may be a sequence or one text, an entry of a sequence may hold a comma, and blanks around entries
-// of a text are no part of them.
+// TestListsInFiles checks that a list may be a sequence, whose entries may contain commas, or a
+// comma-separated string.
 func TestListsInFiles(t *testing.T) {
 	for text, want := range map[string]string{
-		"[a:1, b:1]": "a:1|b:1", "a:1": "a:1", "'a:1 , b:1,'": "a:1|b:1", "[\"a:1\"]": "a:1", "\n  - a:1\n  - b:1": "a:1|b:1",
+		"[a:1, b:1]": "a:1|b:1", "a:1": "a:1", "'a:1 , b:1,'": "a:1|b:1", "[\"a:1\"]": "a:1",
+		"\n  - a:1\n  - b:1": "a:1|b:1",
 	} {
 		l, err := Load(Sources{File: write(t, "client:\n masters: "+text)})
 		if err != nil || strings.Join(l.Config.Client.Masters, "|") != want {
@@ -299,7 +310,8 @@ func TestListsInFiles(t *testing.T) {
 		t.Errorf("a comma in an entry: %v", err)
 	}
 	for _, text := range []string{"[[a:1]]", "[~, {x: y}]", "{a: b}", "[a:1, [b:1]]"} {
-		if _, err := Load(Sources{File: write(t, "client: {masters: "+text+"}")}); !dfs.IsKind(err, dfs.InvalidArgument) {
+		if _, err := Load(Sources{File: write(t, "client: {masters: "+text+"}")}); !dfs.IsKind(err,
+			dfs.InvalidArgument) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

@@ -12,17 +12,19 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// yaml applies a file's text. It walks the nodes by itself instead of decoding into Config: a decoder knows neither the
-// line of a value nor the nearest key, cannot tell a section from a slip, and takes "5" for a duration of 5 ns. The file
-// may come from anybody, and so is taken to be hostile: errors, not panics, whatever it holds (FuzzYAML).
+// yaml applies the contents of a YAML file. It walks the nodes instead of decoding into Config, so
+// that errors can give line numbers and suggest keys, and so that a duration requires a unit. It
+// must not panic on any input.
 func (l *loader) yaml(path string, text []byte) error {
 	var document, second yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
 		return dfs.Errorf(dfs.InvalidArgument, "configure", path, "it is not YAML: %v", err)
 	}
-	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) { // its keys would be left out without a word
-		return dfs.Errorf(dfs.InvalidArgument, "configure", path, "it has more than one YAML document, or is broken: leave one, without a line of ---")
+	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) {
+		// A second document would be silently ignored.
+		return dfs.Errorf(dfs.InvalidArgument, "configure", path,
+			"it is malformed or has more than one YAML document: remove any extra --- separator")
 	}
 	if len(document.Content) == 0 {
 		return nil // empty
@@ -30,15 +32,13 @@ func (l *loader) yaml(path string, text []byte) error {
 	return l.node(path, "", document.Content[0])
 }
 
-// node applies what stands at key, "" for the whole document: a value where key is one, a section otherwise. It descends
-// only into keys that exist, which bounds its depth whatever the file has, anchors that contain themselves included.
-// Errors name the file and the line. null for a whole section is what is left when all of its lines are commented out,
-// so it is no mistake.
+// node applies the value or section at key, which is "" for the whole document. It descends only
+// into known keys, which bounds the recursion even with self-referencing anchors.
 func (l *loader) node(path, key string, n *yaml.Node) error {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	at := place(path, n.Line)
+	at := position(path, n.Line)
 	f, isKey := l.byKey[key]
 	switch {
 	case isKey:
@@ -46,23 +46,23 @@ func (l *loader) node(path, key string, n *yaml.Node) error {
 	case n.Kind == yaml.MappingNode:
 		return l.mapping(path, key, n)
 	case n.Tag == "!!null":
-		return nil // a section without entries
+		return nil // an empty section
 	case key == "":
-		return dfs.Errorf(dfs.InvalidArgument, "configure", at, "want sections with keys, such as master: {address: ...}")
+		return dfs.Errorf(dfs.InvalidArgument, "configure", at,
+			"want sections with keys, such as master: {address: ...}")
 	case !l.isSection(key):
 		return l.unknown(key, at)
 	}
 	return dfs.Errorf(dfs.InvalidArgument, "configure", at, "%s: want a section with keys below it", key)
 }
 
-// mapping applies a section's entries, each key once: YAML leaves open which of two wins.
-// The keys are checked before what is below them is looked at, so the first wrong line is the one that is told.
+// mapping applies a section's entries, rejecting duplicate and unknown keys.
 func (l *loader) mapping(path, prefix string, n *yaml.Node) error {
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		name, value := n.Content[i], n.Content[i+1]
 		key := strings.TrimPrefix(prefix+"."+name.Value, ".")
-		at := place(path, name.Line)
+		at := position(path, name.Line)
 		if seen[key] {
 			return dfs.Errorf(dfs.InvalidArgument, "configure", at, "%s: it is set twice: remove one", key)
 		}
@@ -77,8 +77,7 @@ func (l *loader) mapping(path, prefix string, n *yaml.Node) error {
 	return nil
 }
 
-// isSection tells whether there are keys below key.
-// "" is none: the document itself is handled before.
+// isSection reports whether key has keys below it.
 func (l *loader) isSection(key string) bool {
 	for _, k := range l.keys {
 		if strings.HasPrefix(k, key+".") {
@@ -88,9 +87,8 @@ func (l *loader) isSection(key string) bool {
 	return false
 }
 
-// value sets one key: scalars by their text, lists by their entries. Nothing (a key without a value, or ~) is refused: it could
-// mean the default, no value, or a line that was not finished.
-// The origin is kept with the value, for listings that say where each came from.
+// value sets one key from a scalar or a sequence. It rejects null, whose meaning would be
+// ambiguous.
 func (l *loader) value(at string, f field, n *yaml.Node) error {
 	wrong := dfs.Errorf(dfs.InvalidArgument, "configure", at, "%s: want %s", f.key, f.kind())
 	switch {
@@ -113,8 +111,8 @@ func (l *loader) value(at string, f field, n *yaml.Node) error {
 	return err
 }
 
-// list takes entries as they are: unlike in a flag, a comma is part of an entry here.
-// An empty sequence is an empty list, which is how a file takes back a default.
+// list sets a list from a sequence. Entries may contain commas, and an empty sequence clears the
+// default.
 func (l *loader) list(f field, n *yaml.Node, wrong error) error {
 	list := []string{}
 	for _, entry := range n.Content {
@@ -127,9 +125,8 @@ func (l *loader) list(f field, n *yaml.Node, wrong error) error {
 	return nil
 }
 
-// tiers reads tiers entry by entry, for errors that name the line of the wrong one. A capacity that is missing is 0 here, and
-// refused by check.
-// A key that a tier has twice is refused, as it is in sections.
+// tiers sets the tiers from a sequence of mappings. A missing capacity is left at 0, which check
+// rejects.
 func (l *loader) tiers(at string, f field, n *yaml.Node) error {
 	path := at[:strings.LastIndexByte(at, ':')]
 	tiers := []Tier{}
@@ -150,15 +147,18 @@ func (l *loader) tiers(at string, f field, n *yaml.Node) error {
 			case name == "capacity":
 				t.Capacity, err = ParseSize(text)
 			default:
-				err = dfs.Errorf(dfs.InvalidArgument, "configure", "", "there is no key %s; the nearest is %s", name, nearest(name, names))
+				err = dfs.Errorf(dfs.InvalidArgument, "configure", "", "there is no key %s; the nearest is %s",
+					name, nearest(name, names))
 			}
 			seen[name] = true
 			if err != nil {
-				return dfs.Errorf(dfs.InvalidArgument, "configure", place(path, entry.Content[i].Line), "%s: %s", f.key, dfs.DetailOf(err))
+				return dfs.Errorf(dfs.InvalidArgument, "configure", position(path, entry.Content[i].Line), "%s: %s",
+					f.key, dfs.DetailOf(err))
 			}
 		}
 		if t.Name == "" || t.Dir == "" {
-			return dfs.Errorf(dfs.InvalidArgument, "configure", place(path, entry.Line), "%s: want %s", f.key, f.kind())
+			return dfs.Errorf(dfs.InvalidArgument, "configure", position(path, entry.Line), "%s: want %s",
+				f.key, f.kind())
 		}
 		tiers = append(tiers, t)
 	}

@@ -7,13 +7,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Check tells why a process is not healthy or not ready; nil when it is. It must answer at once.
+// Check returns the reason why a process is unhealthy or not ready, or nil. It must not block, and
+// must be safe for concurrent use.
 type Check func() error
 
-// Handler serves /metrics, /healthz (is the process in order: restart it if not) and /readyz (does it serve: send it
-// work). A nil check always passes.
-// Only GET (and HEAD) is answered. A check that fails is 503 with its text; a check that panics fails its request
-// alone, as net/http has it. Checks may run at the same time.
+// Handler serves GET and HEAD for /metrics, /healthz (liveness) and /readyz (readiness). A failed
+// check responds with 503 and the error's text. A nil check always passes.
 func (r *Registry) Handler(healthy, ready Check) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(r.all, promhttp.HandlerOpts{Registry: r.all}))
@@ -22,8 +21,8 @@ func (r *Registry) Handler(healthy, ready Check) http.Handler {
 	return mux
 }
 
-// probe asks on every request: the answer is never older than the question. What the check says goes to the caller, who may be
-// anybody that reaches the port.
+// probe returns a handler that runs check on every request. The endpoint is unauthenticated, so the
+// error must not contain secrets.
 func probe(check Check) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -26,24 +26,20 @@ func get(t *testing.T, url string) (int, string) {
 	return response.StatusCode, string(body)
 }
 
-// TestHandler: metrics appear under their full names, and the probes say what the checks say.
+// TestHandler checks that metrics are exported under their full names, and that the probes reflect
+// their checks.
 func TestHandler(t *testing.T) {
 	r := New()
 	part := r.Part("worker")
-	part.Counter("evictions_total", "Pages evicted.").Add(3)
-	part.CounterVec("reads_total", "Reads.", "source").WithLabelValues("cache").Inc()
 	part.CounterFunc("scrubbed_bytes_total", "Bytes verified.", func() float64 { return 7 })
-	part.Gauge("streams", "Open streams.").Set(2)
 	part.GaugeFunc("used_bytes", "Bytes used.", func() float64 { return 9 })
-	part.Seconds("read_seconds", "Time of a read.", "source").WithLabelValues("cache").Observe(0.001)
 	var notReady error
 	server := httptest.NewServer(r.Handler(nil, func() error { return notReady }))
 	defer server.Close()
 
 	_, body := get(t, server.URL+"/metrics")
 	for _, line := range []string{
-		"forebay_worker_evictions_total 3", `forebay_worker_reads_total{source="cache"} 1`, "forebay_worker_scrubbed_bytes_total 7",
-		"forebay_worker_streams 2", "forebay_worker_used_bytes 9", `forebay_worker_read_seconds_count{source="cache"} 1`, "go_goroutines",
+		"forebay_worker_scrubbed_bytes_total 7", "forebay_worker_used_bytes 9", "go_goroutines",
 	} {
 		if !strings.Contains(body, line) {
 			t.Errorf("%q is missing", line)
@@ -61,7 +57,7 @@ func TestHandler(t *testing.T) {
 	}
 }
 
-// TestNewLogger: level and format are obeyed, and unknown ones refused.
+// TestNewLogger checks that the level and format are applied, and that unknown ones are rejected.
 func TestNewLogger(t *testing.T) {
 	var out bytes.Buffer
 	log, err := NewLogger(&out, "warn", "json")

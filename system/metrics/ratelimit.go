@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// Bounds of RateLimited.
+// Limits of RateLimited.
 const (
 	logWindow      = 10 * time.Second
-	logsPerWindow  = 20   // of one message
+	logsPerWindow  = 20   // per message
 	maxLogMessages = 1024 // distinct messages that are counted separately in a window
 )
 
-// RateLimited returns a logger that passes at most 20 records with the same message in 10 seconds, so
-// that a failure that is retried in a loop cannot fill the disk. The first record of the next window
-// says how many were dropped. Debug records are not limited.
+// RateLimited returns a logger that passes at most 20 records with the same message per 10 seconds,
+// so that a failure in a retry loop cannot fill the disk. The first record of the next window
+// reports how many were dropped. Debug records are not limited.
 func RateLimited(log *slog.Logger) *slog.Logger {
 	return slog.New(limitedHandler{log.Handler(), &logLimits{counts: map[string]logCount{}}})
 }
@@ -36,7 +36,8 @@ type logCount struct {
 	records int
 }
 
-// admit reports whether a record may be logged, and how many like it were dropped before.
+// admit reports whether a record may be logged, and how many with the same message were dropped in
+// the previous window.
 func (l *logLimits) admit(message string, now time.Time) (ok bool, dropped int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -43,7 +43,7 @@ type comparer struct {
 
 func (c *comparer) Write(p []byte) (int, error) {
 	if c.r == nil {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "write", c.path, "the writer was aborted before")
+		return 0, dfs.Errorf(dfs.InvalidArgument, "write", c.path, "the writer is already aborted")
 	}
 	if len(c.buf) < len(p) {
 		c.buf = make([]byte, len(p))

@@ -12,26 +12,25 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// FaultOptions say what Faults does to a store. Rates are between 0 and 1.
+// FaultOptions configure Faults. Rates are probabilities between 0 and 1.
 type FaultOptions struct {
 	Seed uint64
-	// ErrorRate of calls fail before the store sees them; LostReplyRate of them after it did them. Both say Unavailable.
+	// ErrorRate is the rate of calls that fail before reaching the store, and LostReplyRate the
+	// rate of calls that take effect and then fail. Both return Unavailable.
 	ErrorRate, LostReplyRate float64
-	// ShortReadRate of reads give only a part; BrokenReadRate of them fail in the middle of a stream.
+	// ShortReadRate is the rate of reads that return fewer bytes than requested, and BrokenReadRate
+	// the rate of reads and listing steps that fail.
 	ShortReadRate, BrokenReadRate float64
-	LatencyMin, LatencyMax        time.Duration // of each call
+	LatencyMin, LatencyMax        time.Duration // added to each call
 }
 
-// Faults makes s fail in a way that Seed decides, for tests and the simulator. The same calls in the same order meet the
-// same faults.
-// It goes inside of Retry, to show that retries settle what it breaks; around Retry its errors reach the caller.
-// It keeps the contract of Store: a caller that cannot live with these faults has a bug.
+// Faults wraps s to inject faults, for tests and the simulator. The same seed and sequence of calls
+// produce the same faults. All injected faults are permitted by the Store contract.
 func Faults(h host.Host, s Store, o FaultOptions) Store {
 	return &faults{Store: s, h: h, o: o, r: rand.New(rand.NewPCG(o.Seed, 0xf0bebab))}
 }
 
-// faults draws every chance from one stream, under mu: calls that run at the same time draw in the order in which they
-// get there, so only callers that are serial meet the same faults again.
+// faults draws from a single random stream, so only sequential callers see reproducible faults.
 type faults struct {
 	Store
 	h host.Host
@@ -43,14 +42,15 @@ type faults struct {
 
 func (f *faults) Unwrap() Store { return f.Store }
 
-// chance draws once, also at rate 0: that a fault is switched off does not shift the others.
+// chance returns true with probability rate. It draws even if rate is 0, so that disabling one
+// fault does not shift the others.
 func (f *faults) chance(rate float64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.r.Float64() < rate
 }
 
-func (f *faults) below(n int64) int64 {
+func (f *faults) intN(n int64) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.r.Int64N(n)
@@ -60,18 +60,16 @@ func injected(op, path, when string) error {
 	return dfs.Errorf(dfs.Unavailable, op, path, "injected fault %s", when)
 }
 
-// around calls do with the faults of one call.
-// A fault before the call means that the store never saw it; one after it, that it took effect and the caller does not
-// know. Latency is spent first, and ends with ctx.
+// around calls do with injected latency, and may fail before or after it.
 func (f *faults) around(ctx context.Context, op, path string, do func() error) error {
 	if f.o.LatencyMax > 0 {
-		wait := f.o.LatencyMin + time.Duration(f.below(int64(max(f.o.LatencyMax-f.o.LatencyMin, 0))+1))
+		wait := f.o.LatencyMin + time.Duration(f.intN(int64(max(f.o.LatencyMax-f.o.LatencyMin, 0))+1))
 		if err := f.h.Sleep(ctx, wait); err != nil {
 			return dfs.Wrap(err, op, path)
 		}
 	}
 	if err := ctx.Err(); err != nil {
-		return dfs.Wrap(err, op, path) // a call that is over meets no fault
+		return dfs.Wrap(err, op, path) // A canceled call draws no fault.
 	}
 	if f.chance(f.o.ErrorRate) {
 		return injected(op, path, "before the call")
@@ -88,7 +86,7 @@ func (f *faults) Stat(ctx context.Context, path string) (e Entry, err error) {
 	return e, err
 }
 
-// List fails before any of its entries.
+// List can fail before the first entry or between entries.
 func (f *faults) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		if err := f.around(ctx, "list", dir, func() error { return nil }); err != nil {
@@ -107,8 +105,7 @@ func (f *faults) List(ctx context.Context, dir, after string) iter.Seq2[Entry, e
 	}
 }
 
-// Open may fail before the store was asked, or after it has answered: then what it has opened is closed, as a client that lost the answer would leave it to
-// the server.
+// Open closes the underlying reader if the reply is lost.
 func (f *faults) Open(ctx context.Context, path string, offset, length int64) (r io.ReadCloser, err error) {
 	err = f.around(ctx, "open", path, func() error { r, err = f.Store.Open(ctx, path, offset, length); return err })
 	if err != nil {
@@ -120,21 +117,19 @@ func (f *faults) Open(ctx context.Context, path string, offset, length int64) (r
 	return &faultyReader{ReadCloser: r, f: f, path: path}, nil
 }
 
-// faultyReader gives short reads, which io.Reader allows and callers forget, and breaks streams without having consumed
-// anything: whoever opens the object at the same byte again has missed nothing.
+// faultyReader injects short reads and errors. A failed Read consumes no bytes.
 type faultyReader struct {
 	io.ReadCloser
 	f    *faults
 	path string
 }
 
-// Read breaks off now and then, and now and then gives less than was asked for, as readers may: who takes a short read for the end has a fault.
 func (r *faultyReader) Read(p []byte) (int, error) {
 	if r.f.chance(r.f.o.BrokenReadRate) {
 		return 0, injected("read", r.path, "in the stream")
 	}
 	if len(p) > 1 && r.f.chance(r.f.o.ShortReadRate) {
-		p = p[:1+r.f.below(int64(len(p)-1))]
+		p = p[:1+r.f.intN(int64(len(p)-1))]
 	}
 	return r.ReadCloser.Read(p)
 }
@@ -142,7 +137,7 @@ func (r *faultyReader) Read(p []byte) (int, error) {
 // Fingerprint implements Fingerprinted.
 func (r *faultyReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
-// Create aborts the writer that a lost reply leaves behind, as a server does by itself when its client is gone.
+// Create aborts the underlying writer if the reply is lost.
 func (f *faults) Create(ctx context.Context, path string, o CreateOptions) (w Writer, err error) {
 	err = f.around(ctx, "create", path, func() error { w, err = f.Store.Create(ctx, path, o); return err })
 	if err != nil {
@@ -154,7 +149,8 @@ func (f *faults) Create(ctx context.Context, path string, o CreateOptions) (w Wr
 	return &faultyWriter{Writer: w, f: f, path: path}, nil
 }
 
-// committed is what a Commit whose reply was lost has done; nil until one has.
+// faultyWriter injects write and commit errors. committed is set once the underlying Commit has
+// succeeded.
 type faultyWriter struct {
 	Writer
 	f         *faults
@@ -162,7 +158,7 @@ type faultyWriter struct {
 	committed *Entry
 }
 
-// Write takes half of p and fails, which is what a caller that repeats it has to allow for (see Writer).
+// Write may write half of p and then fail.
 func (w *faultyWriter) Write(p []byte) (int, error) {
 	if w.f.chance(w.f.o.ErrorRate) {
 		n, err := w.Writer.Write(p[:len(p)/2])
@@ -174,7 +170,7 @@ func (w *faultyWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// Commit keeps the contract of a lost reply: a repeated call learns what the first one did.
+// Commit returns the earlier result if it is repeated after a lost reply.
 func (w *faultyWriter) Commit(ctx context.Context) (e Entry, err error) {
 	if w.committed != nil {
 		return *w.committed, nil

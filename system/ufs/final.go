@@ -10,21 +10,20 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Final is the outermost wrapper: what is still Unavailable after Retry becomes UnderStore. Unavailable means to clients
-// that a Forebay server is away and that another may answer; when the under store is away, none can, and a client that
-// went on asking would only find its deadline.
-// Wrappers that are put around it would see UnderStore and not retry, which is why it goes outermost.
+// Final wraps s to convert retryable errors to UnderStore. It belongs outside Retry.
+//
+// Clients take Unavailable to mean that another Forebay server may succeed. When the under store
+// itself is down none can, and the client would retry until its deadline.
 func Final(s Store) Store { return final{s} }
 
-// final converts on the way out and adds nothing else: arguments, contexts and the order of calls pass unchanged.
+// final implements Final.
 type final struct{ Store }
 
-// Unwrap lets As look inside.
+// Unwrap returns the wrapped store, for As.
 func (f final) Unwrap() Store { return f.Store }
 
-// FinalError is what Final makes of an error: the kind changes, the words stay.
-// It keeps err as the cause, so that a log shows both, and returns nil for nil. Contexts that ended keep their kinds:
-// that the caller gave up says nothing of the store.
+// FinalError converts a retryable dfs.Error to UnderStore, keeping its message and wrapping it. It
+// returns any other error, including nil, unchanged.
 func FinalError(err error) error {
 	var e *dfs.Error
 	if !errors.As(err, &e) || !e.Kind.Retryable() {
@@ -38,7 +37,6 @@ func (f final) Stat(ctx context.Context, path string) (Entry, error) {
 	return e, FinalError(err)
 }
 
-// List converts the error that ends a listing; entries pass as they are.
 func (f final) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		for e, err := range f.Store.List(ctx, dir, after) {
@@ -49,7 +47,6 @@ func (f final) List(ctx context.Context, dir, after string) iter.Seq2[Entry, err
 	}
 }
 
-// Open does the same for reading, where most errors come with the bytes.
 func (f final) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	r, err := f.Store.Open(ctx, path, offset, length)
 	if err != nil {
@@ -58,7 +55,6 @@ func (f final) Open(ctx context.Context, path string, offset, length int64) (io.
 	return finalReader{r}, nil
 }
 
-// Create gives errors of the opening and of everything after it their final form.
 func (f final) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
 	w, err := f.Store.Create(ctx, path, o)
 	if err != nil {
@@ -79,16 +75,17 @@ func (f final) Mkdir(ctx context.Context, path string, a Attributes) error {
 	return FinalError(f.Store.Mkdir(ctx, path, a))
 }
 
-// SetAttr implements AttrSetter when the store inside does.
+// SetAttr implements AttrSetter. It returns UnsupportedFeature if the wrapped store does not.
 func (f final) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error {
 	inner, ok := As[AttrSetter](f.Store)
 	if !ok {
-		return dfs.Errorf(dfs.UnsupportedFeature, "set attributes in the under store", path, "this store keeps none")
+		return dfs.Errorf(dfs.UnsupportedFeature, "set attributes in the under store", path,
+			"this under store does not keep attributes")
 	}
 	return FinalError(inner.SetAttr(ctx, path, mode, owner, group, modTime))
 }
 
-// finalReader converts what Read says. Close has no error that a reader of pages would act on.
+// finalReader applies FinalError to the errors of Read.
 type finalReader struct{ io.ReadCloser }
 
 func (r finalReader) Read(p []byte) (int, error) {
@@ -99,7 +96,7 @@ func (r finalReader) Read(p []byte) (int, error) {
 // Fingerprint implements Fingerprinted.
 func (r finalReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
-// finalWriter converts what Write and Commit say; Abort has nothing to say.
+// finalWriter applies FinalError to the errors of Write and Commit.
 type finalWriter struct{ Writer }
 
 func (w finalWriter) Write(p []byte) (int, error) {

@@ -11,7 +11,8 @@ import (
 	"github.com/forebay/forebay/system/ufs/mem"
 )
 
-// TestFinalKinds: through Final nothing is Unavailable any more, whatever the call; other kinds pass as they are.
+// TestFinalKinds checks that Final converts Unavailable to UnderStore in every operation, and
+// passes other results through.
 func TestFinalKinds(t *testing.T) {
 	h, ctx := host.NewReal(), context.Background()
 	inner := mem.New(h)
@@ -37,11 +38,11 @@ func TestFinalKinds(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	sound := ufs.Final(inner)
-	if _, err := sound.Stat(ctx, "missing"); !dfs.IsKind(err, dfs.NotFound) {
+	healthy := ufs.Final(inner)
+	if _, err := healthy.Stat(ctx, "missing"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("another kind: %v", err)
 	}
-	w, err := sound.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
+	w, err := healthy.Create(ctx, "f", ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,14 +52,14 @@ func TestFinalKinds(t *testing.T) {
 	if e, err := w.Commit(ctx); err != nil || e.Size != 4 {
 		t.Errorf("commit: %+v, %v", e, err)
 	}
-	r, err := sound.Open(ctx, "f", 0, 4)
+	r, err := healthy.Open(ctx, "f", 0, 4)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if b, err := io.ReadAll(r); err != nil || string(b) != "data" || ufs.FingerprintOf(r) == "" {
 		t.Errorf("read %q, %v, fingerprint %q", b, err, ufs.FingerprintOf(r))
 	}
-	setter, ok := ufs.As[ufs.AttrSetter](sound)
+	setter, ok := ufs.As[ufs.AttrSetter](healthy)
 	if !ok || setter.SetAttr(ctx, "f", &mode, nil, nil, nil) != nil {
 		t.Error("attributes cannot be set through Final")
 	}

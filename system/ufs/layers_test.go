@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// operations are one call of each sort, for wrappers that must treat them alike. They need "o" and "d/o".
+// operations has one call of each kind. The calls expect the objects "o" and "d/o".
 var operations = []struct {
 	name    string
 	changes bool
@@ -52,8 +52,12 @@ var operations = []struct {
 		return err
 	}},
 	{"remove", true, func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }},
-	{"rename", true, func(ctx context.Context, s ufs.Store) error { return s.Rename(ctx, "o", "p", ufs.RenameOptions{}) }},
-	{"mkdir", true, func(ctx context.Context, s ufs.Store) error { return s.Mkdir(ctx, "m/n", ufs.Attributes{Mode: 0o755}) }},
+	{"rename", true, func(ctx context.Context, s ufs.Store) error {
+		return s.Rename(ctx, "o", "p", ufs.RenameOptions{})
+	}},
+	{"mkdir", true, func(ctx context.Context, s ufs.Store) error {
+		return s.Mkdir(ctx, "m/n", ufs.Attributes{Mode: 0o755})
+	}},
 	{"set attributes", true, func(ctx context.Context, s ufs.Store) error {
 		setter, ok := ufs.As[ufs.AttrSetter](s)
 		if !ok {
@@ -64,14 +68,14 @@ var operations = []struct {
 	}},
 }
 
-func filled(v *hosttest.Virtual, t *testing.T) *mem.Store {
+func newPopulatedStore(v *hosttest.Virtual, t *testing.T) *mem.Store {
 	s := mem.New(v)
 	ufstest.Put(context.Background(), t, s, "o", []byte("content"))
 	ufstest.Put(context.Background(), t, s, "d/o", []byte("content"))
 	return s
 }
 
-// names is what the whole store lists.
+// names returns all paths under dir, separated by spaces.
 func names(t *testing.T, s ufs.Store, dir string) (all string) {
 	for e, err := range s.List(context.Background(), dir, "") {
 		if err != nil {
@@ -84,17 +88,18 @@ func names(t *testing.T, s ufs.Store, dir string) (all string) {
 	return all
 }
 
-// TestReadOnlyTable: each operation that changes anything is refused before the store is asked, with words that say what to
-// do; every other one passes.
+// TestReadOnlyTable checks that ReadOnly rejects every modification, with a remedy, before it
+// reaches the store, and allows every read.
 func TestReadOnlyTable(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
-		inner := filled(v, t)
+		inner := newPopulatedStore(v, t)
 		var c ufs.Counters
 		s := ufs.ReadOnly(ufs.Metrics(v, inner, &c))
 		before := names(t, inner, "")
 		for _, op := range operations {
 			err := op.call(context.Background(), s)
-			if op.changes && (!dfs.IsKind(err, dfs.ReadOnly) || !strings.Contains(err.Error(), "mount update")) || !op.changes && err != nil {
+			if op.changes && (!dfs.IsKind(err, dfs.ReadOnly) || !strings.Contains(err.Error(), "mount update")) ||
+				!op.changes && err != nil {
 				t.Errorf("%s: %v", op.name, err)
 			}
 		}
@@ -103,7 +108,7 @@ func TestReadOnlyTable(t *testing.T) {
 		}
 		for _, op := range c.Snapshot() {
 			if asked := op.Calls > 0; asked != (op.Op == ufs.OpStat || op.Op == ufs.OpList || op.Op == ufs.OpRead) {
-				t.Errorf("%v: the store was asked %d times", op.Op, op.Calls)
+				t.Errorf("%v: the store was called %d times", op.Op, op.Calls)
 			}
 		}
 		if err := s.Close(); err != nil {
@@ -112,30 +117,31 @@ func TestReadOnlyTable(t *testing.T) {
 	})
 }
 
-// TestThrottleEach: each operation pays for a request; over MaxWait each is ResourceExhausted and does nothing; a caller whose
-// time ends while it waits hears that, and its turn does nothing either.
+// TestThrottleEach checks that every operation is rate-limited, honors its deadline while waiting,
+// and fails at once with ResourceExhausted beyond MaxWait.
 func TestThrottleEach(t *testing.T) {
 	for _, op := range operations {
 		if op.name == "set attributes" {
-			continue // masters set attributes, which are not worth a turn
+			continue // SetAttr is not rate-limited.
 		}
 		t.Run(op.name, func(t *testing.T) {
 			virtual(t, func(v *hosttest.Virtual) {
-				inner := filled(v, t)
+				inner := newPopulatedStore(v, t)
 				before := names(t, inner, "")
 				s := ufs.Throttle(v, inner, ufs.ThrottleOptions{RequestsPerSecond: .1, MaxWait: 12 * time.Second})
-				for i := 0; ; i++ { // spends what may come at once
+				for i := 0; ; i++ { // Build up a backlog beyond MaxWait.
 					_, err := s.Stat(context.Background(), "o")
 					if dfs.IsKind(err, dfs.ResourceExhausted) {
 						break
 					}
 					ctx, cancel := v.WithTimeout(context.Background(), time.Second)
-					if err := op.call(ctx, s); i > 0 && !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.IsKind(err, dfs.ResourceExhausted) {
-						t.Errorf("while it waits for its turn: %v", err)
+					if err := op.call(ctx, s); i > 0 && !dfs.IsKind(err, dfs.DeadlineExceeded) &&
+						!dfs.IsKind(err, dfs.ResourceExhausted) {
+						t.Errorf("while rate-limited: %v", err)
 					}
 					cancel()
 					if i > 20 {
-						t.Fatal("nothing is ever refused")
+						t.Fatal("no call was rejected")
 					}
 				}
 				began := v.Now()
@@ -145,7 +151,8 @@ func TestThrottleEach(t *testing.T) {
 				if v.Now() != began {
 					t.Errorf("a refusal took %v", v.Now().Sub(began))
 				}
-				if after := names(t, inner, ""); after != before && op.name != "write" && op.name != "mkdir" && op.name != "remove" && op.name != "rename" {
+				if after := names(t, inner, ""); after != before && op.name != "write" && op.name != "mkdir" &&
+					op.name != "remove" && op.name != "rename" {
 					t.Errorf("%s became %s", before, after)
 				}
 				_ = v.Sleep(context.Background(), time.Hour)
@@ -157,11 +164,12 @@ func TestThrottleEach(t *testing.T) {
 	}
 }
 
-// TestClockSetBack: a clock that is set back by a day makes nobody wait for a day.
+// TestClockSetBack checks that setting the clock back by a day does not delay callers.
 func TestClockSetBack(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		clock := &skewed{Virtual: v}
-		s := ufs.Throttle(clock, filled(v, t), ufs.ThrottleOptions{RequestsPerSecond: 10, MaxWait: time.Minute})
+		s := ufs.Throttle(clock, newPopulatedStore(v, t),
+			ufs.ThrottleOptions{RequestsPerSecond: 10, MaxWait: time.Minute})
 		stat := func() {
 			if _, err := s.Stat(context.Background(), "o"); err != nil {
 				t.Error(err)
@@ -188,17 +196,17 @@ type skewed struct {
 
 func (s *skewed) Now() time.Time { return s.Virtual.Now().Add(s.skew) }
 
-// order notes which layer a call meets.
-type order struct {
+// tracingStore records each Stat call, and fails it with err if that is set.
+type tracingStore struct {
 	ufs.Store
 	name string
 	seen *[]string
 	err  error
 }
 
-func (o order) Unwrap() ufs.Store { return o.Store }
+func (o tracingStore) Unwrap() ufs.Store { return o.Store }
 
-func (o order) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+func (o tracingStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	*o.seen = append(*o.seen, o.name)
 	if o.err != nil {
 		return ufs.Entry{}, o.err
@@ -206,15 +214,19 @@ func (o order) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	return o.Store.Stat(ctx, path)
 }
 
-// TestUsualOrder composes the wrappers as the package says: each attempt is counted and paid for, the kind changes only when
-// Retry has given up, and what each layer adds is found through all of them.
+// TestUsualOrder checks the recommended wrapper order: every attempt is counted and rate-limited,
+// the error kind changes only after the last one, and As sees through all layers.
 func TestUsualOrder(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		var c ufs.Counters
 		var seen []string
-		down := order{Store: filled(v, t), name: "driver", seen: &seen, err: dfs.Errorf(dfs.Unavailable, "stat", "o", "down")}
-		s := ufs.ReadOnly(ufs.Final(ufs.Retry(v, ufs.Throttle(v, ufs.Metrics(v, down, &c), ufs.ThrottleOptions{RequestsPerSecond: 1}),
-			ufs.RetryOptions{Attempts: 4, Base: time.Millisecond})))
+		down := tracingStore{
+			Store: newPopulatedStore(v, t), name: "driver", seen: &seen,
+			err: dfs.Errorf(dfs.Unavailable, "stat", "o", "down"),
+		}
+		s := ufs.ReadOnly(
+			ufs.Final(ufs.Retry(v, ufs.Throttle(v, ufs.Metrics(v, down, &c), ufs.ThrottleOptions{RequestsPerSecond: 1}),
+				ufs.RetryOptions{Attempts: 4, Base: time.Millisecond})))
 		began := v.Now()
 		_, err := s.Stat(context.Background(), "o")
 		if !dfs.IsKind(err, dfs.UnderStore) || !strings.Contains(err.Error(), "down") {
@@ -223,19 +235,21 @@ func TestUsualOrder(t *testing.T) {
 		if n := c.Snapshot()[ufs.OpStat]; n.Calls != 4 || n.Errors[dfs.Unavailable] != 4 || len(seen) != 4 {
 			t.Errorf("%d attempts counted, the driver saw %v", n.Calls, seen)
 		}
-		if took := v.Now().Sub(began); took < 2*time.Second || took > 4*time.Second { // one attempt or two of a burst are free
+		if took := v.Now().Sub(began); took < 2*time.Second || took > 4*time.Second {
+			// The burst covers one or two attempts.
 			t.Errorf("four attempts at one a second took %v", took)
 		}
 		if _, ok := ufs.As[ufs.AttrSetter](s); !ok {
-			t.Error("no AttrSetter in all of that")
+			t.Error("As finds no AttrSetter")
 		}
 		if _, ok := ufs.As[ufs.Identifier](s); ok {
-			t.Error("mem has no identity")
+			t.Error("As finds an Identifier, which mem does not implement")
 		}
 	})
 }
 
-// flaky is a writer and a reader that fail with the kinds of a list, one a call, taking part of what they are given.
+// flaky fails successive Write, Commit and List calls with the given kinds; 0 means success. A
+// failed Write stores part of its input.
 type flaky struct {
 	ufs.Store
 	kinds *[]dfs.Kind
@@ -250,7 +264,7 @@ func (f flaky) next(op string) error {
 	if kind == 0 {
 		return nil
 	}
-	return dfs.Errorf(kind, op, "o", "as the test says")
+	return dfs.Errorf(kind, op, "o", "injected failure")
 }
 
 func (f flaky) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
@@ -288,13 +302,13 @@ func (f flaky) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry,
 	}
 }
 
-// TestRetryWriter repeats what was not taken and nothing else, for as many failures as are allowed in a row; another kind
-// ends it at once. The object is whole or absent.
+// TestRetryWriter checks that Retry resends only unwritten bytes, gives up after too many
+// consecutive failures or a permanent error, and leaves the object complete or absent.
 func TestRetryWriter(t *testing.T) {
 	const u, full = dfs.Unavailable, dfs.NoSpace
 	for _, test := range []struct {
 		name  string
-		kinds []dfs.Kind // of the calls of Write and Commit
+		kinds []dfs.Kind // results of successive Write and Commit calls
 		want  dfs.Kind
 	}{
 		{"sound", nil, 0},
@@ -323,7 +337,7 @@ func TestRetryWriter(t *testing.T) {
 						break
 					}
 					if n != len(piece) {
-						t.Errorf("%d bytes taken without an error", n)
+						t.Errorf("short write of %d bytes without an error", n)
 					}
 					whole += piece
 				}
@@ -347,8 +361,8 @@ func TestRetryWriter(t *testing.T) {
 	}
 }
 
-// TestRetryListEnds: a consumer that has enough ends a listing, also between two failures; one that fails too often ends with
-// the error and no entry twice.
+// TestRetryListEnds checks that a caller can stop a retried listing early, and that repeated
+// failures end it with the error.
 func TestRetryListEnds(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		inner := mem.New(v)
@@ -379,7 +393,7 @@ func TestRetryListEnds(t *testing.T) {
 	})
 }
 
-// TestMetricsStreams counts streams at their end, once, with their bytes and the error that ended them.
+// TestMetricsStreams checks that each stream is counted once, with its bytes and its final error.
 func TestMetricsStreams(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		for _, test := range []struct {
@@ -389,10 +403,17 @@ func TestMetricsStreams(t *testing.T) {
 			bytes  int64
 			errors map[dfs.Kind]int64
 		}{
-			{"committed", nil, func(w ufs.Writer) { _, _ = w.Commit(context.Background()); w.Abort(); w.Abort() }, 9, nil},
+			{"committed", nil, func(w ufs.Writer) {
+				_, _ = w.Commit(context.Background())
+				w.Abort()
+				w.Abort()
+			}, 9, nil},
 			{"given up", nil, func(w ufs.Writer) { w.Abort(); w.Abort() }, 9, nil},
 			{"full", []dfs.Kind{dfs.NoSpace}, func(w ufs.Writer) { w.Abort() }, 3, map[dfs.Kind]int64{dfs.NoSpace: 1}},
-			{"refused at the end", []dfs.Kind{0, dfs.UnderStore}, func(w ufs.Writer) { _, _ = w.Commit(context.Background()); w.Abort() }, 9,
+			{"refused at the end", []dfs.Kind{0, dfs.UnderStore}, func(w ufs.Writer) {
+				_, _ = w.Commit(context.Background())
+				w.Abort()
+			}, 9,
 				map[dfs.Kind]int64{dfs.UnderStore: 1}},
 		} {
 			var c ufs.Counters
@@ -407,12 +428,13 @@ func TestMetricsStreams(t *testing.T) {
 			_ = v.Sleep(context.Background(), time.Second)
 			test.finish(w)
 			got := c.Snapshot()[ufs.OpWrite]
-			if got.Calls != 1 || got.Bytes != test.bytes || got.Total != time.Second || fmt.Sprint(got.Errors) != fmt.Sprint(orEmpty(test.errors)) {
+			if got.Calls != 1 || got.Bytes != test.bytes || got.Total != time.Second ||
+				fmt.Sprint(got.Errors) != fmt.Sprint(orEmpty(test.errors)) {
 				t.Errorf("%s: %+v", test.name, got)
 			}
 		}
 		var c ufs.Counters
-		s := ufs.Metrics(v, filled(v, t), &c)
+		s := ufs.Metrics(v, newPopulatedStore(v, t), &c)
 		for _, op := range operations[:3] {
 			if err := op.call(context.Background(), s); err != nil {
 				t.Error(err)

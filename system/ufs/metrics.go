@@ -4,27 +4,110 @@ import (
 	"context"
 	"io"
 	"iter"
+	"math/bits"
+	"sync/atomic"
 	"time"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
 
-// Metrics counts s's calls in c.
-// It adds no lock and no wait, and changes neither results nor errors.
-// Where it stands among the wrappers decides what it counts: inside of Retry each attempt, outside each call.
+// Op identifies a Store operation in Counters.
+type Op int
+
+// The counted operations. OpRead and OpWrite each count a whole stream.
+const (
+	OpStat Op = iota
+	OpList
+	OpRead
+	OpWrite
+	OpRemove
+	OpRename
+	OpMkdir
+	opCount
+)
+
+var opNames = [opCount]string{"stat", "list", "read", "write", "remove", "rename", "mkdir"}
+
+// String returns the operation's name.
+func (o Op) String() string { return opNames[o] }
+
+const (
+	kindCount = int(dfs.Stale) + 1
+	// LatencyBuckets is the size of the latency histogram. Bucket i counts calls that took at least
+	// 2^(i-1) and less than 2^i microseconds; the last bucket also counts all slower calls.
+	LatencyBuckets = 28
+)
+
+// Counters accumulates statistics of under store calls. The zero value is ready to use, and several
+// stores may share one.
+type Counters struct{ ops [opCount]opCounters }
+
+// opCounters holds the statistics of one operation.
+type opCounters struct {
+	calls, nanos, bytes atomic.Int64
+	errors              [kindCount]atomic.Int64
+	latency             [LatencyBuckets]atomic.Int64
+}
+
+// OpSnapshot is a copy of one operation's counters.
+type OpSnapshot struct {
+	Op      Op
+	Calls   int64
+	Bytes   int64
+	Total   time.Duration         // total duration of all calls
+	Errors  map[dfs.Kind]int64    // nonzero counts only
+	Latency [LatencyBuckets]int64 // see LatencyBuckets
+}
+
+// Snapshot returns the counters of every operation, indexed by Op. The counters are not read
+// atomically.
+func (c *Counters) Snapshot() []OpSnapshot {
+	all := make([]OpSnapshot, opCount)
+	for op := range all {
+		from, to := &c.ops[op], &all[op]
+		*to = OpSnapshot{Op: Op(op), Calls: from.calls.Load(), Bytes: from.bytes.Load(),
+			Total: time.Duration(from.nanos.Load()), Errors: map[dfs.Kind]int64{}}
+		for kind := range from.errors {
+			if n := from.errors[kind].Load(); n > 0 {
+				to.Errors[dfs.Kind(kind)] = n
+			}
+		}
+		for i := range from.latency {
+			to.Latency[i] = from.latency[i].Load()
+		}
+	}
+	return all
+}
+
+// count records one call. A negative duration counts as zero, and an error kind beyond the table
+// counts as the last kind.
+func (c *Counters) count(op Op, took time.Duration, err error) {
+	o := &c.ops[op]
+	o.calls.Add(1)
+	took = max(took, 0)
+	o.nanos.Add(int64(took))
+	o.latency[min(bits.Len64(uint64(took/time.Microsecond)), LatencyBuckets-1)].Add(1)
+	if err != nil {
+		o.errors[min(int(dfs.KindOf(err)), kindCount-1)].Add(1)
+	}
+}
+
+// Metrics wraps s to record its calls in c. Inside Retry it counts attempts, and outside Retry it
+// counts calls.
 func Metrics(h host.Host, s Store, c *Counters) Store { return &metered{Store: s, h: h, c: c} }
 
-// metered is safe for concurrent use, as Counters are.
+// metered implements Metrics.
 type metered struct {
 	Store
 	h host.Host
 	c *Counters
 }
 
-// Unwrap lets callers find what a driver can do beyond Store, past the wrappers around it.
+// Unwrap returns the wrapped store, for As.
 func (m *metered) Unwrap() Store { return m.Store }
 
-// time counts one call of f under op, with how long it took on the host's clock and the kind of its error.
+// time calls f and records its latency and error kind under op.
 func (m *metered) time(op Op, f func() error) error {
 	start := m.h.Now()
 	err := f()
@@ -32,14 +115,14 @@ func (m *metered) time(op Op, f func() error) error {
 	return err
 }
 
-// Stat counts NotFound as an error of that kind: metadata that is compared asks for much that is not there, and whoever reads the figures has to see
-// the two apart.
+// Stat counts NotFound as an error, although it is routine during metadata sync.
 func (m *metered) Stat(ctx context.Context, path string) (e Entry, err error) {
 	err = m.time(OpStat, func() error { e, err = m.Store.Stat(ctx, path); return err })
 	return e, err
 }
 
-// List counts a listing once; its latency includes what its consumer does between entries.
+// List counts a listing as one call. Its latency includes the time that the caller spends between
+// entries.
 func (m *metered) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		_ = m.time(OpList, func() error {
@@ -53,7 +136,7 @@ func (m *metered) List(ctx context.Context, dir, after string) iter.Seq2[Entry, 
 	}
 }
 
-// A failed Open counts at once, since no stream will.
+// Open counts a failure immediately, and a success when the reader is closed.
 func (m *metered) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	start := m.h.Now()
 	r, err := m.Store.Open(ctx, path, offset, length)
@@ -64,8 +147,8 @@ func (m *metered) Open(ctx context.Context, path string, offset, length int64) (
 	return &meteredReader{ReadCloser: r, m: m, start: start}, nil
 }
 
-// meteredReader counts its stream once, when it is closed, with the error that Read met last: a stream that broke is an
-// error even if its reader closed it properly. Bytes count as they pass.
+// meteredReader counts bytes as they are read, and counts one call on Close, with the last error
+// from Read.
 type meteredReader struct {
 	io.ReadCloser
 	m     *metered
@@ -74,7 +157,6 @@ type meteredReader struct {
 	ended bool
 }
 
-// Read counts bytes as they come. An error that is none of the end's is what the reader's count ends with.
 func (r *meteredReader) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
 	r.m.c.ops[OpRead].bytes.Add(int64(n))
@@ -87,7 +169,7 @@ func (r *meteredReader) Read(p []byte) (int, error) {
 // Fingerprint implements Fingerprinted.
 func (r *meteredReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
-// Close may be called again, and counts once. The latency is that of the whole stream, with the pauses of who reads it.
+// Close counts the stream once. Its latency is the time since Open.
 func (r *meteredReader) Close() error {
 	err := r.ReadCloser.Close()
 	if !r.ended {
@@ -97,7 +179,7 @@ func (r *meteredReader) Close() error {
 	return err
 }
 
-// As with Open, what succeeds counts when its stream ends.
+// Create counts a failure immediately, and a success when the writer is committed or aborted.
 func (m *metered) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
 	start := m.h.Now()
 	w, err := m.Store.Create(ctx, path, o)
@@ -108,8 +190,8 @@ func (m *metered) Create(ctx context.Context, path string, o CreateOptions) (Wri
 	return &meteredWriter{Writer: w, m: m, start: start}, nil
 }
 
-// meteredWriter counts its stream once: at a successful Commit, or at Abort with the error that ended it. A write that
-// its caller gave up without an error counts as a call without one.
+// meteredWriter counts bytes as they are written. It counts one call on a successful Commit, or on
+// Abort with the last error, if any.
 type meteredWriter struct {
 	Writer
 	m     *metered
@@ -118,7 +200,6 @@ type meteredWriter struct {
 	ended bool
 }
 
-// Write counts what the store took, also of a write that failed half-way.
 func (w *meteredWriter) Write(p []byte) (int, error) {
 	n, err := w.Writer.Write(p)
 	w.m.c.ops[OpWrite].bytes.Add(int64(n))
@@ -128,7 +209,6 @@ func (w *meteredWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Commit ends the count of a write when the store has it. After an error the writer is still to be closed, and that ends the count.
 func (w *meteredWriter) Commit(ctx context.Context) (Entry, error) {
 	e, err := w.Writer.Commit(ctx)
 	if err != nil {
@@ -139,13 +219,12 @@ func (w *meteredWriter) Commit(ctx context.Context) (Entry, error) {
 	return e, err
 }
 
-// Abort after a Commit that succeeded, as deferred calls do it, counts nothing.
 func (w *meteredWriter) Abort() {
 	w.Writer.Abort()
 	w.end(w.err)
 }
 
-// end counts the stream, the first time that it is called.
+// end counts the stream on its first call.
 func (w *meteredWriter) end(err error) {
 	if !w.ended {
 		w.ended = true

@@ -19,14 +19,14 @@ func inVirtualTime(t *testing.T, main func(v *hosttest.Virtual)) {
 	}
 }
 
-// TestPaceNeverGivesMore: whatever is asked for and when, what was granted up to a moment is at most a burst, what the time
-// allows and one call more, and nothing is owed further ahead than INV-1 says.
-func TestPaceNeverGivesMore(t *testing.T) {
-	const rate, most, largest = 100, 2 * time.Second, 50
+// TestPaceBounds checks that the limiter never grants more than the rate allows plus a burst and
+// one call, and that its debt stays bounded.
+func TestPaceBounds(t *testing.T) {
+	const rate, maxWait, largest = 100, 2 * time.Second, 50
 	for seed := range uint64(20) {
 		inVirtualTime(t, func(v *hosttest.Virtual) {
 			r := rand.New(rand.NewPCG(seed, 1))
-			p := newPace(v, rate, most)
+			p := newPace(v, rate, maxWait)
 			began, granted, refused := v.Now(), 0.0, 0
 			for range 300 {
 				_ = v.Sleep(context.Background(), time.Duration(r.Int64N(int64(400*time.Millisecond))))
@@ -43,20 +43,20 @@ func TestPaceNeverGivesMore(t *testing.T) {
 					t.Errorf("seed %d: %v units after %v, at most %v", seed, granted, v.Now().Sub(began), bound)
 					return
 				}
-				if ahead := p.next.Sub(v.Now()); ahead < -burst || ahead > most+p.cost(largest) {
+				if ahead := p.next.Sub(v.Now()); ahead < -burst || ahead > maxWait+p.cost(largest) {
 					t.Errorf("seed %d: %v ahead of the clock", seed, ahead)
 					return
 				}
 			}
 			if refused > 0 {
-				t.Errorf("seed %d: %d refusals of one caller, which never owes more than its last call", seed, refused)
+				t.Errorf("seed %d: a single sequential caller was rejected %d times", seed, refused)
 			}
 		})
 	}
 }
 
-// TestPaceCharge: what was used already is owed by whoever comes next, a refused turn costs nothing, and a turn alone waits
-// for what is owed without owing more.
+// TestPaceCharge checks that charged units delay the next caller, and that neither waitForDebt nor
+// a rejected call adds debt.
 func TestPaceCharge(t *testing.T) {
 	inVirtualTime(t, func(v *hosttest.Virtual) {
 		ctx, p := context.Background(), newPace(v, 10, 3*time.Second)
@@ -67,8 +67,8 @@ func TestPaceCharge(t *testing.T) {
 			}
 			return v.Now().Sub(began).Round(time.Millisecond)
 		}
-		turn := func() error { return p.turn(ctx, "open", "o") }
-		p.charge(10) // the burst
+		turn := func() error { return p.waitForDebt(ctx, "open", "o") }
+		p.charge(10) // exactly the burst
 		if w := waited(turn); w != 0 {
 			t.Errorf("within the burst: %v", w)
 		}
@@ -76,10 +76,10 @@ func TestPaceCharge(t *testing.T) {
 		p.charge(0)
 		p.charge(-5)
 		if w := waited(turn); w != 2*time.Second {
-			t.Errorf("behind two seconds' worth: %v", w)
+			t.Errorf("after two seconds' worth of units: %v", w)
 		}
 		if w := waited(turn); w != 0 {
-			t.Errorf("a turn owes %v itself", w)
+			t.Errorf("waitForDebt added a debt of %v", w)
 		}
 		p.charge(31)
 		for range 5 {
@@ -89,19 +89,20 @@ func TestPaceCharge(t *testing.T) {
 		}
 		_ = v.Sleep(ctx, 100*time.Millisecond)
 		if w := waited(func() error { return p.take(ctx, "read", "o", 1) }); w != 3*time.Second {
-			t.Errorf("after refusals: %v, want 3s, the most that is waited for", w)
+			t.Errorf("after rejected calls: waited %v, want 3s", w)
 		}
 	})
 }
 
-// TestPaceCost: cost is in proportion to what is asked for, and bounded where the product would not fit a Duration.
+// TestPaceCost checks that cost is proportional to the units, and capped at maxCost.
 func TestPaceCost(t *testing.T) {
 	inVirtualTime(t, func(v *hosttest.Virtual) {
 		for _, test := range []struct {
 			rate, n float64
 			want    time.Duration
 		}{
-			{1000, 1000, time.Second}, {1000, 1, time.Millisecond}, {.5, 1, 2 * time.Second}, {1e-9, 1, maxCost}, {1e-300, 1e300, maxCost},
+			{1000, 1000, time.Second}, {1000, 1, time.Millisecond}, {.5, 1, 2 * time.Second}, {1e-9, 1, maxCost},
+			{1e-300, 1e300, maxCost},
 			{0, 1e9, 0}, {-1, 1e9, 0},
 		} {
 			if got := newPace(v, test.rate, time.Second).cost(test.n); got.Round(time.Microsecond) != test.want {
@@ -111,8 +112,8 @@ func TestPaceCost(t *testing.T) {
 	})
 }
 
-// TestBudgetStaysInBounds: any history of successes and failures leaves the budget between nothing and all of it, and a
-// failure is retried just while more than half is left.
+// TestBudgetStaysInBounds checks that the retry budget stays within its bounds, and that retries
+// are allowed exactly while more than half remains.
 func TestBudgetStaysInBounds(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	s := &retry{o: RetryOptions{Budget: 6}, budget: 6}

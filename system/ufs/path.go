@@ -5,21 +5,22 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TempPrefix begins the names of objects that are being written or moved. They are hidden from listings, nobody else
-// can make them, and the local driver removes those that are a day old.
+// TempPrefix begins the names of objects that are being written or moved. Listings hide them, users
+// cannot create them, and the local driver removes them after a day.
 const TempPrefix = ".forebay-tmp-"
 
 // stagedPrefix begins the names of staged objects. They are in the root of a store if possible; see
 // StagingPaths.
 const stagedPrefix = TempPrefix + "staged-"
 
-// Staged is the path of an object that is whole and waits to be renamed to where it belongs, or to be removed. It is the one
-// path of Forebay's own that a Store takes; no listing shows it. Names with a slash make no such path.
-// Only the worker that makes the object knows its name; one that nobody renames is removed as any temporary one is.
+// Staged returns the path of a staged object: a complete object that waits to be renamed to its
+// final path or removed. Staged paths are the only temporary paths that a Store accepts, and
+// listings hide them. name must not contain a slash.
 func Staged(name string) string { return stagedPrefix + name }
 
 // IsStaged reports whether path is a name from Staged, in the root or in another valid directory.
@@ -29,8 +30,8 @@ func IsStaged(path string) bool {
 		(path == name || dir != "" && !strings.Contains(dir, stagedPrefix) && CheckPath("", dir) == nil)
 }
 
-// StagingPaths returns the paths at which the staged object name, destined for target, may be: in the
-// root, or else in the closest directory above target that the server may write to.
+// StagingPaths returns the paths at which the staged object name, destined for target, may be: in
+// the root, or else in the closest directory above target that the server may write to.
 func StagingPaths(name, target string) []string {
 	paths := []string{name}
 	for dir, _ := Split(target); dir != ""; dir, _ = Split(dir) {
@@ -54,9 +55,9 @@ func CreateStaged(ctx context.Context, s Store, name, target string, o CreateOpt
 	return nil, name, rootErr
 }
 
-// CheckPath tells whether path is one that a Store takes. Every driver calls it first, so that no path leaves its root.
-// A path has no slash at its ends and none doubled, since each name is checked. Names of Forebay's own are
-// NotFound, as if there were none, but for staged ones.
+// CheckPath returns an error unless path is valid for a Store: "", or valid names joined by single
+// slashes. A temporary name other than a staged one is NotFound. Drivers must call it first in
+// every method, so that no path escapes their root.
 func CheckPath(op, path string) error {
 	if path == "" || IsStaged(path) {
 		return nil
@@ -66,7 +67,8 @@ func CheckPath(op, path string) error {
 			return dfs.Wrap(err, op, path)
 		}
 		if strings.HasPrefix(name, TempPrefix) {
-			return dfs.Errorf(dfs.NotFound, op, path, "names that begin with %q are Forebay's own: choose another", TempPrefix)
+			return dfs.Errorf(dfs.NotFound, op, path, "names that start with %q are reserved: choose another name",
+				TempPrefix)
 		}
 	}
 	return nil
@@ -110,8 +112,7 @@ func ErrIsSymlink(op, path string) error {
 		"list the directory again with --sync 0s, then use the link's target or remove the link")
 }
 
-// Join appends name to dir.
-// dir "" is the root, below which the path is the name alone.
+// Join returns the path of name in dir. The root is "".
 func Join(dir, name string) string {
 	if dir == "" {
 		return name
@@ -119,8 +120,8 @@ func Join(dir, name string) string {
 	return dir + "/" + name
 }
 
-// Split cuts the last name off path.
-// Of a name at the top the directory is "", the root; of "" both are "".
+// Split returns the directory and the last component of path. The directory of a top-level name is
+// "".
 func Split(path string) (dir, name string) {
 	i := strings.LastIndexByte(path, '/')
 	if i < 0 {
@@ -129,15 +130,14 @@ func Split(path string) (dir, name string) {
 	return path[:i], path[i+1:]
 }
 
-// Inside tells whether path is dir or lies below it.
-// Names are compared whole: "ab" is not inside "a". Everything is inside the root, the root itself included.
+// Inside reports whether path is dir or a descendant of it. It compares whole components, so "ab"
+// is not inside "a".
 func Inside(dir, path string) bool {
 	return dir == "" || path == dir || (len(path) > len(dir) && path[len(dir)] == '/' && path[:len(dir)] == dir)
 }
 
-// CheckRename refuses what no store can do: moving the root, or a directory into itself.
-// Renaming a path to itself is no error here: a driver answers whether it exists.
-// Each driver calls it before it touches anything, so that all refuse alike.
+// CheckRename returns an error if either path is invalid or is the root, or if to is below from.
+// Renaming a path to itself is allowed. Drivers must call it before changing anything.
 func CheckRename(from, to string) error {
 	for _, p := range []string{from, to} {
 		if err := CheckPath("rename", p); err != nil {
@@ -148,14 +148,14 @@ func CheckRename(from, to string) error {
 		}
 	}
 	if from != to && Inside(from, to) {
-		return dfs.Errorf(dfs.InvalidArgument, "rename", from, "%q lies inside it", to)
+		return dfs.Errorf(dfs.InvalidArgument, "rename", from, "cannot move a directory into its own subdirectory %q",
+			to)
 	}
 	return nil
 }
 
-// CheckReplace holds a rename onto an existing target to POSIX's rules: object onto object, directory onto an empty one.
-// It is for a target that exists; drivers whose system calls do not tell the cases apart ask it first. What a driver
-// looked at may change before it acts, so a driver that can leaves the last word to the store.
+// CheckReplace applies the POSIX rules for renaming onto an existing target: an object may replace
+// an object, and a directory may replace an empty directory.
 func CheckReplace(fromDir, toDir, toHasChildren bool, to string) error {
 	switch {
 	case !fromDir && toDir:
@@ -166,4 +166,17 @@ func CheckReplace(fromDir, toDir, toHasChildren bool, to string) error {
 		return dfs.Errorf(dfs.NotEmpty, "rename", to, "the target directory has entries: remove them first")
 	}
 	return nil
+}
+
+// StagedWrite returns the path of the staged object that holds a new version of a file until the
+// leader publishes it. The nonce separates the attempts of one write, and clusters sharing a store.
+func StagedWrite(inode uint64, version uint32, nonce uint64) string {
+	return Staged(fmt.Sprintf("write-%d-%d-%016x", inode, version, nonce))
+}
+
+// RenameTime returns how long to allow for renaming an object of the given size in a store that
+// renames by copying.
+func RenameTime(sizeBytes int64) time.Duration {
+	const bytesPerSecond = 16 << 20
+	return time.Duration(min(max(sizeBytes, 0)/bytesPerSecond, 24*3600)) * time.Second
 }

@@ -11,20 +11,20 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// RetryOptions bound what Retry adds to a struggling store. Zero fields take the defaults.
-// Attempts bound the failures in a row of one call, and Budget those of all of them; both are in addition to ctx, which always ends the waits.
+// RetryOptions configure Retry. Zero fields take their defaults.
 type RetryOptions struct {
-	Attempts int           // of one call, the first included; 5
-	Base     time.Duration // the first wait; it doubles each time, with jitter of half; 50 ms
-	Max      time.Duration // the longest wait; 2 s
-	// Budget is how many failures in excess of successes all calls together may retry; 50. Each failure costs one, each
-	// success gives a tenth back, and with half of it gone nothing is retried: a store that is down is not hammered.
+	Attempts int           // Attempts is the maximum number of consecutive attempts per call. The default is 5.
+	Base     time.Duration // Base is the first backoff, which doubles with each attempt. The default is 50 ms.
+	Max      time.Duration // Max is the longest backoff. The default is 2 s.
+	// Budget is the size of the retry budget that all calls share. Each failure costs 1 and each
+	// success refunds 0.1. Retries stop while at most half of the budget remains, which protects a
+	// store that is down. The default is 50.
 	Budget float64
 }
 
-// Retry calls s again when it is Unavailable. What a first attempt may have done is settled: a repeated Remove that finds
-// nothing has succeeded, a repeated Rename whose source is gone and whose target is there too, a repeated Commit
-// publishes once (see Writer). A listing goes on behind the last name, a read at the byte where it broke.
+// Retry wraps s to retry calls that fail with Unavailable, allowing for attempts that took effect
+// although their reply was lost. A listing resumes after the last name, and a read at the byte
+// where it failed.
 func Retry(h host.Host, s Store, o RetryOptions) Store {
 	if o.Attempts == 0 {
 		o.Attempts = 5
@@ -41,9 +41,7 @@ func Retry(h host.Host, s Store, o RetryOptions) Store {
 	return &retry{Store: s, h: h, o: o, budget: o.Budget}
 }
 
-// retry is safe for concurrent use; only the budget is shared between calls.
-//
-// INV-1: 0 <= budget <= o.Budget.
+// retry implements Retry. It is safe for concurrent use. budget stays between 0 and o.Budget.
 type retry struct {
 	Store
 	h host.Host
@@ -55,9 +53,8 @@ type retry struct {
 
 func (r *retry) Unwrap() Store { return r.Store }
 
-// spend tells whether a failure may be retried, and charges for it.
-// It charges also when it refuses, so that a store that stays down keeps the budget low, and the first successes after
-// that are not followed by a wave of retries.
+// spend charges a failure to the budget and reports whether it may be retried. It charges even when
+// it refuses, so that the end of an outage is not followed by a wave of retries.
 func (r *retry) spend() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -65,18 +62,17 @@ func (r *retry) spend() bool {
 	return r.budget > r.o.Budget/2
 }
 
-// earn gives a tenth back for a success: a store that answers ten of eleven calls can be retried for ever.
+// earn credits a success to the budget. Ten successes pay for one failure.
 func (r *retry) earn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.budget = min(r.budget+0.1, r.o.Budget)
 }
 
-// again tells whether attempt, which ended in err, is worth another, and waits before it.
-// attempt counts from 1. The wait doubles with it up to o.Max, half of it by chance, so that callers which failed
-// together do not come back together. It is false when ctx ends during the wait: the caller then returns err, which
-// says what was wrong with the store, and not that the time is up.
-func (r *retry) again(ctx context.Context, attempt int, err error) bool {
+// backoff reports whether to retry after the given attempt, counted from 1, returned err. Before
+// returning true it sleeps, with exponential backoff and jitter. It returns false if ctx ends, so
+// that the caller returns the store's error rather than the context's.
+func (r *retry) backoff(ctx context.Context, attempt int, err error) bool {
 	if !dfs.IsKind(err, dfs.Unavailable) {
 		if err == nil {
 			r.earn()
@@ -91,12 +87,11 @@ func (r *retry) again(ctx context.Context, attempt int, err error) bool {
 	return r.h.Sleep(ctx, wait) == nil
 }
 
-// do calls f until it succeeds or is not worth another attempt, and tells how many it took.
-// The error is that of the last attempt.
-// f must leave nothing behind when it fails that a repetition would double; where it may, its caller settles it.
+// do calls f until it succeeds or may not be retried, and returns the number of attempts and the
+// last error.
 func (r *retry) do(ctx context.Context, f func() error) (attempts int, err error) {
 	for attempt := 1; ; attempt++ {
-		if err = f(); !r.again(ctx, attempt, err) {
+		if err = f(); !r.backoff(ctx, attempt, err) {
 			return attempt, err
 		}
 	}
@@ -107,8 +102,8 @@ func (r *retry) Stat(ctx context.Context, path string) (e Entry, err error) {
 	return e, err
 }
 
-// List goes on behind the last name that was yielded, so that no entry comes twice and none is left out that was there
-// all the time. A listing that makes progress may fail any number of times: o.Attempts bounds failures in a row.
+// List resumes after the last yielded name, so no entry is repeated or skipped. o.Attempts bounds
+// only consecutive failures without progress.
 func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		last, stopped := after, false
@@ -120,7 +115,7 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 					return err
 				}
 				if e.Unmappable == "" {
-					last, attempt = e.Name, 0 // it made progress: the next failure is a first one
+					last, attempt = e.Name, 0 // Progress resets the attempt count.
 				}
 				if !yield(e, nil) {
 					stopped = true
@@ -136,7 +131,7 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 				r.earn()
 				return
 			}
-			if !r.again(ctx, attempt, err) {
+			if !r.backoff(ctx, attempt, err) {
 				yield(Entry{}, err)
 				return
 			}
@@ -144,8 +139,8 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 	}
 }
 
-// Create may leave a writer behind when its reply is lost: drivers make nothing in Create that must be given back,
-// except a temporary file that listings remove later and parents that are empty.
+// Create may abandon a writer when a reply is lost. That leaves at most a temporary file, which a
+// later listing removes, and empty parent directories.
 func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Writer, err error) {
 	_, err = r.do(ctx, func() error { w, err = r.Store.Create(ctx, path, o); return err })
 	if err != nil {
@@ -155,8 +150,8 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Wri
 }
 
 // Remove treats a path that is gone at a later attempt as removed. A failed attempt may have been
-// applied, and another program may have created the path since, so Remove returns Conflict instead of
-// retrying on a file that is newer than the call. That check depends on the store's clock.
+// applied, and another program may have created the path since, so Remove returns Conflict instead
+// of retrying on a file that is newer than the call. That check depends on the store's clock.
 func (r *retry) Remove(ctx context.Context, path string) error {
 	began, first := r.h.Now(), true
 	attempts, err := r.do(ctx, func() error {
@@ -166,15 +161,16 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 				return err
 			}
 			if !e.Dir && e.ModTime.After(began) {
-				return dfs.Errorf(dfs.Conflict, "remove", path, "the store did not confirm the removal, and the path has "+
-					"been written since: check what is there, and remove it again if it should go")
+				return dfs.Errorf(dfs.Conflict, "remove", path,
+					"the store did not confirm the removal, and the path has "+
+						"been written since: check what is there, and remove it again if it should go")
 			}
 		}
 		first = false
 		return r.Store.Remove(ctx, path)
 	})
 	if attempts > 1 && dfs.IsKind(err, dfs.NotFound) {
-		return nil // an earlier attempt removed it, though its answer was lost
+		return nil // An earlier attempt removed it, but its reply was lost.
 	}
 	return err
 }
@@ -192,25 +188,122 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 		if statErr == nil && (o.Replaces == "" || e.Fingerprint != o.Replaces) {
 			return nil
 		}
-		if dfs.KindOf(statErr).Retryable() { // NotFound would claim that no attempt was applied
+		if dfs.KindOf(statErr).Retryable() { // NotFound would imply that no attempt was applied.
 			return statErr
 		}
 	}
 	return err
 }
 
-// Making a directory that is there is no error, so a repetition needs no settling.
+// Mkdir is idempotent, so it is simply repeated.
 func (r *retry) Mkdir(ctx context.Context, path string, a Attributes) error {
 	_, err := r.do(ctx, func() error { return r.Store.Mkdir(ctx, path, a) })
 	return err
 }
 
-// Open remembers the fingerprint of what it opened first. ctx is kept for the reader's life: reopening happens in Read.
+// Open records the object's fingerprint, and keeps ctx so that Read can reopen the object.
 func (r *retry) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	rr := &retryReader{r: r, ctx: ctx, path: path, offset: offset, left: length}
 	if _, err := r.do(ctx, rr.reopen); err != nil {
 		return nil, err
 	}
-	rr.print = FingerprintOf(rr.body)
+	rr.fingerprint = FingerprintOf(rr.body)
 	return rr, nil
+}
+
+// retryWriter retries Write, under Create's context, and Commit.
+type retryWriter struct {
+	Writer
+	r   *retry
+	ctx context.Context
+}
+
+// Write retries with the unwritten part of p, and returns the total written by all attempts.
+func (w *retryWriter) Write(p []byte) (int, error) {
+	taken := 0
+	_, err := w.r.do(w.ctx, func() error {
+		n, err := w.Writer.Write(p[taken:])
+		taken += n
+		return err
+	})
+	return taken, err
+}
+
+// Commit can be retried because drivers publish an object only once (see Writer).
+func (w *retryWriter) Commit(ctx context.Context) (e Entry, err error) {
+	_, err = w.r.do(ctx, func() error { e, err = w.Writer.Commit(ctx); return err })
+	return e, err
+}
+
+// retryReader reads a range of an object, and reopens it after a failure if its fingerprint is
+// unchanged. The unread range is [offset, offset+left). It is not safe for concurrent use.
+type retryReader struct {
+	r            *retry
+	ctx          context.Context
+	path         string
+	offset, left int64
+	body         io.ReadCloser // nil between a failure and the next attempt
+	fingerprint  string
+	attempt      int
+}
+
+// reopen opens the unread range. It returns Stale, which is not retried, if the object has changed.
+func (rr *retryReader) reopen() (err error) {
+	rr.body, err = rr.r.Store.Open(rr.ctx, rr.path, rr.offset, rr.left)
+	if err != nil {
+		rr.body = nil
+		return err
+	}
+	if fingerprint := FingerprintOf(rr.body); rr.fingerprint != "" && fingerprint != rr.fingerprint {
+		rr.closeBody() // Never return bytes of a different version.
+		return dfs.Errorf(dfs.Stale, "read", rr.path,
+			"the content changed in the under store while it was read: read it again")
+	}
+	return nil
+}
+
+// Fingerprint implements Fingerprinted.
+func (rr *retryReader) Fingerprint() string { return rr.fingerprint }
+
+// Read implements io.Reader. If bytes arrive together with an Unavailable error, it returns the
+// bytes and reopens the object on the next call. Progress resets the attempt count.
+func (rr *retryReader) Read(p []byte) (int, error) {
+	for {
+		n, err := 0, error(nil)
+		if rr.body == nil {
+			err = rr.reopen()
+		}
+		if err == nil {
+			n, err = rr.body.Read(p)
+			rr.offset, rr.left = rr.offset+int64(n), rr.left-int64(n)
+		}
+		if n > 0 {
+			rr.attempt = 0
+		}
+		if err == nil || err == io.EOF || n > 0 && dfs.IsKind(err, dfs.Unavailable) {
+			if err != io.EOF && err != nil { // A persistent failure recurs on the next call.
+				rr.closeBody()
+				err = nil
+			}
+			return n, err
+		}
+		rr.attempt++
+		if !rr.r.backoff(rr.ctx, rr.attempt, err) {
+			return n, err
+		}
+		rr.closeBody()
+	}
+}
+
+func (rr *retryReader) closeBody() {
+	if rr.body != nil {
+		_ = rr.body.Close()
+		rr.body = nil
+	}
+}
+
+// Close implements io.Closer.
+func (rr *retryReader) Close() error {
+	rr.closeBody()
+	return nil
 }

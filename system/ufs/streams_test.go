@@ -17,11 +17,11 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// breaking is a store whose readers end as broken says, and which counts the ones that are open.
+// breaking is a store whose reads fail on demand. It counts opened and unclosed readers.
 type breaking struct {
 	ufs.Store
-	broken       func() error // asked before each read; nil lets it through
-	withBytes    bool         // the error comes beside the bytes of its read
+	broken       func() error // called before each read; returns the error to inject, or nil
+	withBytes    bool         // return data together with the error
 	opens, alive int
 }
 
@@ -61,8 +61,8 @@ func (r *breakingReader) Close() error {
 	return r.ReadCloser.Close()
 }
 
-// TestRetryReaderAtRandom: a stream that breaks anywhere, with bytes or without, reads as one that does not, of any range,
-// and closes every body that it opened.
+// TestRetryReaderAtRandom checks that a retried read returns the exact range despite random
+// failures, and closes every reader that it opened.
 func TestRetryReaderAtRandom(t *testing.T) {
 	content := make([]byte, 4000)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(content)
@@ -77,7 +77,8 @@ func TestRetryReaderAtRandom(t *testing.T) {
 			}}
 			ufstest.Put(context.Background(), t, b.Store, "o", content)
 			from, length := rnd.Int64N(4100), rnd.Int64N(5000)
-			r, err := ufs.Retry(v, b, ufs.RetryOptions{Attempts: 40, Budget: 1e6}).Open(context.Background(), "o", from, length)
+			r, err := ufs.Retry(v, b, ufs.RetryOptions{Attempts: 40, Budget: 1e6}).Open(context.Background(),
+				"o", from, length)
 			if err != nil {
 				t.Error(err)
 				return
@@ -90,7 +91,8 @@ func TestRetryReaderAtRandom(t *testing.T) {
 				got.Write(p[:n])
 			}
 			start := min(from, int64(len(content)))
-			if want := content[start:min(start+length, int64(len(content)))]; err != io.EOF || !bytes.Equal(got.Bytes(), want) {
+			if want := content[start:min(start+length, int64(len(content)))]; err != io.EOF ||
+				!bytes.Equal(got.Bytes(), want) {
 				t.Errorf("seed %d: %d bytes of %d+%d, %v", seed, got.Len(), from, length, err)
 			}
 			if err := r.Close(); err != nil || b.alive != 0 {
@@ -100,21 +102,23 @@ func TestRetryReaderAtRandom(t *testing.T) {
 	}
 }
 
-// TestRetryReaderEnds: which failures of a stream are final, after how many openings, and with which kind.
+// TestRetryReaderEnds checks how often a failing read is reopened, and which error it returns.
 func TestRetryReaderEnds(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		kind  dfs.Kind
-		limit time.Duration // of Open's context; 0: none
+		limit time.Duration // timeout of Open's context, or 0
 		opens int
 	}{
-		{"down for good", dfs.Unavailable, 0, 3},
+		{"persistent outage", dfs.Unavailable, 0, 3},
 		{"another kind", dfs.PermissionDenied, 0, 1},
-		{"not retried by anybody", dfs.UnderStore, 0, 1},
-		{"the caller's time ends in the first wait", dfs.Unavailable, time.Millisecond, 1},
+		{"permanent error", dfs.UnderStore, 0, 1},
+		{"deadline during the first backoff", dfs.Unavailable, time.Millisecond, 1},
 	} {
 		virtual(t, func(v *hosttest.Virtual) {
-			b := &breaking{Store: filled(v, t), broken: func() error { return dfs.Errorf(test.kind, "read", "o", "as the test says") }}
+			b := &breaking{Store: newPopulatedStore(v, t), broken: func() error {
+				return dfs.Errorf(test.kind, "read", "o", "injected failure")
+			}}
 			ctx := context.Background()
 			if test.limit > 0 {
 				limited, cancel := v.WithTimeout(ctx, test.limit)
@@ -138,8 +142,8 @@ func TestRetryReaderEnds(t *testing.T) {
 	}
 }
 
-// TestFaultsBeforeAndAfter: an error before a call means that the store never saw it, a lost reply that it did; both are
-// Unavailable, and reads lose nothing either way.
+// TestFaultsBeforeAndAfter checks that an injected error prevents a call, that a lost reply does
+// not, and that both return Unavailable.
 func TestFaultsBeforeAndAfter(t *testing.T) {
 	for _, op := range operations {
 		if op.name == "set attributes" {
@@ -147,7 +151,7 @@ func TestFaultsBeforeAndAfter(t *testing.T) {
 		}
 		for _, after := range []bool{false, true} {
 			virtual(t, func(v *hosttest.Virtual) {
-				inner := filled(v, t)
+				inner := newPopulatedStore(v, t)
 				before := names(t, inner, "")
 				o := ufs.FaultOptions{ErrorRate: 1}
 				if after {
@@ -157,7 +161,7 @@ func TestFaultsBeforeAndAfter(t *testing.T) {
 				if !dfs.IsKind(err, dfs.Unavailable) {
 					t.Errorf("%s, after %v: %v", op.name, after, err)
 				}
-				// A create whose reply is lost has made a writer that nobody has: it was aborted.
+				// A Create with a lost reply is aborted, so it changes nothing.
 				changed := op.changes && after && op.name != "write"
 				if (names(t, inner, "") != before) != changed {
 					t.Errorf("%s, after %v: %s became %s", op.name, after, before, names(t, inner, ""))
@@ -167,26 +171,28 @@ func TestFaultsBeforeAndAfter(t *testing.T) {
 	}
 }
 
-// TestFaultLatency: each call takes between the two bounds, also where they are the same or the wrong way round, and ends with
-// its caller's time and without reaching the store.
+// TestFaultLatency checks that injected latency stays within its bounds, and that a call that times
+// out never reaches the store.
 func TestFaultLatency(t *testing.T) {
-	for _, test := range []struct{ least, most, from, to time.Duration }{
+	for _, test := range []struct{ minWait, maxWait, from, to time.Duration }{
 		{0, time.Second, 0, time.Second}, {time.Second, time.Second, time.Second, time.Second},
-		{time.Second, 2 * time.Second, time.Second, 2 * time.Second}, {time.Second, time.Millisecond, time.Second, time.Second}, {time.Second, 0, 0, 0},
+		{time.Second, 2 * time.Second, time.Second, 2 * time.Second},
+		{time.Second, time.Millisecond, time.Second, time.Second}, {time.Second, 0, 0, 0},
 	} {
 		virtual(t, func(v *hosttest.Virtual) {
-			s := ufs.Faults(v, filled(v, t), ufs.FaultOptions{Seed: 3, LatencyMin: test.least, LatencyMax: test.most})
+			s := ufs.Faults(v, newPopulatedStore(v, t),
+				ufs.FaultOptions{Seed: 3, LatencyMin: test.minWait, LatencyMax: test.maxWait})
 			for range 50 {
 				began := v.Now()
 				_, err := s.Stat(context.Background(), "o")
 				if took := v.Now().Sub(began); err != nil || took < test.from || took > test.to {
-					t.Errorf("%v to %v: %v, %v", test.least, test.most, took, err)
+					t.Errorf("%v to %v: %v, %v", test.minWait, test.maxWait, took, err)
 				}
 			}
 		})
 	}
 	virtual(t, func(v *hosttest.Virtual) {
-		inner := filled(v, t)
+		inner := newPopulatedStore(v, t)
 		s := ufs.Faults(v, inner, ufs.FaultOptions{LatencyMin: time.Hour, LatencyMax: time.Hour})
 		ctx, cancel := v.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -194,17 +200,19 @@ func TestFaultLatency(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		if _, err := inner.Stat(context.Background(), "o"); err != nil {
-			t.Errorf("it was removed all the same: %v", err)
+			t.Errorf("the timed-out Remove took effect: %v", err)
 		}
 	})
 }
 
-// TestFinalStreams: in the middle of a stream as well nothing is Unavailable through Final, the cause stays in the chain, and
-// bytes that came with the error are not lost.
+// TestFinalStreams checks that Final converts errors within streams, wraps the cause, and keeps
+// bytes returned with an error.
 func TestFinalStreams(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		ctx := context.Background()
-		b := &breaking{Store: filled(v, t), withBytes: true, broken: func() error { return dfs.Errorf(dfs.Unavailable, "read", "o", "broken") }}
+		b := &breaking{Store: newPopulatedStore(v, t), withBytes: true, broken: func() error {
+			return dfs.Errorf(dfs.Unavailable, "read", "o", "broken")
+		}}
 		r, err := ufs.Final(b).Open(ctx, "o", 0, 7)
 		if err != nil {
 			t.Error(err)
@@ -212,7 +220,8 @@ func TestFinalStreams(t *testing.T) {
 		}
 		n, err := r.Read(make([]byte, 4))
 		var e *dfs.Error
-		if n != 4 || !dfs.IsKind(err, dfs.UnderStore) || !errors.As(err, &e) || e.Op != "read" || e.Path != "o" || !errors.Is(err, &dfs.Error{Kind: dfs.Unavailable}) {
+		if n != 4 || !dfs.IsKind(err, dfs.UnderStore) || !errors.As(err, &e) || e.Op != "read" || e.Path != "o" ||
+			!errors.Is(err, &dfs.Error{Kind: dfs.Unavailable}) {
 			t.Errorf("%d bytes, %v", n, err)
 		}
 		for _, kinds := range [][]dfs.Kind{{dfs.Unavailable}, {0, dfs.Unavailable}, {dfs.NoSpace}, {0, dfs.NoSpace}} {
@@ -237,22 +246,26 @@ func TestFinalStreams(t *testing.T) {
 	})
 }
 
-// TestFingerprintThroughLayers: every wrapper passes on which content a reader reads, since a worker would ask the store for
-// it otherwise, and a reader without one is told apart.
+// TestFingerprintThroughLayers checks that every wrapper exposes the reader's fingerprint and
+// supports As.
 func TestFingerprintThroughLayers(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
-		inner := filled(v, t)
+		inner := newPopulatedStore(v, t)
 		e, err := inner.Stat(context.Background(), "o")
 		if err != nil {
 			t.Error(err)
 		}
 		layers := map[string]ufs.Store{
-			"metrics": ufs.Metrics(v, inner, &ufs.Counters{}), "throttle": ufs.Throttle(v, inner, ufs.ThrottleOptions{}), "retry": ufs.Retry(v, inner, ufs.RetryOptions{}),
-			"final": ufs.Final(inner), "read-only": ufs.ReadOnly(inner), "faults": ufs.Faults(v, inner, ufs.FaultOptions{}),
+			"metrics":  ufs.Metrics(v, inner, &ufs.Counters{}),
+			"throttle": ufs.Throttle(v, inner, ufs.ThrottleOptions{}), "retry": ufs.Retry(v, inner, ufs.RetryOptions{}),
+			"final": ufs.Final(inner), "read-only": ufs.ReadOnly(inner),
+			"faults": ufs.Faults(v, inner, ufs.FaultOptions{}),
 		}
 		all := ufs.Store(inner)
 		for _, wrap := range []func(ufs.Store) ufs.Store{
-			func(s ufs.Store) ufs.Store { return ufs.Metrics(v, s, &ufs.Counters{}) }, func(s ufs.Store) ufs.Store { return ufs.Throttle(v, s, ufs.ThrottleOptions{}) },
+			func(s ufs.Store) ufs.Store { return ufs.Metrics(v, s, &ufs.Counters{}) }, func(s ufs.Store) ufs.Store {
+				return ufs.Throttle(v, s, ufs.ThrottleOptions{})
+			},
 			func(s ufs.Store) ufs.Store { return ufs.Retry(v, s, ufs.RetryOptions{}) }, ufs.Final, ufs.ReadOnly,
 		} {
 			all = wrap(all)
@@ -269,17 +282,17 @@ func TestFingerprintThroughLayers(t *testing.T) {
 			}
 			_ = r.Close()
 			if store, ok := ufs.As[*mem.Store](s); !ok || store != inner {
-				t.Errorf("%s: the driver is not found through it", name)
+				t.Errorf("%s: As does not find the driver", name)
 			}
 		}
 		if got := ufs.FingerprintOf(bytes.NewReader(nil)); got != "" {
-			t.Errorf("a reader that knows nothing has %q", got)
+			t.Errorf("a plain reader has fingerprint %q", got)
 		}
 	})
 }
 
-// TestThrottledListing: a listing pays once for each thousand entries, and one that would wait for too long ends with an error
-// behind what it has given.
+// TestThrottledListing checks that a listing costs one request per 1,000 entries, and ends with
+// ResourceExhausted when a wait would exceed MaxWait.
 func TestThrottledListing(t *testing.T) {
 	for _, test := range []struct {
 		entries int
@@ -288,7 +301,8 @@ func TestThrottledListing(t *testing.T) {
 		virtual(t, func(v *hosttest.Virtual) {
 			inner := mem.New(v)
 			for i := range test.entries {
-				if err := inner.Mkdir(context.Background(), fmt.Sprintf("%05d", i), ufs.Attributes{Mode: 0}); err != nil {
+				if err := inner.Mkdir(context.Background(), fmt.Sprintf("%05d", i),
+					ufs.Attributes{Mode: 0}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -302,13 +316,15 @@ func TestThrottledListing(t *testing.T) {
 			}
 			began := v.Now()
 			n, err := list(ufs.Throttle(v, inner, ufs.ThrottleOptions{RequestsPerSecond: 1}))
-			// A burst of one second's worth is free: the first request and the one behind it.
-			if took := v.Now().Sub(began).Round(time.Millisecond); n != test.entries || err != nil || took != test.took {
+			// The burst covers the first two requests.
+			if took := v.Now().Sub(began).Round(time.Millisecond); n != test.entries || err != nil ||
+				took != test.took {
 				t.Errorf("%d entries: %d in %v, want %v; %v", test.entries, n, took, test.took, err)
 			}
 			n, err = list(ufs.Throttle(v, inner, ufs.ThrottleOptions{RequestsPerSecond: .01, MaxWait: time.Second}))
-			if refused := test.entries >= 1000; refused != dfs.IsKind(err, dfs.ResourceExhausted) || refused && n != 999 {
-				t.Errorf("%d entries at nearly nothing: %d, then %v", test.entries, n, err)
+			if refused := test.entries >= 1000; refused != dfs.IsKind(err, dfs.ResourceExhausted) ||
+				refused && n != 999 {
+				t.Errorf("%d entries at a very low rate: got %d, then %v", test.entries, n, err)
 			}
 		})
 	}
@@ -335,16 +351,19 @@ func (w abortedWriter) Abort() {
 	w.Writer.Abort()
 }
 
-// TestLostStreamsAreGivenBack: a stream whose opening took effect and was not heard of has nobody to end it, so Faults does.
-func TestLostStreamsAreGivenBack(t *testing.T) {
+// TestLostStreamsAreClosed checks that Faults closes a reader or aborts a writer whose reply it
+// drops.
+func TestLostStreamsAreClosed(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
-		a := &aborts{Store: filled(v, t)}
+		a := &aborts{Store: newPopulatedStore(v, t)}
 		b := &breaking{Store: a, broken: func() error { return nil }}
 		s := ufs.Faults(v, b, ufs.FaultOptions{LostReplyRate: 1})
-		if w, err := s.Create(context.Background(), "n", ufs.CreateOptions{Mode: 0}); w != nil || !dfs.IsKind(err, dfs.Unavailable) || a.n != 1 {
+		if w, err := s.Create(context.Background(), "n", ufs.CreateOptions{Mode: 0}); w != nil ||
+			!dfs.IsKind(err, dfs.Unavailable) || a.n != 1 {
 			t.Errorf("create: %v, %v, %d aborted", w, err, a.n)
 		}
-		if r, err := s.Open(context.Background(), "o", 0, 7); r != nil || !dfs.IsKind(err, dfs.Unavailable) || b.opens != 1 || b.alive != 0 {
+		if r, err := s.Open(context.Background(), "o", 0, 7); r != nil || !dfs.IsKind(err, dfs.Unavailable) ||
+			b.opens != 1 || b.alive != 0 {
 			t.Errorf("open: %v, %v, %d of %d are left open", r, err, b.alive, b.opens)
 		}
 	})

@@ -9,36 +9,38 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// ThrottleOptions limit what is asked of a store. Zero rates are unlimited.
-// MaxWait is for one turn, not for a call: a long stream may wait that long before each piece.
+// ThrottleOptions configure Throttle. A zero rate is unlimited.
 type ThrottleOptions struct {
 	RequestsPerSecond float64
-	BytesPerSecond    float64       // read and written together
-	MaxWait           time.Duration // a call that would wait longer is ResourceExhausted; 30 s
+	BytesPerSecond    float64 // reads and writes combined
+	// MaxWait is the longest single wait; a longer one fails with ResourceExhausted. A stream may
+	// wait this long before each read or write. The default is 30 s.
+	MaxWait time.Duration
 }
 
-// Options that a mount of any kind can have, for its ThrottleOptions.
+// Under-store mount options that set ThrottleOptions. They apply to every driver.
 const (
 	OptionMaxRequests = "max_requests"
 	OptionMaxRate     = "max_rate"
 )
 
-// listPageEntries of a listing are paid for as one request, since that is what a store with pages is asked.
+// listPageEntries is the number of listed entries that count as one request, matching S3's page
+// size.
 const listPageEntries = 1000
 
-// Throttle makes calls wait for their turn. One second's worth may come in a burst.
-// The pace is the mount's on this process: each worker and master of a cluster has its own. Calls wait in no order of
-// their own; each is granted a time when it comes, so none is overtaken by a later one that asks for the same sort of
-// turn.
+// Throttle wraps s to limit its request rate and bandwidth, allowing bursts of one second's worth.
+// Calls are admitted in arrival order. The limits apply per process, not per cluster.
 func Throttle(h host.Host, s Store, o ThrottleOptions) Store {
 	if o.MaxWait == 0 {
 		o.MaxWait = 30 * time.Second
 	}
-	return &throttle{Store: s, requests: newPace(h, o.RequestsPerSecond, o.MaxWait), bytes: newPace(h, o.BytesPerSecond, o.MaxWait)}
+	return &throttle{
+		Store: s, requests: newPace(h, o.RequestsPerSecond, o.MaxWait), bytes: newPace(h, o.BytesPerSecond, o.MaxWait),
+	}
 }
 
-// throttle charges a request for each call and bytes for what streams carry. Commit and Abort are free: the stream's
-// bytes were paid for, and a write that has come so far should not wait behind new ones.
+// throttle implements Throttle. Commit and Abort are not limited, so that a finished write does not
+// wait behind new ones.
 type throttle struct {
 	Store
 	requests, bytes *pace
@@ -53,7 +55,7 @@ func (t *throttle) Stat(ctx context.Context, path string) (Entry, error) {
 	return t.Store.Stat(ctx, path)
 }
 
-// List pays for a page's worth of entries at a time, before it asks for more of them.
+// List charges one request per listPageEntries entries.
 func (t *throttle) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		n := 0
@@ -76,13 +78,13 @@ func (t *throttle) List(ctx context.Context, dir, after string) iter.Seq2[Entry,
 	}
 }
 
-// Open waits until the bytes of earlier reads are paid for, so that a thousand opened streams do not each begin with a
-// read for nothing.
+// Open waits until earlier bytes are paid for. Otherwise every new stream would get its first read
+// for free.
 func (t *throttle) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	if err := t.requests.take(ctx, "open", path, 1); err != nil {
 		return nil, err
 	}
-	if err := t.bytes.turn(ctx, "open", path); err != nil {
+	if err := t.bytes.waitForDebt(ctx, "open", path); err != nil {
 		return nil, err
 	}
 	r, err := t.Store.Open(ctx, path, offset, length)
@@ -92,37 +94,37 @@ func (t *throttle) Open(ctx context.Context, path string, offset, length int64) 
 	return &throttledReader{ReadCloser: r, t: t, ctx: ctx, path: path}, nil
 }
 
-// The stream keeps Open's ctx, which bounds the waits of its reads.
+// throttledReader limits the bandwidth of a read. Open's context bounds its waits.
 type throttledReader struct {
 	io.ReadCloser
-	t    *throttle
-	ctx  context.Context
-	path string
-	owed int // bytes read and not yet paid for
+	t      *throttle
+	ctx    context.Context
+	path   string
+	unpaid int // bytes read and not yet paid for
 }
 
-// Read pays for what the read before gave, since what a read will give is not known before it. The last one is paid by
-// Close, without a wait: most readers take just what they asked for and never see the end.
+// Read waits for the bytes of the previous read, because the size of a read is not known in
+// advance.
 func (r *throttledReader) Read(p []byte) (int, error) {
-	if err := r.t.bytes.take(r.ctx, "read", r.path, float64(r.owed)); err != nil {
+	if err := r.t.bytes.take(r.ctx, "read", r.path, float64(r.unpaid)); err != nil {
 		return 0, err
 	}
 	n, err := r.ReadCloser.Read(p)
-	r.owed = n
+	r.unpaid = n
 	return n, err
 }
 
-// It charges without a wait: a reader that is done must not be held up, and who comes next waits the longer.
+// Close charges the last read without waiting.
 func (r *throttledReader) Close() error {
-	r.t.bytes.charge(float64(r.owed))
-	r.owed = 0
+	r.t.bytes.charge(float64(r.unpaid))
+	r.unpaid = 0
 	return r.ReadCloser.Close()
 }
 
 // Fingerprint implements Fingerprinted.
 func (r *throttledReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
-// Create takes its turn before the store hears of it. The bytes take theirs as they are written.
+// Create charges one request. Bytes are charged as they are written.
 func (t *throttle) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
 	if err := t.requests.take(ctx, "create", path, 1); err != nil {
 		return nil, err
@@ -134,7 +136,7 @@ func (t *throttle) Create(ctx context.Context, path string, o CreateOptions) (Wr
 	return &throttledWriter{Writer: w, t: t, ctx: ctx, path: path}, nil
 }
 
-// The stream keeps Create's ctx for the waits of Write.
+// throttledWriter limits the bandwidth of a write. Create's context bounds its waits.
 type throttledWriter struct {
 	Writer
 	t    *throttle
@@ -142,8 +144,7 @@ type throttledWriter struct {
 	path string
 }
 
-// Write pays for all of p before any of it is written. A write that is refused took nothing and may be repeated as it
-// was.
+// Write waits for all of p before writing any of it, so a rejected Write can be repeated unchanged.
 func (w *throttledWriter) Write(p []byte) (int, error) {
 	if err := w.t.bytes.take(w.ctx, "write", w.path, float64(len(p))); err != nil {
 		return 0, err

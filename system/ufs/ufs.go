@@ -1,39 +1,41 @@
-// Package ufs is the under store seam: the small interface that every driver (local, s3, mem) implements, and behaviour
-// added by wrapping (Retry, Throttle, Metrics, Faults, ReadOnly). It owns no data. Masters use it for metadata, workers
-// for data. Package drivers opens a store by its URI; package ufstest holds the conformance suite that every driver runs.
+// Package ufs defines the interface to under stores (under file systems), and wrappers that add
+// behavior to any driver. Masters use an under store for metadata and workers use it for data.
+// Package drivers opens one by URI, and package ufstest has the conformance suite.
 //
-// Wrappers compose from the inside out. The usual order is
+// # Wrappers
 //
-//	driver -> Metrics (each attempt is counted) -> Throttle (each attempt is paid for) -> Retry -> Final -> ReadOnly
+// The usual order, from the inside out, is
 //
-// Each layer has its place for a reason. Metrics next to the driver sees what the store is really asked, retries
-// included. Throttle inside Retry makes a retry wait for its turn like any other call, so that a store in trouble is
-// not asked more often than its owner allows. Final outside of Retry changes the kind of what no retry could mend,
-// which Retry would else not recognize. ReadOnly outermost refuses without a request.
+//	driver -> Metrics -> Throttle -> Retry -> Final -> ReadOnly
 //
-// # Life of a read
+// Metrics and Throttle are inside Retry so that every attempt is counted and rate-limited. Final
+// converts the errors that retries did not resolve. ReadOnly rejects writes before they cost a
+// request.
 //
-// A worker opens a range of an object with the fingerprint that its master knows; the driver's reader tells which
-// content it has open. A connection that breaks shows as Unavailable from Read; Retry opens the rest of the range anew,
-// and refuses to go on (Stale) when the fingerprint is another one by then. Bytes of two contents are never mixed.
+// # Reads
 //
-// # Life of a write
+// A worker opens a range of an object and compares the reader's fingerprint with the one that the
+// master recorded. If the connection breaks, Read returns Unavailable and Retry reopens the rest of
+// the range. It fails with Stale if the fingerprint has changed, so bytes of two versions are never
+// mixed.
 //
-// Create, Write in order, Commit or Abort. Nothing is visible before Commit, and Commit is durable when it returns. Who
-// calls Create calls Abort in the end, whatever happened in between: it is what gives back the temporary file, the
-// upload and its memory. A driver keeps what a failed call did not take, so that Retry can repeat that call alone.
+// # Writes
 //
-// # Failure
+// A write is Create, a sequence of Write calls, and Commit. Nothing is visible before Commit, and
+// the object is durable when Commit returns. The caller must always call Abort at the end, which
+// releases the temporary file or upload. A driver keeps its state after a failed call, so that
+// Retry can repeat just that call.
 //
-// Unavailable is the one kind that is worth a repetition, so a driver that gives it to a failure that lasts makes
-// callers wait in vain, and one that gives another kind to a hiccup makes writes fail that need not. Every driver maps
-// what it hears by a table (errors.go), with UnderStore for what is in no row.
+// # Errors
+//
+// Only Unavailable is retried, so a driver must use it for transient failures and for nothing else.
+// Drivers map native errors to kinds with a table, and default to UnderStore.
 //
 // # Adding a driver
 //
-// A driver is a package that implements Store for one sort of system. It calls CheckPath before it touches anything, gives each
-// error the kind that tells callers what they may do, and retries nothing itself: retries, throttles and metrics are wrappers. It
-// passes ufstest.Run, whose options say what its system lacks, and package drivers finds it by the scheme of a URI.
+// Implement Store in a new package. Call CheckPath first in every method, and leave retries,
+// throttling and metrics to the wrappers. Run ufstest.Run in its tests, and add its URI scheme to
+// package drivers.
 package ufs
 
 import (
@@ -44,7 +46,7 @@ import (
 	"time"
 )
 
-// Entry is one object or directory of an under store.
+// Entry describes an object, directory or symbolic link in an under store.
 type Entry struct {
 	Name    string // last component
 	Dir     bool
@@ -53,7 +55,8 @@ type Entry struct {
 	Mode    uint32 // permission bits; 0 when the store has none
 	Owner   string // "" when the store has none
 	Group   string
-	// Fingerprint changes whenever the content may have changed (etag, or size, mtime and inode). Directories have none.
+	// Fingerprint changes whenever the content may have changed. It is an ETag, or a combination of
+	// size, mtime and inode number. Directories have none.
 	Fingerprint string
 	// Symlink is the target of a symbolic link, and empty for every other entry. A link has no size
 	// and no fingerprint.
@@ -74,12 +77,13 @@ type Attributes struct {
 
 // CreateOptions configure Store.Create.
 type CreateOptions struct {
-	// Mode, Owner and Group apply to a new file as Attributes do. A file that replaces another keeps
-	// that file's owner, mode and extended attributes. In both cases the setuid and setgid bits are
-	// stored only if Mode has them and the file really belongs to Owner and Group.
+	// Mode, Owner and Group apply to a new file as Attributes do. A file that replaces another
+	// keeps that file's owner, mode and extended attributes. In both cases the setuid and setgid
+	// bits are stored only if Mode has them and the file really belongs to Owner and Group.
 	Mode         uint32
 	Owner, Group string
-	// Exclusive makes Create or Commit fail with AlreadyExists if the store has anything at the path.
+	// Exclusive makes Create or Commit fail with AlreadyExists if the store has anything at the
+	// path.
 	Exclusive bool
 }
 
@@ -106,53 +110,58 @@ var (
 	ErrSourceRemains = errors.New("objects remain at the source of the rename")
 )
 
-// Store is one under store, rooted where it was opened. Paths are relative to that root, separated by "/", without a
-// leading or trailing slash; "" is the root itself. Names are passed as they are: a driver must never let a path leave
-// its root. No operation follows a symbolic link: a link in a non-final component is NotDirectory.
+// Store is an under store. Paths are relative to its root and separated by "/", without a leading
+// or trailing slash; "" is the root itself. A driver must never let a path escape its root. No
+// operation follows a symbolic link: a link in a non-final component is NotDirectory.
 //
-// Errors are dfs.Errors: NotFound, AlreadyExists, NotDirectory, IsDirectory, NotEmpty, PermissionDenied, ReadOnly,
-// NoSpace, Unavailable (worth a retry), UnsupportedFeature, UnderStore for the rest. Every method may be called
-// concurrently. Methods do not retry on their own; wrap with Retry.
+// Errors are dfs.Errors, mainly of the kinds NotFound, AlreadyExists, NotDirectory, IsDirectory,
+// NotEmpty, PermissionDenied, ReadOnly, NoSpace, UnsupportedFeature, Unavailable (transient) and
+// UnderStore (anything else). All methods are safe for concurrent use. They do not retry; see
+// Retry.
 type Store interface {
-	// Stat tells about one path. A store without directories answers for a prefix with objects below it, and for "".
+	// Stat returns the entry at path. In an object store, the root and any prefix with objects
+	// below it are directories.
 	Stat(ctx context.Context, path string) (Entry, error)
-	// List yields the direct children of dir whose name is greater than after, in ascending byte order of their names,
-	// at constant memory where the store allows. It ends at the first error. A missing directory yields NotFound.
-	// Entries with Unmappable set come between the others and are exempt from the ordering.
+	// List yields the children of dir whose names are greater than after, in ascending byte order,
+	// using constant memory where the store allows. It stops at the first error, and yields
+	// NotFound for a missing directory. Entries with Unmappable set are exempt from the ordering.
 	List(ctx context.Context, dir, after string) iter.Seq2[Entry, error]
-	// Open reads length bytes from offset; a range past the end is cut short. ctx covers the reader's whole life.
+	// Open returns a reader of length bytes from offset. A range that extends past the end is
+	// truncated. ctx applies until the reader is closed.
 	Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error)
-	// Create starts a new object, making parents as needed. Nothing is visible before Commit, which replaces what was
-	// there. ctx covers the writer's life up to Commit.
+	// Create starts writing an object, creating parents as needed. Nothing is visible until Commit,
+	// which replaces any existing object. ctx applies to the writer's Write calls.
 	Create(ctx context.Context, path string, o CreateOptions) (Writer, error)
 	// Remove removes an object, a symbolic link or an empty directory.
 	Remove(ctx context.Context, path string) error
-	// Rename moves an object or a whole directory, replacing a target object; a target directory must be empty. Parents
-	// of the target are made as needed. A store without renames copies and deletes in steps: a rename that was cut off
-	// goes on when it is called again with the same paths. A staged object that replaces a file keeps that
-	// file's attributes as in CreateOptions, and never replaces a symbolic link.
+	// Rename moves an object or a directory tree, creating the target's parents as needed. It
+	// replaces a target object or an empty target directory. An object store copies and then
+	// deletes, and an interrupted rename continues when it is called again with the same paths. A
+	// staged object that replaces a file keeps that file's attributes as in CreateOptions, and
+	// never replaces a symbolic link.
 	Rename(ctx context.Context, from, to string, o RenameOptions) error
-	// Mkdir makes a directory and its parents; one that exists is no error, and keeps its attributes.
+	// Mkdir creates a directory and any missing parents. An existing directory is not an error, and
+	// keeps its attributes.
 	Mkdir(ctx context.Context, path string, a Attributes) error
 	// Close releases the store's resources.
 	Close() error
 }
 
-// Writer receives the content of one object in order. One task uses it.
+// Writer writes one object sequentially. It is not safe for concurrent use.
 //
-// After an Unavailable error a call may be repeated: Write with what it did not take (p[n:]), Commit as it was. The
-// driver settles what the first attempt did, so that a repeated Commit publishes the object once.
+// After an Unavailable error, Write may be repeated with the unwritten bytes (p[n:]), and Commit
+// may be repeated as is. A repeated Commit publishes the object only once.
 type Writer interface {
 	io.Writer
-	// Commit makes the object visible, durably, and tells its entry.
+	// Commit makes the object visible and durable, and returns its entry.
 	Commit(ctx context.Context) (Entry, error)
-	// Abort drops what was written. It is safe after Commit, and then does nothing.
+	// Abort discards the written data. After a successful Commit it does nothing.
 	Abort()
 }
 
-// AttrSetter is implemented by stores that keep mode and owner. Find it with As, since stores come wrapped.
-// A file gets the setuid bit only if the same call sets its owner, and the setgid bit only if the
-// same call sets its group.
+// AttrSetter is implemented by stores that keep modes and owners. Find it with As. A nil argument
+// leaves that attribute unchanged. A file gets the setuid bit only if the same call sets its owner,
+// and the setgid bit only if the same call sets its group.
 type AttrSetter interface {
 	SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error
 }
@@ -160,8 +169,8 @@ type AttrSetter interface {
 // Symlinker is implemented by stores that are POSIX file systems. Such stores also keep owners and
 // modes, and rename directories atomically. Find it with As.
 type Symlinker interface {
-	// Symlink creates a symbolic link and any missing parents. It returns AlreadyExists if the store
-	// has anything at path.
+	// Symlink creates a symbolic link and any missing parents. It returns AlreadyExists if the
+	// store has anything at path.
 	Symlink(ctx context.Context, path, target string, a Attributes) error
 }
 
@@ -173,7 +182,7 @@ type Identifier interface {
 	ID(ctx context.Context) (string, error)
 }
 
-// Mount options that both the master and the directory driver interpret.
+// Under-store mount options that both the master and the local driver interpret.
 const (
 	// OptionStoreID holds the expected result of Identifier.ID, or AnyStoreID.
 	OptionStoreID = "store_id"
@@ -183,13 +192,13 @@ const (
 	OptionFollowSymlinks = "follow_symlinks"
 )
 
-// Fingerprinted is implemented by readers of stores that know which content they read: a reader of pages compares it
-// with the one that it expects, at no further request.
+// Fingerprinted is implemented by readers that know the fingerprint of the content that they read,
+// so that callers can verify it without another request.
 type Fingerprinted interface {
 	Fingerprint() string
 }
 
-// FingerprintOf is the content that r reads, or "" when its store cannot tell.
+// FingerprintOf returns the fingerprint of the content that r reads, or "" if it is unknown.
 func FingerprintOf(r io.Reader) string {
 	if f, ok := r.(Fingerprinted); ok {
 		return f.Fingerprint()
@@ -197,7 +206,7 @@ func FingerprintOf(r io.Reader) string {
 	return ""
 }
 
-// As finds the outermost layer of s that implements T.
+// As returns the outermost layer of s that implements T.
 func As[T any](s Store) (T, bool) {
 	for {
 		if t, ok := s.(T); ok {

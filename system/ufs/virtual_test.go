@@ -27,15 +27,15 @@ func virtual(t *testing.T, main func(v *hosttest.Virtual)) {
 	}
 }
 
-// down is a store of which the first n calls of every sort fail with a kind.
-type down struct {
+// failingStore fails its next left calls with the given kind.
+type failingStore struct {
 	ufs.Store
 	kind  dfs.Kind
 	left  int
 	calls int
 }
 
-func (d *down) fails() error {
+func (d *failingStore) fails() error {
 	d.calls++
 	if d.left--; d.left < 0 {
 		return nil
@@ -43,22 +43,22 @@ func (d *down) fails() error {
 	return dfs.Errorf(d.kind, "call", "x", "down")
 }
 
-func (d *down) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+func (d *failingStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	if err := d.fails(); err != nil {
 		return ufs.Entry{}, err
 	}
 	return d.Store.Stat(ctx, path)
 }
 
-func (d *down) Mkdir(ctx context.Context, path string, mode ufs.Attributes) error {
+func (d *failingStore) Mkdir(ctx context.Context, path string, mode ufs.Attributes) error {
 	if err := d.fails(); err != nil {
 		return err
 	}
 	return d.Store.Mkdir(ctx, path, mode)
 }
 
-// Remove does it and then loses the reply.
-func (d *down) Remove(ctx context.Context, path string) error {
+// Remove takes effect even when it fails, as if the reply were lost.
+func (d *failingStore) Remove(ctx context.Context, path string) error {
 	err := d.Store.Remove(ctx, path)
 	if lost := d.fails(); lost != nil {
 		return lost
@@ -66,8 +66,8 @@ func (d *down) Remove(ctx context.Context, path string) error {
 	return err
 }
 
-// Rename does it and then loses the reply.
-func (d *down) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+// Rename takes effect even when it fails, as if the reply were lost.
+func (d *failingStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	err := d.Store.Rename(ctx, from, to, o)
 	if lost := d.fails(); lost != nil {
 		return lost
@@ -75,8 +75,8 @@ func (d *down) Rename(ctx context.Context, from, to string, o ufs.RenameOptions)
 	return err
 }
 
-// List yields two entries and fails.
-func (d *down) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
+// List fails after two entries.
+func (d *failingStore) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return func(yield func(ufs.Entry, error) bool) {
 		n := 0
 		for e, err := range d.Store.List(ctx, dir, after) {
@@ -93,7 +93,7 @@ func (d *down) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry,
 	}
 }
 
-// TestRetryTable checks which failures are tried again, how often, and how long that takes.
+// TestRetryTable checks which errors are retried, how often, and with what backoff.
 func TestRetryTable(t *testing.T) {
 	for _, test := range []struct {
 		name     string
@@ -108,8 +108,10 @@ func TestRetryTable(t *testing.T) {
 		{"one", dfs.Unavailable, 1, ufs.RetryOptions{}, 2, true, 25 * time.Millisecond, 50 * time.Millisecond},
 		{"doubling", dfs.Unavailable, 4, ufs.RetryOptions{}, 5, true, 375 * time.Millisecond, 750 * time.Millisecond},
 		{"too many", dfs.Unavailable, 5, ufs.RetryOptions{}, 5, false, 375 * time.Millisecond, 750 * time.Millisecond},
-		{"the longest wait", dfs.Unavailable, 3, ufs.RetryOptions{Base: time.Hour, Max: time.Second}, 4, true, 1500 * time.Millisecond, 3 * time.Second},
-		{"a budget of one", dfs.Unavailable, 3, ufs.RetryOptions{Budget: 4}, 2, false, 25 * time.Millisecond, 50 * time.Millisecond},
+		{"the longest wait", dfs.Unavailable, 3, ufs.RetryOptions{Base: time.Hour, Max: time.Second}, 4, true,
+			1500 * time.Millisecond, 3 * time.Second},
+		{"a budget of one", dfs.Unavailable, 3, ufs.RetryOptions{Budget: 4}, 2, false, 25 * time.Millisecond,
+			50 * time.Millisecond},
 		{"one attempt", dfs.Unavailable, 1, ufs.RetryOptions{Attempts: 1}, 1, false, 0, 0},
 		{"denied", dfs.PermissionDenied, 1, ufs.RetryOptions{}, 1, false, 0, 0},
 		{"throttled", dfs.ResourceExhausted, 1, ufs.RetryOptions{}, 1, false, 0, 0},
@@ -118,7 +120,7 @@ func TestRetryTable(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			virtual(t, func(v *hosttest.Virtual) {
-				d := &down{Store: mem.New(v), kind: test.kind, left: test.failures}
+				d := &failingStore{Store: mem.New(v), kind: test.kind, left: test.failures}
 				start := v.Now()
 				_, err := ufs.Retry(v, d, test.options).Stat(context.Background(), "")
 				took := v.Now().Sub(start)
@@ -133,11 +135,12 @@ func TestRetryTable(t *testing.T) {
 	}
 }
 
-// TestRetryBudgetComesBack drains the budget with a store that is down, and earns it back with one that works.
-func TestRetryBudgetComesBack(t *testing.T) {
+// TestRetryBudgetRecovers checks that an outage exhausts the retry budget and that successes
+// restore it.
+func TestRetryBudgetRecovers(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		ctx := context.Background()
-		d := &down{Store: mem.New(v), kind: dfs.Unavailable, left: math.MaxInt}
+		d := &failingStore{Store: mem.New(v), kind: dfs.Unavailable, left: math.MaxInt}
 		s := ufs.Retry(v, d, ufs.RetryOptions{Budget: 20})
 		for range 50 {
 			_, _ = s.Stat(ctx, "")
@@ -146,7 +149,7 @@ func TestRetryBudgetComesBack(t *testing.T) {
 			t.Errorf("%d calls for 50 while the store was down", d.calls)
 		}
 		d.left = 0
-		for range 120 { // each gives a tenth back: past the half
+		for range 120 { // Each success refunds 0.1, so this passes half of the budget.
 			_, _ = s.Stat(ctx, "")
 		}
 		d.left, d.calls = 1, 0
@@ -156,7 +159,8 @@ func TestRetryBudgetComesBack(t *testing.T) {
 	})
 }
 
-// TestLostReplies: what a first attempt did is not an error of the second.
+// TestLostReplies checks that a retry succeeds when the first attempt took effect but its reply was
+// lost.
 func TestLostReplies(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		ctx := context.Background()
@@ -164,7 +168,7 @@ func TestLostReplies(t *testing.T) {
 		for _, name := range []string{"a", "b", "d/1", "d/2", "d/3", "d/4", "d/5"} {
 			ufstest.Put(ctx, t, inner, name, []byte(name))
 		}
-		d := &down{Store: inner, kind: dfs.Unavailable}
+		d := &failingStore{Store: inner, kind: dfs.Unavailable}
 		s := ufs.Retry(v, d, ufs.RetryOptions{})
 		d.left = 1
 		if err := s.Remove(ctx, "a"); err != nil {
@@ -202,14 +206,14 @@ func TestLostReplies(t *testing.T) {
 				t.Error("went on")
 			}
 			if err == nil && e.Name == "1" {
-				break // a consumer that has enough is no failure
+				break // Stopping early must not cause a retry.
 			}
 		}
 	})
 }
 
-// TestThrottlePace checks when each call is let through.
-func TestThrottlePace(t *testing.T) {
+// TestThrottleTiming checks how long a sequence of calls takes under each limit.
+func TestThrottleTiming(t *testing.T) {
 	stat := func(s ufs.Store) error { _, err := s.Stat(context.Background(), ""); return err }
 	list := func(s ufs.Store) error {
 		for _, err := range s.List(context.Background(), "", "") {
@@ -226,7 +230,7 @@ func TestThrottlePace(t *testing.T) {
 				return err
 			}
 			defer func() { _ = r.Close() }()
-			_, err = io.ReadFull(r, make([]byte, n)) // as fetch does: it never sees the end
+			_, err = io.ReadFull(r, make([]byte, n)) // Like a worker, never read up to EOF.
 			return err
 		}
 	}
@@ -240,11 +244,11 @@ func TestThrottlePace(t *testing.T) {
 	}{
 		{"unlimited", ufs.ThrottleOptions{}, stat, 1000, 0, 0},
 		{"a burst", ufs.ThrottleOptions{RequestsPerSecond: 10}, stat, 10, 0, 0},
-		{"behind a burst", ufs.ThrottleOptions{RequestsPerSecond: 10}, stat, 31, 2 * time.Second, 0},
+		{"beyond the burst", ufs.ThrottleOptions{RequestsPerSecond: 10}, stat, 31, 2 * time.Second, 0},
 		{"a listing is a request", ufs.ThrottleOptions{RequestsPerSecond: 10}, list, 21, time.Second, 0},
 		{"reads of 1000 bytes", ufs.ThrottleOptions{BytesPerSecond: 1000}, read(1000), 5, 3 * time.Second, 0},
-		{"nothing to pay", ufs.ThrottleOptions{BytesPerSecond: 1}, stat, 100, 0, 0},
-		{"a rate of nearly nothing", ufs.ThrottleOptions{BytesPerSecond: 1e-12}, read(1000), 3, 0, 1},
+		{"no bytes transferred", ufs.ThrottleOptions{BytesPerSecond: 1}, stat, 100, 0, 0},
+		{"very low rate", ufs.ThrottleOptions{BytesPerSecond: 1e-12}, read(1000), 3, 0, 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			virtual(t, func(v *hosttest.Virtual) {
@@ -260,7 +264,8 @@ func TestThrottlePace(t *testing.T) {
 					}
 				}
 				took := v.Now().Sub(start)
-				if d := took - test.took; d < -time.Millisecond || d > 101*time.Millisecond || (refused > 0) != (test.refused > 0) {
+				if d := took - test.took; d < -time.Millisecond || d > 101*time.Millisecond ||
+					(refused > 0) != (test.refused > 0) {
 					t.Errorf("took %v, want %v; %d refused", took, test.took, refused)
 				}
 			})
@@ -268,12 +273,16 @@ func TestThrottlePace(t *testing.T) {
 	}
 }
 
-// TestFaultsAreSeeded: the same seed and calls meet the same faults.
+// TestFaultsAreSeeded checks that the seed determines the injected faults.
 func TestFaultsAreSeeded(t *testing.T) {
 	trace := func(seed uint64) string {
 		var out strings.Builder
 		virtual(t, func(v *hosttest.Virtual) {
-			s := ufs.Faults(v, mem.New(v), ufs.FaultOptions{Seed: seed, ErrorRate: .2, LostReplyRate: .2, ShortReadRate: .3, BrokenReadRate: .1, LatencyMax: time.Second})
+			s := ufs.Faults(v, mem.New(v),
+				ufs.FaultOptions{
+					Seed: seed, ErrorRate: .2, LostReplyRate: .2, ShortReadRate: .3, BrokenReadRate: .1,
+					LatencyMax: time.Second,
+				})
 			ctx := context.Background()
 			for i := range 60 {
 				path := fmt.Sprint(i % 7)
@@ -295,10 +304,10 @@ func TestFaultsAreSeeded(t *testing.T) {
 		return out.String()
 	}
 	if a, b := trace(3), trace(3); a != b {
-		t.Error("one seed, two traces")
+		t.Error("the same seed gave different traces")
 	}
 	if trace(3) == trace(4) {
-		t.Error("two seeds, one trace")
+		t.Error("different seeds gave the same trace")
 	}
 }
 
@@ -313,14 +322,19 @@ func TestPaths(t *testing.T) {
 	for _, test := range []struct {
 		dir, path string
 		inside    bool
-	}{{"", "", true}, {"", "a", true}, {"a", "a", true}, {"a", "a/b", true}, {"a", "ab", false}, {"a/b", "a", false}, {"a", "", false}, {"a", "b/a", false}} {
+	}{{"", "", true}, {"", "a", true}, {"a", "a", true}, {"a", "a/b", true}, {"a", "ab", false}, {"a/b", "a", false},
+		{"a", "", false}, {"a", "b/a", false}} {
 		if ufs.Inside(test.dir, test.path) != test.inside {
 			t.Errorf("%q in %q", test.path, test.dir)
 		}
 	}
-	for path, kind := range map[string]dfs.Kind{"a//b": dfs.InvalidArgument, "..": dfs.InvalidArgument, "a/../b": dfs.InvalidArgument, ".": dfs.InvalidArgument,
-		"a/": dfs.InvalidArgument, "/a": dfs.InvalidArgument, "a\x00b": dfs.InvalidArgument, "a\xffb": dfs.InvalidArgument,
-		ufs.TempPrefix + "x": dfs.NotFound, "d/" + ufs.TempPrefix: dfs.NotFound, strings.Repeat("n", 300): dfs.NameTooLong} {
+	for path, kind := range map[string]dfs.Kind{
+		"a//b": dfs.InvalidArgument, "..": dfs.InvalidArgument, "a/../b": dfs.InvalidArgument, ".": dfs.InvalidArgument,
+		"a/": dfs.InvalidArgument, "/a": dfs.InvalidArgument, "a\x00b": dfs.InvalidArgument,
+		"a\xffb":             dfs.InvalidArgument,
+		ufs.TempPrefix + "x": dfs.NotFound, "d/" + ufs.TempPrefix: dfs.NotFound,
+		strings.Repeat("n", 300): dfs.NameTooLong,
+	} {
 		if err := ufs.CheckPath("stat", path); !dfs.IsKind(err, kind) {
 			t.Errorf("%q: %v, want %v", path, err, kind)
 		}
@@ -328,7 +342,8 @@ func TestPaths(t *testing.T) {
 	for _, test := range []struct {
 		from, to string
 		ok       bool
-	}{{"a", "b", true}, {"a", "a", true}, {"a", "ab", true}, {"a/b", "a", true}, {"a", "a/b", false}, {"", "a", false}, {"a", "", false}, {"a", "..", false}} {
+	}{{"a", "b", true}, {"a", "a", true}, {"a", "ab", true}, {"a/b", "a", true}, {"a", "a/b", false},
+		{"", "a", false}, {"a", "", false}, {"a", "..", false}} {
 		if err := ufs.CheckRename(test.from, test.to); (err == nil) != test.ok {
 			t.Errorf("%q to %q: %v", test.from, test.to, err)
 		}
@@ -336,15 +351,17 @@ func TestPaths(t *testing.T) {
 	for _, test := range []struct {
 		fromDir, toDir, full bool
 		kind                 dfs.Kind
-	}{{false, false, false, 0}, {true, true, false, 0}, {false, true, false, dfs.IsDirectory}, {true, false, false, dfs.NotDirectory}, {true, true, true, dfs.NotEmpty}} {
-		if err := ufs.CheckReplace(test.fromDir, test.toDir, test.full, "x"); (err == nil) != (test.kind == 0) || (err != nil && !dfs.IsKind(err, test.kind)) {
+	}{{false, false, false, 0}, {true, true, false, 0}, {false, true, false, dfs.IsDirectory},
+		{true, false, false, dfs.NotDirectory}, {true, true, true, dfs.NotEmpty}} {
+		if err := ufs.CheckReplace(test.fromDir, test.toDir, test.full, "x"); (err == nil) != (test.kind == 0) ||
+			(err != nil && !dfs.IsKind(err, test.kind)) {
 			t.Errorf("%+v: %v", test, err)
 		}
 	}
 }
 
-// TestStaleReaderStaysStale: a reader that found another content when it opened the object anew never gives a byte of it,
-// however often it is asked.
+// TestStaleReaderStaysStale checks that a reader whose object was replaced keeps returning Stale,
+// and never returns new bytes.
 func TestStaleReaderStaysStale(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("first content"))
@@ -364,12 +381,13 @@ func TestStaleReaderStaysStale(t *testing.T) {
 	}
 }
 
-// TestMetricsBuckets checks where latencies are counted, and that a clock that goes back does no harm.
+// TestMetricsBuckets checks which histogram bucket each latency falls into.
 func TestMetricsBuckets(t *testing.T) {
 	for _, test := range []struct {
 		took   time.Duration
 		bucket int
-	}{{0, 0}, {999 * time.Nanosecond, 0}, {time.Microsecond, 1}, {3 * time.Microsecond, 2}, {time.Millisecond, 10}, {time.Second, 20}, {1000 * time.Hour, ufs.LatencyBuckets - 1}} {
+	}{{0, 0}, {999 * time.Nanosecond, 0}, {time.Microsecond, 1}, {3 * time.Microsecond, 2}, {time.Millisecond, 10},
+		{time.Second, 20}, {1000 * time.Hour, ufs.LatencyBuckets - 1}} {
 		virtual(t, func(v *hosttest.Virtual) {
 			var c ufs.Counters
 			s := ufs.Metrics(v, slow{mem.New(v), v, test.took}, &c)

@@ -16,7 +16,7 @@ import (
 
 var h = host.NewReal()
 
-// TestConformance holds every wrapper to the contract; Retry over a store that fails a tenth of everything.
+// TestConformance runs the conformance suite on the wrappers, including Retry over injected faults.
 func TestConformance(t *testing.T) {
 	seed := uint64(0)
 	wrappers := map[string]func(ufs.Store) ufs.Store{
@@ -26,20 +26,23 @@ func TestConformance(t *testing.T) {
 		},
 		"RetryOverFaults": func(s ufs.Store) ufs.Store {
 			seed++
-			s = ufs.Faults(h, s, ufs.FaultOptions{Seed: seed, ErrorRate: .1, LostReplyRate: .05, ShortReadRate: .3, BrokenReadRate: .02})
+			s = ufs.Faults(h, s,
+				ufs.FaultOptions{Seed: seed, ErrorRate: .1, LostReplyRate: .05, ShortReadRate: .3, BrokenReadRate: .02})
 			return ufs.Retry(h, s, ufs.RetryOptions{Attempts: 12, Base: time.Microsecond, Budget: 1e6})
 		},
 		"FaultsWithoutFaults": func(s ufs.Store) ufs.Store { return ufs.Faults(h, s, ufs.FaultOptions{}) },
 	}
 	for name, wrap := range wrappers {
 		t.Run(name, func(t *testing.T) {
-			ufstest.Run(t, func(t *testing.T) ufs.Store { return wrap(mem.New(h)) }, ufstest.Options{Retried: name == "RetryOverFaults",
+			ufstest.Run(t, func(t *testing.T) ufs.Store {
+				return wrap(mem.New(h))
+			}, ufstest.Options{Retried: name == "RetryOverFaults",
 				Model: func() ufs.Store { return mem.New(h) }})
 		})
 	}
 }
 
-// failing is a store of which everything is Unavailable.
+// failing is a store whose Stat always returns Unavailable.
 type failing struct {
 	ufs.Store
 	calls int
@@ -50,7 +53,8 @@ func (f *failing) Stat(context.Context, string) (ufs.Entry, error) {
 	return ufs.Entry{}, dfs.Errorf(dfs.Unavailable, "stat", "x", "down")
 }
 
-// TestRetryBounds checks the attempts of one call, and that a store which stays down is left alone after a while.
+// TestRetryBounds checks that the attempt limit, the retry budget and the context each stop
+// retries.
 func TestRetryBounds(t *testing.T) {
 	f := &failing{}
 	s := ufs.Retry(h, f, ufs.RetryOptions{Attempts: 3, Base: time.Microsecond, Budget: 20})
@@ -72,8 +76,8 @@ func TestRetryBounds(t *testing.T) {
 	}
 }
 
-// TestRetryReaderRefusesAnotherContent breaks a read, replaces the object, and expects Stale instead of a mixture.
-func TestRetryReaderRefusesAnotherContent(t *testing.T) {
+// TestRetryReaderDetectsChange checks that a retried read returns Stale if the object was replaced.
+func TestRetryReaderDetectsChange(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("first content"))
 	breaking := &breakOnce{Store: inner}
@@ -109,7 +113,7 @@ func (brokenReader) Read([]byte) (int, error) {
 }
 func (r brokenReader) Fingerprint() string { return ufs.FingerprintOf(r.ReadCloser) }
 
-// TestThrottle checks the pace and the bound on waiting.
+// TestThrottle checks the request rate and MaxWait in real time.
 func TestThrottle(t *testing.T) {
 	s := ufs.Throttle(h, mem.New(h), ufs.ThrottleOptions{RequestsPerSecond: 100, MaxWait: 50 * time.Millisecond})
 	start := time.Now()
@@ -135,7 +139,7 @@ func TestThrottle(t *testing.T) {
 	}
 }
 
-// TestMetrics checks counts, kinds and bytes.
+// TestMetrics checks the counts of calls, errors and bytes.
 func TestMetrics(t *testing.T) {
 	var c ufs.Counters
 	s := ufs.Metrics(h, mem.New(h), &c)
@@ -154,7 +158,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// TestReadOnly checks that everything that changes is refused, by way of As too.
+// TestReadOnly checks that all modifications are rejected, including SetAttr found through As.
 func TestReadOnly(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("x"))
@@ -165,8 +169,10 @@ func TestReadOnly(t *testing.T) {
 		t.Fatal("no AttrSetter")
 	}
 	for what, err := range map[string]error{
-		"create": createErr, "remove": s.Remove(t.Context(), "o"), "rename": s.Rename(t.Context(), "o", "p", ufs.RenameOptions{}),
-		"mkdir": s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o755}), "set": setter.SetAttr(t.Context(), "o", nil, nil, nil, nil),
+		"create": createErr, "remove": s.Remove(t.Context(), "o"),
+		"rename": s.Rename(t.Context(), "o", "p", ufs.RenameOptions{}),
+		"mkdir":  s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o755}),
+		"set":    setter.SetAttr(t.Context(), "o", nil, nil, nil, nil),
 	} {
 		if !errors.Is(err, &dfs.Error{Kind: dfs.ReadOnly}) {
 			t.Errorf("%s: %v", what, err)
@@ -174,5 +180,31 @@ func TestReadOnly(t *testing.T) {
 	}
 	if got := ufstest.Get(t.Context(), t, s, "o", 0, 10); string(got) != "x" {
 		t.Errorf("read %q", got)
+	}
+}
+
+// recreated is a store that loses the reply to a removal, after which another program creates the
+// path.
+type recreated struct {
+	ufs.Store
+	removals int
+}
+
+func (s *recreated) Remove(_ context.Context, path string) error {
+	s.removals++
+	return dfs.Errorf(dfs.Unavailable, "remove", path, "the reply was lost")
+}
+
+func (s *recreated) Stat(_ context.Context, path string) (ufs.Entry, error) {
+	return ufs.Entry{Name: path, ModTime: h.Now()}, nil
+}
+
+// TestRetrySparesRecreatedFile (seed 4030) checks that a retried removal does not delete a file
+// that was created after the first attempt.
+func TestRetrySparesRecreatedFile(t *testing.T) {
+	inner := &recreated{}
+	err := ufs.Retry(h, inner, ufs.RetryOptions{Base: time.Millisecond}).Remove(t.Context(), "x")
+	if !dfs.IsKind(err, dfs.Conflict) || inner.removals != 1 {
+		t.Errorf("%v after %d removals", err, inner.removals)
 	}
 }

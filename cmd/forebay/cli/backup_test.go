@@ -144,7 +144,7 @@ func TestRestoreRefuses(t *testing.T) {
 		message string
 	}{
 		"no file":     {[]string{filepath.Join(dir, "none")}, exitNotFound, "none"},
-		"no backup":   {[]string{rubbish}, exitDataLost, "no backup"},
+		"no backup":   {[]string{rubbish}, exitDataLost, "not a Forebay backup"},
 		"joins":       {[]string{rubbish, "--set", "master.join=true"}, exitUsage, "master.join"},
 		"unknown key": {[]string{rubbish, "--set", "master.dir=/x"}, exitUsage, "master.dir"},
 		"not its peers": {

@@ -6,10 +6,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// testRestart: every member dies; what comes back is what was flushed, and the log brings the rest, each entry once.
-// Entries between FlushedIndex and the end of the log are sent again, and those at or below it are not: the state
-// machine has them on disk. The journal must therefore never trim by what was applied. The second restart begins where
-// the first did, as nothing was flushed between.
+// testRestart checks that after all members crash, each replays exactly the entries above its
+// FlushedIndex, once each.
 func testRestart(t *testing.T, e *env) {
 	leader := e.leader()
 	e.propose(leader, "a", 20)
@@ -21,7 +19,7 @@ func testRestart(t *testing.T, e *env) {
 	for i := range e.d.Members {
 		e.wantAll(i, entrySet{"a", 20}, entrySet{"b", 30})
 	}
-	for range 2 { // a second time without anything new
+	for range 2 { // The second restart has no new entries.
 		flushed := make([]uint64, e.d.Members)
 		for i := range e.d.Members {
 			e.kill(i)
@@ -33,7 +31,7 @@ func testRestart(t *testing.T, e *env) {
 		for i := range e.d.Members {
 			e.wantAll(i, entrySet{"a", 20}, entrySet{"b", 30})
 			if got := e.sms[i].FromLog(); len(got) != 30 || got[0] <= flushed[i] {
-				t.Fatalf("member %d had flushed %d and was sent %v", i, flushed[i], got)
+				t.Fatalf("member %d had flushed %d but replayed %v", i, flushed[i], got)
 			}
 		}
 	}
@@ -41,10 +39,8 @@ func testRestart(t *testing.T, e *env) {
 	e.wantAll(0, entrySet{"a", 20}, entrySet{"b", 30}, entrySet{"c", 5})
 }
 
-// testSnapshot: a snapshot trims the log and is no step back: a restart uses the newer state, and a second one is harmless.
-// The log may keep a few entries behind the snapshot, for followers that lag a little. A journal that restores its
-// newest snapshot at each start, as the Raft library does when it is left to itself, would take the state back and
-// make a start as slow as the state is large.
+// testSnapshot checks that a snapshot trims the log, that it can be repeated, and that a restart
+// does not restore it over a newer state. The log may retain a few entries before the snapshot.
 func testSnapshot(t *testing.T, e *env) {
 	leader := e.leader()
 	j := e.journals[leader]
@@ -75,14 +71,13 @@ func testSnapshot(t *testing.T, e *env) {
 		e.wantAll(i, entrySet{"a", 50}, entrySet{"b", 20})
 	}
 	if n := e.sms[leader].Restores(); n != 0 {
-		t.Errorf("the state was newer than the snapshot, but was restored %d times", n)
+		t.Errorf("the snapshot was restored %d times over a newer state", n)
 	}
 	e.propose(e.leader(), "c", 1)
 }
 
-// testLostState: a member whose state is gone while its log was trimmed takes the snapshot that lies beside the log.
-// It is restored once and the log goes on behind it. What must not happen is a start from an empty state at the log's
-// first index: that would lack everything that was trimmed, without any error.
+// testLostState checks that a member that lost its state after the log was trimmed restores its
+// local snapshot once and replays the rest of the log.
 func testLostState(t *testing.T, e *env) {
 	leader := e.leader()
 	e.propose(leader, "a", 50)
@@ -111,9 +106,8 @@ func testLostState(t *testing.T, e *env) {
 	}
 }
 
-// testLostLog: a state without the log that it came from must not start: entries that it acknowledged are missing.
-// A member that forgot its log forgot its votes as well, and could help to elect a leader that lacks what it had
-// acknowledged. So it is refused and a person decides; one that lost both is a newcomer.
+// testLostLog checks that a member with a state but no log refuses to start. It has lost its votes
+// and acknowledged entries, so it could help elect a leader that lacks committed entries.
 func testLostLog(t *testing.T, e *env) {
 	leader := e.leader()
 	e.propose(leader, "a", 5)

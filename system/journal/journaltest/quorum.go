@@ -10,23 +10,23 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// testAgree: members have the same entries at the same indexes.
-// Indexes are compared besides data: a snapshot of one member is continued with the log of another, by index alone.
+// testAgree checks that all members have the same entries at the same indexes.
 func testAgree(t *testing.T, e *env) {
 	e.propose(e.leader(), "a", 100)
 	for i := range e.d.Members {
 		e.wantAll(i, entrySet{"a", 100})
 	}
 	for i := 1; i < e.d.Members; i++ {
-		if !slices.EqualFunc(e.sms[0].Entries(), e.sms[i].Entries(), func(a, b journal.Entry) bool { return a.Index == b.Index }) {
+		if !slices.EqualFunc(e.sms[0].Entries(), e.sms[i].Entries(), func(a, b journal.Entry) bool {
+			return a.Index == b.Index
+		}) {
 			t.Fatalf("members 0 and %d have the entries at different indexes", i)
 		}
 	}
 }
 
-// testNotLeader: a follower refuses what only a leader may do, with the kind that sends the caller on, and does none of it.
-// NotLeader is what a client's connection follows to the next master. Another kind, such as Unavailable, would have it
-// wait for this one. What a follower knows of leader and members is how the caller finds the right one.
+// testNotLeader checks that a follower rejects leader-only calls with NotLeader, without side
+// effects, and reports the leader and the members so that clients can redirect.
 func testNotLeader(t *testing.T, e *env) {
 	leader := e.leader()
 	j := e.journals[e.follower(leader)]
@@ -48,16 +48,15 @@ func testNotLeader(t *testing.T, e *env) {
 	if err != nil || len(members) != e.d.Members {
 		t.Errorf("members at a follower: %v, %v", members, err)
 	}
-	// A follower that passed a proposal on and then refused it would have its caller do it twice.
+	// If the follower forwarded a proposal that it rejected, a retry would apply it twice.
 	if len(e.sms[leader].Entries()) != 0 {
-		t.Error("something took effect")
+		t.Error("a rejected proposal took effect")
 	}
 }
 
-// testLeaderDies: whatever was acknowledged before the leader died is at the next one, in order, and nothing twice.
-// A proposal that failed may have taken effect all the same: nobody can know, and it is only not allowed to do so
-// twice or out of order. The first 37 must succeed: when the 40th was taken, no more than three were still under way.
-// The contexts of a second are for the pipeline's room, and end with Propose.
+// testLeaderDies checks that the next leader has every acknowledged entry, in order and exactly
+// once. A failed proposal may also have taken effect. The first 37 proposals must succeed, because
+// at most three are in flight when the leader is killed after the 40th.
 func testLeaderDies(t *testing.T, e *env) {
 	var acknowledged []string
 	for round := range 3 {
@@ -65,10 +64,10 @@ func testLeaderDies(t *testing.T, e *env) {
 		var all []journal.Pending
 		for i := range 60 {
 			if i == 40 {
-				// The rest goes to a dead leader, or to one that dies with them in its pipeline.
+				// The remaining proposals race with the crash.
 				e.host.Go("kill", func() { e.cluster.Kill(leader) })
 			}
-			ctx, cancel := e.within(time.Second)
+			ctx, cancel := e.withTimeout(time.Second)
 			all = append(all, e.journals[leader].Propose(ctx, fmt.Appendf(nil, "r%d-%02d", round, i)))
 			cancel()
 		}
@@ -81,14 +80,13 @@ func testLeaderDies(t *testing.T, e *env) {
 		}
 		e.kill(leader)
 		next := e.leader()
-		wantInOrder(t, datas(e.sms[next].Entries()), acknowledged)
+		wantInOrder(t, payloads(e.sms[next].Entries()), acknowledged)
 		e.open(leader)
 	}
 }
 
-// wantInOrder: got holds want in this order, and nothing twice.
-// got may hold more than want: entries that were not acknowledged. Their names ascend as they were proposed, so being
-// sorted is to be in order.
+// wantInOrder checks that want is a subsequence of got, and that got is sorted and has no
+// duplicates. Entries are named so that they sort in proposal order.
 func wantInOrder(t *testing.T, got, want []string) {
 	t.Helper()
 	seen := map[string]bool{}
@@ -109,29 +107,28 @@ func wantInOrder(t *testing.T, got, want []string) {
 	}
 }
 
-// testCatchUp: a follower that is behind the log's beginning, and one that lost its disk, are brought up by a snapshot, once,
-// and what they received survives like what they had applied.
-// Once, because a restore replaces the whole state and takes as long as that is large: a follower that is sent one
-// snapshot after the other never catches up on a busy cluster.
+// testCatchUp checks that a follower behind the start of the log, and one that lost its disk, catch
+// up by installing a snapshot, and that the result is durable. The lagging follower must need only
+// one snapshot, or it would never catch up in a busy cluster.
 func testCatchUp(t *testing.T, e *env) {
 	leader := e.leader()
-	behind, empty := e.follower(leader), -1
-	empty = e.follower(leader, behind)
+	lagging, empty := e.follower(leader), -1
+	empty = e.follower(leader, lagging)
 	e.propose(leader, "a", 10)
-	e.wantAll(behind, entrySet{"a", 10})
-	e.sms[behind].Flush()
-	e.kill(behind)
+	e.wantAll(lagging, entrySet{"a", 10})
+	e.sms[lagging].Flush()
+	e.kill(lagging)
 	e.propose(leader, "b", 100)
-	for range 2 { // the second one is behind by a snapshot and some log
+	for range 2 {
 		if _, err := e.journals[leader].Snapshot(e.ctx()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	e.propose(leader, "c", 30)
-	e.open(behind)
-	e.wantAll(behind, entrySet{"a", 10}, entrySet{"b", 100}, entrySet{"c", 30})
-	if n := e.sms[behind].Restores(); n != 1 {
-		t.Errorf("the follower that was behind restored %d times, want once", n)
+	e.open(lagging)
+	e.wantAll(lagging, entrySet{"a", 10}, entrySet{"b", 100}, entrySet{"c", 30})
+	if n := e.sms[lagging].Restores(); n != 1 {
+		t.Errorf("the lagging follower restored %d times, want once", n)
 	}
 
 	e.kill(empty)
@@ -140,7 +137,7 @@ func testCatchUp(t *testing.T, e *env) {
 	e.open(empty)
 	e.wantAll(empty, entrySet{"a", 10}, entrySet{"b", 100}, entrySet{"c", 30})
 
-	// What was received is as good as what was applied: it survives, and serves as a base for more.
+	// An installed snapshot survives a restart, and the log continues after it.
 	for i := range e.d.Members {
 		e.kill(i)
 	}
@@ -153,30 +150,28 @@ func testCatchUp(t *testing.T, e *env) {
 	}
 }
 
-// testMembership: a member joins, one leaves, and the leader leaves; entries go on in between, and the list is right.
-// The new member has all entries before Add returns or soon after, and counts as a voter. The leader may remove
-// itself, since a machine that is taken out of service is as often the leader's as not; the rest has a quorum of its
-// new size then.
+// testMembership checks that proposals continue and Members is accurate while a member is added, a
+// follower is removed, and the leader removes itself.
 func testMembership(t *testing.T, e *env) {
 	leader := e.leader()
 	e.propose(leader, "a", 10)
 	spare := e.d.Members
-	// It runs before it is added, since Add may wait until it has caught up.
+	// Start the member first, because Add may wait for it to catch up.
 	e.open(spare)
 	if err := e.journals[leader].Add(e.ctx(), e.cluster.Member(spare)); err != nil {
 		t.Fatal(err)
 	}
 	e.wantAll(spare, entrySet{"a", 10})
 	e.wantMembers(leader, e.d.Members+1)
-	gone := e.follower(leader)
-	if err := e.journals[leader].Remove(e.ctx(), e.cluster.Member(gone).ID); err != nil {
+	removed := e.follower(leader)
+	if err := e.journals[leader].Remove(e.ctx(), e.cluster.Member(removed).ID); err != nil {
 		t.Fatal(err)
 	}
 	e.wantMembers(leader, e.d.Members)
 	e.propose(leader, "b", 10)
 	e.wantAll(spare, entrySet{"a", 10}, entrySet{"b", 10})
-	e.close(gone)
-	// The leader itself leaves: somebody else goes on.
+	e.close(removed)
+	// When the leader removes itself, another member takes over.
 	if err := e.journals[leader].Remove(e.ctx(), e.cluster.Member(leader).ID); err != nil {
 		t.Fatal(err)
 	}
@@ -199,10 +194,8 @@ func (e *env) wantMembers(at, count int) {
 	}
 }
 
-// testTransfer: leadership goes where it is sent while proposals are under way; none that was acknowledged is lost, and
-// both sides hear of it.
-// The writer ends at its first error, which must come: who no longer leads refuses. A transfer to a name that is no
-// member is refused and leaves leadership where it is.
+// testTransfer checks that a leadership transfer under load loses no acknowledged entry and
+// notifies both members, and that a transfer to an unknown member is rejected.
 func testTransfer(t *testing.T, e *env) {
 	leader := e.leader()
 	target := e.follower(leader)
@@ -212,7 +205,7 @@ func testTransfer(t *testing.T, e *env) {
 	var acknowledged []string
 	done := e.start(func() {
 		for i := 0; ; i++ {
-			// With leading zeros, since wantInOrder compares names as text.
+			// Pad with zeros, because wantInOrder compares strings.
 			data := fmt.Sprintf("p%05d", i)
 			if _, err := e.journals[leader].Propose(e.ctx(), []byte(data)).Wait(e.ctx()); err != nil {
 				return
@@ -235,15 +228,14 @@ func testTransfer(t *testing.T, e *env) {
 	if err := e.journals[target].Barrier(e.ctx()); err != nil {
 		t.Fatal(err)
 	}
-	wantInOrder(t, datas(e.sms[target].Entries()), acknowledged)
-	if err := e.journals[target].Transfer(e.ctx(), "nobody"); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("transfer to nobody: %v", err)
+	wantInOrder(t, payloads(e.sms[target].Entries()), acknowledged)
+	if err := e.journals[target].Transfer(e.ctx(), "unknown"); !dfs.IsKind(err, dfs.InvalidArgument) {
+		t.Errorf("transfer to an unknown member: %v", err)
 	}
 	e.propose(target, "q", 1)
 }
 
-// testCloseHandsOver: after the leader's Close the others go on with what it had acknowledged.
-// An orderly stop, as in an upgrade, costs no acknowledged entry.
+// testCloseHandsOver checks that closing the leader loses no acknowledged entry.
 func testCloseHandsOver(t *testing.T, e *env) {
 	leader := e.leader()
 	e.propose(leader, "a", 10)
@@ -253,10 +245,9 @@ func testCloseHandsOver(t *testing.T, e *env) {
 	e.propose(next, "b", 1)
 }
 
-// testLostQuorum: a leader that cannot reach the others stops acknowledging, says so, and can go on when they are back.
-// The loss is told although nobody else was elected: a master that cannot reach the others must stop serving reads,
-// for they may have a new leader. The proposal made meanwhile may be there in the end or not, so only the first five
-// entries are compared.
+// testLostQuorum checks that a leader without a quorum stops acknowledging and reports the loss of
+// leadership, and that the cluster recovers when the others return. The proposal made in between
+// has an unknown outcome, so only the first five entries are compared.
 func testLostQuorum(t *testing.T, e *env) {
 	leader := e.leader()
 	j := e.journals[leader]
@@ -284,7 +275,7 @@ func testLostQuorum(t *testing.T, e *env) {
 		e.open(i)
 	}
 	next := e.leader()
-	if got := datas(e.sms[next].Entries()); len(got) < 5 || got[4] != "a4" {
+	if got := payloads(e.sms[next].Entries()); len(got) < 5 || got[4] != "a4" {
 		t.Fatalf("after the quorum is back: %q", got)
 	}
 	e.propose(next, "b", 1)

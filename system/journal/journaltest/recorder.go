@@ -15,33 +15,33 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// RefusePrefix begins the entries that a Recorder refuses.
+// RefusePrefix marks entries that a Recorder rejects.
 const RefusePrefix = "refuse "
 
-// Recorder is a state machine that remembers what was applied to it and checks that the journal keeps its side.
-// It keeps its state as a master does: applied in memory, flushed on request, and back to what was flushed after a
-// crash. What is wrong is noted and not failed at once, since Apply runs in the journal's task, where a test must not
-// end.
+// Recorder is a state machine that records applied entries and checks the journal's contract. Like
+// a master, it applies in memory, flushes on request, and reverts to the flushed state after a
+// crash. Violations are collected rather than reported at once, because Apply does not run on the
+// test's goroutine.
 type Recorder struct {
 	host host.Host
 
 	mu         sync.Mutex
 	state      recorderState
-	flushed    recorderState // what a crash leaves
-	fromLog    []uint64      // indexes that came by Apply, not by Restore
+	flushed    recorderState // the state that survives a crash
+	fromLog    []uint64      // indexes received by Apply rather than Restore
 	restores   int
 	violations []string
-	gate       host.Event // Apply waits for it
+	gate       host.Event // if not nil, Apply waits for it
 }
 
-// recorderState is what a checkpoint holds. Refused entries are not in it.
-// Applied counts them all the same, or they would be sent again after a restart.
+// recorderState is the content of a checkpoint. Rejected entries advance Applied but are not in
+// Entries.
 type recorderState struct {
 	Applied uint64
 	Entries []journal.Entry
 }
 
-// NewRecorder makes an empty one. Its checkpoints lie on h's disk.
+// NewRecorder returns an empty Recorder that writes checkpoints to h's file system.
 func NewRecorder(h host.Host) *Recorder { return &Recorder{host: h} }
 
 var _ journal.StateMachine = (*Recorder)(nil)
@@ -49,7 +49,7 @@ var _ journal.StateMachine = (*Recorder)(nil)
 // Apply implements journal.StateMachine.
 func (r *Recorder) Apply(entries []journal.Entry) []error {
 	r.mu.Lock()
-	// The gate is waited for without the lock, so that the state can be looked at meanwhile.
+	// Wait without the lock, so that tests can inspect the state meanwhile.
 	gate := r.gate
 	r.mu.Unlock()
 	if gate != nil {
@@ -57,15 +57,14 @@ func (r *Recorder) Apply(entries []journal.Entry) []error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	answers := make([]error, len(entries))
+	results := make([]error, len(entries))
 	for i, e := range entries {
-		answers[i] = r.apply(e)
+		results[i] = r.apply(e)
 	}
-	return answers
+	return results
 }
 
-// apply checks the contract of Apply. Members skip what they have, so an index at or below Applied is the journal's mistake.
-// r.mu is held.
+// apply applies one entry. An index at or below Applied is a violation. r.mu must be held.
 func (r *Recorder) apply(e journal.Entry) error {
 	if e.Index <= r.state.Applied {
 		r.violations = append(r.violations, fmt.Sprintf("entry %d came after %d", e.Index, r.state.Applied))
@@ -101,14 +100,13 @@ func (r *Recorder) Flush() {
 	r.flush()
 }
 
-// flush copies the entries, since the present state goes on growing. r.mu is held.
+// flush copies the current state. r.mu must be held.
 func (r *Recorder) flush() {
 	r.flushed = recorderState{r.state.Applied, append([]journal.Entry{}, r.state.Entries...)}
 }
 
-// Crash is the state machine after a restart of its process: what was flushed.
-// It is a new Recorder: a late Apply of the dead journal reaches the old one only. Violations are taken along, so that
-// the end of the test sees all.
+// Crash returns a new Recorder with the flushed state and the violations so far. A late Apply from
+// the killed journal reaches only the old Recorder.
 func (r *Recorder) Crash() *Recorder {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -117,7 +115,8 @@ func (r *Recorder) Crash() *Recorder {
 	return next
 }
 
-// Checkpoint implements journal.StateMachine. Two files, one of them in a folder, so that a journal has to carry both.
+// Checkpoint implements journal.StateMachine. It writes two files, one in a subdirectory, to check
+// that journals transfer whole trees.
 func (r *Recorder) Checkpoint(dir string) (uint64, error) {
 	r.mu.Lock()
 	r.flush()
@@ -140,8 +139,8 @@ func (r *Recorder) Checkpoint(dir string) (uint64, error) {
 	return state.Applied, errors.Join(syncDir(fs, fs.PathJoin(dir, "sub")), syncDir(fs, dir))
 }
 
-// Restore implements journal.StateMachine. It consumes dir.
-// The two files must be of one checkpoint: a journal that received them one by one could mix two.
+// Restore implements journal.StateMachine. It removes dir, and records a violation if the two files
+// come from different checkpoints.
 func (r *Recorder) Restore(dir string) error {
 	fs := r.host.FS()
 	data, err := readFile(fs, fs.PathJoin(dir, "sub", "state.json"))
@@ -167,36 +166,36 @@ func (r *Recorder) Restore(dir string) error {
 	return fs.RemoveAll(dir)
 }
 
-// Entries are the entries that took effect, in their order.
+// Entries returns the entries that took effect, in order.
 func (r *Recorder) Entries() []journal.Entry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return append([]journal.Entry{}, r.state.Entries...)
 }
 
-// FromLog are the indexes that arrived by Apply since the recorder was made.
+// FromLog returns the indexes received by Apply since the Recorder was created.
 func (r *Recorder) FromLog() []uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return append([]uint64{}, r.fromLog...)
 }
 
-// Restores counts the calls of Restore.
+// Restores returns the number of calls to Restore.
 func (r *Recorder) Restores() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.restores
 }
 
-// Violations are what the journal did wrong.
+// Violations returns the contract violations observed so far.
 func (r *Recorder) Violations() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return append([]string{}, r.violations...)
 }
 
-// Hold makes Apply wait until the returned function is called.
-// It stands for a disk that hangs. release may be called more than once, so that a test can also defer it.
+// Hold blocks Apply, like a hung disk, until release is called. Calling release again has no
+// effect.
 func (r *Recorder) Hold() (release func()) {
 	gate := r.host.NewEvent()
 	r.mu.Lock()
@@ -210,7 +209,7 @@ func (r *Recorder) Hold() (release func()) {
 	}
 }
 
-// writeFile writes a file and syncs it: what Checkpoint returns has to be on the disk.
+// writeFile writes and syncs a file.
 func writeFile(fs vfs.FS, name string, data []byte) error {
 	f, err := fs.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -225,7 +224,7 @@ func writeFile(fs vfs.FS, name string, data []byte) error {
 	return f.Close()
 }
 
-// syncDir makes the names in a folder durable, which syncing the files does not.
+// syncDir makes the entries of a directory durable.
 func syncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {

@@ -12,9 +12,8 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// testOrder: indexes ascend in the order of the proposals, and each proposal is told the index under which it was applied.
-// The master counts on the order: it evaluates an operation against what it has proposed before, which is only right
-// if that comes first.
+// testOrder checks that indexes ascend in proposal order, and that Wait returns the index at which
+// each proposal was applied.
 func testOrder(t *testing.T, e *env) {
 	leader := e.leader()
 	var all []journal.Pending
@@ -29,7 +28,7 @@ func testOrder(t *testing.T, e *env) {
 			t.Fatalf("proposal %d: %v", i, err)
 		}
 		if index <= last {
-			t.Fatalf("proposal %d has index %d, the one before it %d", i, index, last)
+			t.Fatalf("proposal %d has index %d, its predecessor has %d", i, index, last)
 		}
 		last = index
 		entries[index] = fmt.Sprint(i)
@@ -40,14 +39,13 @@ func testOrder(t *testing.T, e *env) {
 	}
 	for _, x := range got {
 		if entries[x.Index] != string(x.Data) {
-			t.Fatalf("index %d holds %q, the proposal was told %q", x.Index, x.Data, entries[x.Index])
+			t.Fatalf("index %d holds %q, but Wait returned it for %q", x.Index, x.Data, entries[x.Index])
 		}
 	}
 }
 
-// testRefusal: a refusal by the state machine goes to its own proposal alone, and Wait can be asked again.
-// A journal that fails the whole batch for one entry would refuse operations of other clients. The second Wait is that
-// of a caller whose first context had ended.
+// testRefusal checks that a rejection by the state machine fails only its own proposal, and that
+// Wait can be called again.
 func testRefusal(t *testing.T, e *env) {
 	j := e.journals[e.leader()]
 	first := j.Propose(e.ctx(), []byte("a"))
@@ -67,12 +65,9 @@ func testRefusal(t *testing.T, e *env) {
 	}
 }
 
-// testBackPressure: while the state machine hangs, Propose takes a few proposals and then waits. One that gives up is
-// never made.
-// Without the bound a slow disk would fill the memory with proposals. Ten is more than any journal has reason to take;
-// the contract says three. "Never made" is what lets the caller of Propose repeat it with another context, and the
-// last line counts that it was not applied after all. A Wait that gives up, in contrast, leaves its proposal under
-// way.
+// testBackPressure checks that Propose blocks after a few proposals while the state machine hangs.
+// A Propose that times out must never be applied, whereas a Wait that times out leaves its proposal
+// in flight.
 func testBackPressure(t *testing.T, e *env) {
 	leader := e.leader()
 	j := e.journals[leader]
@@ -81,8 +76,8 @@ func testBackPressure(t *testing.T, e *env) {
 	var taken []journal.Pending
 	var gaveUp journal.Pending
 	for gaveUp == nil {
-		// Who waits for longer than this has found no room: what has room is taken at once.
-		ctx, cancel := e.within(100 * time.Millisecond)
+		// Propose returns at once if the pipeline has space, so a timeout means that it is full.
+		ctx, cancel := e.withTimeout(100 * time.Millisecond)
 		p := j.Propose(ctx, fmt.Appendf(nil, "p%d", len(taken)))
 		if ctx.Err() != nil {
 			gaveUp = p
@@ -91,16 +86,16 @@ func testBackPressure(t *testing.T, e *env) {
 		}
 		cancel()
 		if len(taken) > 10 {
-			t.Fatal("Propose never waits")
+			t.Fatal("Propose never blocks")
 		}
 	}
 	if _, err := gaveUp.Wait(e.ctx()); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("the one that gave up: %v", err)
+		t.Fatalf("timed-out Propose: %v", err)
 	}
-	waiting, cancel := e.within(time.Millisecond)
+	waiting, cancel := e.withTimeout(time.Millisecond)
 	defer cancel()
 	if _, err := taken[0].Wait(waiting); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("a Wait that gives up: %v", err)
+		t.Fatalf("timed-out Wait: %v", err)
 	}
 	release()
 	for i, p := range taken {
@@ -112,9 +107,8 @@ func testBackPressure(t *testing.T, e *env) {
 	e.wantAll(leader, entrySet{"p", len(taken)}, entrySet{"after", 1})
 }
 
-// testBarrier: what was proposed before a barrier is applied after it.
-// It is what a new leader calls before it answers anything: applied means readable in the state machine, not just
-// committed. The proposal's own Wait comes last, so that it cannot be what did the waiting.
+// testBarrier checks that entries proposed before a barrier are applied when it returns. The
+// proposal's own Wait comes last, so that it cannot hide a barrier that returns early.
 func testBarrier(t *testing.T, e *env) {
 	leader := e.leader()
 	for i := range 20 {
@@ -134,17 +128,15 @@ func testBarrier(t *testing.T, e *env) {
 	}
 }
 
-// testCommitIndex: a read that waits until the state machine has applied CommitIndex never waits for an entry that the
-// state machine does not get to see.
-// The trap: a Raft log has entries of its own, for a new term, a barrier, a change of members. If they counted, a
-// reader would wait at an idle cluster until somebody writes.
+// testCommitIndex checks that AppliedIndex always reaches CommitIndex. If CommitIndex counted
+// Raft's internal entries, a read on an idle cluster would block until the next write.
 func testCommitIndex(t *testing.T, e *env) {
 	leader := e.leader()
-	reached := func(least uint64) {
+	reached := func(minIndex uint64) {
 		t.Helper()
 		index := e.journals[leader].CommitIndex()
-		if index < least {
-			t.Fatalf("commit index %d, %d is acknowledged", index, least)
+		if index < minIndex {
+			t.Fatalf("commit index %d, %d is acknowledged", index, minIndex)
 		}
 		e.until("the commit index is applied", func() bool { return e.sms[leader].AppliedIndex() >= index })
 	}
@@ -155,7 +147,7 @@ func testCommitIndex(t *testing.T, e *env) {
 			t.Fatal(err)
 		}
 		reached(index)
-		if err := e.journals[leader].Barrier(e.ctx()); err != nil { // may add an entry of the journal's own
+		if err := e.journals[leader].Barrier(e.ctx()); err != nil { // may append an internal entry
 			t.Fatal(err)
 		}
 		reached(index)
@@ -166,14 +158,14 @@ func testCommitIndex(t *testing.T, e *env) {
 		leader = e.leader()
 		reached(0)
 	}
-	if st := e.journals[leader].Status(); st.AppliedIndex != e.sms[leader].AppliedIndex() || st.LeaderID == "" || st.Term == 0 {
+	if st := e.journals[leader].Status(); st.AppliedIndex != e.sms[leader].AppliedIndex() ||
+		st.LeaderID == "" || st.Term == 0 {
 		t.Errorf("status %+v", st)
 	}
 }
 
-// testLeadership: a gain is told once, and Leader and Members agree with it.
-// The master starts its services at each gain: one that is told twice would start them twice. Leadership is asked with
-// a context that ends, to see that nothing more is there.
+// testLeadership checks that a gain of leadership is reported once, and that Leader and Members
+// agree with it.
 func testLeadership(t *testing.T, e *env) {
 	leader := e.leader()
 	j := e.journals[leader]
@@ -184,10 +176,10 @@ func testLeadership(t *testing.T, e *env) {
 	if j.Leader() != e.cluster.Member(leader).ID {
 		t.Fatalf("leader is %q", j.Leader())
 	}
-	ctx, cancel := e.within(5 * time.Millisecond)
+	ctx, cancel := e.withTimeout(5 * time.Millisecond)
 	defer cancel()
 	if term, err := j.Leadership(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("told twice: term %d, %v", term, err)
+		t.Fatalf("leadership reported twice: term %d, %v", term, err)
 	}
 	members, err := j.Members(e.ctx())
 	if err != nil || len(members) != e.d.Members {
@@ -195,9 +187,7 @@ func testLeadership(t *testing.T, e *env) {
 	}
 }
 
-// testClosed: every call answers after Close, with Unavailable, and a second Close is none.
-// Close comes while other tasks still call the journal; one that hung would keep the process from ending. A change of
-// leadership that nobody had asked for yet may be told before Unavailable.
+// testClosed checks that calls return Unavailable after Close, and that Close is idempotent.
 func testClosed(t *testing.T, e *env) {
 	leader := e.leader()
 	j := e.journals[leader]
@@ -212,7 +202,7 @@ func testClosed(t *testing.T, e *env) {
 	if err := j.VerifyLeader(e.ctx()); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("verify leader: %v", err)
 	}
-	// Changes that nobody has asked for come first.
+	// Unreported leadership changes are delivered before the error.
 	for {
 		term, err := j.Leadership(e.ctx())
 		if dfs.IsKind(err, dfs.Unavailable) {

@@ -1,5 +1,5 @@
-// Package journaltest holds the tests that every journal passes, and the state machine that they use. It owns no data;
-// the drivers' tests call Run.
+// Package journaltest provides the conformance suite for journal implementations, and a state
+// machine for tests.
 package journaltest
 
 import (
@@ -13,49 +13,46 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// Cluster is a set of members under test, made anew for each test.
-// Kill may come while the member is at work, and again for one that is dead already (testLeaderDies). When it returns,
-// the member can be opened again at once: its port and its locks are free.
+// Cluster is a set of members under test. Each test creates its own.
 type Cluster interface {
-	// Open opens or reopens member i with the directory that it had. Members 0..n-1 make the quorum, the next one is a
-	// spare that waits to be added.
+	// Open opens member i, reusing its directory. Members 0 to n-1 are the initial members, and
+	// member n is a spare that waits to be added.
 	Open(i int, sm journal.StateMachine) (journal.Journal, error)
-	// Kill ends member i as a crash does: nothing is handed over or finished.
+	// Kill stops member i as a crash would. It may be called while the member is busy or already
+	// stopped. When it returns, the member's port and locks are free.
 	Kill(i int)
-	// Wipe removes everything that the dead member i has on its disk.
+	// Wipe erases the disk of the stopped member i.
 	Wipe(i int)
-	// Member is how member i is called.
+	// Member returns the ID and address of member i.
 	Member(i int) journal.Member
 }
 
-// Driver is what is tested.
+// Driver describes the implementation under test.
 type Driver struct {
-	// Members is the size of the quorum.
+	// Members is the number of initial members.
 	Members int
-	// Durable tells that a log survives a restart, and that snapshots trim it.
+	// Durable reports whether the log survives a restart and is trimmed by snapshots.
 	Durable bool
-	// New makes a cluster; it ends with the test.
+	// New creates a cluster that lives until the end of the test.
 	New func(t *testing.T) Cluster
-	// Drive runs a test's body; nil: it is called. A virtual world runs it as a task of its own.
+	// Drive, if not nil, runs a test's body, for example on a simulated host.
 	Drive func(t *testing.T, c Cluster, body func())
 }
 
-// Hosted is implemented by clusters whose members do not all live on the machine itself. Host is member i's, -1 the test's.
-// The suite waits, sleeps and makes contexts on that host alone, so that it runs in virtual time as on a machine.
+// Hosted is implemented by clusters that do not run on the real host. Host returns the host of
+// member i, or the test's own host for -1. The suite uses only that host to wait, so it also runs
+// in virtual time.
 type Hosted interface {
 	Host(i int) host.Host
 }
 
-// patience is how long anything may take on a loaded machine.
-// It bounds each wait, and not the test: a driver that hangs fails where it hangs.
-const patience = 30 * time.Second
+// waitTimeout bounds each wait, so that a driver that hangs fails at the call that hangs.
+const waitTimeout = 30 * time.Second
 
 var background = context.Background()
 
-// Run tests a driver.
-// A driver runs the parts that its properties make true: a log in memory has nothing to restart from, and one member
-// has no followers. What a Driver does not claim is not tested, so a field that is left out by mistake shows as
-// missing subtests, and not as a failure.
+// Run runs the conformance suite. It skips the restart tests unless d.Durable is set, and the
+// replication tests unless d.Members is greater than 1.
 func Run(t *testing.T, d Driver) {
 	run := func(name string, applies bool, test func(*testing.T, *env)) {
 		if applies {
@@ -74,7 +71,7 @@ func Run(t *testing.T, d Driver) {
 			})
 		}
 	}
-	run("order and answers", true, testOrder)
+	run("order and results", true, testOrder)
 	run("refusal", true, testRefusal)
 	run("back-pressure", true, testBackPressure)
 	run("barrier", true, testBarrier)
@@ -84,7 +81,7 @@ func Run(t *testing.T, d Driver) {
 	run("restart replays what was not flushed", d.Durable, testRestart)
 	run("snapshot, trim, restart", d.Durable, testSnapshot)
 	run("lost state comes back from the snapshot", d.Durable, testLostState)
-	run("log ahead of the state is refused", d.Durable, testLostLog)
+	run("state without its log is refused", d.Durable, testLostLog)
 	run("members agree", d.Members > 1, testAgree)
 	run("not leader", d.Members > 1, testNotLeader)
 	run("leader dies", d.Members > 1, testLeaderDies)
@@ -95,18 +92,17 @@ func Run(t *testing.T, d Driver) {
 	run("lost quorum", d.Members > 1, testLostQuorum)
 }
 
-// env is a cluster with its state machines.
-// journals and sms have one place more than the quorum has members: that of the spare.
+// env is a cluster with its state machines. journals and sms have an extra element for the spare.
 type env struct {
 	t        *testing.T
 	d        Driver
 	host     host.Host
 	cluster  Cluster
-	journals []journal.Journal // nil: not running
+	journals []journal.Journal // nil if the member is not running
 	sms      []*Recorder
 }
 
-// newEnv opens the members of the quorum on empty state machines. The spare has one, too, and is not opened.
+// newEnv opens the initial members with empty state machines. It does not open the spare.
 func newEnv(t *testing.T, d Driver, c Cluster) *env {
 	e := &env{t: t, d: d, cluster: c}
 	e.host = e.hostOf(-1)
@@ -121,7 +117,7 @@ func newEnv(t *testing.T, d Driver, c Cluster) *env {
 	return e
 }
 
-// hostOf is where member i lives, or with -1 the test.
+// hostOf returns the host of member i, or the test's host for -1.
 func (e *env) hostOf(i int) host.Host {
 	if h, ok := e.cluster.(Hosted); ok {
 		return h.Host(i)
@@ -132,15 +128,15 @@ func (e *env) hostOf(i int) host.Host {
 	return e.host
 }
 
-// recorder makes an empty state machine for member i.
+// recorder returns an empty state machine for member i.
 func (e *env) recorder(i int) *Recorder { return NewRecorder(e.hostOf(i)) }
 
-// within is a context of the test's host.
-func (e *env) within(d time.Duration) (context.Context, context.CancelFunc) {
+// withTimeout returns a context that expires on the test host's clock.
+func (e *env) withTimeout(d time.Duration) (context.Context, context.CancelFunc) {
 	return e.host.WithTimeout(background, d)
 }
 
-// start runs f beside the test and returns an event that is set at its end.
+// start runs f in a goroutine and returns an event that is set when f returns.
 func (e *env) start(f func()) host.Event {
 	done := e.host.NewEvent()
 	e.host.Go("beside", func() {
@@ -150,8 +146,7 @@ func (e *env) start(f func()) host.Event {
 	return done
 }
 
-// end closes what runs, and reports what the state machines saw go wrong: every test checks the journal's side of the
-// contract that way, whatever else it is about.
+// end closes the running members and reports the contract violations that their state machines saw.
 func (e *env) end() {
 	for i, j := range e.journals {
 		if j != nil {
@@ -165,7 +160,7 @@ func (e *env) end() {
 	}
 }
 
-// open opens member i on its state machine as that is: after a kill it has what was flushed.
+// open opens member i with its current state machine.
 func (e *env) open(i int) {
 	e.t.Helper()
 	j, err := e.cluster.Open(i, e.sms[i])
@@ -175,7 +170,7 @@ func (e *env) open(i int) {
 	e.journals[i] = j
 }
 
-// close ends member i in good order. Its state machine keeps what it has applied.
+// close shuts member i down cleanly. Its state machine keeps the applied state.
 func (e *env) close(i int) {
 	e.t.Helper()
 	if err := e.journals[i].Close(); err != nil {
@@ -184,35 +179,34 @@ func (e *env) close(i int) {
 	e.journals[i] = nil
 }
 
-// kill crashes member i; its state machine goes back to what it had flushed.
+// kill crashes member i and reverts its state machine to the flushed state.
 func (e *env) kill(i int) {
 	e.cluster.Kill(i)
 	e.journals[i] = nil
 	e.sms[i] = e.sms[i].Crash()
 }
 
-// ctx is bounded by the suite's patience.
+// ctx returns a context that expires after waitTimeout.
 func (e *env) ctx() context.Context {
-	ctx, cancel := e.within(patience)
+	ctx, cancel := e.withTimeout(waitTimeout)
 	e.t.Cleanup(cancel)
 	return ctx
 }
 
-// until polls for a condition that has no event.
+// until polls until ok returns true, and fails the test after waitTimeout.
 func (e *env) until(what string, ok func() bool) {
 	e.t.Helper()
-	ctx, cancel := e.within(patience)
+	ctx, cancel := e.withTimeout(waitTimeout)
 	defer cancel()
 	for !ok() {
 		if e.host.Sleep(ctx, 2*time.Millisecond) != nil {
-			e.t.Fatalf("waited in vain: %s", what)
+			e.t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
 
-// leader waits for a member that can prove that it leads.
-// Leader() alone is what a member believes, and may be old: a barrier needs the others. Its own bound is short, since
-// a member that lost the lead may only find out by waiting, and another one leads meanwhile.
+// leader waits for a member on which a barrier succeeds, and returns its index. Leader alone may be
+// stale. The barrier has a short timeout because it can block on a deposed leader.
 func (e *env) leader() int {
 	e.t.Helper()
 	leader := -1
@@ -221,7 +215,7 @@ func (e *env) leader() int {
 			if j == nil || j.Leader() == "" {
 				return false
 			}
-			ctx, cancel := e.within(2 * time.Second)
+			ctx, cancel := e.withTimeout(2 * time.Second)
 			defer cancel()
 			return j.Barrier(ctx) == nil
 		})
@@ -230,7 +224,7 @@ func (e *env) leader() int {
 	return leader
 }
 
-// follower is a running member of the quorum that is none of not: give it the leader.
+// follower returns a running initial member that is not listed in not.
 func (e *env) follower(not ...int) int {
 	for i := range e.d.Members {
 		if e.journals[i] != nil && !slices.Contains(not, i) {
@@ -241,8 +235,7 @@ func (e *env) follower(not ...int) int {
 	return -1
 }
 
-// propose makes count proposals at once and waits for all of them.
-// So the pipeline is full and entries share syncs, as under load.
+// propose makes count pipelined proposals and waits for all of them.
 func (e *env) propose(leader int, prefix string, count int) {
 	e.t.Helper()
 	var all []journal.Pending
@@ -256,9 +249,8 @@ func (e *env) propose(leader int, prefix string, count int) {
 	}
 }
 
-// wantAll waits until member i has exactly the entries of the given proposals, in order.
-// It first waits for as many entries and then compares all, so that one too many shows as well, if it is there by
-// then.
+// wantAll waits until member i has as many entries as sets describe, then checks that they match
+// exactly.
 func (e *env) wantAll(i int, sets ...entrySet) {
 	e.t.Helper()
 	var want []string
@@ -270,19 +262,19 @@ func (e *env) wantAll(i int, sets ...entrySet) {
 	e.until(fmt.Sprintf("member %d has %d entries", i, len(want)), func() bool {
 		return len(e.sms[i].Entries()) >= len(want)
 	})
-	if got := datas(e.sms[i].Entries()); !slices.Equal(got, want) {
+	if got := payloads(e.sms[i].Entries()); !slices.Equal(got, want) {
 		e.t.Fatalf("member %d: got %d entries %.200q, want %d %.200q", i, len(got), got, len(want), want)
 	}
 }
 
-// entrySet stands for what propose made: prefix0 to prefix(count-1).
+// entrySet describes the entries of one call to propose: prefix+"0" to prefix+(count-1).
 type entrySet struct {
 	prefix string
 	count  int
 }
 
-// datas are the entries' contents, which the tests name so that they say what was proposed.
-func datas(entries []journal.Entry) []string {
+// payloads returns the entries' data as strings.
+func payloads(entries []journal.Entry) []string {
 	var all []string
 	for _, x := range entries {
 		all = append(all, string(x.Data))

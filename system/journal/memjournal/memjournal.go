@@ -1,6 +1,7 @@
-// Package memjournal is a journal of one member that keeps nothing: every proposal is committed at once, and what the
-// state machine has not flushed is lost with the process. Tests and masters for a single process use it; it has the
-// shape of the real one (proposals are applied by a task of their own, three may be in flight), and runs on any host.
+// Package memjournal implements a single-member journal without persistence, for tests and
+// single-process clusters. Proposals commit immediately, and whatever the state machine has not
+// flushed is lost with the process. As in raftjournal, a separate goroutine applies proposals and
+// up to three may be in flight. It runs on any host.
 package memjournal
 
 import (
@@ -12,14 +13,13 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// MemberID is the id of the only member, and of the leader.
+// MemberID is the ID of the only member, which is always the leader.
 const MemberID = "memory"
 
-// inFlight is how many proposals wait for the state machine before Propose does.
+// inFlight is the number of proposals that can be queued before Propose blocks.
 const inFlight = 3
 
-// Open starts a journal over sm; the first entry follows what sm has applied already.
-// The journal's task runs until Close. It never fails, whatever sm holds: what sm has applied is taken as it is.
+// Open starts a journal whose first entry follows sm's applied index. The caller must close it.
 func Open(h host.Host, sm journal.StateMachine) *Journal {
 	j := &Journal{host: h, sm: sm, last: sm.AppliedIndex(), closed: h.NewEvent(), stopped: h.NewEvent()}
 	j.queue = host.NewQueue[*pending](h, inFlight)
@@ -28,38 +28,35 @@ func Open(h host.Host, sm journal.StateMachine) *Journal {
 	return j
 }
 
-// Journal implements journal.Journal.
-// INV-1: indexes ascend by one in the order in which proposals got into the queue, which is the order in which they are
-// applied.
+// Journal implements journal.Journal. Indexes are consecutive, and are assigned in the order in
+// which proposals are queued and applied.
 //
-// order is held over the wait for room in the queue; mu is innermost and never held over a wait or a call of the state
-// machine other than AppliedIndex.
+// order is held while waiting for space in the queue. mu is the innermost lock; it is never held
+// while blocking or while calling a state machine method other than AppliedIndex.
 type Journal struct {
 	host    host.Host
 	sm      journal.StateMachine
 	queue   *host.Queue[*pending]
-	order   *host.Mutex // makes the order of indexes the order of the queue
+	order   *host.Mutex // keeps index order equal to queue order
 	closed  host.Event
 	stopped host.Event
 
-	mu   sync.Mutex
-	last uint64 // index of the last proposal
-	told bool   // Leadership has told of the gain
+	mu       sync.Mutex
+	last     uint64 // index of the last proposal
+	reported bool   // Leadership has reported the gain
 }
 
 var _ journal.Journal = (*Journal)(nil)
 
-// pending is a proposal, or a marker of a Barrier: when the queue has come to it, everything before it is applied.
+// pending is a queued proposal or barrier.
 type pending struct {
-	entry  journal.Entry
-	marker bool
-	done   host.Event
-	err    error
+	entry   journal.Entry
+	barrier bool
+	done    host.Event
+	err     error
 }
 
-// Wait implements journal.Pending.
-// An end of ctx ends the wait and not the proposal, which is applied all the same. It may be called again, and by
-// several.
+// Wait implements journal.Pending. It may be called repeatedly and concurrently.
 func (p *pending) Wait(ctx context.Context) (uint64, error) {
 	if err := p.done.Wait(ctx); err != nil {
 		return 0, err
@@ -67,19 +64,19 @@ func (p *pending) Wait(ctx context.Context) (uint64, error) {
 	return p.entry.Index, p.err
 }
 
-// resolve is called once, by whoever has p: the caller that could not queue it, or the applying task.
+// resolve completes p. It is called once, by the proposer if p could not be queued and otherwise by
+// the apply goroutine.
 func (p *pending) resolve(err error) {
 	p.err = err
 	p.done.Set()
 }
 
-// errClosed is Unavailable: nothing was proposed, and another master may take it.
+// errClosed returns Unavailable, so that the client retries on another master.
 func errClosed(op string) error {
 	return dfs.Errorf(dfs.Unavailable, op, "", "the journal is closed")
 }
 
 // Propose implements journal.Journal.
-// A proposal that could not be queued is answered at once, with the caller's own error or Unavailable.
 func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := &pending{done: j.host.NewEvent()}
 	if err := j.enqueue(ctx, p, data); err != nil {
@@ -88,13 +85,12 @@ func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 	return p
 }
 
-// enqueue gives the proposal the next index and a place in the queue, or neither.
+// enqueue assigns the next index to p and queues it.
 func (j *Journal) enqueue(ctx context.Context, p *pending, data []byte) error {
 	if err := j.order.Lock(ctx); err != nil {
 		return err
 	}
-	// order is held until the proposal is in the queue: an index is taken only by one that gets there, so a caller that gives
-	// up leaves no gap, and the state machine sees them ascending.
+	// Hold order until p is queued, so that a caller that gives up leaves no gap in the indexes.
 	defer j.order.Unlock()
 	p.entry = journal.Entry{Index: j.CommitIndex() + 1, Data: data}
 	switch err := j.queue.Send(ctx, p); err {
@@ -110,7 +106,7 @@ func (j *Journal) enqueue(ctx context.Context, p *pending, data []byte) error {
 	return nil
 }
 
-// apply is the task that hands proposals to the state machine, as many as there are at a time.
+// apply passes batches of queued proposals to the state machine until the queue is closed.
 func (j *Journal) apply() {
 	defer j.stopped.Set()
 	for {
@@ -130,36 +126,35 @@ func (j *Journal) apply() {
 	}
 }
 
-// applyBatch applies what is between markers too in one call: a marker may be answered late, never early, and here all that
-// came before it is applied when it is answered.
+// applyBatch applies all proposals of a batch in one call and then resolves them. A barrier in the
+// batch may therefore complete late, but never early.
 func (j *Journal) applyBatch(batch []*pending) {
 	var entries []journal.Entry
 	for _, p := range batch {
-		if !p.marker {
+		if !p.barrier {
 			entries = append(entries, p.entry)
 		}
 	}
-	var answers []error
+	var results []error
 	if len(entries) > 0 {
-		answers = j.sm.Apply(entries)
+		results = j.sm.Apply(entries)
 	}
 	for _, p := range batch {
-		if p.marker {
+		if p.barrier {
 			p.resolve(nil)
 			continue
 		}
-		p.resolve(answers[0])
-		answers = answers[1:]
+		p.resolve(results[0])
+		results = results[1:]
 	}
 }
 
-// Barrier implements journal.Journal.
-// It takes a place in the queue like a proposal, and waits for room there as long as ctx lets it.
+// Barrier implements journal.Journal. Like Propose, it blocks while the queue is full.
 func (j *Journal) Barrier(ctx context.Context) error {
 	if j.closed.IsSet() {
 		return errClosed("barrier")
 	}
-	marker := &pending{done: j.host.NewEvent(), marker: true}
+	marker := &pending{done: j.host.NewEvent(), barrier: true}
 	if err := j.queue.Send(ctx, marker); err != nil {
 		if err == host.ErrQueueClosed {
 			return errClosed("barrier")
@@ -170,7 +165,7 @@ func (j *Journal) Barrier(ctx context.Context) error {
 	return err
 }
 
-// VerifyLeader implements journal.Journal: there is nobody else.
+// VerifyLeader implements journal.Journal.
 func (j *Journal) VerifyLeader(context.Context) error {
 	if j.closed.IsSet() {
 		return errClosed("verify leader")
@@ -178,20 +173,20 @@ func (j *Journal) VerifyLeader(context.Context) error {
 	return nil
 }
 
-// CommitIndex implements journal.Journal. The state machine may be ahead of last for a moment.
+// CommitIndex implements journal.Journal. The state machine may briefly be ahead of j.last.
 func (j *Journal) CommitIndex() uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return max(j.last, j.sm.AppliedIndex())
 }
 
-// Leadership implements journal.Journal: it is gained once, at the start.
+// Leadership implements journal.Journal. The first call reports term 1, and later calls block.
 func (j *Journal) Leadership(ctx context.Context) (uint64, error) {
 	j.mu.Lock()
-	told := j.told
-	j.told = true
+	reported := j.reported
+	j.reported = true
 	j.mu.Unlock()
-	if !told && !j.closed.IsSet() {
+	if !reported && !j.closed.IsSet() {
 		return 1, nil
 	}
 	if err := j.closed.Wait(ctx); err != nil {
@@ -203,28 +198,30 @@ func (j *Journal) Leadership(ctx context.Context) (uint64, error) {
 // Leader implements journal.Journal.
 func (j *Journal) Leader() string { return MemberID }
 
-// Members implements journal.Journal.
-//
-// It answers after Close, too, as the membership does not change.
+// Members implements journal.Journal. It also works after Close.
 func (j *Journal) Members(context.Context) ([]journal.Member, error) {
 	return []journal.Member{{ID: MemberID, Voter: true, Leader: true}}, nil
 }
 
-// errAlone is for what takes a second member; it has no effect.
-func errAlone(op string) error {
-	return dfs.Errorf(dfs.UnsupportedFeature, op, "", "a journal in memory has one member: use the Raft journal for more")
+// errSingleMember returns the error for operations that need a second member.
+func errSingleMember(op string) error {
+	return dfs.Errorf(dfs.UnsupportedFeature, op, "",
+		"the in-memory journal supports only one member: use the Raft journal")
 }
 
 // Add implements journal.Journal.
-func (j *Journal) Add(context.Context, journal.Member) error { return errAlone("add member") }
+func (j *Journal) Add(context.Context, journal.Member) error { return errSingleMember("add member") }
 
 // Remove implements journal.Journal.
-func (j *Journal) Remove(context.Context, string) error { return errAlone("remove member") }
+func (j *Journal) Remove(context.Context, string) error { return errSingleMember("remove member") }
 
 // Transfer implements journal.Journal.
-func (j *Journal) Transfer(context.Context, string) error { return errAlone("transfer leadership") }
+func (j *Journal) Transfer(context.Context, string) error {
+	return errSingleMember("transfer leadership")
+}
 
-// Snapshot implements journal.Journal. There is no log to trim: it tells what would survive.
+// Snapshot implements journal.Journal. There is no log to trim, so it only returns the flushed
+// index.
 func (j *Journal) Snapshot(context.Context) (uint64, error) { return j.sm.FlushedIndex(), nil }
 
 // Status implements journal.Journal.
@@ -232,10 +229,10 @@ func (j *Journal) Status() journal.Status {
 	return journal.Status{Term: 1, CommitIndex: j.CommitIndex(), AppliedIndex: j.sm.AppliedIndex(), LeaderID: MemberID}
 }
 
-// Close implements journal.Journal. It waits until what was proposed is applied.
-// Proposals that wait for room are told Unavailable. A second Close waits for the same end.
+// Close implements journal.Journal. It waits until the queued proposals are applied. Proposals that
+// are blocked on a full queue fail with Unavailable.
 func (j *Journal) Close() error {
-	// closed first: whoever finds the queue closed finds the journal closed, too. The queue still gives what is in it.
+	// Set closed first, so that a caller that finds the queue closed also finds the journal closed.
 	j.closed.Set()
 	j.queue.Close()
 	return j.stopped.Wait(context.Background())

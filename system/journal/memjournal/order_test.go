@@ -16,9 +16,9 @@ import (
 	"github.com/forebay/forebay/system/journal/memjournal"
 )
 
-// TestGivingUpLeavesNoGap: proposers that give up while they wait for room take no index; those behind them follow without a
-// gap, in virtual time, where every order of giving up is the same each time.
-func TestGivingUpLeavesNoGap(t *testing.T) {
+// TestTimedOutProposalsLeaveNoGap checks that proposals that time out on a full queue consume no
+// index.
+func TestTimedOutProposalsLeaveNoGap(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
 		sm := journaltest.NewRecorder(v)
@@ -56,7 +56,8 @@ func TestGivingUpLeavesNoGap(t *testing.T) {
 		if took+refused != 30 || refused == 0 || took < 3 {
 			t.Errorf("%d took effect, %d gave up", took, refused)
 		}
-		if entries := sm.Entries(); len(entries) != took || entries[took-1].Index != uint64(took) || len(sm.Violations()) > 0 {
+		if entries := sm.Entries(); len(entries) != took || entries[took-1].Index != uint64(took) ||
+			len(sm.Violations()) > 0 {
 			t.Errorf("%d entries of %d, %v", len(entries), took, sm.Violations())
 		}
 	})
@@ -65,8 +66,9 @@ func TestGivingUpLeavesNoGap(t *testing.T) {
 	}
 }
 
-// TestWaitersThatGiveUp: a caller that stops waiting gets its own error, and its proposal or barrier goes on.
-func TestWaitersThatGiveUp(t *testing.T) {
+// TestCanceledWaitKeepsProposal checks that a canceled Wait or Barrier returns the context's error,
+// and that the proposal is still applied.
+func TestCanceledWaitKeepsProposal(t *testing.T) {
 	sm := journaltest.NewRecorder(host.NewReal())
 	j := memjournal.Open(host.NewReal(), sm)
 	release := sm.Hold()
@@ -89,13 +91,16 @@ func TestWaitersThatGiveUp(t *testing.T) {
 	_ = j.Close()
 }
 
-// TestAlone: what takes other members is refused with a word on what has them; what is true of one member is said.
-func TestAlone(t *testing.T) {
+// TestSingleMember checks that membership changes are unsupported, and that Snapshot, Status and a
+// restart reflect the state machine.
+func TestSingleMember(t *testing.T) {
 	sm := journaltest.NewRecorder(host.NewReal())
 	j := memjournal.Open(host.NewReal(), sm)
 	defer func() { _ = j.Close() }()
 	ctx := t.Context()
-	for name, err := range map[string]error{"add": j.Add(ctx, journal.Member{ID: "x"}), "remove": j.Remove(ctx, "x"), "transfer": j.Transfer(ctx, "")} {
+	for name, err := range map[string]error{
+		"add": j.Add(ctx, journal.Member{ID: "x"}), "remove": j.Remove(ctx, "x"), "transfer": j.Transfer(ctx, ""),
+	} {
 		if !dfs.IsKind(err, dfs.UnsupportedFeature) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -109,21 +114,22 @@ func TestAlone(t *testing.T) {
 		}
 	}
 	if index, err := j.Snapshot(ctx); index != 3 || err != nil {
-		t.Errorf("what would survive: %d, %v; want what was flushed, 3", index, err)
+		t.Errorf("Snapshot returned %d, %v; want the flushed index, 3", index, err)
 	}
-	if st := j.Status(); st.AppliedIndex != 5 || st.CommitIndex != 5 || st.LeaderID != memjournal.MemberID || st.Fault != nil {
+	if st := j.Status(); st.AppliedIndex != 5 || st.CommitIndex != 5 ||
+		st.LeaderID != memjournal.MemberID || st.Fault != nil {
 		t.Errorf("status %+v", st)
 	}
 	next := memjournal.Open(host.NewReal(), sm.Crash())
 	defer func() { _ = next.Close() }()
 	if index, err := next.Propose(ctx, []byte("x")).Wait(ctx); index != 4 || err != nil {
-		t.Errorf("after a crash: entry %d, %v; want what follows the flushed one, 4", index, err)
+		t.Errorf("first entry after a crash: %d, %v; want 4", index, err)
 	}
 }
 
-// TestCloseBesideCallers: a journal that is closed while many propose, wait and ask answers each of them: with an index, or
-// with Unavailable. What was answered with an index is applied when Close returns.
-func TestCloseBesideCallers(t *testing.T) {
+// TestConcurrentClose checks that calls racing with Close succeed or return Unavailable, and that
+// every acknowledged entry is applied when Close returns.
+func TestConcurrentClose(t *testing.T) {
 	for range 20 {
 		sm := journaltest.NewRecorder(host.NewReal())
 		j := memjournal.Open(host.NewReal(), sm)
@@ -134,7 +140,8 @@ func TestCloseBesideCallers(t *testing.T) {
 			wg.Go(func() {
 				for range 50 {
 					index, err := j.Propose(context.Background(), fmt.Append(nil, i)).Wait(context.Background())
-					if barrier := j.Barrier(context.Background()); barrier != nil && !dfs.IsKind(barrier, dfs.Unavailable) {
+					if barrier := j.Barrier(context.Background()); barrier != nil &&
+						!dfs.IsKind(barrier, dfs.Unavailable) {
 						t.Errorf("barrier: %v", barrier)
 					}
 					if err != nil {
@@ -158,7 +165,7 @@ func TestCloseBesideCallers(t *testing.T) {
 			t.Errorf("entry %d was acknowledged, %d were applied at the end", highest, applied)
 		}
 		if err := j.VerifyLeader(t.Context()); !dfs.IsKind(err, dfs.Unavailable) {
-			t.Errorf("a closed journal leads: %v", err)
+			t.Errorf("VerifyLeader after Close: %v", err)
 		}
 	}
 }

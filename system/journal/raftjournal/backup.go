@@ -19,28 +19,30 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// A backup is a snapshot's stream in a file (stream.go): its checksums are in it, and Restore compares them before the first
-// start can see any of it.
-
 var _ journal.BackupTaker = (*Journal)(nil)
 
-// Backup implements journal.BackupTaker. It takes a checkpoint of its own, beside Raft's snapshots: without a quorum Raft takes none,
-// and that is when the last member's state is worth most. The checkpoint's files go with the reader, or with the next start.
+// Backup implements journal.BackupTaker. A backup has the format of a snapshot stream. Backup takes
+// its own checkpoint, because Raft takes no snapshot without a quorum, which is when a backup
+// matters most. The checkpoint is removed when the reader is closed, or at the next start.
 func (j *Journal) Backup(context.Context) (*journal.Backup, error) {
 	store := j.snapshots
 	store.mu.Lock()
-	store.made++
-	snap := &snapshot{dir: j.fs.PathJoin(store.dir, fmt.Sprintf("backup-%06d%s", store.made, temporarySuffix)), readers: 1, dropped: true}
+	store.created++
+	snap := &snapshot{
+		dir:     j.fs.PathJoin(store.dir, fmt.Sprintf("backup-%06d%s", store.created, temporarySuffix)),
+		readers: 1, dropped: true,
+	}
 	store.mu.Unlock()
 	index, size, err := j.checkpointInto(snap.dir)
 	if err != nil {
 		return nil, errors.Join(diskError(err, "back up", snap.dir), j.fs.RemoveAll(snap.dir))
 	}
-	snap.description.StateIndex = index
+	snap.manifest.StateIndex = index
 	return &journal.Backup{ReadCloser: &snapshotReader{store: store, snapshot: snap}, Index: index, Size: size}, nil
 }
 
-// checkpointInto makes dir with the state, as a snapshot has it, and tells how long its stream is.
+// checkpointInto creates dir with a checkpoint in the layout of a snapshot, and returns its index
+// and stream size.
 func (j *Journal) checkpointInto(dir string) (index uint64, size int64, err error) {
 	if err := j.fs.MkdirAll(dir, 0o755); err != nil {
 		return 0, 0, err
@@ -59,42 +61,43 @@ func (j *Journal) checkpointInto(dir string) (index uint64, size int64, err erro
 	return index, size, err
 }
 
-// restoredName is a file beside a journal that began with a backup. The first start records the backup in the
-// member's identity, and the members then start a new generation of the cluster.
+// restoredName is a file beside a journal that began with a backup. The first start records the
+// backup in the member's identity, and the members then start a new generation of the cluster.
 const restoredName = "restored"
 
-// Restore founds a new quorum, config.Peers, whose state is that of a backup: each of its members restores the same one into a
-// directory of its own before any of them is opened. It returns the index that the backup stands for.
+// Restore initializes config.Dir from a backup and returns the backup's index. Every member in
+// config.Peers must restore the same backup before any of them is opened.
 //
-// Errors: AlreadyExists when the directory has a journal, Corrupted when the backup is damaged or ends early; nothing is left
-// behind then that a start would take for a journal.
+// It returns AlreadyExists if the directory is not empty, and Corrupted if the backup is damaged or
+// truncated. A failed Restore leaves nothing that Open would accept as a journal.
 func Restore(config Config, backup io.Reader) (uint64, error) {
 	if err := config.setDefaults(); err != nil {
 		return 0, err
 	}
 	const op = "restore journal"
 	dir, fs := config.Dir, fileSystem{config.Host.FS()}
-	if !vacant(fs, dir) {
-		return 0, dfs.Errorf(dfs.AlreadyExists, op, dir, "the folder is not empty: restore into a new one, or move it away")
+	if !canRestoreInto(fs, dir) {
+		return 0, dfs.Errorf(dfs.AlreadyExists, op, dir,
+			"the directory is not empty: move it away, or restore into a new one")
 	}
 	index, stream, err := peekIndex(backup)
 	if err != nil {
-		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "this is no backup: %v", err)
+		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "not a Forebay backup: %v", err)
 	}
 	if err := config.unpack(fs, index, stream); err != nil {
-		err = errors.Join(err, fs.RemoveAll(dir)) // nothing else was in it
+		err = errors.Join(err, fs.RemoveAll(dir)) // The directory held nothing else.
 		var disk syscall.Errno
 		if errors.As(err, &disk) {
 			return 0, diskError(err, op, dir)
 		}
-		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "the backup is damaged or not whole: %v", err)
+		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "the backup is damaged or truncated: %v", err)
 	}
 	return index, nil
 }
 
-// vacant tells whether dir has nothing, or only what a restore leaves that was killed.
-func vacant(fs fileSystem, dir string) bool {
-	names, _ := fs.List(dir) // a folder that cannot be listed is made, or fails to be
+// canRestoreInto reports whether dir is empty or holds only the remains of an interrupted restore.
+func canRestoreInto(fs fileSystem, dir string) bool {
+	names, _ := fs.List(dir) // If dir cannot be listed, creating it reports any real error.
 	for _, name := range names {
 		if name != restoredName && name != logDirName && name != snapshotsDirName {
 			return false
@@ -103,41 +106,43 @@ func vacant(fs fileSystem, dir string) bool {
 	return !hasSnapshot(fs, dir)
 }
 
-// hasSnapshot tells whether a journal's folder has a snapshot that was finished, which is a restore's last step.
+// hasSnapshot reports whether a journal directory has a complete snapshot, which is the last step
+// of a restore.
 func hasSnapshot(fs fileSystem, dir string) bool {
 	snapshots, _ := fs.List(fs.PathJoin(dir, snapshotsDirName))
 	return slices.ContainsFunc(snapshots, func(name string) bool { return !strings.HasSuffix(name, temporarySuffix) })
 }
 
-// checkRestored refuses a journal whose restore was cut off. Its log is whole and empty, so that members which are started again
-// after a crash, as service managers do, would found a quorum without any files, and have the workers drop every block.
-// It comes before anything is made in the folder: Restore takes the folder again as it is.
+// checkRestored returns an error if a restore into dir was interrupted. The log is then valid but
+// empty, so restarted members would bootstrap an empty namespace and the workers would drop every
+// block. It must run before anything is created in dir, so that Restore can be repeated.
 func checkRestored(fs fileSystem, dir string) error {
 	if !fs.exists(fs.PathJoin(dir, restoredName)) || hasSnapshot(fs, dir) {
 		return nil
 	}
-	return dfs.Errorf(dfs.Corrupted, "open journal", dir, "a backup was being restored here, and not to its end: move this "+
-		"folder and the member's state away, and restore it again")
+	return dfs.Errorf(dfs.Corrupted, "open journal", dir, "the restore of a backup was interrupted: move this "+
+		"directory and the inode store away, and restore again")
 }
 
-// unpack makes the journal's folder with the backup as its first snapshot. The mark comes first, so that no start sees the one
-// without the other.
+// unpack creates the journal directory with the backup as its first snapshot. It writes the
+// restoredName marker first, so that an interrupted restore is always detected.
 func (c *Config) unpack(fs fileSystem, index uint64, stream io.Reader) error {
 	if err := host.MakePrivateDir(fs.FS, c.Dir); err != nil {
 		return err
 	}
-	if err := errors.Join(fs.writeFile(fs.PathJoin(c.Dir, restoredName), nil), fs.syncDir(c.Dir), fs.syncDir(fs.PathDir(c.Dir))); err != nil {
+	if err := errors.Join(fs.writeFile(fs.PathJoin(c.Dir, restoredName), nil), fs.syncDir(c.Dir),
+		fs.syncDir(fs.PathDir(c.Dir))); err != nil {
 		return err
 	}
-	if err := c.foundLog(fs, index); err != nil {
+	if err := c.createLog(fs, index); err != nil {
 		return err
 	}
 	store, err := openSnapshots(c.Host, fs, fs.PathJoin(c.Dir, snapshotsDirName))
 	if err != nil {
 		return err
 	}
-	// The state's index is the snapshot's, and the first term comes before every election: the log goes on behind both.
-	sink, err := store.Create(raft.SnapshotVersionMax, index, 1, c.quorum(), index, nil)
+	// Term 1 precedes every election, so the log can continue after the snapshot.
+	sink, err := store.Create(raft.SnapshotVersionMax, index, 1, c.initialConfiguration(), index, nil)
 	if err != nil {
 		return err
 	}
@@ -147,22 +152,22 @@ func (c *Config) unpack(fs fileSystem, index uint64, stream io.Reader) error {
 	return sink.Close()
 }
 
-// foundLog makes an empty log for a quorum that begins at index.
-func (c *Config) foundLog(fs fileSystem, index uint64) error {
+// createLog creates an empty log for a cluster that begins at index.
+func (c *Config) createLog(fs fileSystem, index uint64) error {
 	dir := fs.PathJoin(c.Dir, logDirName)
-	if err := fs.RemoveAll(dir); err != nil { // of a restore that was killed
+	if err := fs.RemoveAll(dir); err != nil { // left by an interrupted restore
 		return err
 	}
 	log, err := openLog(c.Host, fs, dir, c.SegmentBytes, raftLogger(c.Logger))
 	if err != nil {
 		return err
 	}
-	return errors.Join(log.firstOpen(len(c.Peers), index), log.close())
+	return errors.Join(log.markLearner(len(c.Peers), index), log.close())
 }
 
-// peekIndex reads the state's index from the stream's head, and returns the stream with its head.
+// peekIndex returns the state index from the stream's header, and a reader for the whole stream.
 func peekIndex(r io.Reader) (uint64, io.Reader, error) {
-	start := make([]byte, 2*tarBlockBytes) // the head's name and its data, which fits one block
+	start := make([]byte, 2*tarBlockBytes) // one tar header and one block of data
 	if _, err := io.ReadFull(r, start); err != nil {
 		return 0, nil, err
 	}
@@ -175,13 +180,13 @@ func peekIndex(r io.Reader) (uint64, io.Reader, error) {
 		return 0, nil, err
 	}
 	if head.StateIndex == 0 {
-		return 0, nil, errors.New("it stands for no state")
+		return 0, nil, errors.New("it contains no state")
 	}
 	return head.StateIndex, io.MultiReader(bytes.NewReader(start), r), nil
 }
 
-// quorum is the first one, as Raft has it.
-func (c *Config) quorum() (first raft.Configuration) {
+// initialConfiguration returns c.Peers as a Raft configuration.
+func (c *Config) initialConfiguration() (first raft.Configuration) {
 	for _, p := range c.Peers {
 		first.Servers = append(first.Servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(p.ID),
 			Address: raft.ServerAddress(p.Address)})

@@ -13,7 +13,8 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// takeBackup makes a lone member with some entries, and returns its backup and the index of the last entry.
+// takeBackup proposes entries on a single member, and returns its backup and the last entry's
+// index.
 func takeBackup(t *testing.T, entries int) (backup []byte, index uint64) {
 	t.Helper()
 	c := newCluster(t, 1, nil)
@@ -39,8 +40,9 @@ func takeBackup(t *testing.T, entries int) (backup []byte, index uint64) {
 	return backup, index
 }
 
-// TestRestoreFoundsQuorum: members that were restored from one backup elect a leader, have its entries, and take new ones behind them.
-func TestRestoreFoundsQuorum(t *testing.T) {
+// TestRestoreBootstrapsCluster checks that members restored from one backup elect a leader, have
+// the backup's entries, and accept new ones.
+func TestRestoreBootstrapsCluster(t *testing.T) {
 	backup, index := takeBackup(t, 20)
 	c := newCluster(t, 3, nil)
 	var machines []*journaltest.Recorder
@@ -63,7 +65,7 @@ func TestRestoreFoundsQuorum(t *testing.T) {
 	leader := waitLeader(t, c)
 	next, err := c.running[leader].Propose(t.Context(), []byte("new")).Wait(t.Context())
 	if err != nil || next <= index {
-		t.Fatalf("the next entry has index %d behind %d, %v", next, index, err)
+		t.Fatalf("the next entry has index %d, want more than %d; %v", next, index, err)
 	}
 	entries := machines[leader].Entries()
 	if len(entries) != 21 || string(entries[0].Data) != "entry 0" || string(entries[20].Data) != "new" {
@@ -76,7 +78,7 @@ func TestRestoreFoundsQuorum(t *testing.T) {
 	}
 }
 
-// TestRestoreDamaged: wherever a backup was cut or changed, it is refused, and nothing is left that a start would take for a journal.
+// TestRestoreDamaged checks that a truncated or modified backup is rejected and leaves no snapshot.
 func TestRestoreDamaged(t *testing.T) {
 	backup, _ := takeBackup(t, 3)
 	config := newCluster(t, 1, nil).config(0)
@@ -89,10 +91,12 @@ func TestRestoreDamaged(t *testing.T) {
 			t.Errorf("%s: snapshots are left (%v)", what, err)
 		}
 	}
-	for _, size := range []int{0, 1, tarBlockBytes, 2*tarBlockBytes - 1, 2 * tarBlockBytes, len(backup) / 2, len(backup) - 3*tarBlockBytes} {
+	for _, size := range []int{
+		0, 1, tarBlockBytes, 2*tarBlockBytes - 1, 2 * tarBlockBytes, len(backup) / 2, len(backup) - 3*tarBlockBytes,
+	} {
 		check(fmt.Sprintf("cut to %d bytes", size), backup[:size])
 	}
-	at := bytes.Index(backup, []byte("Entries")) // of the recorder's state
+	at := bytes.Index(backup, []byte("Entries")) // inside the Recorder's state
 	if at < 0 {
 		t.Fatal("the backup does not have its entries")
 	}

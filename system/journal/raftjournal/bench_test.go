@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// nullMachine applies nothing, at no cost.
+// nullMachine is a state machine that only tracks the applied index.
 type nullMachine struct{ applied atomic.Uint64 }
 
 func (m *nullMachine) Apply(entries []journal.Entry) []error {
@@ -21,10 +21,10 @@ func (m *nullMachine) Apply(entries []journal.Entry) []error {
 
 func (m *nullMachine) AppliedIndex() uint64              { return m.applied.Load() }
 func (m *nullMachine) FlushedIndex() uint64              { return m.applied.Load() }
-func (m *nullMachine) Checkpoint(string) (uint64, error) { return 0, fmt.Errorf("not here") }
-func (m *nullMachine) Restore(string) error              { return fmt.Errorf("not here") }
+func (m *nullMachine) Checkpoint(string) (uint64, error) { return 0, fmt.Errorf("not supported") }
+func (m *nullMachine) Restore(string) error              { return fmt.Errorf("not supported") }
 
-// startMembers opens the quorum with the default timing and waits for a leader that has proved itself.
+// startMembers starts a cluster and returns it with the index of its leader.
 func startMembers(t testing.TB, members int, tune func(*Config)) (*cluster, int) {
 	c := newCluster(t, members, tune)
 	for i := range members {
@@ -54,8 +54,8 @@ func waitLeader(t testing.TB, c *cluster) int {
 	return -1
 }
 
-// BenchmarkPropose is durable proposals with the caller's group commit: one loop, three entries in flight, each of 256
-// operations of 100 bytes. An iteration is one entry.
+// BenchmarkPropose measures pipelined, durable proposals. Each iteration is one entry of 256
+// operations of 100 bytes, with three entries in flight.
 func BenchmarkPropose(b *testing.B) {
 	const operations, operationBytes = 256, 100
 	for _, members := range []int{1, 3} {
@@ -84,8 +84,8 @@ func BenchmarkPropose(b *testing.B) {
 	}
 }
 
-// BenchmarkAlone is what a single small proposal waits.
-func BenchmarkAlone(b *testing.B) {
+// BenchmarkProposeLatency measures the latency of one small proposal.
+func BenchmarkProposeLatency(b *testing.B) {
 	for _, members := range []int{1, 3} {
 		b.Run(fmt.Sprintf("members=%d", members), func(b *testing.B) {
 			c, leader := startMembers(b, members, func(c *Config) { c.SegmentBytes = 64 << 20 })
@@ -109,25 +109,25 @@ func BenchmarkVerifyLeader(b *testing.B) {
 	}
 }
 
-// BenchmarkFailover measures the gap in durable writes when a leader dies without a word, with the default timing: from
-// its last acknowledgement to the first one of the next leader.
+// BenchmarkFailover measures the time from a leader's crash to the next leader's first durable
+// write, with the default timing.
 func BenchmarkFailover(b *testing.B) {
 	c, _ := startMembers(b, 3, func(c *Config) { c.SegmentBytes = 4 << 20 })
 	var gaps []time.Duration
 	for range b.N {
-		leader := firstWrite(b, c) // the leader, after whatever the returned member did
+		leader := firstWrite(b, c) // The restarted member may have changed the leader.
 		start := time.Now()
 		dead := c.running[leader]
 		c.running[leader] = nil
 		go dead.stop(nil)
 		firstWrite(b, c)
 		gaps = append(gaps, time.Since(start))
-		<-time.After(50 * time.Millisecond) // the dead one lets go of its directory
+		<-time.After(50 * time.Millisecond) // Let the stopped member release its directory.
 		_ = dead.stop(nil)
 		if _, err := c.Open(leader, &nullMachine{}); err != nil {
 			b.Fatal(err)
 		}
-		<-time.After(300 * time.Millisecond) // the returned one catches up
+		<-time.After(300 * time.Millisecond) // Let the restarted member catch up.
 	}
 	slices.Sort(gaps)
 	b.ReportMetric(float64(gaps[len(gaps)/2].Milliseconds()), "p50-ms")
@@ -135,7 +135,8 @@ func BenchmarkFailover(b *testing.B) {
 	b.ReportMetric(float64(gaps[len(gaps)-1].Milliseconds()), "max-ms")
 }
 
-// firstWrite asks every member until one has written.
+// firstWrite proposes on any member that claims to lead until a write succeeds, and returns that
+// member.
 func firstWrite(b *testing.B, c *cluster) int {
 	for {
 		for i, j := range c.running {

@@ -12,76 +12,82 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// Config says who a member is and how it behaves. Host, ID and Dir are required; zero values elsewhere mean the defaults.
+// Config configures a member. Host, ID and Dir are required; other zero fields take their defaults.
 type Config struct {
 	Host host.Host
-	// ID names the member for ever.
+	// ID is the member's permanent name.
 	ID string
-	// Dir holds the member's lock, log and snapshots. Keep it on the file system of the state machine's files: snapshots
-	// are hard links to them.
+	// Dir holds the lock file, log and snapshots. It should be on the same file system as the state
+	// machine's files, so that snapshots can hard-link them.
 	Dir string
-	// BindAddr is where the journal's transport listens. "127.0.0.1:0".
+	// BindAddr is the transport's listen address. The default is "127.0.0.1:0".
 	BindAddr string
-	// AdvertiseAddr is how the others reach it, "host:port"; a name is resolved at each connection. The bound address.
+	// AdvertiseAddr is the host:port that other members dial. A name is resolved for each
+	// connection. The default is the bound address.
 	AdvertiseAddr string
-	// Peers is the first quorum, this member included, with the same list at each of them. It counts only while the
-	// directory is new. Empty: this member waits until the leader adds it.
+	// Peers lists the initial members, including this one, and must be the same on each of them. If
+	// it is empty, this member waits for the leader to add it. Once the member has history, the
+	// membership in its log takes precedence.
 	Peers []journal.Member
-	// ForceBootstrap lets an empty member create a cluster although a minority of Peers does not answer.
-	// A peer that answers and has history still prevents it.
+	// ForceBootstrap lets an empty member create a cluster although a minority of Peers does not
+	// answer. A peer that answers and has history still prevents it.
 	ForceBootstrap bool
-	// Health, if not nil, returns why this member should not lead, such as a full disk. It must not block.
+	// Health, if not nil, returns why this member should not lead, such as a full disk. It must not
+	// block.
 	Health func() error
 
 	Timing Timing
 
-	// SnapshotEntries and SnapshotBytes make a snapshot, and trim the log, once the log above the last one has as many.
-	// 100,000; 256 MiB.
+	// SnapshotEntries and SnapshotBytes trigger a snapshot when the log has grown by either amount
+	// since the last one. The defaults are 100,000 and 256 MiB.
 	SnapshotEntries uint64
 	SnapshotBytes   int64
-	// TrailingLogs are kept behind a snapshot, so that a follower that is a little behind needs no snapshot, unless they
-	// take more than TrailingBytes. 10,000; 64 MiB.
+	// TrailingLogs and TrailingBytes bound the entries retained before a snapshot, which let a
+	// slightly lagging follower catch up from the log. The defaults are 10,000 and 64 MiB.
 	TrailingLogs  uint64
 	TrailingBytes int64
-	// SegmentBytes is the size of the log's files, which get their space when they are made. 64 MiB.
+	// SegmentBytes is the preallocated size of a log segment. The default is 64 MiB.
 	SegmentBytes int
 
-	// Logger hears what an operator should know. slog.Default().
+	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 }
 
-// Timing is about noticing that a leader is gone. With the defaults writes go on within half a second of a leader's falling silent,
-// and within a tenth of one when its process ended (see vigil), on two loaded cores.
+// Timing holds Raft's timeouts. With the defaults, on two loaded cores, writes resume within about
+// 500 ms after the leader stops responding, and within 100 ms after its process exits.
 type Timing struct {
-	// Heartbeat is how long a follower hears nothing from the leader before it asks for an election (one to two times
-	// this). The leader sends ten heartbeats in it. 250 ms.
+	// Heartbeat is the heartbeat timeout: a follower starts an election after one to two times this
+	// long without contact. The leader sends ten heartbeats per timeout. The default is 250 ms.
 	Heartbeat time.Duration
-	// Election is how long a candidate waits for votes (one to two times this). 250 ms.
+	// Election is the election timeout: a candidate waits one to two times this long for votes. The
+	// default is 250 ms.
 	Election time.Duration
-	// Lease is how long a leader goes on without hearing from a quorum; at most Heartbeat. 200 ms.
+	// Lease is how long a leader continues without contact with a majority. It must not exceed
+	// Heartbeat. The default is 200 ms.
 	Lease time.Duration
-	// TrimInterval is how often the size of the log is looked at. 1 s.
+	// TrimInterval is how often the size of the log is checked. The default is 1 s.
 	TrimInterval time.Duration
 }
 
-// Limits.
 const (
-	// MaxEntryBytes bounds one proposal. With maxAppendEntries it bounds what replication holds in memory.
+	// MaxEntryBytes is the maximum size of a proposal. Together with maxAppendEntries, it bounds
+	// the memory used for replication.
 	MaxEntryBytes = 4 << 20
-	// MaxInFlight is how many proposals are in Raft at a time. Three keep the disk busy (one being synced, one being
-	// prepared, one being applied) and let the next ones grow into larger batches meanwhile: 296k operations a second
-	// against 105k without this (DESIGN section 14).
+	// MaxInFlight is the maximum number of proposals in Raft at a time. Three keep the disk busy
+	// (one being prepared, one synced and one applied) while later operations accumulate into
+	// larger batches. That measured 296k operations per second, against 105k without a limit.
 	MaxInFlight = 3
-	// maxAppendEntries bounds the entries in one message to a follower and in one batch for the state machine.
+	// maxAppendEntries is the maximum number of entries per AppendEntries request and per Apply
+	// call.
 	maxAppendEntries = 64
-	// cacheBytes bounds the recent entries that followers are served from memory.
+	// cacheBytes is the size of the in-memory cache of recent entries.
 	cacheBytes = 16 << 20
 )
 
-// setDefaults fills in what is zero and refuses what cannot work. That the directory is usable, Open finds out.
+// setDefaults fills in zero fields and validates the configuration.
 func (c *Config) setDefaults() error {
 	if c.Host == nil || c.ID == "" || c.Dir == "" {
-		return dfs.Errorf(dfs.InvalidArgument, "open journal", c.Dir, "Host, ID and Dir are needed")
+		return dfs.Errorf(dfs.InvalidArgument, "open journal", c.Dir, "Host, ID and Dir are required")
 	}
 	setDefault(&c.BindAddr, "127.0.0.1:0")
 	setDefault(&c.Timing.Heartbeat, 250*time.Millisecond)
@@ -100,12 +106,13 @@ func (c *Config) setDefaults() error {
 				return nil
 			}
 		}
-		return dfs.Errorf(dfs.InvalidArgument, "open journal", c.Dir, "the first quorum does not list this member, %q", c.ID)
+		return dfs.Errorf(dfs.InvalidArgument, "open journal", c.Dir,
+			"the initial peers do not include this member, %q", c.ID)
 	}
 	return nil
 }
 
-// setDefault takes zero for "not given".
+// setDefault sets *field to value if it is zero.
 func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
@@ -113,12 +120,12 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// never is an interval that does not come: the journal decides by itself when to take snapshots.
+// never is an interval long enough to disable Raft's periodic snapshots.
 const never = 24 * 365 * time.Hour
 
-// raft is the configuration of the library.
-// What differs from its defaults on purpose: a removed member goes on until it is closed; Open has
-// restored the snapshot before Raft starts; snapshots are taken by trimLoop alone.
+// raft returns the hashicorp/raft configuration. Unlike with its defaults, a removed member runs
+// until it is closed, Open restores the snapshot before Raft starts, and trimLoop schedules
+// snapshots.
 func (c *Config) raft() *raft.Config {
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(c.ID)

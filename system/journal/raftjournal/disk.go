@@ -13,34 +13,35 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// diskError gives an error of the log or of the file system its kind. It returns nil for nil.
-// NoSpace and Unavailable pass by themselves once the disk has room or works again: callers retry.
+// diskError converts a log or file system error to NoSpace or Unavailable, both of which callers
+// may retry. It returns nil for nil.
 func diskError(err error, op, path string) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
-			Detail: "the journal's disk is full: free space on it, and writes go on by themselves; " + err.Error()}
-	// An error of ours knows its kind and its path better than this caller does.
+			Detail: "the journal's disk is full: free space on it, and writes will resume automatically; " +
+				err.Error()}
+	// A dfs.Error already has a more precise kind and path.
 	case dfs.KindOf(err) != dfs.Unknown:
 		return err
 	}
 	return &dfs.Error{Kind: dfs.Unavailable, Op: op, Path: path, Detail: err.Error(), Err: err}
 }
 
-// corruptedError says what a person can do about a directory that cannot be read.
+// corruptedError returns a Corrupted error that includes recovery instructions.
 func corruptedError(op, dir, format string, args ...any) error {
 	e := dfs.Errorf(dfs.Corrupted, op, dir, format, args...)
-	e.Detail += "; with a majority of the others up: move its directory and its state away and start it again, it gets all from " +
-		"them; alone: restore both from a backup"
+	e.Detail += "; if a majority of the other masters is up, move this master's journal and inode store away and " +
+		"start it again to copy their state; otherwise restore from a backup"
 	return e
 }
 
-// fileSystem adds a few steps to the host's disk.
+// fileSystem adds helper methods to a vfs.FS.
 type fileSystem struct{ vfs.FS }
 
-// syncDir makes the names in a directory durable: a file that was made or renamed there is found after a crash.
+// syncDir makes the entries of a directory durable.
 func (f fileSystem) syncDir(dir string) error {
 	d, err := f.OpenDir(dir)
 	if err != nil {
@@ -49,13 +50,14 @@ func (f fileSystem) syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// exists takes an error for absence: its callers make the file then, which fails with the reason.
+// exists reports whether name exists. It treats any error as absence; the caller's next operation
+// on the file reports the cause.
 func (f fileSystem) exists(name string) bool {
 	_, err := f.Stat(name)
 	return err == nil
 }
 
-// readFile reads a small file whole; the journal's own are at most a few kilobytes.
+// readFile returns the contents of a small file.
 func (f fileSystem) readFile(name string) ([]byte, error) {
 	file, err := f.Open(name)
 	if err != nil {
@@ -65,7 +67,7 @@ func (f fileSystem) readFile(name string) ([]byte, error) {
 	return data, errors.Join(err, file.Close())
 }
 
-// writeFile writes a file and syncs it; its directory is the caller's to sync.
+// writeFile writes and syncs a file. The caller must sync its directory.
 func (f fileSystem) writeFile(name string, data []byte) error {
 	file, err := f.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -78,7 +80,7 @@ func (f fileSystem) writeFile(name string, data []byte) error {
 	return errors.Join(err, file.Close())
 }
 
-// walk calls each for every file below dir, in order of names, with its path relative to dir.
+// walk calls each for every file under dir, in name order, with its path relative to dir.
 func (f fileSystem) walk(dir, prefix string, each func(rel string, size int64) error) error {
 	names, err := f.List(f.PathJoin(dir, prefix))
 	if err != nil {
@@ -106,8 +108,8 @@ func (f fileSystem) walk(dir, prefix string, each func(rel string, size int64) e
 	return nil
 }
 
-// linkTree makes the new directory to with the files of from, hard links where the file system has them.
-// An error leaves what was made: to has a temporary name, and the next start removes it.
+// linkTree copies the tree at from to the new directory to, using hard links where possible. It
+// does not clean up after an error, so to should have a temporary name.
 func (f fileSystem) linkTree(from, to string) error {
 	if err := f.MkdirAll(to, 0o755); err != nil {
 		return err
@@ -121,7 +123,7 @@ func (f fileSystem) linkTree(from, to string) error {
 	})
 }
 
-// segmentFS is the host's disk as raft-wal wants it.
+// segmentFS adapts the host's file system to raft-wal.
 type segmentFS struct{ fs fileSystem }
 
 var _ types.VFS = segmentFS{}
@@ -133,8 +135,8 @@ func (s segmentFS) ListDir(dir string) ([]string, error) {
 	return names, err
 }
 
-// Create implements types.VFS. The file gets its space here, so that a full disk is met when a segment begins and not in
-// the middle of it.
+// Create implements types.VFS. It preallocates the file, so that a full disk is usually detected at
+// the start of a segment.
 func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	path := s.fs.PathJoin(dir, name)
 	if s.fs.exists(path) {
@@ -144,21 +146,20 @@ func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, er
 	if err != nil {
 		return nil, err
 	}
-	// The batch that fills a segment may still reach beyond its size (raft-wal seals behind it, with an index of 4 bytes an
-	// entry), so a full disk can be met there, too; tail.go settles what that leaves.
+	// The last batch and the index (4 bytes per entry) can still extend past size and hit a full
+	// disk. repairTail handles that case.
 	if err := preallocate(f, int64(size)); err != nil {
 		return nil, errors.Join(err, f.Close(), s.fs.Remove(path))
 	}
 	made, err := newSegmentFile(f, s.fs, dir)
-	if err != nil { // else the name would stay taken
+	if err != nil { // Remove the file so that the name can be reused.
 		return nil, errors.Join(err, s.fs.Remove(path))
 	}
 	return made, nil
 }
 
-// Delete implements types.VFS.
-// It is durable when it returns, since raft-wal has taken the segment off its list by then and would not look for
-// it again.
+// Delete implements types.VFS. It syncs the directory, because raft-wal has already dropped the
+// segment from its list.
 func (s segmentFS) Delete(dir, name string) error {
 	if err := s.fs.Remove(s.fs.PathJoin(dir, name)); err != nil {
 		return err
@@ -174,7 +175,7 @@ func (s segmentFS) OpenReader(dir, name string) (types.ReadableFile, error) {
 // OpenWriter implements types.VFS.
 func (s segmentFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	path := s.fs.PathJoin(dir, name)
-	if _, err := s.fs.Stat(path); err != nil { // OpenReadWrite would make it
+	if _, err := s.fs.Stat(path); err != nil { // OpenReadWrite would create it.
 		return nil, err
 	}
 	f, err := s.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// preallocate gives f its space and its size, so that appends change no metadata and a sync is one write.
+// preallocate allocates space for f and sets its size, so that appends change no metadata.
 func preallocate(f vfs.File, size int64) error {
 	fd := f.Fd()
 	if fd == vfs.InvalidFd {

@@ -22,7 +22,7 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// diskHost is the real host on another disk.
+// diskHost is a host with a replaced file system.
 type diskHost struct {
 	host.Host
 	fs vfs.FS
@@ -30,11 +30,13 @@ type diskHost struct {
 
 func (h diskHost) FS() vfs.FS { return h.fs }
 
-// lone is the configuration of a member alone on fs.
-func lone(fs vfs.FS) Config {
+// singleMemberConfig returns the configuration of a single-member cluster on fs.
+func singleMemberConfig(fs vfs.FS) Config {
 	return Config{Host: diskHost{host.NewReal(), fs}, ID: "m", Dir: "/journal", Logger: testLogger(),
-		Peers:        []journal.Member{{ID: "m", Address: "127.0.0.1:1"}},
-		Timing:       Timing{Heartbeat: 50 * time.Millisecond, Election: 50 * time.Millisecond, Lease: 50 * time.Millisecond},
+		Peers: []journal.Member{{ID: "m", Address: "127.0.0.1:1"}},
+		Timing: Timing{
+			Heartbeat: 50 * time.Millisecond, Election: 50 * time.Millisecond, Lease: 50 * time.Millisecond,
+		},
 		SegmentBytes: 8 << 10, TrailingLogs: 3}
 }
 
@@ -48,17 +50,17 @@ func mustOpen(t *testing.T, c Config, sm journal.StateMachine) *Journal {
 	return j
 }
 
-// patient bounds a test's waits.
-func patient(t *testing.T) context.Context {
+// testContext returns a context that expires after 30 seconds.
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// lead waits until j leads.
-func lead(t *testing.T, j *Journal) {
+// awaitLeadership blocks until j is the leader.
+func awaitLeadership(t *testing.T, j *Journal) {
 	t.Helper()
-	for ctx := patient(t); ; {
+	for ctx := testContext(t); ; {
 		if term, err := j.Leadership(ctx); err != nil {
 			t.Fatal(err)
 		} else if term > 0 && j.Barrier(ctx) == nil {
@@ -69,7 +71,7 @@ func lead(t *testing.T, j *Journal) {
 
 func propose(t *testing.T, j *Journal, data string) error {
 	t.Helper()
-	_, err := j.Propose(patient(t), []byte(data)).Wait(patient(t))
+	_, err := j.Propose(testContext(t), []byte(data)).Wait(testContext(t))
 	return err
 }
 
@@ -78,38 +80,38 @@ func wantEntries(t *testing.T, sm *journaltest.Recorder, prefix string, count in
 	got := sm.Entries()
 	for i := range count {
 		if i >= len(got) || string(got[i].Data) != fmt.Sprintf("%s%d", prefix, i) {
-			t.Fatalf("entry %d of %d is missing or another one; there are %d", i, count, len(got))
+			t.Fatalf("entry %d of %d is missing or wrong; found %d entries", i, count, len(got))
 		}
 	}
 }
 
-// TestCrash: whatever a crash of the machine leaves of what was not synced, each acknowledged entry is there afterwards,
-// while segments rotate and snapshots trim the log.
+// TestCrash checks that every acknowledged entry survives a machine crash while segments rotate and
+// snapshots trim the log.
 func TestCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	c := lone(fs)
+	c := singleMemberConfig(fs)
 	c.SnapshotEntries, c.Timing.TrimInterval = 40, 5*time.Millisecond
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
-	lead(t, j)
+	awaitLeadership(t, j)
 	rng := rand.New(rand.NewPCG(8, 9))
 	for i := range 400 {
-		p := j.Propose(patient(t), fmt.Appendf(nil, "e%d", i))
+		p := j.Propose(testContext(t), fmt.Appendf(nil, "e%d", i))
 		if i%10 != 9 {
-			if _, err := p.Wait(patient(t)); err != nil {
+			if _, err := p.Wait(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 			continue
 		}
-		// One is under way, and maybe a snapshot, too.
+		// Crash with a proposal, and possibly a snapshot, in flight.
 		clone := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
-		if _, err := p.Wait(patient(t)); err != nil {
+		if _, err := p.Wait(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
-		after := lone(clone)
-		restarted := journaltest.NewRecorder(after.Host) // its state is lost, so that all must come from here
+		after := singleMemberConfig(clone)
+		restarted := journaltest.NewRecorder(after.Host) // An empty state forces recovery from the journal.
 		k := mustOpen(t, after, restarted)
-		lead(t, k)
+		awaitLeadership(t, k)
 		wantEntries(t, restarted, "e", i)
 		if err := propose(t, k, "after"); err != nil {
 			t.Fatal(err)
@@ -126,12 +128,12 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// faultyFS fails writes with an error, like a disk that is full or broken.
+// faultyFS fails writes with ENOSPC on demand.
 type faultyFS struct {
 	vfs.FS
-	log  atomic.Bool // writes to log segments fail, and no file can be made
-	meta atomic.Bool // writes to the file of terms and votes fail
-	how  string      // what a failing write does: "nothing", "torn" (half of it is there), "unsynced" (all of it is)
+	log  atomic.Bool // fail segment writes and file creation
+	meta atomic.Bool // fail writes to the meta file
+	how  string      // how much a failing write stores: "nothing", "torn" (half) or "unsynced" (all)
 }
 
 func (f *faultyFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
@@ -178,11 +180,11 @@ func (f faultyFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// TestDiskFull: proposals fail with a clear kind while the disk is full, nothing panics, and all heals when there is space;
-// what was refused is not there afterwards, what was acknowledged is.
+// TestDiskFull checks that proposals fail with NoSpace while the disk is full, that the journal
+// recovers when space is freed, and that exactly the acknowledged entries remain.
 func TestDiskFull(t *testing.T) {
 	for _, how := range []string{"nothing", "torn", "unsynced"} {
-		for _, entryBytes := range []int{10, 3000} { // the second fills a segment often, so that it fails in a rotation
+		for _, entryBytes := range []int{10, 3000} { // Large entries also fail during rotations.
 			t.Run(fmt.Sprint(how, entryBytes), func(t *testing.T) { testDiskFull(t, how, entryBytes) })
 		}
 	}
@@ -190,10 +192,10 @@ func TestDiskFull(t *testing.T) {
 
 func testDiskFull(t *testing.T, how string, entryBytes int) {
 	fs := &faultyFS{FS: vfs.NewMem(), how: how}
-	c := lone(fs)
+	c := singleMemberConfig(fs)
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
-	lead(t, j)
+	awaitLeadership(t, j)
 	var acknowledged []string
 	next := func() error {
 		data := fmt.Sprintf("%0*d", entryBytes, len(acknowledged))
@@ -210,7 +212,7 @@ func testDiskFull(t *testing.T, how string, entryBytes int) {
 			}
 		}
 		fs.log.Store(true)
-		for next() == nil { // a segment that has its space goes on until it is full
+		for next() == nil { // A preallocated segment accepts writes until it is full.
 		}
 		for range 3 {
 			if err := next(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "free space") {
@@ -218,14 +220,14 @@ func testDiskFull(t *testing.T, how string, entryBytes int) {
 			}
 		}
 		fs.log.Store(false)
-		lead(t, j)
+		awaitLeadership(t, j)
 	}
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
 	again := journaltest.NewRecorder(c.Host)
 	k := mustOpen(t, c, again)
-	lead(t, k)
+	awaitLeadership(t, k)
 	for name, sm := range map[string]*journaltest.Recorder{"before": sm, "after a restart": again} {
 		got := sm.Entries()
 		if len(got) != len(acknowledged) {
@@ -233,32 +235,33 @@ func testDiskFull(t *testing.T, how string, entryBytes int) {
 		}
 		for i, e := range got {
 			if string(e.Data) != acknowledged[i] {
-				t.Fatalf("%s: entry %d is another one", name, i)
+				t.Fatalf("%s: entry %d is wrong", name, i)
 			}
 		}
 	}
 }
 
-// TestVoteCannotBeSaved: a member whose term cannot be saved stands still, does not panic, and goes on afterwards; it can
-// also be closed meanwhile.
+// TestVoteCannotBeSaved checks that a member that cannot save its term blocks instead of panicking,
+// resumes afterwards, and can be closed while blocked.
 func TestVoteCannotBeSaved(t *testing.T) {
 	fs := &faultyFS{FS: vfs.NewMem()}
-	c := lone(fs)
+	c := singleMemberConfig(fs)
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
-	lead(t, j)
+	awaitLeadership(t, j)
 	fs.meta.Store(true)
 	fs.log.Store(true)
-	if err := propose(t, j, "x"); !dfs.IsKind(err, dfs.NoSpace) { // it steps down, and has to save the next term
+	if err := propose(t, j, "x"); !dfs.IsKind(err, dfs.NoSpace) {
+		// The leader steps down and must save the next term.
 		t.Fatalf("on a full disk: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(patient(t), 300*time.Millisecond)
+	ctx, cancel := context.WithTimeout(testContext(t), 300*time.Millisecond)
 	defer cancel()
 	if term, err := j.Leadership(ctx); err != nil || term != 0 {
 		t.Fatalf("leadership: %d, %v", term, err)
 	}
 	fs.log.Store(false)
 	fs.meta.Store(false)
-	lead(t, j)
+	awaitLeadership(t, j)
 	if err := propose(t, j, "y"); err != nil {
 		t.Fatal(err)
 	}
@@ -270,13 +273,13 @@ func TestVoteCannotBeSaved(t *testing.T) {
 	}
 }
 
-// damagedLog makes a log of some entries on the real disk, closes it, and lets edit change its newest segment.
+// damagedLog writes a log to the real disk, closes it, and applies edit to its last segment.
 func damagedLog(t *testing.T, edit func(data []byte) []byte) (Config, *journaltest.Recorder) {
-	c := lone(nil)
+	c := singleMemberConfig(nil)
 	c.Host, c.Dir, c.SegmentBytes = host.NewReal(), t.TempDir(), 64<<10
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
-	lead(t, j)
+	awaitLeadership(t, j)
 	for i := range 20 {
 		if err := propose(t, j, fmt.Sprintf("entry number %d", i)); err != nil {
 			t.Fatal(err)
@@ -302,12 +305,13 @@ func damagedLog(t *testing.T, edit func(data []byte) []byte) (Config, *journalte
 
 func wantCorrupted(t *testing.T, err error, dir string) {
 	t.Helper()
-	if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "start it again") {
+	if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), dir) ||
+		!strings.Contains(err.Error(), "start it again") {
 		t.Fatalf("got %v; want corrupted, naming %s and the remedy", err, dir)
 	}
 }
 
-// A byte that changed within an entry is found at the start.
+// TestDamagedEntry checks that Open detects a flipped bit in an entry.
 func TestDamagedEntry(t *testing.T) {
 	c, _ := damagedLog(t, func(data []byte) []byte {
 		at := strings.Index(string(data), "number 7")
@@ -317,31 +321,33 @@ func TestDamagedEntry(t *testing.T) {
 	_, err := Open(c, journaltest.NewRecorder(c.Host))
 	wantCorrupted(t, err, c.Dir)
 	if _, err := Open(c, journaltest.NewRecorder(c.Host)); !dfs.IsKind(err, dfs.Corrupted) {
-		t.Fatalf("a second try, which needs the lock of the first: %v", err)
+		t.Fatalf("second Open, after the first must have released the lock: %v", err)
 	}
 }
 
-// What a torn write left behind the last acknowledged entry is dropped.
+// TestTornTail checks that a torn write after the last acknowledged entry is discarded.
 func TestTornTail(t *testing.T) {
 	c, _ := damagedLog(t, func(data []byte) []byte {
 		end := strings.LastIndex(string(data), "number 19")
 		for end++; end < len(data) && string(data[end:end+16]) != strings.Repeat("\x00", 16); end++ {
 		}
 		end = (end + 7) / 8 * 8
-		copy(data[end:], "\x01\x00\x00\x00\x20\x00\x00\x00half of an ent") // an entry's header, and less than it says
+		// A frame header and part of its payload.
+		copy(data[end:], "\x01\x00\x00\x00\x20\x00\x00\x00half of an ent")
 		return data
 	})
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
-	lead(t, j)
+	awaitLeadership(t, j)
 	wantEntries(t, sm, "entry number ", 20)
 	if err := propose(t, j, "more"); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// A segment that lost its end took acknowledged entries with it. A state that knows of them tells.
-func TestCutTail(t *testing.T) {
+// TestTruncatedTail checks that Open fails if a truncated segment lost entries that the state
+// machine has applied.
+func TestTruncatedTail(t *testing.T) {
 	c, sm := damagedLog(t, func(data []byte) []byte {
 		return data[:strings.Index(string(data), "number 12")]
 	})
@@ -349,16 +355,17 @@ func TestCutTail(t *testing.T) {
 	wantCorrupted(t, err, c.Dir)
 }
 
-// An entry that becomes unreadable while the member runs stops this member, with the reason in every answer.
+// TestUnreadableWhileRunning checks that an entry that is damaged at run time stops the member, and
+// that every later call reports it.
 func TestUnreadableWhileRunning(t *testing.T) {
-	c := lone(vfs.NewMem())
+	c := singleMemberConfig(vfs.NewMem())
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
-	lead(t, j)
+	awaitLeadership(t, j)
 	if err := propose(t, j, "the entry"); err != nil {
 		t.Fatal(err)
 	}
 	index := j.CommitIndex()
-	j.log.cache.cut(0, index)
+	j.log.cache.invalidate(0, index)
 	fs := fileSystem{c.Host.FS()}
 	names, err := fs.List("/journal/log")
 	if err != nil {
@@ -366,11 +373,11 @@ func TestUnreadableWhileRunning(t *testing.T) {
 	}
 	for _, name := range names {
 		if strings.HasSuffix(name, ".wal") {
-			flip(t, fs, "/journal/log/"+name, "the entry")
+			flipBit(t, fs, "/journal/log/"+name, "the entry")
 		}
 	}
 	done := make(chan struct{})
-	go func() { // as one of Raft's tasks would
+	go func() { // GetLog exits its goroutine.
 		defer close(done)
 		var l raft.Log
 		t.Errorf("read a damaged entry: %v", logReader{j.log, j}.GetLog(index, &l))
@@ -378,9 +385,9 @@ func TestUnreadableWhileRunning(t *testing.T) {
 	<-done
 	<-waitStopped(j)
 	wantCorrupted(t, propose(t, j, "more"), c.Dir)
-	wantCorrupted(t, j.Barrier(patient(t)), c.Dir)
+	wantCorrupted(t, j.Barrier(testContext(t)), c.Dir)
 	for {
-		if term, err := j.Leadership(patient(t)); err != nil {
+		if term, err := j.Leadership(testContext(t)); err != nil {
 			wantCorrupted(t, err, c.Dir)
 			break
 		} else if term > 0 {
@@ -401,8 +408,8 @@ func waitStopped(j *Journal) <-chan struct{} {
 	return done
 }
 
-// flip changes one bit of text in a file.
-func flip(t *testing.T, fs fileSystem, name, text string) {
+// flipBit flips one bit of the first occurrence of text in a file.
+func flipBit(t *testing.T, fs fileSystem, name, text string) {
 	t.Helper()
 	data, err := fs.readFile(name)
 	if err != nil {
@@ -425,15 +432,17 @@ func flip(t *testing.T, fs fileSystem, name, text string) {
 }
 
 func TestInUse(t *testing.T) {
-	c := lone(nil)
+	c := singleMemberConfig(nil)
 	c.Host, c.Dir = host.NewReal(), t.TempDir()
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
-	if _, err := Open(c, journaltest.NewRecorder(c.Host)); !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), c.Dir) {
+	if _, err := Open(c, journaltest.NewRecorder(c.Host)); !dfs.IsKind(err, dfs.Unavailable) ||
+		!strings.Contains(err.Error(), c.Dir) {
 		t.Errorf("the directory is in use: %v", err)
 	}
 	other := c
 	other.Dir, other.BindAddr = t.TempDir(), string(j.transport.LocalAddr())
-	if _, err := Open(other, journaltest.NewRecorder(c.Host)); !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), other.BindAddr) {
+	if _, err := Open(other, journaltest.NewRecorder(c.Host)); !dfs.IsKind(err, dfs.Unavailable) ||
+		!strings.Contains(err.Error(), other.BindAddr) {
 		t.Errorf("the address is in use: %v", err)
 	}
 	if err := j.Close(); err != nil {
@@ -443,12 +452,12 @@ func TestInUse(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
-	good := lone(vfs.NewMem())
+	good := singleMemberConfig(vfs.NewMem())
 	for name, change := range map[string]func(*Config){
-		"no host":       func(c *Config) { c.Host = nil },
-		"no id":         func(c *Config) { c.ID = "" },
-		"no directory":  func(c *Config) { c.Dir = "" },
-		"not of quorum": func(c *Config) { c.ID = "other" },
+		"no host":             func(c *Config) { c.Host = nil },
+		"no id":               func(c *Config) { c.ID = "" },
+		"no directory":        func(c *Config) { c.Dir = "" },
+		"not among the peers": func(c *Config) { c.ID = "other" },
 	} {
 		c := good
 		change(&c)
@@ -458,30 +467,32 @@ func TestConfigIsChecked(t *testing.T) {
 	}
 }
 
-// TestTrimsByItself: a lone member's log stays bounded in entries and in bytes without anyone asking.
-func TestTrimsByItself(t *testing.T) {
+// TestAutomaticTrim checks that the log stays within its entry and byte limits without calls to
+// Snapshot.
+func TestAutomaticTrim(t *testing.T) {
 	for name, tune := range map[string]func(*Config){
 		"entries": func(c *Config) { c.SnapshotEntries = 50 },
 		"bytes":   func(c *Config) { c.SnapshotBytes, c.TrailingLogs, c.TrailingBytes = 20<<10, 1<<20, 4<<10 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := lone(vfs.NewMem())
+			c := singleMemberConfig(vfs.NewMem())
 			c.Timing.TrimInterval = 2 * time.Millisecond
 			tune(&c)
 			sm := journaltest.NewRecorder(c.Host)
 			j := mustOpen(t, c, sm)
-			lead(t, j)
+			awaitLeadership(t, j)
 			for i := range 1000 {
 				if err := propose(t, j, fmt.Sprintf("e%d", i)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			for ctx := patient(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			for ctx := testContext(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
 				names, err := c.Host.FS().List("/journal/snapshots")
 				if err != nil {
 					t.Fatal(err)
 				}
-				if st := j.Status(); len(names) == 1 && st.FirstLogIndex > 700 && st.LogBytes < 2*metaSlotBytes+64<<10 && sm.FlushedIndex() >= st.SnapshotIndex-1 {
+				if st := j.Status(); len(names) == 1 && st.FirstLogIndex > 700 &&
+					st.LogBytes < 2*metaSlotBytes+64<<10 && sm.FlushedIndex() >= st.SnapshotIndex-1 {
 					return
 				}
 			}
@@ -490,16 +501,17 @@ func TestTrimsByItself(t *testing.T) {
 	}
 }
 
-// The files of a snapshot stay as they are while a state machine that was restored from it goes on: they share links.
+// TestSnapshotIsNotConsumed checks that a snapshot can be restored repeatedly and that restoring
+// leaves no temporary files.
 func TestSnapshotIsNotConsumed(t *testing.T) {
-	c := lone(vfs.NewMem())
+	c := singleMemberConfig(vfs.NewMem())
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
-	lead(t, j)
+	awaitLeadership(t, j)
 	if err := propose(t, j, "e0"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := j.Snapshot(patient(t)); err != nil {
+	if _, err := j.Snapshot(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
@@ -515,14 +527,14 @@ func TestSnapshotIsNotConsumed(t *testing.T) {
 }
 
 func TestEntryTooLarge(t *testing.T) {
-	c := lone(vfs.NewMem())
+	c := singleMemberConfig(vfs.NewMem())
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
-	lead(t, j)
+	awaitLeadership(t, j)
 	if err := propose(t, j, strings.Repeat("x", MaxEntryBytes+1)); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("too large: %v", err)
 	}
 	if err := propose(t, j, strings.Repeat("x", MaxEntryBytes)); err != nil {
-		t.Errorf("as large as may be: %v", err)
+		t.Errorf("at the size limit: %v", err)
 	}
 }
 

@@ -12,111 +12,109 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// fsm shows the state machine to Raft.
-// Raft calls ApplyBatch, Snapshot and Restore from one task, and Persist from another.
+// fsm adapts a journal.StateMachine to Raft. Raft calls ApplyBatch, Snapshot and Restore from one
+// goroutine, and Persist from another.
 type fsm struct {
 	journal *Journal
 	sm      journal.StateMachine
 
-	restoreMu sync.Mutex // Restore against Checkpoint, which Raft runs beside it
+	restoreMu sync.Mutex // excludes Restore during Checkpoint
 }
 
 var _ raft.BatchingFSM = (*fsm)(nil)
 
-// ApplyBatch implements raft.BatchingFSM. Configurations come too, and are Raft's own business; entries that the state
-// machine has (it came with them, or took them from a checkpoint) are skipped.
+// ApplyBatch implements raft.BatchingFSM. It skips configuration entries and entries that the state
+// machine has already applied.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
-	answers := make([]any, len(logs))
+	results := make([]any, len(logs))
 	entries := make([]journal.Entry, 0, len(logs))
-	places := make([]int, 0, len(logs))
-	// Read once: only this task moves it, and Restore does not run beside this.
+	positions := make([]int, 0, len(logs))
+	// Only this goroutine changes the applied index, so one read is enough.
 	applied := f.sm.AppliedIndex()
 	for i, l := range logs {
 		if l.Type != raft.LogCommand || l.Index <= applied {
 			continue
 		}
-		if !intact(l) {
-			f.journal.fail(corruptedError("apply entry", f.journal.config.Dir, "entry %d does not match its checksum", l.Index))
-			runtime.Goexit() // ends Raft's task for the state machine: nothing may be applied behind this
+		if !checksumOK(l) {
+			f.journal.fail(
+				corruptedError("apply entry", f.journal.config.Dir, "entry %d does not match its checksum", l.Index))
+			runtime.Goexit() // Stop Raft's FSM goroutine, so that no later entry is applied.
 		}
 		entries = append(entries, journal.Entry{Index: l.Index, Data: l.Data})
-		places = append(places, i)
+		positions = append(positions, i)
 	}
 	if len(entries) == 0 {
-		return answers
+		return results
 	}
-	// An answer is an answer to the proposal. That an entry was refused is no failure of the journal, and is the same at each
-	// member.
+	// A rejection is the proposal's result, identical on every member, and not a journal failure.
 	refusals := f.sm.Apply(entries)
 	if len(refusals) != len(entries) {
-		panic(fmt.Sprintf("raftjournal: the state machine gave %d answers to %d entries", len(refusals), len(entries)))
+		panic(fmt.Sprintf("raftjournal: the state machine returned %d results for %d entries",
+			len(refusals), len(entries)))
 	}
 	for i, err := range refusals {
 		if err != nil {
-			answers[places[i]] = err
+			results[positions[i]] = err
 		}
 	}
-	return answers
+	return results
 }
 
-// Apply implements raft.FSM; with BatchingFSM it is not called.
+// Apply implements raft.FSM. Raft calls ApplyBatch instead.
 func (f *fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
-// Snapshot implements raft.FSM. Everything is left to Persist, so that Apply goes on meanwhile. The checkpoint then has
-// entries above Raft's index of the snapshot, which replay skips.
+// Snapshot implements raft.FSM. The work is deferred to Persist so that Apply is not blocked. The
+// checkpoint may therefore include entries above the snapshot's Raft index, which replay skips.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	return &checkpointer{fsm: f, least: f.sm.AppliedIndex()}, nil
+	return &checkpointer{fsm: f, minIndex: f.sm.AppliedIndex()}, nil
 }
 
-// checkpointer takes a checkpoint into a sink of ours.
+// checkpointer writes a state machine checkpoint into a snapshotSink.
 type checkpointer struct {
-	fsm   *fsm
-	least uint64 // what Raft's index of the snapshot stands for
+	fsm      *fsm
+	minIndex uint64 // the applied index when Raft requested the snapshot
 }
 
-// Persist implements raft.FSMSnapshot.
-// A failure leaves the sink to Raft, which cancels it: its directory is temporary until it is closed. Nothing of
-// the state machine has changed.
+// Persist implements raft.FSMSnapshot. After an error, Raft cancels the sink.
 func (c *checkpointer) Persist(sink raft.SnapshotSink) error {
-	s := sink.(*snapshotSink) // our store made it
+	s := sink.(*snapshotSink)
 	c.fsm.restoreMu.Lock()
 	defer c.fsm.restoreMu.Unlock()
-	// Apply goes on beside this: the checkpoint may be ahead of Raft's index of the snapshot, never behind it.
+	// Apply runs concurrently, so the checkpoint may be ahead of minIndex, but never behind it.
 	index, err := c.fsm.sm.Checkpoint(s.stateDir())
 	if err != nil {
 		return err
 	}
-	if index < c.least {
-		return fmt.Errorf("checkpoint at %d, but %d was applied", index, c.least)
+	if index < c.minIndex {
+		return fmt.Errorf("checkpoint at %d, but %d was applied", index, c.minIndex)
 	}
-	s.description.StateIndex = index
+	s.manifest.StateIndex = index
 	return nil
 }
 
 // Release implements raft.FSMSnapshot.
 func (c *checkpointer) Release() {}
 
-// Restore implements raft.FSM: a snapshot from the leader has arrived.
+// Restore implements raft.FSM. Raft calls it after receiving a snapshot from the leader.
 func (f *fsm) Restore(rc io.ReadCloser) error {
 	if w, ok := rc.(raft.ReadCloserWrapper); ok {
 		rc = w.WrappedReadCloser()
 	}
 	r, ok := rc.(*snapshotReader)
 	if !ok {
-		return fmt.Errorf("raftjournal: a snapshot of type %T, not of its own store", rc)
+		return fmt.Errorf("raftjournal: cannot restore from a snapshot reader of type %T", rc)
 	}
 	return f.restore(r.store, r.snapshot)
 }
 
-// restore gives the state machine a copy of a snapshot's state, of hard links, to consume.
-// An error leaves the state machine wherever it failed; the next start
-// restores from the same snapshot.
+// restore restores the state machine from a hard-linked copy of snap. After an error the state is
+// undefined, and the next start restores the same snapshot again.
 func (f *fsm) restore(store *snapshotStore, snap *snapshot) error {
 	f.restoreMu.Lock()
 	defer f.restoreMu.Unlock()
 	fs := store.fs
-	// The suffix makes the next start remove what a crash leaves of it. The snapshot itself stays whole: the state machine
-	// gets links to consume, and if it fails half-way, or the machine crashes, the restore begins again from the snapshot.
+	// The state machine consumes a copy, so that the snapshot survives a failed restore. The
+	// temporary suffix makes the next start remove the copy after a crash.
 	dir := snap.dir + ".restore" + temporarySuffix
 	if err := fs.RemoveAll(dir); err != nil && fs.exists(dir) {
 		return diskError(err, "restore snapshot", dir)
@@ -132,9 +130,10 @@ func (f *fsm) restore(store *snapshotStore, snap *snapshot) error {
 			return diskError(err, "restore snapshot", dir)
 		}
 	}
-	if applied := f.sm.AppliedIndex(); applied != snap.description.StateIndex {
-		return dfs.Errorf(dfs.Corrupted, "restore snapshot", snap.dir, "the state is at %d, the snapshot says %d", applied,
-			snap.description.StateIndex)
+	if applied := f.sm.AppliedIndex(); applied != snap.manifest.StateIndex {
+		return dfs.Errorf(dfs.Corrupted, "restore snapshot", snap.dir,
+			"the restored state is at index %d, but the snapshot is at %d", applied,
+			snap.manifest.StateIndex)
 	}
 	return nil
 }

@@ -21,7 +21,8 @@ import (
 )
 
 // Every connection begins with one hello in each direction: helloMagic, a big-endian uint16 length,
-// and that many bytes of JSON. Raft's messages follow, unless the connection is a probe or is refused.
+// and that many bytes of JSON. Raft's messages follow, unless the connection is a probe or is
+// refused.
 const (
 	helloMagic       = "FBJ1"
 	handshakeTimeout = 5 * time.Second
@@ -30,20 +31,20 @@ const (
 
 // hello describes its sender.
 type hello struct {
-	Probe   bool   `json:",omitempty"` // in a request: only answer, and close the connection
+	Probe   bool   `json:",omitempty"` // in a request: respond and close the connection
 	Target  string `json:",omitempty"` // in a request: the member that is expected at the address
-	Refusal string `json:",omitempty"` // in an answer: why the connection is not admitted
+	Refusal string `json:",omitempty"` // in a response: why the connection is refused
 
 	Member         string
 	Process        uint64
 	Cluster        dfs.Cluster
 	Origin, Backup origin
 	History        bool
-	Founder        bool
+	Creator        bool
 	Force          bool   // Config.ForceBootstrap
 	Peers          uint32 // a checksum of Config.Peers; 0 if there are none
 
-	// The remaining fields are set in answers to probes only.
+	// The remaining fields are set only in responses to probes.
 	Members             []journal.Member `json:",omitempty"`
 	LastIndex, LastTerm uint64
 	Voting              bool   // the member has caught up, and can write its log
@@ -94,13 +95,14 @@ func peersChecksum(peers []journal.Member) uint32 {
 func (a *admission) describe(full bool) hello {
 	id := a.identity()
 	h := hello{Member: id.Member, Process: a.process, Cluster: id.Cluster, Origin: id.Origin, Backup: id.Backup,
-		History: a.hasHistory(id), Founder: id.Founder, Force: a.config.ForceBootstrap, Peers: peersChecksum(a.config.Peers)}
+		History: a.hasHistory(id), Creator: id.Creator, Force: a.config.ForceBootstrap,
+		Peers: peersChecksum(a.config.Peers)}
 	if !full || !a.running.Load() {
 		return h
 	}
 	h.Members, _ = a.Members(background)
-	h.LastIndex, h.LastTerm, _ = a.vigil.lastEntry()
-	mark, _ := a.log.meta.GetStable(newcomerKey)
+	h.LastIndex, h.LastTerm, _ = a.detector.lastEntry()
+	mark, _ := a.log.meta.GetStable(learnerKey)
 	h.Voting = a.log.failed() == nil && (len(mark) != 8 || binary.BigEndian.Uint64(mark) == 0)
 	if err := a.fault(); err != nil {
 		h.Fault = err.Error()
@@ -115,9 +117,9 @@ func exchange(ctx context.Context, address string, request hello) (net.Conn, hel
 		return nil, hello{}, err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	var answer hello
+	var response hello
 	if err = writeHello(conn, request); err == nil {
-		answer, err = readHello(conn)
+		response, err = readHello(conn)
 	}
 	if !stop() {
 		err = ctx.Err()
@@ -126,29 +128,29 @@ func exchange(ctx context.Context, address string, request hello) (net.Conn, hel
 		_ = conn.Close()
 		return nil, hello{}, fmt.Errorf("handshake with %s: %w", address, err)
 	}
-	return conn, answer, nil
+	return conn, response, nil
 }
 
-// probed is a member's answer to a probe.
-type probed struct {
+// probeResult is a member's response to a probe.
+type probeResult struct {
 	ID, Address string // as expected by the prober
 	hello
 	err error
 }
 
-// probeAll asks members to describe themselves, all at the same time.
-func (j *Journal) probeAll(ctx context.Context, members []journal.Member, limit time.Duration) []probed {
+// probeAll probes members concurrently and returns the results in the same order.
+func (j *Journal) probeAll(ctx context.Context, members []journal.Member, limit time.Duration) []probeResult {
 	ctx, cancel := j.host.WithTimeout(ctx, limit)
 	defer cancel()
-	all := make([]probed, len(members))
+	all := make([]probeResult, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
-			conn, answer, err := exchange(ctx, m.Address, hello{Probe: true})
+			conn, response, err := exchange(ctx, m.Address, hello{Probe: true})
 			if err == nil {
 				_ = conn.Close()
 			}
-			all[i] = probed{m.ID, m.Address, answer, err}
+			all[i] = probeResult{m.ID, m.Address, response, err}
 		})
 	}
 	wg.Wait()
@@ -169,10 +171,10 @@ func (a *admission) dial(address raft.ServerAddress, timeout time.Duration) (net
 	}
 	ctx, cancel := a.host.WithTimeout(a.ctx, timeout)
 	defer cancel()
-	conn, answer, err := exchange(ctx, string(address), request)
-	if err == nil && answer.Refusal != "" {
+	conn, response, err := exchange(ctx, string(address), request)
+	if err == nil && response.Refusal != "" {
 		_ = conn.Close()
-		err = fmt.Errorf("%s refuses the connection: %s", address, answer.Refusal)
+		err = fmt.Errorf("%s refuses the connection: %s", address, response.Refusal)
 	}
 	if err != nil {
 		a.release(nil)
@@ -194,8 +196,8 @@ func (c *admittedConn) Close() error {
 }
 
 // acceptedConn performs the handshake in its first Read, so that a slow peer does not block Accept.
-// The transport reads and closes it from one goroutine, and closes it only after Raft has answered
-// the last request.
+// The transport reads and closes it from one goroutine, and closes it only after Raft has responded
+// to the last request.
 type acceptedConn struct {
 	net.Conn
 	admission *admission
@@ -209,7 +211,7 @@ func (c *acceptedConn) Read(b []byte) (int, error) {
 			return 0, err
 		}
 	}
-	return watchedConn{c.Conn, c.admission.vigil.connectionEnded}.Read(b)
+	return watchedConn{c.Conn, c.admission.detector.connectionEnded}.Read(b)
 }
 
 func (c *acceptedConn) handshake() error {
@@ -227,9 +229,9 @@ func (c *acceptedConn) handshake() error {
 		}
 		c.admitted = refusal == ""
 	}
-	answer := a.describe(peer.Probe)
-	answer.Refusal = refusal
-	if writeHello(c.Conn, answer) != nil || !c.admitted {
+	response := a.describe(peer.Probe)
+	response.Refusal = refusal
+	if writeHello(c.Conn, response) != nil || !c.admitted {
 		return io.EOF
 	}
 	return c.SetDeadline(time.Time{})

@@ -15,10 +15,10 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// part is one entry of a stream that no member would send.
+// part is one tar entry of a handcrafted stream.
 type part struct {
 	name string
-	kind byte // 0: a regular file
+	kind byte // 0 for a regular file
 	data string
 }
 
@@ -27,7 +27,7 @@ func streamOf(t testing.TB, parts ...part) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, p := range parts {
-		h := streamHeader(p.name, int64(len(p.data)))
+		h := tarHeader(p.name, int64(len(p.data)))
 		if p.kind != 0 {
 			h.Typeflag, h.Linkname = p.kind, "/secret"
 		}
@@ -44,7 +44,7 @@ func streamOf(t testing.TB, parts ...part) []byte {
 	return b.Bytes()
 }
 
-// headOf is a stream's first entry.
+// headOf returns a stream's first entry.
 func headOf(t testing.TB, h streamHead) part {
 	t.Helper()
 	data, err := json.Marshal(h)
@@ -54,70 +54,101 @@ func headOf(t testing.TB, h streamHead) part {
 	return part{name: streamHeadName, data: string(data)}
 }
 
-// sumsOf is a stream's last entry, for files with these contents.
-func sumsOf(contents ...string) part {
+// checksumsOf returns a stream's last entry for files with the given contents.
+func checksumsOf(contents ...string) part {
 	var sums strings.Builder
 	for _, c := range contents {
 		fmt.Fprintf(&sums, "%08x\n", crc32.Checksum([]byte(c), castagnoli))
 	}
-	return part{name: streamSumsName, data: sums.String()}
+	return part{name: streamChecksumsName, data: sums.String()}
 }
 
-// TestHostileStreams: a peer's stream writes below its own folder or not at all, whatever names, kinds and sizes it has, and an error says
-// what was wrong with it.
+// TestHostileStreams checks that a malformed stream yields a descriptive error and writes nothing
+// outside its directory.
 func TestHostileStreams(t *testing.T) {
 	head := headOf(t, streamHead{Format: streamFormat, StateIndex: 9})
 	file := part{name: "state/a", data: "aa"}
-	const noPlace = "has no place here"
+	const invalidName = "invalid file name"
 	cases := map[string]struct {
-		parts []part
-		says  string // "": it is whole
+		parts   []part
+		wantErr string // part of the error message, or "" for a valid stream
 	}{
-		"a whole one":              {[]part{head, file, {name: "state/b/c", data: "c"}, sumsOf("aa", "c")}, ""},
-		"an empty state":           {[]part{head, sumsOf()}, ""},
-		"nothing":                  {nil, "EOF"},
-		"no head":                  {[]part{file, sumsOf("aa")}, `want "snapshot"`},
-		"a head too long":          {[]part{{name: streamHeadName, data: strings.Repeat(" ", maxHeadBytes+1)}}, `want "snapshot"`},
-		"a head that makes none":   {[]part{{name: streamHeadName, data: "{"}, sumsOf()}, "versions do not fit"},
-		"a newer format":           {[]part{headOf(t, streamHead{Format: streamFormat + 1}), sumsOf()}, "versions do not fit"},
-		"no sums":                  {[]part{head, file}, "EOF"},
-		"a wrong sum":              {[]part{head, file, sumsOf("ab")}, "does not match"},
-		"a sum too few":            {[]part{head, file, sumsOf()}, "does not match"},
-		"a sum too many":           {[]part{head, file, sumsOf("aa", "aa")}, "does not match"},
-		"sums in another order":    {[]part{head, file, {name: "state/b", data: "b"}, sumsOf("b", "aa")}, "does not match"},
-		"sums that fill the room":  {[]part{head, {name: streamSumsName, data: strings.Repeat("0", maxSumsBytes+1)}}, "bytes of checksums"},
-		"a file behind the sums":   {[]part{head, sumsOf(), file}, "something follows"},
-		"a link":                   {[]part{head, {name: "state/a", kind: tar.TypeSymlink}, sumsOf()}, noPlace},
-		"a hard link":              {[]part{head, {name: "state/a", kind: tar.TypeLink}, sumsOf()}, noPlace},
-		"a folder":                 {[]part{head, {name: "state/a", kind: tar.TypeDir}, sumsOf()}, noPlace},
-		"a device":                 {[]part{head, {name: "state/a", kind: tar.TypeChar}, sumsOf()}, noPlace},
-		"a kept file from outside": {[]part{headOf(t, streamHead{Format: streamFormat, Kept: []string{"../secret"}}), sumsOf()}, noPlace},
-		"a kept file that is not":  {[]part{headOf(t, streamHead{Format: streamFormat, Kept: []string{"a"}}), sumsOf()}, "broken/a"},
+		"valid": {
+			[]part{head, file, {name: "state/b/c", data: "c"}, checksumsOf("aa", "c")}, "",
+		},
+		"an empty state": {[]part{head, checksumsOf()}, ""},
+		"nothing":        {nil, "EOF"},
+		"no head":        {[]part{file, checksumsOf("aa")}, `want "snapshot"`},
+		"oversized head": {
+			[]part{{name: streamHeadName, data: strings.Repeat(" ", maxHeadBytes+1)}}, `want "snapshot"`,
+		},
+		"malformed head": {
+			[]part{{name: streamHeadName, data: "{"}, checksumsOf()}, "unsupported format",
+		},
+		"a newer format": {
+			[]part{headOf(t, streamHead{Format: streamFormat + 1}), checksumsOf()}, "unsupported format",
+		},
+		"no sums":          {[]part{head, file}, "EOF"},
+		"wrong checksum":   {[]part{head, file, checksumsOf("ab")}, "does not match"},
+		"missing checksum": {[]part{head, file, checksumsOf()}, "does not match"},
+		"extra checksum":   {[]part{head, file, checksumsOf("aa", "aa")}, "does not match"},
+		"reordered checksums": {
+			[]part{head, file, {name: "state/b", data: "b"}, checksumsOf("b", "aa")}, "does not match",
+		},
+		"oversized checksum list": {
+			[]part{head, {name: streamChecksumsName, data: strings.Repeat("0", maxChecksumsBytes+1)}},
+			"bytes of checksums",
+		},
+		"file after the checksums": {[]part{head, checksumsOf(), file}, "unexpected data"},
+		"a link": {
+			[]part{head, {name: "state/a", kind: tar.TypeSymlink}, checksumsOf()}, invalidName,
+		},
+		"a hard link": {
+			[]part{head, {name: "state/a", kind: tar.TypeLink}, checksumsOf()}, invalidName,
+		},
+		"a directory": {
+			[]part{head, {name: "state/a", kind: tar.TypeDir}, checksumsOf()}, invalidName,
+		},
+		"a device": {
+			[]part{head, {name: "state/a", kind: tar.TypeChar}, checksumsOf()}, invalidName,
+		},
+		"reused file outside the directory": {
+			[]part{headOf(t, streamHead{Format: streamFormat, Reused: []string{"../secret"}}), checksumsOf()},
+			invalidName,
+		},
+		"missing reused file": {
+			[]part{headOf(t, streamHead{Format: streamFormat, Reused: []string{"a"}}), checksumsOf()}, "broken/a",
+		},
 	}
-	for _, name := range []string{"a", "/secret", "../secret", "state", "state//secret", "state/../secret", "state/../../secret", "state/a/../../../secret", "state/./a", "state/.", "state/.."} {
+	for _, name := range []string{
+		"a", "/secret", "../secret", "state", "state//secret", "state/../secret", "state/../../secret",
+		"state/a/../../../secret", "state/./a", "state/.", "state/..",
+	} {
 		cases["a file "+name] = struct {
-			parts []part
-			says  string
-		}{[]part{head, {name: name, data: "x"}, sumsOf("x")}, noPlace}
+			parts   []part
+			wantErr string
+		}{[]part{head, {name: name, data: "x"}, checksumsOf("x")}, invalidName}
 	}
 	for name, c := range cases {
 		fs := fileSystem{vfs.NewMem()}
 		makeTree(t, fs, "/", map[string][]byte{"secret": []byte("mine")})
 		index, err := readStream(bytes.NewReader(streamOf(t, c.parts...)), fs, "/in/state", "/broken")
-		if c.says == "" && (err != nil || index != 9) || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
-			t.Errorf("%s: index %d, %v; want %q", name, index, err, c.says)
+		if c.wantErr == "" && (err != nil || index != 9) ||
+			c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("%s: index %d, %v; want %q", name, index, err, c.wantErr)
 		}
 		names, _ := fs.List("/")
 		names = slices.DeleteFunc(names, func(name string) bool { return name == "in" })
 		if data, err := fs.readFile("/secret"); err != nil || string(data) != "mine" || len(names) != 1 {
-			t.Errorf("%s: outside are %q, and the file there has %q: %v", name, names, data, err)
+			t.Errorf("%s: the root has %q, and the file outside has %q: %v", name, names, data, err)
 		}
 	}
 }
 
-// TestWhatIsABackup: a file that is no backup is told before anything is made, and a backup is read on from its beginning.
-func TestWhatIsABackup(t *testing.T) {
-	whole := streamOf(t, headOf(t, streamHead{Format: streamFormat, StateIndex: 9}), sumsOf())
+// TestPeekIndex checks that peekIndex rejects files that are not backups, and returns a backup's
+// stream from its beginning.
+func TestPeekIndex(t *testing.T) {
+	whole := streamOf(t, headOf(t, streamHead{Format: streamFormat, StateIndex: 9}), checksumsOf())
 	index, stream, err := peekIndex(bytes.NewReader(whole))
 	if err != nil || index != 9 {
 		t.Fatalf("index %d: %v", index, err)
@@ -127,45 +158,47 @@ func TestWhatIsABackup(t *testing.T) {
 		t.Errorf("%d of %d bytes are left of the stream: %v", all.Len(), len(whole), err)
 	}
 	for name, data := range map[string][]byte{
-		"nothing": nil, "a short file": whole[:2*tarBlockBytes-1], "zeros": make([]byte, 4096), "text": bytes.Repeat([]byte("backup "), 500),
-		"another archive":     streamOf(t, part{name: "state/a", data: "a"}),
-		"a head that is none": streamOf(t, part{name: streamHeadName, data: "[1]"}),
-		"of no state":         streamOf(t, headOf(t, streamHead{Format: streamFormat}), sumsOf()),
+		"nothing": nil, "a short file": whole[:2*tarBlockBytes-1], "zeros": make([]byte, 4096),
+		"text":            bytes.Repeat([]byte("backup "), 500),
+		"another archive": streamOf(t, part{name: "state/a", data: "a"}),
+		"malformed head":  streamOf(t, part{name: streamHeadName, data: "[1]"}),
+		"no state":        streamOf(t, headOf(t, streamHead{Format: streamFormat}), checksumsOf()),
 	} {
 		if index, _, err := peekIndex(bytes.NewReader(data)); err == nil {
-			t.Errorf("%s: a backup of index %d", name, index)
+			t.Errorf("%s: accepted as a backup at index %d", name, index)
 		}
 	}
 }
 
-// TestFoldersOfRestores: what a restore may take, and what a start must refuse: a journal that was there is never written over, and half a
-// restore never founds a quorum.
-func TestFoldersOfRestores(t *testing.T) {
+// TestRestoreDirectoryStates checks that Restore never overwrites a journal, and that Open refuses
+// an interrupted restore.
+func TestRestoreDirectoryStates(t *testing.T) {
 	for name, c := range map[string]struct {
 		files          string
 		vacant, starts bool
 	}{
-		"a new folder":                {"", true, true},
-		"a restore that was cut off":  {restoredName, true, false},
-		"one that had begun a log":    {restoredName + " log/meta", true, false},
-		"one with half a snapshot":    {restoredName + " log/meta snapshots/1.tmp/state/a", true, false},
-		"one that was finished":       {restoredName + " log/meta snapshots/1/state/a", false, true},
-		"a journal without snapshots": {"lock log/meta", false, true},
-		"a journal":                   {"lock log/meta snapshots/1/state/a", false, true},
-		"somebody's files":            {"notes.txt", false, true},
-		"a snapshot alone":            {"snapshots/1/state/a", false, true},
+		"new directory":                {"", true, true},
+		"interrupted after the marker": {restoredName, true, false},
+		"interrupted after the log":    {restoredName + " log/meta", true, false},
+		"interrupted in the snapshot":  {restoredName + " log/meta snapshots/1.tmp/state/a", true, false},
+		"finished restore":             {restoredName + " log/meta snapshots/1/state/a", false, true},
+		"a journal without snapshots":  {"lock log/meta", false, true},
+		"a journal":                    {"lock log/meta snapshots/1/state/a", false, true},
+		"unrelated files":              {"notes.txt", false, true},
+		"a snapshot alone":             {"snapshots/1/state/a", false, true},
 	} {
 		fs, files := fileSystem{vfs.NewMem()}, map[string][]byte{}
 		for _, f := range strings.Fields(c.files) {
 			files[f] = nil
 		}
 		makeTree(t, fs, "/j", files)
-		if got := vacant(fs, "/j"); got != c.vacant {
-			t.Errorf("%s: a restore may take it: %t", name, got)
+		if got := canRestoreInto(fs, "/j"); got != c.vacant {
+			t.Errorf("%s: canRestoreInto = %t", name, got)
 		}
 		err := checkRestored(fs, "/j")
-		if (err == nil) != c.starts || err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/j")) {
-			t.Errorf("%s: a start says %v", name, err)
+		if (err == nil) != c.starts ||
+			err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/j")) {
+			t.Errorf("%s: checkRestored = %v", name, err)
 		}
 	}
 }

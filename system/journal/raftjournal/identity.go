@@ -15,23 +15,24 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// identityKey holds the identity beside Raft's term and vote.
+// identityKey is the stable store key of the identity.
 var identityKey = []byte("identity")
 
-// identity says which member of which cluster a journal directory belongs to.
+// identity records the member and the cluster that a journal directory belongs to.
 type identity struct {
 	Member string
-	// Begin is the last index that the directory had without any leader: 1 for the entry that lists the
-	// first quorum, the index of a restored backup, or 0. A member with later entries "has history".
+	// Begin is the last index written without a leader: 1 for the initial configuration entry, the
+	// index of a restored backup, or 0. A member with later entries "has history".
 	Begin  uint64
-	Backup origin // that this directory was restored from
+	Backup origin // the backup that this directory was restored from
 
-	// The remaining fields are set by bootstrapping or by joining. They are final once there is history.
-	Cluster   dfs.Cluster
-	Origin    origin // that the cluster was restored from
-	Founder   bool   // this member created Cluster
-	Founding  bool   // this member took part in the bootstrap, and may campaign without history
-	Recovered bool   // Recover created this generation
+	// The remaining fields are set by bootstrapping or by joining. They are final once there is
+	// history.
+	Cluster      dfs.Cluster
+	Origin       origin // the backup that the cluster was restored from
+	Creator      bool   // this member created Cluster
+	Bootstrapped bool   // this member took part in the bootstrap, and may campaign without history
+	Recovered    bool   // Recover created this generation
 }
 
 // origin identifies a backup. The zero value means none.
@@ -42,21 +43,21 @@ type origin struct {
 
 // admission owns the identity, and decides which connections carry Raft's messages.
 //
-// Invariant: the identity changes only while the member has no history and no admitted connection is
-// open. Every message that Raft sees therefore comes from the cluster that the directory names.
+// Invariant: the identity changes only while the member has no history and no admitted connection
+// is open. Every message that Raft sees therefore comes from the cluster that the directory names.
 type admission struct {
 	*Journal
 	process uint64      // random; it distinguishes two processes with the same member ID
-	history atomic.Bool // caches a positive answer of hasHistory
+	history atomic.Bool // caches a true result of hasHistory
 
 	sawCluster bool // owned by bootstrapLoop
 
 	mu        sync.Mutex
 	id        identity
 	open      int               // admitted connections, in both directions
-	inbound   map[net.Conn]bool // the accepted ones among them
+	inbound   map[net.Conn]bool // the accepted connections among them
 	waiting   error             // why the cluster has not been bootstrapped
-	refusal   error             // of the last connection that was refused
+	refusal   error             // why the last refused connection was refused
 	refusedAt time.Time
 }
 
@@ -96,24 +97,29 @@ func (j *Journal) checkIdentity() error {
 	case err != nil || !found:
 		return err
 	case id.Member != j.config.ID:
-		return dfs.Errorf(dfs.InvalidArgument, op, j.config.Dir, "the directory belongs to master %s of cluster %v, but "+
-			"this is master %s: correct master.id or the directories, or empty them to get the state from the other "+
-			"masters", id.Member, id.Cluster.ID, j.config.ID)
+		return dfs.Errorf(dfs.InvalidArgument, op, j.config.Dir,
+			"the directory belongs to master %s of cluster %v, but "+
+				"this is master %s: correct master.id or the directories, or empty them to get the state "+
+				"from the other "+
+				"masters", id.Member, id.Cluster.ID, j.config.ID)
 	case state.Known() && id.Cluster.Known() && (state.ID != id.Cluster.ID || state.Generation > id.Cluster.Generation):
-		return dfs.Errorf(dfs.InvalidArgument, op, j.config.Dir, "the journal belongs to cluster %v, but the inode store "+
-			"to cluster %v: correct master.journal.dir and master.metadata.dir, or empty both to get the state from "+
-			"the other masters", id.Cluster, state)
+		return dfs.Errorf(dfs.InvalidArgument, op, j.config.Dir,
+			"the journal belongs to cluster %v, but the inode store "+
+				"to cluster %v: correct master.journal.dir and master.metadata.dir, or empty both to get the "+
+				"state from "+
+				"the other masters", id.Cluster, state)
 	}
 	return nil
 }
 
-// loadIdentity sets j.admission. On the first start it creates the identity, from the recovered state.
+// loadIdentity sets j.admission. On the first start it creates the identity, from the recovered
+// state.
 func (j *Journal) loadIdentity() error {
 	id, found, err := j.log.readIdentity()
 	if err == nil && !found {
 		id = identity{Member: j.config.ID, Begin: uint64(min(1, len(j.config.Peers)))}
 		if snap := j.snapshots.newest(); snap != nil && j.fs.exists(j.fs.PathJoin(j.config.Dir, restoredName)) {
-			id.Begin = snap.description.Raft.Index
+			id.Begin = snap.manifest.Raft.Index
 			id.Backup = origin{j.stateCluster(), id.Begin}
 		}
 		err = j.log.writeIdentity(id)
@@ -135,7 +141,7 @@ func (a *admission) hasHistory(id identity) bool {
 		return true
 	}
 	last, err := a.log.LastIndex()
-	if max(last, a.log.covered()) > id.Begin {
+	if max(last, a.log.snapshotIndex()) > id.Begin {
 		a.history.Store(true)
 		return true
 	}
@@ -151,21 +157,21 @@ func (a *admission) setIdentity(id identity) error {
 	return nil
 }
 
-// nextGeneration returns a generation after c's. It follows the clock, because the generations that
-// were created after a backup are not recorded in it.
+// nextGeneration returns a generation after c's. It is based on the clock, because a backup does
+// not record the generations created after it.
 func nextGeneration(c dfs.Cluster, now time.Time) dfs.Cluster {
 	return dfs.Cluster{ID: c.ID, Generation: max(c.Generation+1, uint64(max(now.UnixMilli(), 0)))}
 }
 
-// found creates the cluster's identity, unless this member has joined a cluster meanwhile.
-func (a *admission) found() error {
+// createCluster creates the cluster's identity, unless this member has joined a cluster meanwhile.
+func (a *admission) createCluster() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	id := a.id
-	if id.Founding || a.open > 0 || a.hasHistory(id) {
+	if id.Bootstrapped || a.open > 0 || a.hasHistory(id) {
 		return nil
 	}
-	id.Origin, id.Founder, id.Founding = id.Backup, true, true
+	id.Origin, id.Creator, id.Bootstrapped = id.Backup, true, true
 	if id.Cluster = nextGeneration(id.Backup.Cluster, a.host.Now()); !id.Cluster.Known() {
 		id.Cluster = dfs.Cluster{ID: dfs.ClusterID(a.host.Rand().Uint64() | 1), Generation: 1}
 	}
@@ -176,9 +182,10 @@ func (a *admission) found() error {
 	return nil
 }
 
-// foundAlone bootstraps a cluster of one member. It reports whether it has waited for a leader first:
-// the member may be the first one of a cluster that has grown since, and have lost its disk.
-func (a *admission) foundAlone() (waited bool, err error) {
+// bootstrapAlone bootstraps a single-member cluster, and reports whether it waited for a leader
+// first. It waits because this may be the first member of a cluster that has since grown,
+// restarting after the loss of its disk.
+func (a *admission) bootstrapAlone() (waited bool, err error) {
 	if id := a.identity(); len(a.config.Peers) != 1 || id.Cluster.Known() {
 		return false, nil
 	}
@@ -191,27 +198,28 @@ func (a *admission) foundAlone() (waited bool, err error) {
 	if a.identity().Cluster.Known() {
 		return false, nil
 	}
-	return waited, a.found()
+	return waited, a.createCluster()
 }
 
-// bootstrapInterval is how often an empty member asks its peers whether the cluster is new.
+// bootstrapInterval is how often an empty member probes its peers.
 const bootstrapInterval = 50 * time.Millisecond
 
 // bootstrapLoop runs until the cluster has been bootstrapped, by this member or another one.
 func (a *admission) bootstrapLoop() {
 	for attempt := 1; len(a.config.Peers) > 1; attempt++ {
-		if id := a.identity(); id.Founding || a.hasHistory(id) {
+		if id := a.identity(); id.Bootstrapped || a.hasHistory(id) {
 			return
 		}
-		err := a.mayFound()
+		err := a.checkBootstrap()
 		if err == nil {
-			err = a.found()
+			err = a.createCluster()
 		}
 		a.mu.Lock()
 		a.waiting = err
 		a.mu.Unlock()
 		if err != nil && attempt%600 == 40 { // after two seconds, then twice a minute
-			a.config.Logger.Warn("journal: this master is empty and waits", "reason", dfs.DetailOf(err))
+			a.config.Logger.Warn("journal: this master is empty and waits to bootstrap or join a cluster",
+				"reason", dfs.DetailOf(err))
 		}
 		if a.host.Sleep(a.ctx, bootstrapInterval) != nil {
 			return
@@ -219,41 +227,49 @@ func (a *admission) bootstrapLoop() {
 	}
 }
 
-// mayFound returns nil if this member should bootstrap the cluster: every configured peer has answered
-// that it has no history, and this member has the smallest ID. With Config.ForceBootstrap a majority of
-// answers is enough, and members with that setting come first.
-func (a *admission) mayFound() error {
+// checkBootstrap returns nil if this member should bootstrap the cluster: every configured peer has
+// reported that it has no history, and this member has the smallest ID. With Config.ForceBootstrap
+// a majority of responses is enough, and members with that setting take priority.
+func (a *admission) checkBootstrap() error {
 	wait := func(format string, args ...any) error {
 		return dfs.Errorf(dfs.Unavailable, "bootstrap", a.config.ID, format, args...)
 	}
 	ours, reached := a.describe(false), 1
 	var reason error
 	peers := a.probeAll(a.ctx, a.others(a.config.Peers), probeTimeLimit)
-	// A setting that was left in the configuration must not replace a cluster that is known to exist.
+	// A leftover ForceBootstrap setting must not replace a cluster that is known to exist.
 	a.sawCluster = a.sawCluster || ours.Cluster.Known() ||
-		slices.ContainsFunc(peers, func(p probed) bool { return p.Cluster.Known() })
+		slices.ContainsFunc(peers, func(p probeResult) bool { return p.Cluster.Known() })
 	for _, p := range peers {
 		switch {
 		case p.err != nil:
 			if a.sawCluster {
-				reason = wait("peer %s at %s does not answer, and the cluster has been bootstrapped before: start it; if a "+
-					"majority has lost its disks, run 'forebay admin recover' on a surviving master (%v)", p.ID, p.Address, p.err)
+				reason = wait(
+					"peer %s at %s does not answer, and the cluster has been bootstrapped before: start it; if a "+
+						"majority has lost its disks, run 'forebay admin recover' on a surviving master (%v)",
+					p.ID, p.Address, p.err)
 			} else if !ours.Force {
-				reason = wait("peer %s at %s does not answer, and it may have the cluster's history: start it; to create a "+
-					"new cluster without it, start one master with master.bootstrap.force=true (%v)", p.ID, p.Address, p.err)
+				reason = wait(
+					"peer %s at %s does not answer, and it may have the cluster's history: start it; to create a "+
+						"new cluster without it, start one master with master.bootstrap.force=true (%v)",
+					p.ID, p.Address, p.err)
 			}
 			continue
 		case p.Member != p.ID:
-			return wait("master %s answers at %s, where master.peers expects %s: correct the settings", p.Member, p.Address, p.ID)
+			return wait("master %s answers at %s, where master.peers expects %s: correct the settings",
+				p.Member, p.Address, p.ID)
 		case p.History:
-			return wait("peer %s has the history of cluster %v, and no leader has sent it here: start the other masters, "+
-				"or add this one to the quorum; if a majority has lost its disks, run 'forebay admin recover' on %s",
+			return wait(
+				"peer %s has the history of cluster %v, and no leader has sent it here: start the other masters, "+
+					"or add this one to the quorum; if a majority has lost its disks, run 'forebay admin "+
+					"recover' on %s",
 				p.ID, p.Cluster.ID, p.ID)
 		case p.Backup != ours.Backup:
-			return wait("peer %s and this master were not restored from the same backup: restore the same file on all", p.ID)
+			return wait(
+				"peer %s and this master were not restored from the same backup: restore the same file on all", p.ID)
 		case p.Peers != 0 && p.Peers != ours.Peers:
 			return wait("peer %s has a different master.peers: give all masters the same list", p.ID)
-		case reason == nil && (p.Founder || p.Peers != 0 && p.Force && !ours.Force ||
+		case reason == nil && (p.Creator || p.Peers != 0 && p.Force && !ours.Force ||
 			p.Peers != 0 && p.Force == ours.Force && p.ID < a.config.ID):
 			reason = wait("peer %s is about to bootstrap the cluster: see its log if this lasts", p.ID)
 		}
@@ -265,16 +281,18 @@ func (a *admission) mayFound() error {
 	return reason
 }
 
-// admit decides whether a connection from peer may carry Raft's messages, and counts it as open if so.
-// A member without history joins the cluster of the first peer that contacts it.
+// admit decides whether a connection from peer may carry Raft's messages, and counts it as open if
+// so. A member without history joins the cluster of the first peer that contacts it.
 func (a *admission) admit(conn net.Conn, peer hello) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	err := a.adopt(peer)
 	if err != nil {
 		a.refusal, a.refusedAt = err, a.host.Now()
-		if peer.Cluster.ID == a.id.Cluster.ID && peer.Cluster.Generation > a.id.Cluster.Generation && !a.hasHistory(a.id) {
-			// Connections of the old generation may linger half open. Without them, the peer's next attempt succeeds.
+		if peer.Cluster.ID == a.id.Cluster.ID && peer.Cluster.Generation > a.id.Cluster.Generation &&
+			!a.hasHistory(a.id) {
+			// Connections of the old generation may linger half open. Without them, the peer's next
+			// attempt succeeds.
 			for old := range a.inbound {
 				_ = old.Close()
 			}
@@ -286,63 +304,69 @@ func (a *admission) admit(conn net.Conn, peer hello) error {
 	return nil
 }
 
-// adopt is the decision of admit. a.mu is held.
+// adopt returns an error if peer must be refused, and otherwise joins its cluster if necessary.
+// a.mu must be held.
 func (a *admission) adopt(peer hello) error {
 	refuse := func(format string, args ...any) error {
 		return dfs.Errorf(dfs.Conflict, "accept a connection from", peer.Member, format, args...)
 	}
 	id := a.id
-	history, alone := a.hasHistory(id), id.Founder && len(a.config.Peers) == 1
+	history, alone := a.hasHistory(id), id.Creator && len(a.config.Peers) == 1
 	switch {
 	case peer.Target != "" && peer.Target != id.Member:
 		return refuse("it expects master %s at this address, but this is master %s: correct master.id or the addresses",
 			peer.Target, id.Member)
 	case !peer.Cluster.Known():
 		return refuse("it belongs to no cluster")
-	case !history && !peer.History && !peer.Founder && !(id.Founding && id.Cluster == peer.Cluster):
-		// Two empty members are a majority of three. They may elect a leader only if both took part in the bootstrap.
+	case !history && !peer.History && !peer.Creator && !(id.Bootstrapped && id.Cluster == peer.Cluster):
+		// Two empty members are a majority of three. They may elect a leader only if both took part
+		// in the bootstrap.
 		return refuse("both masters are empty, and wait for a leader that has the cluster's history")
 	case id.Cluster == peer.Cluster:
 		return nil
 	case history || alone || a.open > 0:
 		return refuse("%s", mismatch(peer.Member, peer.Cluster, id.Member, id.Cluster))
 	case id.Backup != (origin{}) && id.Backup != peer.Origin:
-		return refuse("master %s was restored from a backup of cluster %v that cluster %v was not restored from: stop the "+
-			"old masters and restore them too", id.Member, id.Backup.Cluster.ID, peer.Cluster)
+		return refuse(
+			"master %s was restored from a backup of cluster %v that cluster %v was not restored from: stop the "+
+				"old masters and restore them too", id.Member, id.Backup.Cluster.ID, peer.Cluster)
 	}
-	if len(a.config.Peers) == 1 { // firstOpen took this member for the only one.
-		if err := a.log.meta.SetStable(newcomerKey, binary.BigEndian.AppendUint64(nil, 1)); err != nil {
+	if len(a.config.Peers) == 1 { // markLearner assumed that this was the only member.
+		if err := a.log.meta.SetStable(learnerKey, binary.BigEndian.AppendUint64(nil, 1)); err != nil {
 			return err
 		}
 	}
-	id.Cluster, id.Origin, id.Founder, id.Founding = peer.Cluster, peer.Origin, false, !peer.History
+	id.Cluster, id.Origin, id.Creator, id.Bootstrapped = peer.Cluster, peer.Origin, false, !peer.History
 	a.refusal = nil
 	return a.setIdentity(id)
 }
 
-// mismatch describes two members that must not talk to each other.
+// mismatch returns an error message for two members of different clusters or generations.
 func mismatch(one string, ones dfs.Cluster, other string, others dfs.Cluster) string {
 	if ones.ID != others.ID {
-		return fmt.Sprintf("master %s belongs to cluster %v, but master %s to cluster %v: stop the one that was started "+
-			"on the wrong directories, and correct or empty its master.journal.dir and master.metadata.dir",
+		return fmt.Sprintf(
+			"master %s belongs to cluster %v, but master %s to cluster %v: stop the one that was started "+
+				"on the wrong directories, and correct or empty its master.journal.dir and master.metadata.dir",
 			one, ones.ID, other, others.ID)
 	}
 	older := one
 	if others.Generation < ones.Generation {
 		older = other
 	}
-	return fmt.Sprintf("master %s belongs to cluster %v, but master %s to %v: %s is left over from before a restore or "+
-		"recovery; stop it, empty its master.journal.dir and master.metadata.dir, start it, and add it to the quorum",
+	return fmt.Sprintf(
+		"master %s belongs to cluster %v, but master %s to %v: %s is left over from before a restore or "+
+			"recovery; stop it, empty its master.journal.dir and master.metadata.dir, start it, and add it "+
+			"to the quorum",
 		one, ones, other, others, older)
 }
 
-// beginDial counts an outgoing connection as open. An empty member opens none unless it took part in
-// the bootstrap, so it can neither ask for votes nor spread an identity.
+// beginDial counts an outgoing connection as open. It fails on an empty member that did not take
+// part in the bootstrap, so such a member can neither request votes nor propagate an identity.
 func (a *admission) beginDial() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.id.Cluster.Known() || !a.id.Founding && !a.hasHistory(a.id) {
-		return errNewcomer
+	if !a.id.Cluster.Known() || !a.id.Bootstrapped && !a.hasHistory(a.id) {
+		return errLearner
 	}
 	a.open++
 	return nil
@@ -361,7 +385,7 @@ func (a *admission) blocked() error {
 	a.mu.Lock()
 	id, waiting := a.id, a.waiting
 	a.mu.Unlock()
-	if id.Founding || a.hasHistory(id) {
+	if id.Bootstrapped || a.hasHistory(id) {
 		return nil
 	}
 	return waiting

@@ -15,10 +15,10 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// quiet suits tests in which refusals are expected, and timing does not matter.
+// quiet discards logs and uses long timeouts, for tests that expect refusals.
 func quiet(c *Config) {
-	slowRace(c)
-	c.Logger = testLoggerNone()
+	longTimeouts(c)
+	c.Logger = discardLogger()
 }
 
 func (c *cluster) start(t *testing.T, i int) *journaltest.Recorder {
@@ -28,7 +28,8 @@ func (c *cluster) start(t *testing.T, i int) *journaltest.Recorder {
 	return sm
 }
 
-// startWithEntry starts a quorum and commits the entry "e0" on all members. It returns the leader.
+// startWithEntry starts a cluster, applies the entry "e0" on all members, and returns the leader's
+// index.
 func startWithEntry(t *testing.T, members int, tune func(*Config)) (*cluster, int) {
 	t.Helper()
 	c := newCluster(t, members, tune)
@@ -36,7 +37,7 @@ func startWithEntry(t *testing.T, members int, tune func(*Config)) (*cluster, in
 	for i := range members {
 		sms = append(sms, c.start(t, i))
 	}
-	at := settledLeader(t, c.running[:members])
+	at := stableLeader(t, c.running[:members])
 	if err := propose(t, c.running[at], "e0"); err != nil {
 		t.Fatal(err)
 	}
@@ -46,25 +47,25 @@ func startWithEntry(t *testing.T, members int, tune func(*Config)) (*cluster, in
 	return c, at
 }
 
-func awaitWaiting(t *testing.T, j *Journal, words string) {
+func awaitWaiting(t *testing.T, j *Journal, text string) {
 	t.Helper()
-	until(t, "it waits because "+words, func() bool {
+	until(t, "it waits because "+text, func() bool {
 		err := j.Status().Waiting
-		return err != nil && strings.Contains(err.Error(), words)
+		return err != nil && strings.Contains(err.Error(), text)
 	})
 }
 
-func wantRefusal(t *testing.T, err error, words ...string) {
+func wantRefusal(t *testing.T, err error, text ...string) {
 	t.Helper()
-	for _, w := range words {
+	for _, w := range text {
 		if err == nil || !strings.Contains(err.Error(), w) {
 			t.Fatalf("got error %v, want one that contains %q", err, w)
 		}
 	}
 }
 
-// TestBootstrapNeedsAllPeers checks that an empty majority waits for a peer that does not answer, unless
-// it is forced to go on.
+// TestBootstrapNeedsAllPeers checks that an empty majority waits for an unreachable peer, unless
+// ForceBootstrap is set.
 func TestBootstrapNeedsAllPeers(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, quiet)
@@ -85,8 +86,8 @@ func TestBootstrapNeedsAllPeers(t *testing.T) {
 	until(t, "the last member joins", func() bool { return c.running[2].Status().Cluster == leader.Status().Cluster })
 }
 
-// TestRecoverFromLostMajority checks that a wiped majority creates no cluster beside a survivor, even
-// when forced, and that the cluster continues from the survivor.
+// TestRecoverFromLostMajority checks that a wiped majority creates no cluster beside a survivor,
+// even when forced, and that the cluster continues from the survivor.
 func TestRecoverFromLostMajority(t *testing.T) {
 	t.Parallel()
 	c, _ := startWithEntry(t, 3, func(c *Config) { quiet(c); c.ForceBootstrap = c.ID == "m2" })
@@ -123,16 +124,17 @@ func TestRecoverFromLostMajority(t *testing.T) {
 		t.Fatalf("recovered %+v from %v, %v", result, before, err)
 	}
 	c.start(t, 2)
-	lead(t, c.running[2])
+	awaitLeadership(t, c.running[2])
 	for i, sm := range sms {
-		if err := c.running[2].Add(patient(t), c.members[i]); err != nil {
+		if err := c.running[2].Add(testContext(t), c.members[i]); err != nil {
 			t.Fatal(err)
 		}
 		until(t, "the entry is back", func() bool { return len(sm.Entries()) == 1 })
 	}
 }
 
-// TestOldGenerationStops checks that members that were believed lost cannot rejoin a recovered cluster.
+// TestOldGenerationStops checks that members that were presumed lost cannot rejoin a recovered
+// cluster.
 func TestOldGenerationStops(t *testing.T) {
 	t.Parallel()
 	c, _ := startWithEntry(t, 3, quiet)
@@ -142,15 +144,15 @@ func TestOldGenerationStops(t *testing.T) {
 	if _, err := Recover(c.config(0)); err != nil {
 		t.Fatal(err)
 	}
-	c.start(t, 1) // It starts before the recovered member, so it finds out while it runs.
+	c.start(t, 1) // Member 1 starts before the recovered member, so only the periodic check can stop it.
 	c.start(t, 0)
 	_, err := Open(c.config(2), &nullMachine{})
 	wantRefusal(t, err, "m2 is left over")
 	until(t, "the old member stops", func() bool { return c.running[1].Status().Failure != nil })
 }
 
-// TestWrongDirectories checks members that are started on another member's directory, on a copy of a
-// live member's, and on another cluster's.
+// TestWrongDirectories checks members that are started on another member's directory, on a copy of
+// a live member's, and on another cluster's.
 func TestWrongDirectories(t *testing.T) {
 	t.Parallel()
 	c, at := startWithEntry(t, 3, quiet)
@@ -176,11 +178,11 @@ func TestWrongDirectories(t *testing.T) {
 	other.Dir, other.BindAddr = t.TempDir(), c.members[3].Address
 	other.Peers = []journal.Member{{ID: other.ID, Address: other.BindAddr}}
 	foreign := mustOpen(t, other, &nullMachine{})
-	lead(t, foreign)
+	awaitLeadership(t, foreign)
 	theirs := foreign.Status().Cluster.ID.String()
 	_, err = c.running[at].admission.dial(raft.ServerAddress(other.BindAddr), probeTimeLimit)
 	wantRefusal(t, err, ours, theirs)
-	wantRefusal(t, c.running[at].Add(patient(t), other.Peers[0]), ours, theirs)
+	wantRefusal(t, c.running[at].Add(testContext(t), other.Peers[0]), ours, theirs)
 	_ = foreign.stop(nil)
 	misplaced := c.config(i)
 	misplaced.Dir = other.Dir
@@ -188,8 +190,8 @@ func TestWrongDirectories(t *testing.T) {
 	wantRefusal(t, err, ours, theirs)
 }
 
-// TestWipedFirstMemberRejoins checks that the member that a cluster grew from, whose configuration names
-// no other peer, rejoins after losing its disk instead of creating a second cluster.
+// TestWipedFirstMemberRejoins checks that the member that a cluster grew from, whose configuration
+// names no other peer, rejoins after losing its disk instead of creating a second cluster.
 func TestWipedFirstMemberRejoins(t *testing.T) {
 	t.Parallel()
 	c, _ := startWithEntry(t, 1, quiet)
@@ -197,11 +199,13 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 	c.running = append(c.running, nil)
 	for i := 1; i < 3; i++ {
 		c.start(t, i)
-		if err := c.running[0].Add(patient(t), c.members[i]); err != nil {
+		if err := c.running[0].Add(testContext(t), c.members[i]); err != nil {
 			t.Fatal(err)
 		}
 	}
-	until(t, "all know the quorum", func() bool { return len(c.running[1].voters()) == 3 && len(c.running[2].voters()) == 3 })
+	until(t, "all know the quorum", func() bool {
+		return len(c.running[1].voters()) == 3 && len(c.running[2].voters()) == 3
+	})
 	c.Kill(0)
 	c.Wipe(0)
 	c.running[0] = nil
@@ -213,32 +217,34 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 	until(t, "the entry is back", func() bool { return len(sm.Entries()) == 1 })
 }
 
-// TestMembershipKeepsLiveMajority checks the changes that are refused while one member of three is dead.
+// TestMembershipKeepsLiveMajority checks the changes that are refused while one member of three is
+// dead.
 func TestMembershipKeepsLiveMajority(t *testing.T) {
 	t.Parallel()
 	c, at := startWithEntry(t, 3, quiet)
 	j, live, dead := c.running[at], c.members[(at+1)%3], c.members[(at+2)%3]
 	c.Kill((at + 2) % 3)
-	if problems := j.Problems(patient(t)); len(problems) != 1 || !strings.Contains(problems[0], "remove "+dead.ID) {
+	if problems := j.Problems(testContext(t)); len(problems) != 1 || !strings.Contains(problems[0], "remove "+dead.ID) {
 		t.Errorf("problems: %q", problems)
 	}
-	wantRefusal(t, j.Remove(patient(t), "unknown"), "not a member")
-	wantRefusal(t, j.Remove(patient(t), live.ID), "no majority", dead.ID)
-	wantRefusal(t, j.Remove(patient(t), j.config.ID), "no majority", dead.ID)
-	wantRefusal(t, j.Add(patient(t), journal.Member{ID: live.ID, Address: c.members[3].Address}), "does not answer")
-	wantRefusal(t, j.Add(patient(t), journal.Member{ID: "typo", Address: live.Address}), live.ID+" answers")
+	wantRefusal(t, j.Remove(testContext(t), "unknown"), "not a member")
+	wantRefusal(t, j.Remove(testContext(t), live.ID), "no majority", dead.ID)
+	wantRefusal(t, j.Remove(testContext(t), j.config.ID), "no majority", dead.ID)
+	wantRefusal(t, j.Add(testContext(t), journal.Member{ID: live.ID, Address: c.members[3].Address}), "does not answer")
+	wantRefusal(t, j.Add(testContext(t), journal.Member{ID: "typo", Address: live.Address}), live.ID+" answers")
 	for _, m := range []journal.Member{dead, live} {
-		if err := j.Remove(patient(t), m.ID); err != nil {
+		if err := j.Remove(testContext(t), m.ID); err != nil {
 			t.Fatal(err)
 		}
 	}
-	wantRefusal(t, j.Remove(patient(t), j.config.ID), "only voter")
+	wantRefusal(t, j.Remove(testContext(t), j.config.ID), "only voter")
 	if err := propose(t, j, "e1"); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestUnhealthyLeaderStepsDown checks that leadership moves to the only member whose disk has room.
+// TestUnhealthyLeaderStepsDown checks that leadership moves to the only member with free disk
+// space.
 func TestUnhealthyLeaderStepsDown(t *testing.T) {
 	t.Parallel()
 	var healthy atomic.Pointer[string]
@@ -254,7 +260,7 @@ func TestUnhealthyLeaderStepsDown(t *testing.T) {
 	next := (at + 2) % 3
 	healthy.Store(&c.members[next].ID)
 	until(t, "the healthy member leads", func() bool { return c.running[next].raft.State() == raft.Leader })
-	if problems := c.running[next].Problems(patient(t)); len(problems) != 2 {
+	if problems := c.running[next].Problems(testContext(t)); len(problems) != 2 {
 		t.Errorf("problems: %q", problems)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -15,9 +16,9 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// Journal is one member. It implements journal.Journal.
-// The fields up to notify are set by Open and do not change; it is safe for concurrent use. It owns the
-// directory's lock, the log, the snapshots, the transport and Raft, which stop gives back in its order.
+// Journal is one member of a Raft group. It implements journal.Journal and is safe for concurrent
+// use. It owns the directory lock, the log, the snapshots, the transport and the Raft instance. The
+// fields up to notify do not change after Open.
 type Journal struct {
 	config Config
 	host   host.Host
@@ -25,36 +26,37 @@ type Journal struct {
 	logger hclog.Logger
 	sm     journal.StateMachine
 	fsm    *fsm
-	ctx    context.Context // of the journal's tasks
+	ctx    context.Context // canceled when the journal stops
 	cancel context.CancelFunc
 
 	lock       io.Closer
 	log        *logStore
 	snapshots  *snapshotStore
-	snapshotAt atomic.Int64 // log.appended at the last one that was taken here
+	snapshotAt atomic.Int64 // log.appended at the last local snapshot
 	transport  *raft.NetworkTransport
-	proofs     *proofs
-	vigil      *vigil
+	checks     *leaderChecks
+	detector   *failureDetector
 	admission  *admission
 	raft       *raft.Raft
 
-	slots  *host.Semaphore // INV-2 of the package: a slot is held from Propose until the answer
-	notify chan bool       // Raft tells of leadership
+	slots  *host.Semaphore // each proposal holds a slot until it is resolved
+	notify chan bool       // receives leadership changes from Raft
 
-	running atomic.Bool // Raft's tasks call, not Open
+	running atomic.Bool // set once Open has started Raft
 
-	changing   *host.Mutex   // held while a membership change is checked and committed
-	staleIndex atomic.Uint64 // see staleEntry
-	reloadMu   sync.Mutex    // held by reload
+	membershipMu *host.Mutex   // held while a membership change is checked and committed
+	staleIndex   atomic.Uint64 // see staleEntry
+	reloadMu     sync.Mutex    // held by reload
 
 	mu sync.Mutex
-	// Lock order: mu is innermost. It is never held while Raft, the log or the state machine is called.
-	waiting map[*pending]struct{} // answers that a caller may wait for
-	closing bool
-	failure error      // why this member has stopped by itself
-	term    uint64     // of our leadership; 0: we do not lead
-	told    uint64     // what Leadership last returned
-	changed host.Event // set when term differs from what it was at the event's making, or at the end
+	// mu guards the fields below. It is never held while calling Raft, the log or the state
+	// machine.
+	waiting      map[*pending]struct{} // unresolved calls
+	closing      bool
+	failure      error      // the error that stopped this member
+	term         uint64     // the term of this member's leadership, or 0
+	reportedTerm uint64     // the term that Leadership last returned
+	changed      host.Event // set and replaced whenever term is assigned
 
 	stopOnce sync.Once
 	stopErr  error
@@ -63,22 +65,22 @@ type Journal struct {
 
 var _ journal.Journal = (*Journal)(nil)
 
-// pending is an answer to come. Exactly one resolve counts, the first.
-// INV-1: it is in Journal.waiting from newPending until it is resolved, and whoever takes it out of there writes
-// index and err before done is set; readers look at them only after that.
+// pending is the future result of a proposal or another Raft call. It is in Journal.waiting until
+// it is resolved. The goroutine that removes it writes index and err before setting done.
 type pending struct {
 	journal *Journal
 	done    host.Event
-	slot    bool // resolve gives the slot back
+	slot    bool // resolve must release a slot
 	index   uint64
 	err     error
 }
 
-// newPending registers an answer, so that the end of the journal resolves it: Raft leaves some unanswered then.
+// newPending registers a pending call, so that stop can resolve it. Raft leaves some futures
+// unresolved when it shuts down.
 func (j *Journal) newPending() *pending {
 	p := &pending{journal: j, done: j.host.NewEvent()}
 	j.mu.Lock()
-	// Under the same lock as closing is set under: either resolveAll sees this one, or it is refused here.
+	// closing is set under the same lock, so either resolveAll sees p or p fails here.
 	err := j.stoppedError("")
 	if err == nil {
 		j.waiting[p] = struct{}{}
@@ -91,8 +93,8 @@ func (j *Journal) newPending() *pending {
 	return p
 }
 
-// resolve gives the answer. Raft's answer and the end of the journal may both come: the first one counts, and it alone gives
-// the slot back. done is set outside of the lock, as whoever waits for it may call the journal at once.
+// resolve completes p and releases its slot. Raft and stop may both call it; only the first call
+// has an effect. done is set outside the lock, because a waiter may call the journal immediately.
 func (p *pending) resolve(index uint64, err error) {
 	p.journal.mu.Lock()
 	_, first := p.journal.waiting[p]
@@ -110,8 +112,8 @@ func (p *pending) resolve(index uint64, err error) {
 	}
 }
 
-// holdSlot tells that the proposal has its slot. At the end of the journal, when it may be resolved already, it is given
-// back at once.
+// holdSlot records that p has acquired a slot. If stop has already resolved p, it releases the
+// slot.
 func (p *pending) holdSlot() {
 	p.journal.mu.Lock()
 	_, waiting := p.journal.waiting[p]
@@ -122,9 +124,8 @@ func (p *pending) holdSlot() {
 	}
 }
 
-// Wait implements journal.Pending.
-// ctx ends the wait, not the proposal: its outcome is open then. NotLeader and Unavailable may leave it open, too
-// (raftError says which).
+// Wait implements journal.Pending. The outcome is unknown after a context error, and after some
+// NotLeader and Unavailable errors (see raftError).
 func (p *pending) Wait(ctx context.Context) (uint64, error) {
 	if err := p.done.Wait(ctx); err != nil {
 		return 0, err
@@ -132,7 +133,7 @@ func (p *pending) Wait(ctx context.Context) (uint64, error) {
 	return p.index, p.err
 }
 
-// stoppedError is why the journal answers no more; nil while it does. j.mu is held.
+// stoppedError returns why the journal has stopped, or nil if it is running. j.mu must be held.
 func (j *Journal) stoppedError(op string) error {
 	switch {
 	case j.failure != nil:
@@ -143,17 +144,18 @@ func (j *Journal) stoppedError(op string) error {
 	return nil
 }
 
-// Propose implements journal.Journal. data is kept, and must be at most MaxEntryBytes.
-// It waits for a slot as long as ctx lets it, and then for a place in Raft's queue, which ctx does not end; from
-// there on the proposal stands.
+// Propose implements journal.Journal. data must not exceed MaxEntryBytes. ctx bounds the wait for a
+// slot, but not the subsequent wait for Raft's queue.
 func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := j.newPending()
 	if p.done.IsSet() {
 		return p
 	}
 	if len(data) > MaxEntryBytes {
-		p.resolve(0, dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes, the limit is %d: propose less at a time",
-			len(data), MaxEntryBytes))
+		p.resolve(0,
+			dfs.Errorf(dfs.InvalidArgument, "propose", "",
+				"the entry has %d bytes, but the limit is %d: propose smaller batches",
+				len(data), MaxEntryBytes))
 		return p
 	}
 	if err := j.slots.Acquire(ctx, 1); err != nil {
@@ -161,11 +163,11 @@ func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 		return p
 	}
 	p.holdSlot()
-	// With no timeout the entry is in Raft's queue when this returns, and the queue keeps order (INV-2).
-	// The checksum travels with the entry and is checked when it is read and when it is applied.
+	// Without a timeout, ApplyLog returns only once the entry is in Raft's queue, which preserves
+	// proposal order. The checksum is verified when the entry is read and when it is applied.
 	f := j.raft.ApplyLog(raft.Log{Data: data, Extensions: checksum(data)}, 0)
-	// One task for each proposal in flight: at most MaxInFlight. It ends with Raft's answer, or with Raft, whose shutdown
-	// answers what it can; resolveAll answers the rest.
+	// At most MaxInFlight of these goroutines run. If Raft shuts down without resolving f,
+	// resolveAll resolves p.
 	j.host.Go("journal proposal", func() {
 		err := f.Error()
 		var index uint64
@@ -180,8 +182,9 @@ func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 	return p
 }
 
-// await waits for one of Raft's futures. When ctx ends first, the operation goes on and nobody hears of its end; its task
-// ends with Raft at the latest, so a member that stands still (stable.go) holds as many tasks as there were calls.
+// await calls start in a goroutine and waits for its future. If ctx ends first, the operation
+// continues and its result is discarded. A member that is blocked on its disk (see stableStore)
+// therefore accumulates one goroutine per call.
 func (j *Journal) await(ctx context.Context, op string, start func() raft.Future) error {
 	p := j.newPending()
 	if !p.done.IsSet() {
@@ -191,46 +194,49 @@ func (j *Journal) await(ctx context.Context, op string, start func() raft.Future
 	return err
 }
 
-// raftError gives Raft's errors their kinds. It returns nil for nil.
+// raftError converts an error from Raft to a dfs.Error. It returns nil for nil.
 func (j *Journal) raftError(err error, op string) error {
 	switch {
 	case err == nil:
 		return nil
-	// The entry is in this member's log, and a next leader may have it, too, and commit it: the outcome is open.
+	// The entry is in this member's log, and the next leader may commit it, so the outcome is
+	// unknown.
 	case errors.Is(err, raft.ErrLeadershipLost):
-		return dfs.Errorf(dfs.NotLeader, op, "", "leadership was lost meanwhile; whether it takes effect is for the next "+
-			"leader to tell")
-	// The entry never entered the log: it takes no effect.
+		return dfs.Errorf(dfs.NotLeader, op, "", "leadership was lost during the operation; "+
+			"its outcome is unknown")
+	// The entry never entered the log, so it has no effect.
 	case errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		if failed := j.log.failed(); failed != nil { // it would lead if its disk let it
+		if failed := j.log.failed(); failed != nil {
+			// Report the disk fault that keeps this member from leading.
 			return failed
 		}
-		return dfs.Errorf(dfs.NotLeader, op, "", "another member leads, or none does yet: ask for the leader and retry")
+		return dfs.Errorf(dfs.NotLeader, op, "", "this member is not the leader: retry on the leader")
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return dfs.Errorf(dfs.Unavailable, op, "", "the journal is closed")
 	}
 	return diskError(err, op, j.config.Dir)
 }
 
-// Barrier implements journal.Journal. It costs an entry of the log.
-// It is NotLeader on a follower, and when leadership is lost before a quorum has the entry.
+// Barrier implements journal.Journal. It appends one log entry, and returns NotLeader on a follower
+// or if leadership is lost before that entry commits.
 func (j *Journal) Barrier(ctx context.Context) error {
 	return j.await(ctx, "barrier", func() raft.Future { return j.raft.Barrier(0) })
 }
 
-// CommitIndex implements journal.Journal. Raft's own index counts entries that the state machine never sees; a read that
-// waited for one of those would wait for ever.
+// CommitIndex implements journal.Journal. It skips Raft's internal entries, which the state machine
+// never applies.
 func (j *Journal) CommitIndex() uint64 {
 	return j.log.lastCommand(j.raft.CommitIndex(), j.sm.AppliedIndex())
 }
 
-// Leader implements journal.Journal. It is hearsay: a leader that was cut off names itself until its lease ends.
+// Leader implements journal.Journal. The result may be stale: a partitioned leader returns its own
+// ID until its lease expires.
 func (j *Journal) Leader() string {
 	_, id := j.raft.LeaderWithID()
 	return string(id)
 }
 
-// Status implements journal.Journal. Its numbers are read one after the other and need not fit together.
+// Status implements journal.Journal.
 func (j *Journal) Status() journal.Status {
 	st := journal.Status{Term: j.raft.CurrentTerm(), CommitIndex: j.CommitIndex(), AppliedIndex: j.sm.AppliedIndex(),
 		LeaderID: j.Leader(), LogBytes: j.log.sizeBytes(), Fault: j.fault()}
@@ -240,11 +246,193 @@ func (j *Journal) Status() journal.Status {
 	st.Failure = j.failure
 	j.mu.Unlock()
 	st.Waiting = j.admission.blocked()
-	// A log that is being reopened has no indexes to report.
+	// The indexes are 0 while the log is being reopened.
 	st.FirstLogIndex, _ = j.log.FirstIndex()
 	st.LastLogIndex, _ = j.log.LastIndex()
 	if snap := j.snapshots.newest(); snap != nil {
-		st.SnapshotIndex = snap.description.Raft.Index
+		st.SnapshotIndex = snap.manifest.Raft.Index
 	}
 	return st
+}
+
+// watchLeadership records Raft's leadership notifications until stop closes j.notify. Raft blocks
+// until each one is received, so the term read after a gain is either that leadership's term or is
+// followed by a loss.
+func (j *Journal) watchLeadership() {
+	for gained := range j.notify {
+		term := uint64(0)
+		if gained {
+			term = j.raft.CurrentTerm()
+			if j.raft.State() != raft.Leader {
+				continue // Leadership is already lost, so the gain need not be reported.
+			}
+		}
+		j.setTerm(term)
+	}
+}
+
+// setTerm records the term of this member's leadership, or 0, and wakes Leadership.
+func (j *Journal) setTerm(term uint64) {
+	j.mu.Lock()
+	old := j.changed
+	j.term = term
+	j.changed = j.host.NewEvent()
+	j.mu.Unlock()
+	old.Set()
+}
+
+// Leadership implements journal.Journal. Canceling ctx does not lose a change.
+func (j *Journal) Leadership(ctx context.Context) (uint64, error) {
+	for {
+		j.mu.Lock()
+		// Report a change before reporting that the journal has stopped. stop sets the term to 0,
+		// and the master must see that loss to stop acting as the leader.
+		if j.reportedTerm != j.term {
+			j.reportedTerm = j.term
+			defer j.mu.Unlock()
+			return j.term, nil
+		}
+		err := j.stoppedError("watch leadership")
+		changed := j.changed
+		j.mu.Unlock()
+		if err != nil {
+			return 0, err
+		}
+		if err := changed.Wait(ctx); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// Close implements journal.Journal. A leader first transfers leadership, to avoid an election
+// timeout. Close waits for Raft to shut down, and fails in-flight proposals with an unknown
+// outcome. It may be called repeatedly and after a failure.
+func (j *Journal) Close() error {
+	if j.raft.State() == raft.Leader && j.hasOtherVoters() {
+		ctx, cancel := j.host.WithTimeout(background, 2*j.config.Timing.Election)
+		if err := j.Transfer(ctx, ""); err != nil {
+			j.logger.Warn("cannot transfer leadership before closing", "error", err)
+		}
+		cancel()
+	}
+	return j.stop(nil)
+}
+
+// hasOtherVoters reports whether the cluster has a voter besides this member.
+func (j *Journal) hasOtherVoters() bool {
+	members, err := j.Members(background)
+	if err != nil {
+		return false
+	}
+	for _, m := range members {
+		if m.Voter && m.ID != j.config.ID {
+			return true
+		}
+	}
+	return false
+}
+
+// fail stops this member because of err. It does not block, so Raft's goroutines may call it.
+func (j *Journal) fail(err error) {
+	j.mu.Lock()
+	if j.failure == nil && !j.closing {
+		j.failure = err
+		j.config.Logger.Error("journal: this member has stopped", "err", err)
+	}
+	j.mu.Unlock()
+	j.host.Go("journal failure", func() { _ = j.stop(err) })
+}
+
+// stop shuts the member down and resolves all pending calls. Later calls wait for the first to
+// finish.
+func (j *Journal) stop(cause error) error {
+	j.stopOnce.Do(func() {
+		// The order matters. Cancel the goroutines that wait for the disk and close the transport
+		// first, because Raft's shutdown waits for goroutines that may be blocked on either. Close
+		// the disk after Raft, its last writer. Resolve pending calls last, so that their callers
+		// find the directory unlocked.
+		j.mu.Lock()
+		j.closing = true
+		j.mu.Unlock()
+		j.cancel()
+		err := j.transport.Close()
+		err = errors.Join(err, j.raft.Shutdown().Error())
+		close(j.notify)
+		j.setTerm(0)
+		err = errors.Join(err, j.closeDisk())
+		j.resolveAll(cause)
+		j.stopErr = err
+		j.stopped.Set()
+	})
+	_ = j.stopped.Wait(background)
+	return j.stopErr
+}
+
+// resolveAll fails all pending calls with cause, or with Unavailable if cause is nil.
+func (j *Journal) resolveAll(cause error) {
+	if cause == nil {
+		cause = dfs.Errorf(dfs.Unavailable, "wait for the journal", "", "the journal was closed during the operation; "+
+			"its outcome is unknown")
+	}
+	j.mu.Lock()
+	var all []*pending
+	for p := range j.waiting {
+		all = append(all, p)
+	}
+	j.mu.Unlock()
+	for _, p := range all {
+		p.resolve(0, cause)
+	}
+}
+
+// logReader is the log store that Raft uses. hashicorp/raft panics or retries forever when it
+// cannot read an entry, so logReader blocks reads while the disk is failing, and stops the member
+// if an entry is damaged.
+type logReader struct {
+	*logStore
+	journal *Journal
+}
+
+// GetLog implements raft.LogStore. It returns ErrLogNotFound only for indexes outside the log. It
+// may block until the disk recovers, and it exits the calling goroutine if the journal stops.
+func (l logReader) GetLog(index uint64, log *raft.Log) error {
+	err := l.logStore.GetLog(index, log)
+	if errors.Is(err, raft.ErrLogNotFound) && l.journal.staleEntry(index, log) {
+		return nil
+	}
+	for dfs.IsKind(err, dfs.Unavailable) && l.journal.running.Load() {
+		if l.journal.host.Sleep(l.journal.ctx, stableRetryInterval) != nil {
+			runtime.Goexit()
+		}
+		l.tryRepair()
+		err = l.logStore.GetLog(index, log)
+	}
+	if err == nil || !l.journal.running.Load() || errors.Is(err, raft.ErrLogNotFound) && !l.inRange(index) {
+		return err
+	}
+	// Reads are not synchronized with appends and trimming, so retry before declaring corruption.
+	if err = l.logStore.GetLog(index, log); err == nil {
+		return nil
+	}
+	return l.journal.unreadable(index, err)
+}
+
+// inRange reports whether index is between the log's first and last indexes.
+func (l logReader) inRange(index uint64) bool {
+	first, err := l.FirstIndex()
+	if err != nil || index < first || first == 0 {
+		return false
+	}
+	last, err := l.LastIndex()
+	return err == nil && index <= last
+}
+
+// unreadable stops this member because an entry is damaged. It exits the calling goroutine and does
+// not return.
+func (j *Journal) unreadable(index uint64, err error) error {
+	if j.ctx.Err() == nil {
+		j.fail(corruptedError("read log", j.config.Dir, "entry %d cannot be read: %v", index, err))
+	}
+	runtime.Goexit()
+	return err
 }

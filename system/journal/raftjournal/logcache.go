@@ -6,32 +6,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logCache holds the newest entries, so that followers and the state machine are served from memory. It is bounded in
-// bytes, which raft.LogCache is not.
-//
-// INV-1: its entries have consecutive indexes, and each equals what the log has at its index.
+// logCache keeps the newest log entries in memory. Unlike raft.LogCache, it is bounded in bytes.
+// Its entries have consecutive indexes and always match the log.
 type logCache struct {
 	limit int
 
 	mu    sync.RWMutex
-	logs  []*raft.Log // ascending
+	logs  []*raft.Log // in ascending index order
 	bytes int
 }
 
-// get fills log with the entry of the index, and tells whether it has it. It never blocks on the disk.
+// get copies the entry at index into log, and reports whether it was cached.
 func (c *logCache) get(index uint64, log *raft.Log) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if len(c.logs) == 0 || index < c.logs[0].Index || index > c.logs[len(c.logs)-1].Index {
 		return false
 	}
-	// The entry's bytes are shared, with Raft, which never changes them.
+	// The entry's data is shared; Raft never modifies it.
 	*log = *c.logs[index-c.logs[0].Index]
 	return true
 }
 
-// add appends entries that the log has taken, and drops the oldest above the limit.
-// A gap before them empties it first (INV-1). One entry larger than the limit is not kept.
+// add caches entries that were appended to the log, and evicts the oldest beyond the limit. If logs
+// does not follow the cached entries, the cache is cleared first.
 func (c *logCache) add(logs []*raft.Log) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -46,23 +44,22 @@ func (c *logCache) add(logs []*raft.Log) {
 	for ; c.bytes > c.limit && drop < len(c.logs); drop++ {
 		c.bytes -= logBytes(c.logs[drop])
 	}
-	clear(c.logs[:drop]) // the slice's memory may live on
+	clear(c.logs[:drop]) // Let the evicted entries be garbage collected.
 	c.logs = c.logs[drop:]
 }
 
-// cut removes min..max, which the log has removed.
-// It forgets more than it must, which costs reads from the disk and nothing else.
-func (c *logCache) cut(min, max uint64) {
+// invalidate drops the entries from min to max, by clearing the whole cache if it has any of them.
+func (c *logCache) invalidate(min, max uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.logs) == 0 || max < c.logs[0].Index || min > c.logs[len(c.logs)-1].Index {
 		return
 	}
-	c.reset() // truncations are rare: the next entries fill it again
+	c.reset() // Truncations are rare.
 }
 
-// reset forgets all. The caller holds mu.
+// reset clears the cache. c.mu must be held.
 func (c *logCache) reset() { c.logs, c.bytes = nil, 0 }
 
-// logBytes is about what an entry takes.
+// logBytes returns the approximate memory footprint of an entry.
 func logBytes(l *raft.Log) int { return len(l.Data) + len(l.Extensions) + 128 }

@@ -19,51 +19,50 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// logStore is raft-wal with what it lacks here: it heals after a failed write, checks what it reads back, caches the
-// newest entries within a bound of bytes, and knows which entries are Raft's own.
+// logStore wraps raft-wal. It adds recovery from failed writes, checksum verification, a cache of
+// recent entries, and tracking of Raft's internal entries. It is safe for concurrent use.
 //
-// INV-1: last is the highest index whose write was acknowledged, 0 when the log is empty. After a write that failed, what
-// the disk holds above last is unknown, and so is what raft-wal believes, which also forgets why a rotation in its own task
-// failed. So the log is closed, its tail settled (tail.go), opened again as after a restart, and cut back to last before
-// the next write.
+// After a failed write, neither the disk contents above last nor raft-wal's in-memory state can be
+// trusted. Before the next write, the log is therefore closed, repaired (see repairTail), reopened
+// and truncated to last.
 //
-// INV-2: a deletion takes effect whole or, when it fails, not at all: Raft goes on with the entries that it believes to be
-// there, and would ask for them for ever.
+// Deletions are atomic: a failed one is rolled back, because Raft assumes that the entries still
+// exist and would retry reading them forever.
 //
-// Locks: writeMu before walMu before metaFile's. Readers take only walMu, so that they go on while a write is being synced.
-// It is safe for concurrent use. Raft writes from one task and reads from several; close is called when Raft has
-// ended.
+// The lock order is writeMu, walMu, metaFile.mu. Readers take only walMu, so a sync does not block
+// them.
 type logStore struct {
-	host         host.Host
-	fs           fileSystem
-	dir          string
-	segmentBytes int
-	logger       hclog.Logger
-	meta         *metaFile
-	covered      func() uint64 // the last entry that the newest snapshot covers; nil: there are none
-	cache        logCache
-	own          ownEntries
-	appended     atomic.Int64 // bytes of entries, since Open
-	failure      atomic.Pointer[error]
+	host          host.Host
+	fs            fileSystem
+	dir           string
+	segmentBytes  int
+	logger        hclog.Logger
+	meta          *metaFile
+	snapshotIndex func() uint64 // returns the newest snapshot's index; may be nil
+	cache         logCache
+	internal      internalEntries
+	appended      atomic.Int64 // bytes of entries appended since Open
+	failure       atomic.Pointer[error]
 
-	writeMu    sync.Mutex // StoreLogs, DeleteRange
-	broken     error      // why the last write, or the repair after it, failed; nil: the log is as raft-wal has it
-	repairedAt time.Time  // when a repair last began
+	writeMu    sync.Mutex // serializes StoreLogs and DeleteRange
+	writeErr   error      // why the last write or repair failed, or nil
+	repairedAt time.Time  // when the last repair began
 	last       uint64
-	// undo is kept until it has been done: several repairs may fail before.
-	undo *types.PersistentState // the segments before a deletion that failed (INV-2)
+	// undo is the segment list from before a failed deletion. It is kept until a repair restores
+	// it.
+	undo *types.PersistentState
 
-	walMu sync.RWMutex // the pointer, for the reopening
+	walMu sync.RWMutex // guards wal, which reopen replaces
 	wal   *wal.WAL
 }
 
 var _ raft.LogStore = (*logStore)(nil)
 
-// repairInterval is the least time between two reopenings while the disk stays broken. A lone member tries to lead a few
-// times a second, and each try is a write; reading a whole segment for each would keep a disk busy that has trouble already.
+// repairInterval is the minimum time between repairs. A single member campaigns, and so writes,
+// several times per second, and each repair reads a whole segment from the failing disk.
 const repairInterval = 250 * time.Millisecond
 
-// openLog opens or makes the log in dir.
+// openLog opens or creates the log in dir.
 func openLog(h host.Host, fs fileSystem, dir string, segmentBytes int, logger hclog.Logger) (*logStore, error) {
 	s := &logStore{host: h, fs: fs, dir: dir, segmentBytes: segmentBytes, logger: logger, meta: &metaFile{fs: fs}}
 	s.cache.limit = cacheBytes
@@ -79,8 +78,8 @@ func openLog(h host.Host, fs fileSystem, dir string, segmentBytes int, logger hc
 	return s, nil
 }
 
-// openLogError tells what a person can mend (a full disk, permissions) from a log that does not make sense. raft-wal has no
-// kinds of its own.
+// openLogError classifies an error from opening raft-wal. Anything other than a full disk or
+// missing permissions is treated as corruption.
 func openLogError(err error, dir string) error {
 	if dfs.IsKind(diskError(err, "", ""), dfs.NoSpace) || strings.Contains(err.Error(), "permission denied") {
 		return diskError(err, "open log", dir)
@@ -88,12 +87,13 @@ func openLogError(err error, dir string) error {
 	return corruptedError("open log", dir, "%v", err)
 }
 
-// open opens the log as after a restart, without what lies above keep in its last segment, and learns last.
+// open discards the entries above keep from the last segment, opens raft-wal, and sets s.last.
 func (s *logStore) open(keep uint64) error {
-	if err := s.settleTail(keep); err != nil {
+	if err := s.repairTail(keep); err != nil {
 		return err
 	}
-	w, err := wal.Open(s.dir, wal.WithMetaStore(lentMeta{s.meta}), wal.WithLogger(s.logger), wal.WithSegmentSize(s.segmentBytes),
+	w, err := wal.Open(s.dir, wal.WithMetaStore(sharedMeta{s.meta}), wal.WithLogger(s.logger),
+		wal.WithSegmentSize(s.segmentBytes),
 		wal.WithSegmentFiler(segment.NewFiler(s.dir, segmentFS{s.fs})))
 	if err != nil {
 		return err
@@ -105,32 +105,31 @@ func (s *logStore) open(keep uint64) error {
 	return nil
 }
 
-// repair reopens the log after a failed write (INV-1). While the disk stays broken it says why, and tries again only now
-// and then. s.writeMu is held.
+// repair reopens the log if the last write failed. Within repairInterval of the previous attempt,
+// it returns the previous error instead. s.writeMu must be held.
 func (s *logStore) repair() error {
-	if s.broken == nil {
+	if s.writeErr == nil {
 		return nil
 	}
-	// "sealed" says nothing to a person, and follows an append that succeeded: no loop of failures is made of those.
+	// ErrSealed hides the real cause of a failed rotation, so repair at once to find it. This
+	// cannot loop, because ErrSealed only follows a successful append.
 	now := s.host.Now()
-	if !errors.Is(s.broken, wal.ErrSealed) && now.Sub(s.repairedAt) < repairInterval {
-		return s.broken
+	if !errors.Is(s.writeErr, wal.ErrSealed) && now.Sub(s.repairedAt) < repairInterval {
+		return s.writeErr
 	}
 	s.repairedAt = now
-	s.broken = s.reopen()
-	return s.broken
+	s.writeErr = s.reopen()
+	return s.writeErr
 }
 
-// reopen is the body of repair. A failure at any step leaves the next one to begin again from the start.
-//
-// Readers wait for its length, which is that of reading one segment. Writers of the log stand still longer, since each
-// try of a broken disk takes its own time.
+// reopen closes and reopens the log, truncating it to the last acknowledged entry. It can be
+// repeated after a failure at any step. Readers are blocked while it reads one segment.
 func (s *logStore) reopen() error {
 	s.walMu.Lock()
 	defer s.walMu.Unlock()
 	if s.wal != nil {
 		w := s.wal
-		s.wal = nil // closed is closed, whatever it answers
+		s.wal = nil // The WAL is unusable even if Close fails.
 		if err := w.Close(); err != nil {
 			return err
 		}
@@ -146,16 +145,17 @@ func (s *logStore) reopen() error {
 	case err != nil:
 		return err
 	case found < acknowledged:
-		return dfs.Errorf(dfs.Corrupted, "reopen log", s.dir, "it ends at %d, %d was synced", found, acknowledged)
-	// settleTail has cut what failed in the last segment, so this is about a segment that was listed behind it.
+		return dfs.Errorf(dfs.Corrupted, "reopen log", s.dir, "the log ends at entry %d, but entry %d was synced",
+			found, acknowledged)
+	// repairTail has truncated the last segment, so the extra entries are in a later one.
 	case found > acknowledged:
 		return s.wal.DeleteRange(acknowledged+1, found)
 	}
 	return nil
 }
 
-// undoDeletion lists the segments again that a failed deletion may have taken off the list: raft-wal changes the list
-// first, then makes the next segment, and removes files last (INV-2). The ids that it used stay used.
+// undoDeletion restores the segment list from before a failed deletion. That is safe because
+// raft-wal updates the list first and removes files last. Segment IDs are not reused.
 func (s *logStore) undoDeletion() error {
 	if s.undo == nil {
 		return nil
@@ -172,39 +172,39 @@ func (s *logStore) undoDeletion() error {
 	return nil
 }
 
-// lentMeta is the meta file as raft-wal has it: its Close leaves the file open, since Raft's votes go on while the log is
-// being reopened.
-type lentMeta struct{ *metaFile }
+// sharedMeta is the metaFile as passed to raft-wal. Its Close does nothing, because Raft must be
+// able to save votes while the log is being reopened.
+type sharedMeta struct{ *metaFile }
 
 // Close implements types.MetaStore.
-func (lentMeta) Close() error { return nil }
+func (sharedMeta) Close() error { return nil }
 
-// view calls f with the log; an error while a repair has not succeeded yet.
-// The reopening waits until f returns, so f must not take writeMu.
+// view calls f with the WAL under a read lock. f must not take writeMu.
 func (s *logStore) view(f func(w *wal.WAL) error) error {
 	s.walMu.RLock()
 	defer s.walMu.RUnlock()
 	return s.use(f)
 }
 
-// alone is view while nobody else has the log. raft-wal closes the files of removed segments once no reader counts among their users, and a
-// reader that has found them and does not count yet would read from a closed file.
-func (s *logStore) alone(f func(w *wal.WAL) error) error {
+// exclusive is like view, but excludes all readers. Deletions need it because raft-wal can close a
+// removed segment after a reader has found it but before the reader has taken a reference.
+func (s *logStore) exclusive(f func(w *wal.WAL) error) error {
 	s.walMu.Lock()
 	defer s.walMu.Unlock()
 	return s.use(f)
 }
 
-// use calls f with the log, if it is open. walMu is held.
+// use calls f with the WAL, or returns Unavailable if a failed repair left it closed. walMu must be
+// held.
 func (s *logStore) use(f func(w *wal.WAL) error) error {
 	if s.wal == nil {
-		return dfs.Errorf(dfs.Unavailable, "read log", s.dir, "its disk has failed, and it is not open again yet")
+		return dfs.Errorf(dfs.Unavailable, "read log", s.dir, "the log has not been reopened after a disk failure")
 	}
 	return f(s.wal)
 }
 
-// FirstIndex implements raft.LogStore.
-// 0 when the log is empty; Unavailable, without a retry, while it is being reopened. LastIndex likewise.
+// FirstIndex implements raft.LogStore. Like LastIndex, it returns 0 for an empty log and
+// Unavailable while the log awaits repair.
 func (s *logStore) FirstIndex() (index uint64, err error) {
 	err = s.view(func(w *wal.WAL) (err error) { index, err = w.FirstIndex(); return err })
 	return index, err
@@ -216,13 +216,12 @@ func (s *logStore) LastIndex() (index uint64, err error) {
 	return index, err
 }
 
-// IsMonotonic implements raft.MonotonicLogStore.
-// Raft then removes the whole log behind a snapshot from the leader rather than leave a gap, which raft-wal
-// refuses.
+// IsMonotonic implements raft.MonotonicLogStore. It makes Raft delete the whole log after
+// installing a snapshot, because raft-wal does not allow gaps.
 func (s *logStore) IsMonotonic() bool { return true }
 
-// GetLog implements raft.LogStore. Errors: raft.ErrLogNotFound, dfs.Corrupted for an entry that differs from what was
-// proposed, dfs.Unavailable while the log is closed after a failure. logReader (stop.go) keeps the last two from Raft.
+// GetLog implements raft.LogStore. It returns raft.ErrLogNotFound, dfs.Corrupted on a checksum
+// mismatch, or dfs.Unavailable while the log awaits repair. logReader hides the last two from Raft.
 func (s *logStore) GetLog(index uint64, log *raft.Log) error {
 	if s.cache.get(index, log) {
 		return nil
@@ -231,20 +230,20 @@ func (s *logStore) GetLog(index uint64, log *raft.Log) error {
 	if err != nil {
 		return err
 	}
-	if !intact(log) || log.Index != index {
+	if !checksumOK(log) || log.Index != index {
 		return dfs.Errorf(dfs.Corrupted, "read log", s.dir, "entry %d does not match its checksum", index)
 	}
 	return nil
 }
 
-// checksum is what travels in an entry's Extensions, from its proposal to its application on every member.
-// It covers the data alone: index and term are the log's own, and GetLog compares the index.
+// checksum returns the CRC32C that is stored in an entry's Extensions. It covers only the data;
+// GetLog checks the index separately.
 func checksum(data []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.Checksum(data, castagnoli))
 }
 
-// intact tells whether a command's bytes are those that were proposed.
-func intact(l *raft.Log) bool {
+// checksumOK reports whether a command matches its checksum. Other entry types have none.
+func checksumOK(l *raft.Log) bool {
 	if l.Type != raft.LogCommand {
 		return true
 	}
@@ -254,9 +253,11 @@ func intact(l *raft.Log) bool {
 // StoreLog implements raft.LogStore.
 func (s *logStore) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore. An error means that none of logs is in the log, and that none comes back: not by a
-// repair, though by a crash before it (Raft allows for that). dfs.NoSpace: the disk is full, and a later call tries again;
-// dfs.Unavailable: it failed otherwise; dfs.Corrupted: the log lost entries that were synced.
+// StoreLogs implements raft.LogStore. After an error none of logs is stored, although they may
+// reappear after a crash that precedes the repair, which Raft tolerates.
+//
+// It returns dfs.NoSpace if the disk is full, dfs.Corrupted if synced entries were lost, and
+// dfs.Unavailable for other failures.
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
@@ -264,7 +265,8 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	if err == nil {
 		err = s.append(logs)
 	}
-	if errors.Is(err, wal.ErrSealed) { // a rotation failed, and raft-wal only logged why: the repair finds out
+	if errors.Is(err, wal.ErrSealed) {
+		// A background rotation failed. Retry, so that the repair fixes or reports the cause.
 		err = s.append(logs)
 	}
 	if err != nil {
@@ -275,53 +277,48 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	s.failure.Store(nil)
 	s.last = logs[len(logs)-1].Index
 	for _, l := range logs {
-		s.own.note(l)
+		s.internal.record(l)
 		s.appended.Add(int64(logBytes(l)))
 	}
-	// Last: the cache may not have what the log has not.
+	// Update the cache last, so that it never has an entry that the log lacks.
 	s.cache.add(logs)
 	return nil
 }
 
-// closeGap removes the whole log when the next entry does not follow it. Raft lets that happen only behind a snapshot from
-// the leader that covers all of it, when the removal that came with the snapshot failed: it logs that and goes on.
-// s.writeMu is held.
-//
-// It is the one way in which this log removes what it was not asked to remove, and so it asks for proof: a snapshot that
-// is here and covers all up to the next entry.
+// closeGap deletes the whole log if next does not follow it and a local snapshot covers the gap.
+// That happens when Raft installs a snapshot, fails to delete the old log, and continues anyway.
+// s.writeMu must be held.
 func (s *logStore) closeGap(next uint64) error {
-	if s.last == 0 || next <= s.last+1 || s.covered == nil || s.covered() < next-1 {
-		return nil // a gap that nothing covers is raft-wal's to refuse
+	if s.last == 0 || next <= s.last+1 || s.snapshotIndex == nil || s.snapshotIndex() < next-1 {
+		return nil // raft-wal rejects any remaining gap.
 	}
 	return s.deleteRange(0, s.last)
 }
 
-// append writes logs, after a repair if the last write failed. s.writeMu is held.
-// Its error is raft-wal's or repair's own, for StoreLogs to convert.
+// append repairs the log if necessary and writes logs. s.writeMu must be held.
 func (s *logStore) append(logs []*raft.Log) error {
 	if err := s.repair(); err != nil {
 		return err
 	}
-	s.broken = s.view(func(w *wal.WAL) error { return w.StoreLogs(logs) })
-	return s.broken
+	s.writeErr = s.view(func(w *wal.WAL) error { return w.StoreLogs(logs) })
+	return s.writeErr
 }
 
-// DeleteRange implements raft.LogStore. Raft deletes prefixes that a snapshot covers (INV-1 of the package), and suffixes
-// that another leader has overruled. After an error all entries are there still (INV-2), and Raft asks again.
+// DeleteRange implements raft.LogStore. Raft deletes a prefix that a snapshot covers, a suffix that
+// conflicts with the leader's log, or everything. After an error no entry is deleted.
 func (s *logStore) DeleteRange(min, max uint64) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	return diskError(s.deleteRange(min, max), "trim log", s.dir)
 }
 
-// deleteRange is DeleteRange with s.writeMu held.
-// Raft deletes a prefix after a snapshot, a suffix that conflicts with the leader's log, or everything. After a failure the log counts as
-// broken, and the list of segments from before is kept for the repair.
+// deleteRange implements DeleteRange. After a failure it saves the previous segment list for the
+// next repair. s.writeMu must be held.
 func (s *logStore) deleteRange(min, max uint64) error {
 	if err := s.repair(); err != nil {
 		return err
 	}
-	// Before the deletion: afterwards nothing tells a prefix from everything.
+	// Read the first index now, to distinguish a suffix from the whole log below.
 	first, err := s.FirstIndex()
 	if err != nil {
 		return err
@@ -330,9 +327,9 @@ func (s *logStore) deleteRange(min, max uint64) error {
 	if err != nil {
 		return err
 	}
-	s.cache.cut(min, max) // before, so that it never has what the log has not
-	if err := s.alone(func(w *wal.WAL) error { return w.DeleteRange(min, max) }); err != nil {
-		s.broken, s.undo = err, &before
+	s.cache.invalidate(min, max) // first, so that the cache never has an entry that the log lacks
+	if err := s.exclusive(func(w *wal.WAL) error { return w.DeleteRange(min, max) }); err != nil {
+		s.writeErr, s.undo = err, &before
 		return err
 	}
 	switch {
@@ -341,22 +338,21 @@ func (s *logStore) deleteRange(min, max uint64) error {
 		s.last = 0
 	case min <= s.last:
 		s.last = min - 1
-		s.own.cutFrom(min)
+		s.internal.truncateFrom(min)
 	}
 	return nil
 }
 
-// tryRepair is for a reader that finds the log closed: on a member that only reads, no write would come to open it.
+// tryRepair repairs the log on behalf of a reader, since no write may arrive to trigger it.
 func (s *logStore) tryRepair() {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	if err := s.repair(); err != nil {
-		s.logger.Error("the log cannot be opened again yet", "error", err)
+		s.logger.Error("cannot reopen the log", "error", err)
 	}
 }
 
-// failed is why the last write did not succeed; nil when it did.
-// Status shows it, and a proposal that a member refuses for it says it in place of "not the leader".
+// failed returns the error of the last append, or nil if it succeeded.
 func (s *logStore) failed() error {
 	if err := s.failure.Load(); err != nil {
 		return *err
@@ -364,14 +360,14 @@ func (s *logStore) failed() error {
 	return nil
 }
 
-// sizeBytes is the disk space of the log's files.
+// sizeBytes returns the total size of the log's files.
 func (s *logStore) sizeBytes() (total int64) {
-	_ = s.fs.walk(s.dir, "", func(_ string, size int64) error { total += size; return nil }) // a report: as far as it goes
+	_ = s.fs.walk(s.dir, "", func(_ string, size int64) error { total += size; return nil }) // best effort
 	return total
 }
 
-// close ends the log. A rotation that raft-wal has not come to is left to the next open (tail.go), and so is a failed write:
-// what it left was never acknowledged. A close needs no space, so it works on a full disk, too.
+// close closes the log. It needs no disk space. The next open handles an unfinished rotation or a
+// failed write.
 func (s *logStore) close() error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()

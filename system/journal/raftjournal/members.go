@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// Members implements journal.Journal: the newest configuration in this member's log, committed or not.
-// It answers at once, also while Raft stands still.
+// Members implements journal.Journal. It returns the latest configuration in this member's log,
+// committed or not, and never blocks.
 func (j *Journal) Members(context.Context) ([]journal.Member, error) {
 	f := j.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
@@ -30,75 +30,78 @@ func (j *Journal) Members(context.Context) ([]journal.Member, error) {
 	return members, nil
 }
 
-// Add implements journal.Journal.
-// A new member first follows without a vote, so that the quorum is never one that waits for somebody who is far behind; it gets its
-// vote once it has caught up. When ctx ends before that the member stays a follower, and the next Add of it goes on from there. A voter
-// that is known by its id gets the new address, which returns when the quorum has agreed.
+// Add implements journal.Journal. A new member joins as a nonvoter and is promoted once it has
+// caught up, so that commits never wait for it. If ctx ends first, it remains a nonvoter until Add
+// is called again. For an existing voter, Add changes the address.
 func (j *Journal) Add(ctx context.Context, m journal.Member) error {
 	const op = "add member"
 	if m.ID == "" || m.Address == "" {
-		return dfs.Errorf(dfs.InvalidArgument, op, m.ID, "a member needs an id and an address")
+		return dfs.Errorf(dfs.InvalidArgument, op, m.ID, "a member needs an ID and an address")
 	}
 	id, address := raft.ServerID(m.ID), raft.ServerAddress(m.Address)
 	if err := j.checkAddress(ctx, m); err != nil {
 		return err
 	}
-	if !j.votes(id) {
+	if !j.isVoter(id) {
 		if err := j.await(ctx, op, func() raft.Future { return j.raft.AddNonvoter(id, address, 0, 0) }); err != nil {
 			return err
 		}
-		if err := j.caughtUp(ctx, id, address); err != nil {
+		if err := j.waitCaughtUp(ctx, id, address); err != nil {
 			return err
 		}
 	}
-	if err := j.changing.Lock(ctx); err != nil {
+	if err := j.membershipMu.Lock(ctx); err != nil {
 		return err
 	}
-	defer j.changing.Unlock()
+	defer j.membershipMu.Unlock()
 	return j.await(ctx, op, func() raft.Future { return j.raft.AddVoter(id, address, 0, 0) })
 }
 
-// votes tells whether a member has a vote, as far as this one knows.
-func (j *Journal) votes(id raft.ServerID) bool {
+// isVoter reports whether id is a voter in the latest configuration.
+func (j *Journal) isVoter(id raft.ServerID) bool {
 	return slices.ContainsFunc(j.raft.GetConfiguration().Configuration().Servers, func(s raft.Server) bool {
 		return s.ID == id && s.Suffrage == raft.Voter
 	})
 }
 
-// askInterval is between two questions to a new member.
-const askInterval = 50 * time.Millisecond
+// catchUpPollInterval is how often waitCaughtUp polls a new member.
+const catchUpPollInterval = 50 * time.Millisecond
 
-// caughtUp waits until a member would vote, which a newcomer does not before it has what the quorum has. The question is Raft's own, for a vote that is not
-// given yet; it changes nothing there, and this leader's log is as good as any.
-func (j *Journal) caughtUp(ctx context.Context, id raft.ServerID, address raft.ServerAddress) error {
+// waitCaughtUp blocks until a member grants a pre-vote, which a learner does only after catching
+// up. A pre-vote changes no state on the member.
+func (j *Journal) waitCaughtUp(ctx context.Context, id raft.ServerID, address raft.ServerAddress) error {
 	for {
 		if j.raft.State() != raft.Leader {
 			return j.raftError(raft.ErrNotLeader, "add member")
 		}
 		term := j.raft.CurrentTerm()
-		ask := raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(j.config.ID),
-			Addr: j.transport.EncodePeer(raft.ServerID(j.config.ID), j.transport.LocalAddr())}, Term: term, LastLogIndex: math.MaxUint64, LastLogTerm: term}
-		var answer raft.RequestPreVoteResponse
-		if err := j.transport.RequestPreVote(id, address, &ask, &answer); err == nil && answer.Granted {
+		request := raft.RequestPreVoteRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(j.config.ID),
+				Addr: j.transport.EncodePeer(raft.ServerID(j.config.ID), j.transport.LocalAddr())}, Term: term,
+			LastLogIndex: math.MaxUint64, LastLogTerm: term,
+		}
+		var response raft.RequestPreVoteResponse
+		if err := j.transport.RequestPreVote(id, address, &request, &response); err == nil && response.Granted {
 			return nil
-		} else if j.host.Sleep(ctx, askInterval) != nil {
+		} else if j.host.Sleep(ctx, catchUpPollInterval) != nil {
 			why := "it is catching up"
 			if err != nil {
 				why = "it does not answer: " + err.Error()
 			}
-			return dfs.Errorf(dfs.Unavailable, "add member", string(id), "it follows, and has no vote yet, since %s; add it again in a while", why)
+			return dfs.Errorf(dfs.Unavailable, "add member", string(id),
+				"the member was added without a vote because %s; repeat the command later to promote it", why)
 		}
 	}
 }
 
-// Remove implements journal.Journal. A leader that removes itself steps down. A removed member keeps
-// running and is refused by the others; close it.
+// Remove implements journal.Journal. A leader that removes itself steps down. A removed member
+// keeps running until it is closed, but the others refuse it.
 func (j *Journal) Remove(ctx context.Context, id string) error {
 	const op = "remove member"
-	if err := j.changing.Lock(ctx); err != nil {
+	if err := j.membershipMu.Lock(ctx); err != nil {
 		return err
 	}
-	defer j.changing.Unlock()
+	defer j.membershipMu.Unlock()
 	if j.raft.State() != raft.Leader {
 		return j.raftError(raft.ErrNotLeader, op)
 	}
@@ -108,7 +111,8 @@ func (j *Journal) Remove(ctx context.Context, id string) error {
 	}
 	named := func(m journal.Member) bool { return m.ID == id }
 	if !slices.ContainsFunc(members, named) {
-		return dfs.Errorf(dfs.InvalidArgument, op, id, "it is not a member: 'forebay admin journal quorum' lists the IDs")
+		return dfs.Errorf(dfs.InvalidArgument, op, id,
+			"it is not a member: 'forebay admin journal quorum' lists the IDs")
 	}
 	if err := j.checkLiveMajority(ctx, op, id, slices.DeleteFunc(j.voters(), named)); err != nil {
 		return err
@@ -116,27 +120,27 @@ func (j *Journal) Remove(ctx context.Context, id string) error {
 	return j.await(ctx, op, func() raft.Future { return j.raft.RemoveServer(raft.ServerID(id), 0, 0) })
 }
 
-// checkLiveMajority refuses a change after which a majority of voters would not be live. Raft applies a
-// change as soon as it is appended, so it could be neither committed nor undone.
+// checkLiveMajority refuses a change after which a majority of voters would not be live. Raft
+// applies a change as soon as it is appended, so it could be neither committed nor undone.
 func (j *Journal) checkLiveMajority(ctx context.Context, op, id string, voters []journal.Member) error {
 	if len(voters) == 0 {
 		return dfs.Errorf(dfs.InvalidArgument, op, id, "it is the only voter: add another master first")
 	}
-	var away []string
+	var down []string
 	for _, p := range j.probeAll(ctx, j.others(voters), probeTimeLimit) {
 		if !j.isLive(p) {
-			away = append(away, p.ID)
+			down = append(down, p.ID)
 		}
 	}
-	if live := len(voters) - len(away); live <= len(voters)/2 {
+	if live := len(voters) - len(down); live <= len(voters)/2 {
 		return dfs.Errorf(dfs.Conflict, op, id, "only %d of the %d voters would be live, which is no majority: first "+
-			"start or remove %s", live, len(voters), strings.Join(away, ", "))
+			"start or remove %s", live, len(voters), strings.Join(down, ", "))
 	}
 	return nil
 }
 
-// checkAddress refuses to add m if another member answers at its address, or a member of another cluster.
-// A voter's address may be changed only to one at which it answers.
+// checkAddress refuses to add m if a different member, or a member of another cluster, responds at
+// its address. A voter's address may be changed only to one at which it responds.
 func (j *Journal) checkAddress(ctx context.Context, m journal.Member) error {
 	const op = "add member"
 	if j.raft.State() != raft.Leader {
@@ -150,14 +154,16 @@ func (j *Journal) checkAddress(ctx context.Context, m journal.Member) error {
 	at := slices.IndexFunc(voters, func(v journal.Member) bool { return v.ID == m.ID })
 	switch {
 	case p.err == nil && p.Member != m.ID:
-		return dfs.Errorf(dfs.Conflict, op, m.ID, "master %s answers at %s: correct the ID or the address", p.Member, m.Address)
+		return dfs.Errorf(dfs.Conflict, op, m.ID, "master %s answers at %s: correct the ID or the address",
+			p.Member, m.Address)
 	case p.err == nil && p.History && p.Cluster != ours:
 		return dfs.Errorf(dfs.Conflict, op, m.ID, "%s; a new master needs master.join=true",
 			mismatch(m.ID, p.Cluster, j.config.ID, ours))
 	case at < 0 || voters[at].Address == m.Address:
 		return nil
 	case p.err != nil:
-		return dfs.Errorf(dfs.Conflict, op, m.ID, "it is a member at %s, and does not answer at %s: start it there first (%v)",
+		return dfs.Errorf(dfs.Conflict, op, m.ID,
+			"it is a member at %s, and does not answer at %s: start it there first (%v)",
 			voters[at].Address, m.Address, p.err)
 	}
 	voters[at].Address = m.Address
@@ -167,10 +173,11 @@ func (j *Journal) checkAddress(ctx context.Context, m journal.Member) error {
 // transferPoll is how often a transfer checks its progress.
 const transferPoll = 2 * time.Millisecond
 
-// Transfer implements journal.Journal. Proposals wait meanwhile (INV-2 of the package).
+// Transfer implements journal.Journal. It blocks proposals during the transfer.
 //
-// It does not use Raft's LeadershipTransfer, whose goroutine can block forever when the target lags. The
-// member then rejects all proposals whenever it leads (https://github.com/hashicorp/raft/issues/696).
+// It does not use Raft's LeadershipTransfer, whose goroutine can block forever when the target
+// lags. The member then rejects all proposals whenever it leads
+// (https://github.com/hashicorp/raft/issues/696).
 func (j *Journal) Transfer(ctx context.Context, id string) error {
 	const op = "transfer leadership"
 	term := j.raft.CurrentTerm()
@@ -188,13 +195,14 @@ func (j *Journal) Transfer(ctx context.Context, id string) error {
 	defer j.slots.Release(MaxInFlight)
 	target, ok := j.firstUpToDate(ctx, targets)
 	if !ok {
-		return dfs.Errorf(dfs.Unavailable, op, id, "no target is live, healthy and up to date: see 'forebay admin doctor'")
+		return dfs.Errorf(dfs.Unavailable, op, id,
+			"no target is live, healthy and up to date: see 'forebay admin doctor'")
 	}
 	if !leading() {
 		return j.raftError(raft.ErrNotLeader, op)
 	}
 	j.host.Go("journal transfer", func() {
-		request := &raft.TimeoutNowRequest{RPCHeader: j.vigil.header()}
+		request := &raft.TimeoutNowRequest{RPCHeader: j.detector.header()}
 		// A failure shows as a timeout below.
 		_ = j.transport.TimeoutNow(raft.ServerID(target.ID), raft.ServerAddress(target.Address), request,
 			new(raft.TimeoutNowResponse))
@@ -219,7 +227,8 @@ func (j *Journal) firstUpToDate(ctx context.Context, targets []journal.Member) (
 		j.host.Go("journal transfer probe", func() {
 			for pause := transferPoll; ; pause *= 2 {
 				p := j.probeAll(ctx, []journal.Member{m}, probeTimeLimit)[0]
-				if index, term, ok := j.vigil.lastEntry(); ok && j.canLead(p) && p.LastIndex == index && p.LastTerm == term {
+				if index, term, ok := j.detector.lastEntry(); ok && j.canLead(p) && p.LastIndex == index &&
+					p.LastTerm == term {
 					ready <- m
 					return
 				}

@@ -1,6 +1,7 @@
 package raftjournal
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -8,24 +9,30 @@ import (
 	"io"
 	"maps"
 	"os"
+	"runtime"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
-// metaFile keeps raft-wal's list of segments, and Raft's term and vote, in one file of two slots that are written in
-// turn, in place. It has all its space from the start, so that a full disk cannot keep a member from voting, or a leader
-// from stepping down: hashicorp/raft panics when it cannot save a term.
+// metaFile stores raft-wal's segment list and Raft's term and vote in one file with two slots,
+// which are overwritten alternately. While one slot is being written, the other holds the previous
+// state, complete and synced.
 //
-// INV-1: while one slot is being written the other holds the state before it, whole and synced.
+// The file is fully allocated at creation, so a full disk cannot stop a member from voting or
+// stepping down. hashicorp/raft panics if it cannot save a term.
 type metaFile struct {
 	fs fileSystem
 
-	// mu makes one order of what raft-wal's rotation task and Raft's main task write. It is held over the sync: a vote waits
-	// for a rotation's write, which is as short.
+	// mu serializes writes from raft-wal's rotation goroutine and Raft's main loop. It is held
+	// during the sync.
 	mu       sync.Mutex
 	path     string
 	file     vfs.File
@@ -33,9 +40,8 @@ type metaFile struct {
 	state    metaState
 }
 
-// metaState is what a slot holds, as JSON behind a header of sequence, length and CRC32C.
-// Both are written with each change of either: one write and one sync, and no order between two files to get
-// wrong.
+// metaState is the content of a slot. It is stored as JSON after a header of sequence number,
+// length and CRC32C. Every change rewrites the whole state with one write and one sync.
 type metaState struct {
 	Log    types.PersistentState
 	Stable map[string][]byte
@@ -43,7 +49,7 @@ type metaState struct {
 
 const (
 	metaFileName   = "meta"
-	metaSlotBytes  = 1 << 20 // room for the segments of a log of 200 GB
+	metaSlotBytes  = 1 << 20 // enough for the segment list of a 200 GB log
 	metaHeaderSize = 8 + 4 + 4
 )
 
@@ -51,7 +57,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var _ types.MetaStore = (*metaFile)(nil)
 
-// Load implements types.MetaStore. raft-wal calls it at each (re)open of the log.
+// Load implements types.MetaStore. raft-wal calls it whenever the log is opened.
 func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -64,7 +70,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	return m.state.Log, nil
 }
 
-// open reads both slots and goes on from the newer one that is whole. m.mu is held.
+// open loads the newer valid slot, creating the file if necessary. m.mu must be held.
 func (m *metaFile) open(dir string) (err error) {
 	if !m.fs.exists(m.path) {
 		if err := m.create(dir); err != nil {
@@ -85,15 +91,16 @@ func (m *metaFile) open(dir string) (err error) {
 		}
 	}
 	if m.sequence == 0 {
-		err := errors.Join(dfs.Errorf(dfs.Corrupted, "read", m.path, "none of its %d bytes make sense", n), m.file.Close())
+		err := errors.Join(dfs.Errorf(dfs.Corrupted, "read", m.path, "no valid slot in its %d bytes", n),
+			m.file.Close())
 		m.file = nil
 		return err
 	}
 	return m.file.SyncData() // A killed process may have left the newer slot in the page cache only.
 }
 
-// create makes the file with a first state, under another name until it is whole. Zeros are written rather than allocated:
-// a later write in place must need no space, on any file system.
+// create atomically creates the file with an empty state. It writes zeros instead of preallocating,
+// so that later overwrites need no space.
 func (m *metaFile) create(dir string) error {
 	data := make([]byte, 2*metaSlotBytes)
 	slot, err := makeSlot(metaState{}, 1)
@@ -110,29 +117,31 @@ func (m *metaFile) create(dir string) error {
 	return m.fs.syncDir(dir)
 }
 
-// makeSlot makes a slot's bytes. The sum covers sequence and length too, so that a header over an older body is found out.
+// makeSlot encodes a slot. The checksum includes the sequence number and length, which detects a
+// new header over an old body.
 func makeSlot(state metaState, sequence uint64) ([]byte, error) {
 	body, err := json.Marshal(state)
 	if err != nil {
 		return nil, err
 	}
 	if len(body) > metaSlotBytes-metaHeaderSize {
-		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", metaFileName, "the log has too many segments: let it be trimmed")
+		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", metaFileName,
+			"the log has too many segments: it must be trimmed by a snapshot")
 	}
 	slot := binary.BigEndian.AppendUint64(nil, sequence)
 	slot = binary.BigEndian.AppendUint32(slot, uint32(len(body)))
 	slot = append(slot, 0, 0, 0, 0)
 	slot = append(slot, body...)
-	binary.BigEndian.PutUint32(slot[12:], slotSum(slot))
+	binary.BigEndian.PutUint32(slot[12:], slotChecksum(slot))
 	return slot, nil
 }
 
-// slotSum sums a slot without the place of the sum.
-func slotSum(slot []byte) uint32 {
+// slotChecksum returns the CRC32C of a slot, excluding the checksum field.
+func slotChecksum(slot []byte) uint32 {
 	return crc32.Update(crc32.Checksum(slot[:12], castagnoli), castagnoli, slot[metaHeaderSize:])
 }
 
-// readSlot reads what makeSlot made; anything else is not ok.
+// readSlot decodes a slot and reports whether it is valid.
 func readSlot(slot []byte) (state metaState, sequence uint64, ok bool) {
 	if len(slot) < metaHeaderSize {
 		return state, 0, false
@@ -142,18 +151,20 @@ func readSlot(slot []byte) (state metaState, sequence uint64, ok bool) {
 		return state, 0, false
 	}
 	slot = slot[:metaHeaderSize+size]
-	if binary.BigEndian.Uint32(slot[12:]) != slotSum(slot) || json.Unmarshal(slot[metaHeaderSize:], &state) != nil {
+	if binary.BigEndian.Uint32(slot[12:]) != slotChecksum(slot) ||
+		json.Unmarshal(slot[metaHeaderSize:], &state) != nil {
 		return state, 0, false
 	}
 	return state, binary.BigEndian.Uint64(slot), true
 }
 
-// write saves state into the slot whose turn it is (INV-1). After a failure the state in memory is the one before, and the
-// next write goes to the same slot, so that the good one is never touched. A crash after a failure may show the state that
-// failed, whole: for the log that is a step which it was about to take, and for Raft a term or vote that it has not used.
-// m.mu is held.
+// write saves state in the older slot. m.mu must be held.
 //
-// After Close it is an error: the transport answers heartbeats in tasks of its own, which nobody waits for, and one may bring a new term.
+// After a failure the in-memory state is unchanged and the next write uses the same slot, so the
+// valid slot is never touched. A crash may still reveal the failed state, which is harmless: it is
+// a step that the log was about to take, or a term or vote that Raft has not used.
+//
+// write fails after Close, because a late RPC may still try to save a term.
 func (m *metaFile) write(state metaState) error {
 	if m.file == nil {
 		return os.ErrClosed
@@ -173,31 +184,28 @@ func (m *metaFile) write(state metaState) error {
 	return nil
 }
 
-// CommitState implements types.MetaStore.
-// It returns when the list is synced. raft-wal calls it from its rotation task and, for a truncation, from Raft's.
+// CommitState implements types.MetaStore. It returns once the segment list is synced.
 func (m *metaFile) CommitState(log types.PersistentState) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.write(metaState{Log: log, Stable: m.state.Stable})
 }
 
-// blank tells whether Raft has never saved anything here.
+// blank reports whether no stable key has ever been set.
 func (m *metaFile) blank() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.state.Stable) == 0
 }
 
-// GetStable implements types.MetaStore.
-// nil without an error says that the key was never set.
+// GetStable implements types.MetaStore. It returns nil for a key that was never set.
 func (m *metaFile) GetStable(key []byte) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.state.Stable[string(key)], nil
 }
 
-// SetStable implements types.MetaStore.
-// It returns when the value is synced: Raft gives a vote only then. The value is copied.
+// SetStable implements types.MetaStore. It copies value and returns once it is synced.
 func (m *metaFile) SetStable(key, value []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -216,8 +224,62 @@ func (m *metaFile) Close() error {
 	if m.file == nil {
 		return nil
 	}
-	// Nothing to sync: every write was.
+	// Every write has already been synced.
 	file := m.file
-	m.file = nil // the log closes it once more
+	m.file = nil // Close may be called again.
 	return file.Close()
+}
+
+// stableStore stores Raft's term and vote. hashicorp/raft panics if a term cannot be saved, so
+// writes are retried until they succeed. The member neither votes nor leads meanwhile. If the
+// journal stops during the retries, the calling goroutine exits.
+type stableStore struct {
+	host   host.Host
+	ctx    context.Context // canceled when the journal stops
+	meta   *metaFile
+	logger hclog.Logger
+	synced func(time.Duration) // if not nil, receives the latency of each write
+}
+
+var _ raft.StableStore = (*stableStore)(nil)
+
+const stableRetryInterval = 200 * time.Millisecond
+
+// Set implements raft.StableStore. It blocks until the value is synced and never returns an error.
+// Only the first failure is logged.
+func (s *stableStore) Set(key, value []byte) error {
+	for attempt := 0; ; attempt++ {
+		// This takes no log lock, so a vote can be saved while the log is being reopened.
+		begin := s.host.Now()
+		err := s.meta.SetStable(key, value)
+		if err == nil {
+			if s.synced != nil {
+				s.synced(s.host.Now().Sub(begin))
+			}
+			return nil
+		}
+		if attempt == 0 && s.ctx.Err() == nil {
+			s.logger.Error("cannot save the term or vote; this member is blocked until its disk recovers", "error", err)
+		}
+		if s.host.Sleep(s.ctx, stableRetryInterval) != nil {
+			runtime.Goexit()
+		}
+	}
+}
+
+// Get implements raft.StableStore. It returns nil for a key that was never set.
+func (s *stableStore) Get(key []byte) ([]byte, error) { return s.meta.GetStable(key) }
+
+// SetUint64 implements raft.StableStore.
+func (s *stableStore) SetUint64(key []byte, value uint64) error {
+	return s.Set(key, binary.BigEndian.AppendUint64(nil, value))
+}
+
+// GetUint64 implements raft.StableStore. It returns 0 for a key that was never set.
+func (s *stableStore) GetUint64(key []byte) (uint64, error) {
+	value, err := s.meta.GetStable(key)
+	if err != nil || len(value) != 8 {
+		return 0, err
+	}
+	return binary.BigEndian.Uint64(value), nil
 }

@@ -20,20 +20,20 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestOwnEntriesModel does random appends, truncations and forgetting, as a log meets them, and compares with a map: what is
-// said to be seen is right (INV-1), and what was noted and neither cut nor forgotten is seen.
-func TestOwnEntriesModel(t *testing.T) {
+// TestInternalEntriesModel checks internalEntries against a map under random appends, truncations
+// and pruning.
+func TestInternalEntriesModel(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var o ownEntries
-		log := map[uint64]bool{} // what lies at an index: Raft's own or a command
+		var o internalEntries
+		log := map[uint64]bool{} // whether each index is an internal entry
 		var last uint64
 		seenFrom := uint64(1)
 		for step := range 300 {
 			switch r.IntN(8) {
-			case 0: // a suffix is overruled
+			case 0: // Truncate a suffix.
 				if from := last - min(last, uint64(r.IntN(10))); from > 0 {
-					o.cutFrom(from)
+					o.truncateFrom(from)
 					for i := from; i <= last; i++ {
 						delete(log, i)
 					}
@@ -44,7 +44,7 @@ func TestOwnEntriesModel(t *testing.T) {
 					o.forget(index)
 					seenFrom = max(seenFrom, index+1)
 				}
-			case 2: // a snapshot from the leader
+			case 2: // Install a snapshot.
 				last += uint64(2 + r.IntN(20))
 				seenFrom = last + 1
 			default:
@@ -55,19 +55,20 @@ func TestOwnEntriesModel(t *testing.T) {
 					kind = raft.LogNoop
 				}
 				if last < seenFrom {
-					seenFrom = last // it was cut below what was forgotten, and noted anew
+					seenFrom = last // The log was truncated below the pruned range.
 				}
-				o.note(&raft.Log{Index: last, Type: kind})
+				o.record(&raft.Log{Index: last, Type: kind})
 				log[last] = own
 			}
 			for i := uint64(1); i <= last+3; i++ {
-				own, seen := o.known(i)
+				own, seen := o.lookup(i)
 				was, there := log[i]
 				if seen && (!there || own != was) {
-					t.Fatalf("seed %d, step %d: entry %d is said to be own=%v; there %v, own %v", seed, step, i, own, there, was)
+					t.Fatalf("seed %d, step %d: entry %d: got internal=%v; want present=%v, internal=%v",
+						seed, step, i, own, there, was)
 				}
 				if !seen && own {
-					t.Fatalf("seed %d, step %d: entry %d was not seen and is known", seed, step, i)
+					t.Fatalf("seed %d, step %d: entry %d is internal but outside the covered range", seed, step, i)
 				}
 			}
 			if n := o.count(); n > len(log) {
@@ -77,8 +78,8 @@ func TestOwnEntriesModel(t *testing.T) {
 	}
 }
 
-// TestLogCacheModel compares the cache with a map under appends, gaps and cuts: what it gives is what was added last at the
-// index (INV-1), the newest entries that fit are there, and its bytes are those of its entries.
+// TestLogCacheModel checks logCache against a map under random appends, gaps and deletions,
+// including its byte accounting.
 func TestLogCacheModel(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 2))
@@ -89,14 +90,14 @@ func TestLogCacheModel(t *testing.T) {
 			switch r.IntN(6) {
 			case 0:
 				from := next - min(next-1, uint64(r.IntN(12)))
-				c.cut(from, next-1)
+				c.invalidate(from, next-1)
 				for i := from; i < next; i++ {
 					delete(log, i)
 				}
 				next = from
 			case 1:
 				to := uint64(r.IntN(int(next)))
-				c.cut(0, to)
+				c.invalidate(0, to)
 				for i := range log {
 					if i <= to {
 						delete(log, i)
@@ -113,7 +114,8 @@ func TestLogCacheModel(t *testing.T) {
 				}
 				c.add(batch)
 				var got raft.Log
-				if last := batch[len(batch)-1]; logBytes(last) <= c.limit && (!c.get(next-1, &got) || got.Index != next-1) {
+				if last := batch[len(batch)-1]; logBytes(last) <= c.limit &&
+					(!c.get(next-1, &got) || got.Index != next-1) {
 					t.Fatalf("seed %d, step %d: the newest entry is not there", seed, step)
 				}
 			}
@@ -127,15 +129,15 @@ func TestLogCacheModel(t *testing.T) {
 			for i := uint64(0); i <= next+1; i++ {
 				var got raft.Log
 				if c.get(i, &got) && (log[i] == nil || got.Index != i || len(got.Data) != len(log[i].Data)) {
-					t.Fatalf("seed %d, step %d: entry %d is another one, or was removed", seed, step, i)
+					t.Fatalf("seed %d, step %d: cached entry %d is wrong or was deleted", seed, step, i)
 				}
 			}
 		}
 	}
 }
 
-// TestMetaFileDamage: with one slot damaged the other is read; with both the file is Corrupted and names itself. A file that
-// was cut off counts as damaged.
+// TestMetaFileDamage checks that the older slot is used if the newer one is damaged, and that Load
+// returns Corrupted if both are.
 func TestMetaFileDamage(t *testing.T) {
 	build := func() (vfs.FS, *metaFile) {
 		fs := vfs.NewMem()
@@ -147,7 +149,7 @@ func TestMetaFileDamage(t *testing.T) {
 		}
 		return fs, m
 	}
-	spoil := func(fs vfs.FS, offsets ...int64) {
+	corrupt := func(fs vfs.FS, offsets ...int64) {
 		f, err := fs.OpenReadWrite("/meta", vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
@@ -167,7 +169,7 @@ func TestMetaFileDamage(t *testing.T) {
 	older := metaSlotBytes - newest
 	for _, place := range []int64{0, 7, 8, 12, metaHeaderSize, metaHeaderSize + 5} {
 		fs, _ := build()
-		spoil(fs, newest+place)
+		corrupt(fs, newest+place)
 		m := &metaFile{fs: fileSystem{fs}}
 		if _, err := m.Load("/"); err != nil {
 			t.Fatalf("byte %d of the newest slot: %v", place, err)
@@ -175,7 +177,7 @@ func TestMetaFileDamage(t *testing.T) {
 		if got, _ := m.GetStable([]byte("term")); string(got) != "0" {
 			t.Errorf("byte %d of the newest slot: term %q", place, got)
 		}
-		spoil(fs, older+place)
+		corrupt(fs, older+place)
 		_, err := (&metaFile{fs: fileSystem{fs}}).Load("/")
 		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/meta") {
 			t.Errorf("byte %d of both: %v", place, err)
@@ -183,8 +185,8 @@ func TestMetaFileDamage(t *testing.T) {
 	}
 }
 
-// TestMetaFileFailures fails each operation of a save in turn: the state in memory is the one before, the next save goes to
-// the same slot, and after a restart one of the two is read, or, once a save has succeeded, that one.
+// TestMetaFileFailures checks that a failed write or sync leaves the in-memory state unchanged, and
+// that the next successful write survives a restart.
 func TestMetaFileFailures(t *testing.T) {
 	for _, kind := range []errorfs.OpKind{errorfs.OpFileWriteAt, errorfs.OpFileSyncData} {
 		var broken atomic.Bool
@@ -201,13 +203,14 @@ func TestMetaFileFailures(t *testing.T) {
 			broken.Store(true)
 			for range 3 {
 				if err := m.SetStable([]byte("vote"), fmt.Append(nil, "lost", i)); err == nil {
-					t.Fatal("a save that failed succeeded")
+					t.Fatal("SetStable succeeded on a failing disk")
 				}
 				if err := m.CommitState(types.PersistentState{NextSegmentID: 1 << 40}); err == nil {
-					t.Fatal("a save that failed succeeded")
+					t.Fatal("CommitState succeeded on a failing disk")
 				}
 			}
-			if m.sequence != sequence || m.state.Log.NextSegmentID != before.Log.NextSegmentID || string(m.state.Stable["vote"]) != string(before.Stable["vote"]) {
+			if m.sequence != sequence || m.state.Log.NextSegmentID != before.Log.NextSegmentID ||
+				string(m.state.Stable["vote"]) != string(before.Stable["vote"]) {
 				t.Fatalf("after failures: %+v", m.state)
 			}
 			broken.Store(false)
@@ -224,8 +227,8 @@ func TestMetaFileFailures(t *testing.T) {
 	}
 }
 
-// TestStableStore: what was never set is 0 or nothing; a save that fails is tried until it succeeds; when the journal ends
-// meanwhile the task that saves ends, and does not come back with an answer.
+// TestStableStore checks that unset keys read as 0, that a failed write is retried until it
+// succeeds, and that a blocked writer's goroutine exits when the journal stops.
 func TestStableStore(t *testing.T) {
 	var broken atomic.Bool
 	refused := make(chan struct{}, 1000)
@@ -237,7 +240,7 @@ func TestStableStore(t *testing.T) {
 		return nil
 	}))
 	ctx, cancel := context.WithCancel(t.Context())
-	s := &stableStore{host: host.NewReal(), ctx: ctx, meta: newMeta(t, disk), logger: raftLogger(testLoggerNone())}
+	s := &stableStore{host: host.NewReal(), ctx: ctx, meta: newMeta(t, disk), logger: raftLogger(discardLogger())}
 	if n, err := s.GetUint64([]byte("CurrentTerm")); n != 0 || err != nil {
 		t.Errorf("never set: %d, %v", n, err)
 	}
@@ -273,23 +276,25 @@ func TestStableStore(t *testing.T) {
 	cancel()
 	<-ended
 	if returned {
-		t.Error("a save that failed was answered")
+		t.Error("a failed write returned to its caller")
 	}
 }
 
-// TestOpenLogFailures: a log that cannot be opened says what a person can do: a full disk and missing permissions are not
-// damage, a file that makes no sense is.
+// TestOpenLogFailures checks how errors from opening the log are classified, and that the log opens
+// after a failure at any step.
 func TestOpenLogFailures(t *testing.T) {
 	for _, test := range []struct {
 		err  error
 		kind dfs.Kind
 		word string
 	}{
-		{syscall.ENOSPC, dfs.NoSpace, "free space"}, {syscall.EDQUOT, dfs.NoSpace, "free space"}, {errors.New("open: permission denied"), dfs.Unavailable, "permission"},
+		{syscall.ENOSPC, dfs.NoSpace, "free space"}, {syscall.EDQUOT, dfs.NoSpace, "free space"},
+		{errors.New("open: permission denied"), dfs.Unavailable, "permission"},
 		{syscall.EIO, dfs.Corrupted, "backup"}, {wal.ErrCorrupt, dfs.Corrupted, "backup"},
 	} {
 		err := openLogError(test.err, "/log")
-		if !dfs.IsKind(err, test.kind) || !strings.Contains(err.Error(), test.word) || !strings.Contains(err.Error(), "/log") {
+		if !dfs.IsKind(err, test.kind) || !strings.Contains(err.Error(), test.word) ||
+			!strings.Contains(err.Error(), "/log") {
 			t.Errorf("%v: %v, want %v with %q", test.err, err, test.kind, test.word)
 		}
 	}
@@ -297,22 +302,23 @@ func TestOpenLogFailures(t *testing.T) {
 		n, failed := 0, false
 		memory := vfs.NewMem()
 		disk := errorfs.Wrap(memory, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if n++; n == at && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpStat { // absence is no error to Stat's callers
+			if n++; n == at && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpStat {
+				// Callers of Stat treat errors as absence.
 				failed = true
 				return syscall.ENOSPC
 			}
 			return nil
 		}))
-		s, err := openLog(host.NewReal(), fileSystem{disk}, "/journal/log", 4<<10, raftLogger(testLoggerNone()))
+		s, err := openLog(host.NewReal(), fileSystem{disk}, "/journal/log", 4<<10, raftLogger(discardLogger()))
 		if err != nil && !dfs.IsKind(err, dfs.NoSpace) {
 			t.Errorf("operation %d: %v", at, err)
 		}
 		if err == nil {
 			_ = s.close()
 		}
-		again, err := openLog(host.NewReal(), fileSystem{memory}, "/journal/log", 4<<10, raftLogger(testLoggerNone()))
+		again, err := openLog(host.NewReal(), fileSystem{memory}, "/journal/log", 4<<10, raftLogger(discardLogger()))
 		if err != nil {
-			t.Fatalf("operation %d: there is room again: %v", at, err)
+			t.Fatalf("operation %d: after freeing space: %v", at, err)
 		}
 		if err := again.StoreLogs([]*raft.Log{command(1, 10)}); err != nil {
 			t.Errorf("operation %d: %v", at, err)

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// peerCheckInterval is how often a member checks that it is entitled to run.
+	// peerCheckInterval is how often a member runs checkPeers.
 	peerCheckInterval = 2 * time.Second
-	// openCheckLimit bounds how long a peer that does not answer delays Open.
+	// openCheckLimit bounds how long an unresponsive peer delays Open.
 	openCheckLimit = 300 * time.Millisecond
 	// refusalLifetime is how long a refused connection is reported as a problem.
 	refusalLifetime = 10 * time.Second
@@ -23,7 +23,7 @@ const (
 
 var _ journal.Inspector = (*Journal)(nil)
 
-// fault returns why this member's disk is not fit for a leader, or nil.
+// fault returns the disk problem that makes this member unfit to lead, or nil.
 func (j *Journal) fault() error {
 	if err := j.log.failed(); err != nil || j.config.Health == nil {
 		return err
@@ -31,8 +31,9 @@ func (j *Journal) fault() error {
 	return j.config.Health()
 }
 
-// stepDownLoop hands leadership to a healthy member while this one has a fault. Without such a member
-// it keeps leading, because it can still answer reads. The loop also restores the election timeout.
+// stepDownLoop transfers leadership to a healthy member while this one has a fault. If there is
+// none, this member keeps leading, because it can still serve reads. The loop also restores the
+// election timeout.
 func (j *Journal) stepDownLoop() {
 	for j.host.Sleep(j.ctx, 2*j.config.Timing.Heartbeat) == nil {
 		if j.Leader() != "" {
@@ -45,7 +46,7 @@ func (j *Journal) stepDownLoop() {
 		if fault == nil {
 			continue
 		}
-		// Transfer holds proposals back, so do not call it in vain.
+		// Transfer blocks proposals, so call it only if there is a target.
 		if slices.ContainsFunc(j.probeAll(j.ctx, j.others(j.voters()), probeTimeLimit), j.canLead) {
 			err := j.Transfer(j.ctx, "")
 			j.config.Logger.Warn("journal: stepping down because of this master's disk", "fault", fault, "error", err)
@@ -63,8 +64,9 @@ func (j *Journal) peerCheckLoop() {
 	}
 }
 
-// checkPeers returns an error if this member must not run although its directories are in order. The
-// handshake isolates such a member, but it could still form a quorum alone or with others like it.
+// checkPeers returns an error if this member is a copy of a live member, or if its peers belong to
+// another cluster or a later generation. The handshake isolates such a member, but it could still
+// form a quorum alone or with others like it.
 func (j *Journal) checkPeers(limit time.Duration) error {
 	refuse := func(format string, args ...any) error {
 		return dfs.Errorf(dfs.Conflict, "check the identity of master", j.config.ID, format, args...)
@@ -88,16 +90,20 @@ func (j *Journal) checkPeers(limit time.Duration) error {
 		case p.Cluster.ID == ours.Cluster.ID && p.Cluster.Generation > ours.Cluster.Generation:
 			return refuse("%s", mismatch(p.Member, p.Cluster, ours.Member, ours.Cluster))
 		case p.Cluster == ours.Cluster && p.Member == ours.Member && p.ID == ours.Member && hasMember(members, peer):
-			return refuse("another process runs as master %s of cluster %v at %s, so this one's directories are a copy: "+
-				"empty them, and add this master to the quorum under an ID of its own", p.ID, ours.Cluster.ID, p.Address)
+			return refuse(
+				"another process runs as master %s of cluster %v at %s, so this one's directories are a copy: "+
+					"empty them, and add this master to the quorum under an ID of its own", p.ID,
+				ours.Cluster.ID, p.Address)
 		case p.Cluster.ID != ours.Cluster.ID && p.ID != ours.Member && hasMember(j.config.Peers, peer):
 			foreign[p.Cluster.ID]++
 			expectsUs := slices.ContainsFunc(j.config.Peers, func(m journal.Member) bool {
 				return m.ID == ours.Member && hasMember(p.Members, m)
 			})
 			if foreign[p.Cluster.ID] > len(j.config.Peers)/2 || expectsUs && !hasMember(members, peer) {
-				return refuse("its directories belong to cluster %v, but its peers to cluster %v: correct master.peers or "+
-					"the directories, or empty master.journal.dir and master.metadata.dir to get the state from the peers",
+				return refuse(
+					"its directories belong to cluster %v, but its peers to cluster %v: correct master.peers or "+
+						"the directories, or empty master.journal.dir and master.metadata.dir to get the state "+
+						"from the peers",
 					ours.Cluster.ID, p.Cluster.ID)
 			}
 		}
@@ -118,12 +124,12 @@ func (j *Journal) voters() []journal.Member {
 }
 
 // isLive reports whether a probed member counts toward a majority.
-func (j *Journal) isLive(p probed) bool {
+func (j *Journal) isLive(p probeResult) bool {
 	return p.err == nil && p.Member == p.ID && p.Cluster == j.admission.identity().Cluster && p.Voting
 }
 
 // canLead reports whether a probed member is fit to become the leader.
-func (j *Journal) canLead(p probed) bool { return j.isLive(p) && p.Fault == "" }
+func (j *Journal) canLead(p probeResult) bool { return j.isLive(p) && p.Fault == "" }
 
 // Problems implements journal.Inspector.
 func (j *Journal) Problems(ctx context.Context) []string {
@@ -140,34 +146,40 @@ func (j *Journal) Problems(ctx context.Context) []string {
 		return out
 	}
 	if len(j.others(members)) == len(members) {
-		return append(out, "this master is not a member of the quorum: stop it, or add it with 'forebay admin journal quorum add'")
+		return append(out,
+			"this master is not a member of the quorum: stop it, or add it with 'forebay admin journal quorum add'")
 	}
 	if leader := j.Leader(); leader != "" && leader != j.config.ID {
-		// The leader reports on the other members, but cannot tell whether its own address is right.
+		// The leader reports on the other members, so a follower checks only the leader's address.
 		members = slices.DeleteFunc(members, func(m journal.Member) bool { return m.ID != leader })
 	}
 	for _, m := range members {
 		if !m.Voter {
-			out = append(out, fmt.Sprintf("member %s at %s has no vote: add it again once it runs, or remove it", m.ID, m.Address))
+			out = append(out,
+				fmt.Sprintf("member %s at %s has no vote: add it again once it runs, or remove it", m.ID, m.Address))
 		}
 	}
 	for _, p := range j.probeAll(ctx, j.others(members), probeTimeLimit) {
 		var problem string
 		switch {
 		case p.ID == j.Leader() && (p.err != nil || p.Member != p.ID):
-			problem = fmt.Sprintf("leads, but cannot be reached at this address: correct it with 'forebay admin journal "+
-				"quorum add %s ADDRESS'", p.ID)
+			problem = fmt.Sprintf(
+				"leads, but cannot be reached at this address: correct it with 'forebay admin journal "+
+					"quorum add %s ADDRESS'", p.ID)
 		case p.err != nil:
-			problem = fmt.Sprintf("does not answer: start it, or remove it with 'forebay admin journal quorum remove %s' (%v)",
+			problem = fmt.Sprintf(
+				"does not answer: start it, or remove it with 'forebay admin journal quorum remove %s' (%v)",
 				p.ID, p.err)
 		case p.Member != p.ID:
-			problem = fmt.Sprintf("is not there, master %s answers instead: correct master.id or the addresses", p.Member)
+			problem = fmt.Sprintf("is not there, master %s answers instead: correct master.id or the addresses",
+				p.Member)
 		case p.History && p.Cluster != ours.Cluster:
 			problem = "is refused: " + mismatch(p.Member, p.Cluster, ours.Member, ours.Cluster)
 		case p.Fault != "":
 			problem = "has a disk fault: " + p.Fault
 		case !p.Voting:
-			problem = "was started empty, and does not vote until it has caught up with a leader; if a majority has lost " +
+			problem = "was started empty, and does not vote until it has caught up with a leader; if a " +
+				"majority has lost " +
 				"its disks, run 'forebay admin recover' on a surviving master"
 		default:
 			continue

@@ -13,22 +13,23 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// background is for waits that end with the journal itself.
+// background is the context for waits that only the journal's shutdown ends.
 var background = context.Background()
 
-// What a journal's directory has.
+// Names in a journal directory.
 const (
 	lockFileName     = "LOCK"
 	logDirName       = "log"
 	snapshotsDirName = "snapshots"
 )
 
-// Open starts this member over sm, which comes with whatever it had flushed. It restores sm from the newest snapshot if
-// that is newer, and returns before there is a leader; the log's entries arrive as the quorum confirms them. Errors:
-// dfs.Unavailable when another process has the directory or the address, dfs.Corrupted when log, snapshot and state do
-// not fit together or cannot be read.
-// On an error nothing is left open and sm may be closed; otherwise the caller ends with Close, before it closes
-// sm.
+// Open starts a member. sm holds the state that it last flushed; Open restores the newest snapshot
+// if that is more recent. It returns before a leader is elected, and the log is replayed as its
+// entries are found to be committed. The caller must close the Journal before closing sm.
+//
+// Open returns dfs.Unavailable if another process holds the directory or the address, and
+// dfs.Corrupted if the log, snapshot and state are inconsistent or unreadable. After an error
+// nothing is left open.
 func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	if err := config.setDefaults(); err != nil {
 		return nil, err
@@ -44,9 +45,9 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 		changed: config.Host.NewEvent(),
 		notify:  make(chan bool),
 		stopped: config.Host.NewEvent(),
-		proofs:  newProofs(config.Host),
+		checks:  newLeaderChecks(config.Host),
 
-		changing: host.NewMutex(config.Host),
+		membershipMu: host.NewMutex(config.Host),
 	}
 	j.fsm = &fsm{journal: j, sm: sm}
 	j.ctx, j.cancel = j.host.WithCancel(background)
@@ -54,7 +55,7 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 		j.cancel()
 		return nil, errors.Join(err, j.closeDisk())
 	}
-	// From here on an entry that cannot be read stops the member; until here it is an error of Open.
+	// From here on, an unreadable entry stops the member instead of failing Open.
 	j.running.Store(true)
 	j.host.Go("journal leadership", j.watchLeadership)
 	j.host.Go("journal trim", j.trimLoop)
@@ -67,8 +68,8 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	return j, nil
 }
 
-// open takes what the journal owns, from the outside in: the directory's lock before anything in it is read, then log and
-// snapshots, and Raft last, once INV-1 of the package holds. After an error the caller gives all of it back (closeDisk).
+// open opens the directory, recovers the state, and starts Raft. After an error the caller must
+// call closeDisk.
 func (j *Journal) open() error {
 	if err := j.openDisk(); err != nil {
 		return err
@@ -82,7 +83,7 @@ func (j *Journal) open() error {
 	return j.startRaft()
 }
 
-// openDisk locks the directory, opens the log and the snapshots, and checks whose they are.
+// openDisk locks the directory, opens the log and the snapshots, and checks their identity.
 func (j *Journal) openDisk() error {
 	if err := checkRestored(j.fs, j.config.Dir); err != nil {
 		return err
@@ -97,16 +98,16 @@ func (j *Journal) openDisk() error {
 	if j.snapshots, err = openSnapshots(j.host, j.fs, j.fs.PathJoin(j.config.Dir, snapshotsDirName)); err != nil {
 		return err
 	}
-	j.log.covered = func() uint64 {
+	j.log.snapshotIndex = func() uint64 {
 		if snap := j.snapshots.newest(); snap != nil {
-			return snap.description.Raft.Index
+			return snap.manifest.Raft.Index
 		}
 		return 0
 	}
 	return j.checkIdentity()
 }
 
-// lockDir makes the directory, if it is new, and takes it.
+// lockDir creates the directory if necessary and locks it.
 func (j *Journal) lockDir() (err error) {
 	dir := j.config.Dir
 	if err := host.MakePrivateDir(j.fs.FS, dir); err != nil {
@@ -117,39 +118,43 @@ func (j *Journal) lockDir() (err error) {
 	}
 	j.lock, err = j.fs.Lock(j.fs.PathJoin(dir, lockFileName))
 	if err != nil {
-		return &dfs.Error{Kind: dfs.Unavailable, Op: "open journal", Path: dir, Err: err, Detail: "another process has " +
-			"this directory: stop it, or give this member a directory of its own; " + err.Error()}
+		return &dfs.Error{
+			Kind: dfs.Unavailable, Op: "open journal", Path: dir, Err: err, Detail: "another process has " +
+				"this directory: stop it, or give this member a directory of its own; " + err.Error(),
+		}
 	}
 	return nil
 }
 
-// openLog opens the log, or makes it in a new directory. The folder of snapshots is made after it: where that is and the log is not,
-// the log was lost, with the terms in which this member voted, and nobody may take it for a new member that had none.
+// openLog opens or creates the log. The snapshot directory is created after the log, so finding it
+// without a log means that the log and this member's votes were lost. Such a member must not start
+// as a new one.
 func (j *Journal) openLog() (err error) {
 	dir := j.fs.PathJoin(j.config.Dir, logDirName)
 	if j.fs.exists(j.fs.PathJoin(j.config.Dir, snapshotsDirName)) && !j.fs.exists(j.fs.PathJoin(dir, metaFileName)) {
-		return corruptedError("open journal", j.config.Dir, "its log is gone (%s)", dir)
+		return corruptedError("open journal", j.config.Dir, "its log is missing (%s)", dir)
 	}
 	if j.log, err = openLog(j.host, j.fs, dir, j.config.SegmentBytes, j.logger); err != nil {
 		return err
 	}
-	return j.log.firstOpen(len(j.config.Peers), uint64(min(1, len(j.config.Peers)))) // peers begin with an entry that lists them
+	// Initial members begin with the configuration entry at index 1.
+	return j.log.markLearner(len(j.config.Peers), uint64(min(1, len(j.config.Peers))))
 }
 
-// recover establishes INV-1 of the package: state, snapshot and log make one chain, and every entry of it can be read.
-// It runs before Raft does, and may be cut off and run again. The snapshot is restored only when the state is older, so that a usual start
-// copies nothing, whatever the size of the namespace.
+// recover establishes the recovery chain invariant (see the package comment) before Raft starts. It
+// can be interrupted and repeated. It restores the snapshot only if the state is older, so a normal
+// start copies nothing.
 func (j *Journal) recover() error {
 	snap := j.snapshots.newest()
-	if snap != nil && snap.description.StateIndex > j.sm.AppliedIndex() {
+	if snap != nil && snap.manifest.StateIndex > j.sm.AppliedIndex() {
 		if err := j.fsm.restore(j.snapshots, snap); err != nil {
 			return err
 		}
 	}
-	// Without a snapshot the log has to begin with the first entry.
+	// Without a snapshot, the log must begin at index 1.
 	covered := uint64(0)
 	if snap != nil {
-		covered = snap.description.Raft.Index
+		covered = snap.manifest.Raft.Index
 	}
 	first, err := j.log.FirstIndex()
 	if err != nil {
@@ -160,8 +165,8 @@ func (j *Journal) recover() error {
 		return diskError(err, "open journal", j.config.Dir)
 	}
 	if last > 0 && last < covered {
-		// A crash came between a snapshot from the leader and the removal of the log that it replaces. The log cannot be
-		// continued behind a gap.
+		// The member crashed after installing a snapshot but before deleting the old log, which
+		// cannot be continued after a gap.
 		if err := j.log.DeleteRange(first, last); err != nil {
 			return err
 		}
@@ -170,18 +175,21 @@ func (j *Journal) recover() error {
 	return j.checkChain(first, last, covered)
 }
 
-// checkChain refuses a log that does not continue the snapshot, or ends before what the state has. It reads every entry
-// above the snapshot once: a start costs that much, and in return no damaged entry is met later, when this member may lead.
+// checkChain returns an error if the log does not continue the snapshot or ends before the applied
+// index. It also reads every entry after the snapshot, so that damage is found before this member
+// can lead.
 func (j *Journal) checkChain(first, last, covered uint64) error {
 	dir := j.config.Dir
 	if first > covered+1 {
-		return corruptedError("open journal", dir, "the log begins at entry %d, the newest snapshot ends at %d", first, covered)
+		return corruptedError("open journal", dir, "the log begins at entry %d, the newest snapshot ends at %d",
+			first, covered)
 	}
-	// The state may be ahead of the snapshot's index by what was applied while it was taken, so only the log's end counts.
+	// The snapshot's state may be ahead of its Raft index, so check StateIndex too.
 	if applied := j.sm.AppliedIndex(); applied > max(last, covered) {
-		if snap := j.snapshots.newest(); snap == nil || applied > snap.description.StateIndex {
-			return corruptedError("open journal", dir, "the state has entry %d, but log and snapshots end at %d: entries "+
-				"that were acknowledged are missing", applied, max(last, covered))
+		if snap := j.snapshots.newest(); snap == nil || applied > snap.manifest.StateIndex {
+			return corruptedError("open journal", dir,
+				"the state has entry %d, but log and snapshots end at %d: entries "+
+					"that were acknowledged are missing", applied, max(last, covered))
 		}
 	}
 	for index := max(covered+1, first); index <= last; index++ {
@@ -194,18 +202,18 @@ func (j *Journal) checkChain(first, last, covered uint64) error {
 	return nil
 }
 
-// startRaft starts the library, whose panics at the start are errors to us.
+// startRaft starts Raft, converting its startup panics to errors.
 func (j *Journal) startRaft() (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = corruptedError("start raft", j.config.Dir, "%v", r)
 		}
 	}()
-	j.vigil = newVigil(j)
+	j.detector = newFailureDetector(j)
 	if j.transport, err = listen(&j.config, j.logger, j.admission); err != nil {
 		return err
 	}
-	waited, err := j.admission.foundAlone()
+	waited, err := j.admission.bootstrapAlone()
 	if err != nil {
 		return errors.Join(err, j.transport.Close())
 	}
@@ -223,36 +231,36 @@ func (j *Journal) startRaft() (err error) {
 	if err != nil {
 		return errors.Join(corruptedError("start raft", j.config.Dir, "%v", err), j.transport.Close())
 	}
-	j.vigil.start(received)
+	j.detector.start(received)
 	if waited { // The wait has taken the place of the first election timeout.
-		j.host.Go("journal campaign", j.vigil.campaign)
+		j.host.Go("journal campaign", j.detector.campaign)
 	}
 	return nil
 }
 
-// bootstrap writes the first quorum into a new directory. Each member of it writes the same one, so it does not matter who
-// starts first, and a directory that has anything is left alone: its log knows the quorum better than the configuration.
-// A member that joins a quorum later comes without peers, and waits until a leader adds it.
-// No election follows until the members have agreed that the cluster is new (admission.mayFound).
+// bootstrap writes the initial configuration to a new directory. All initial members write the same
+// one, so their start order does not matter. It does nothing if the directory has Raft state, or if
+// the member has no peers and waits to be added. No election takes place until the members agree
+// that the cluster is new (see admission.checkBootstrap).
 func (j *Journal) bootstrap(rc *raft.Config, stable raft.StableStore) error {
 	exists, err := raft.HasExistingState(j.log, stable, j.snapshots)
 	switch {
 	case err != nil || len(j.config.Peers) == 0:
 		return err
-	case len(j.config.Peers) == 1 && !j.admission.identity().Founder:
+	case len(j.config.Peers) == 1 && !j.admission.identity().Creator:
 		return nil // A leader has contacted this member, so it is not alone after all.
 	case exists:
 		return j.finishBootstrap(stable)
 	}
-	return raft.BootstrapCluster(rc, j.log, stable, j.snapshots, j.transport, j.config.quorum())
+	return raft.BootstrapCluster(rc, j.log, stable, j.snapshots, j.transport, j.config.initialConfiguration())
 }
 
-// finishBootstrap writes the first entry where a crash came before it. Raft bootstraps in two steps: it saves term 1, and then appends
-// the entry that lists the quorum. With the first alone it takes the member for one that has begun, which without a list of
-// members never stands for election: a lone master, or a quorum in one rack that lost its power, would wait for ever.
+// finishBootstrap completes a bootstrap that was interrupted by a crash. Raft first saves term 1
+// and then appends the configuration entry. A member with only the term counts as initialized but
+// never campaigns, so a cluster whose members all crashed there would hang.
 //
-// Writing the entry is safe even if others have begun meanwhile. Whoever stands for election or votes has a term of at least 2, so
-// this member has done neither, and each founder's first entry is the same.
+// Appending the entry is safe even if others have started. Campaigning or voting raises the term to
+// at least 2, so this member has done neither, and the entry is the same on all initial members.
 func (j *Journal) finishBootstrap(stable raft.StableStore) error {
 	term, err := stable.GetUint64([]byte("CurrentTerm")) // Raft's own key
 	if err != nil || term != 1 || j.snapshots.newest() != nil {
@@ -261,10 +269,12 @@ func (j *Journal) finishBootstrap(stable raft.StableStore) error {
 	if last, err := j.log.LastIndex(); err != nil || last > 0 {
 		return err
 	}
-	return j.log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(j.config.quorum())})
+	return j.log.StoreLog(&raft.Log{
+		Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(j.config.initialConfiguration()),
+	})
 }
 
-// closeDisk gives back what open took. The lock goes last: the next owner may start as soon as it is free.
+// closeDisk closes the log and then releases the directory lock.
 func (j *Journal) closeDisk() error {
 	var err error
 	if j.log != nil {

@@ -11,30 +11,32 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Pace of a follower that catches up by the log, whose length is bounded (Config.SnapshotBytes).
+// Limits for a follower that catches up from the log.
 const (
 	catchUpBytesPerSecond = 6 << 20
 	catchUpStep           = 5 * time.Millisecond
-	catchUpSteps          = 100 // of one pause at most: so long a quorum may wait, once, that has come to need this follower
+	// The maximum per batch, which bounds the stall if the quorum starts to need this follower.
+	catchUpSteps = 100
 )
 
-// pacer holds back old entries while clients are being served, whose syncs and messages would queue behind them. It only delays,
-// as a network may, and so has no bearing on what is committed.
+// catchUpLimiter rate-limits old entries sent to a lagging follower, so that client writes do not
+// queue behind them. It only adds delay, so it cannot affect what is committed.
 //
-// INV-1: nothing is held back unless the quorum has committed without this follower since its last batch. One that is needed,
-// and one of an idle cluster, go at full speed.
-// INV-2: a follower may have twice what is appended meanwhile besides its rate, so that it gains under any load.
-type pacer struct {
+// A batch is delayed only if the quorum has committed without this follower since its previous
+// batch. A follower that is needed for the quorum, or one in an idle cluster, catches up at full
+// speed. On top of the base rate, a follower may receive twice the bytes appended meanwhile, so it
+// gains on the leader under any load.
+type catchUpLimiter struct {
 	host      host.Host
-	ctx       context.Context // the journal's
-	appended  *atomic.Int64   // bytes, to this member's log
-	committed sync.Map        // raft.ServerID -> the commit index at its last batch
+	ctx       context.Context // canceled when the journal stops
+	appended  *atomic.Int64   // bytes appended to this member's log
+	committed sync.Map        // raft.ServerID -> the commit index at its previous batch
 }
 
-// wait returns when a batch may be sent. Each follower has one task that sends it entries.
-func (p *pacer) wait(id raft.ServerID, batch *raft.AppendEntriesRequest) {
+// wait blocks until batch may be sent. Raft sends each follower's entries from one goroutine.
+func (p *catchUpLimiter) wait(id raft.ServerID, batch *raft.AppendEntriesRequest) {
 	if len(batch.Entries) < maxAppendEntries || batch.Entries[len(batch.Entries)-1].Index > batch.LeaderCommitIndex {
-		return // a heartbeat, or nearly there
+		return // a heartbeat, or a follower that has nearly caught up
 	}
 	if last, known := p.committed.Swap(id, batch.LeaderCommitIndex); !known || last == batch.LeaderCommitIndex {
 		return

@@ -6,14 +6,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// strict is a pipeline as the transport makes it: it takes a request only when it has handed over the answer to the one before the last.
-type strict struct {
+// unbufferedPipeline imitates the transport's pipeline, which blocks new requests while a response
+// is unread.
+type unbufferedPipeline struct {
 	requests, answers chan raft.AppendFuture
 	closed            chan struct{}
 }
 
-func newStrict() *strict {
-	s := &strict{requests: make(chan raft.AppendFuture), answers: make(chan raft.AppendFuture), closed: make(chan struct{})}
+func newUnbufferedPipeline() *unbufferedPipeline {
+	s := &unbufferedPipeline{
+		requests: make(chan raft.AppendFuture), answers: make(chan raft.AppendFuture), closed: make(chan struct{}),
+	}
 	go func() {
 		for {
 			select {
@@ -31,39 +34,41 @@ func newStrict() *strict {
 	return s
 }
 
-func (s *strict) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	s.requests <- refusedAppend{}
-	return refusedAppend{}, nil
+func (s *unbufferedPipeline) AppendEntries(
+	*raft.AppendEntriesRequest, *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
+	s.requests <- rejectedAppend{}
+	return rejectedAppend{}, nil
 }
 
-func (s *strict) Consumer() <-chan raft.AppendFuture { return s.answers }
+func (s *unbufferedPipeline) Consumer() <-chan raft.AppendFuture { return s.answers }
 
-func (s *strict) Close() error {
+func (s *unbufferedPipeline) Close() error {
 	close(s.closed)
 	return nil
 }
 
-// TestPipelineWithoutReader: the task that sends goes on until it notices that the one that reads has ended; and when it ends itself without a
-// word, the one that reads is refused, and ends too.
+// TestPipelineWithoutReader checks that sending does not block when responses are not read, and
+// that Close delivers a rejection to the reader.
 func TestPipelineWithoutReader(t *testing.T) {
-	p := newPipeline(newStrict())
+	p := newPipeline(newUnbufferedPipeline())
 	ended := make(chan struct{})
 	go func() { p.run(); close(ended) }()
-	for range 100 { // two are too many for the transport alone
+	for range 100 { // The inner pipeline alone would block on the second.
 		if _, err := p.AppendEntries(nil, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for range 50 {
-		if answer := <-p.Consumer(); answer.Response().Success {
-			t.Fatal("an answer changed on its way")
+		if response := <-p.Consumer(); response.Response().Success {
+			t.Fatal("a response was modified")
 		}
 	}
 	if err := p.Close(); err != nil {
 		t.Fatal(err)
 	}
 	<-ended
-	if answer := <-p.Consumer(); answer.Error() != nil || answer.Response().Success {
-		t.Errorf("who still reads gets %v", answer)
+	if response := <-p.Consumer(); response.Error() != nil || response.Response().Success {
+		t.Errorf("after Close the reader got %v", response)
 	}
 }

@@ -86,20 +86,24 @@ func (c *cluster) Wipe(i int) {
 
 func (c *cluster) Member(i int) journal.Member { return c.members[i] }
 
-// slowRace gives members more patience under the race detector on a loaded machine: the suite is not about timing.
-func slowRace(c *Config) {
-	c.Timing = Timing{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond, Lease: 500 * time.Millisecond}
+// longTimeouts avoids spurious elections on a loaded machine or under the race detector.
+func longTimeouts(c *Config) {
+	c.Timing = Timing{
+		Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond, Lease: 500 * time.Millisecond,
+	}
 }
 
 func TestConformance(t *testing.T) {
 	for _, members := range []int{1, 3} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
-			journaltest.Run(t, journaltest.Driver{Members: members, Durable: true, New: func(t *testing.T) journaltest.Cluster {
-				return newCluster(t, members, slowRace)
+			journaltest.Run(t, journaltest.Driver{Members: members, Durable: true, New: func(
+				t *testing.T,
+			) journaltest.Cluster {
+				return newCluster(t, members, longTimeouts)
 			}})
 		})
 	}
 }
 
-// testLoggerNone hears nothing: for tests in which errors are the point.
-func testLoggerNone() *slog.Logger { return slog.New(slog.DiscardHandler) }
+// discardLogger returns a logger for tests that expect errors.
+func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }

@@ -13,23 +13,26 @@ import (
 // Recovery is the result of Recover.
 type Recovery struct {
 	Cluster dfs.Cluster // with its new generation
-	Index   uint64      // of the last entry that was kept
+	Index   uint64      // the last entry that was kept
 	Removed []string    // the IDs of the other members
 }
 
-// Recover turns a stopped member of a cluster that has lost its majority into a quorum of one, at the
-// address that config.Peers gives for it. Every entry in its log is kept and will be committed; entries
-// that only the lost members had are gone. The cluster gets a new generation, so the other members can
-// rejoin only with empty directories. Recover can be repeated if it was interrupted.
+// Recover turns a stopped member of a cluster that has lost its majority into a single-member
+// cluster, at the address that config.Peers gives for it. Every entry in its log is kept and will
+// be committed; entries that only the lost members had are lost. The cluster gets a new generation,
+// so the other members can rejoin only with empty directories. Recover can be repeated if it was
+// interrupted.
 //
-// It returns Conflict if a majority is still available, or if another member that answers has a more
+// It returns Conflict if a majority is still available, or if another reachable member has a more
 // recent log.
 func Recover(config Config) (result Recovery, err error) {
 	const op = "recover"
 	if err := config.setDefaults(); err != nil {
 		return result, err
 	}
-	j := &Journal{config: config, host: config.Host, fs: fileSystem{config.Host.FS()}, logger: raftLogger(config.Logger)}
+	j := &Journal{
+		config: config, host: config.Host, fs: fileSystem{config.Host.FS()}, logger: raftLogger(config.Logger),
+	}
 	empty := dfs.Errorf(dfs.NotFound, op, config.Dir, "this master has no history: run the command on a surviving "+
 		"master, or restore a backup")
 	self := slices.IndexFunc(config.Peers, func(m journal.Member) bool { return m.ID == config.ID })
@@ -58,23 +61,25 @@ func Recover(config Config) (result Recovery, err error) {
 		return result, err
 	}
 
-	// The generation comes first. With the new membership alone, this member could still talk to the old ones.
+	// Write the generation first. With only the new membership, this member could still connect to
+	// the old ones.
 	id.Cluster, id.Recovered = nextGeneration(id.Cluster, j.host.Now()), true
 	if err := j.log.writeIdentity(id); err != nil {
 		return result, err
 	}
-	if err := j.log.meta.SetStable(newcomerKey, make([]byte, 8)); err != nil {
+	if err := j.log.meta.SetStable(learnerKey, make([]byte, 8)); err != nil {
 		return result, diskError(err, op, config.Dir)
 	}
-	// A snapshot's state can be ahead of the log. New entries must come after it, or they would be skipped.
+	// A snapshot's state can be ahead of the log. New entries must come after it, or they would be
+	// skipped.
 	var entries []*raft.Log
 	next := end.index + 1
-	for snap := j.snapshots.newest(); snap != nil && next <= snap.description.StateIndex; next++ {
+	for snap := j.snapshots.newest(); snap != nil && next <= snap.manifest.StateIndex; next++ {
 		entries = append(entries, &raft.Log{Index: next, Term: end.term, Type: raft.LogNoop})
 	}
 	alone := Config{Peers: config.Peers[self : self+1]}
 	entries = append(entries, &raft.Log{Index: next, Term: end.term, Type: raft.LogConfiguration,
-		Data: raft.EncodeConfiguration(alone.quorum())})
+		Data: raft.EncodeConfiguration(alone.initialConfiguration())})
 	if err := j.log.StoreLogs(entries); err != nil {
 		return result, err
 	}
@@ -91,11 +96,11 @@ type logEnd struct {
 	members     []journal.Member
 }
 
-// readLogEnd reads the newest snapshot's description and every entry after it.
+// readLogEnd reads the newest snapshot's manifest and every entry after it.
 func (j *Journal) readLogEnd() (end logEnd, err error) {
 	var configuration raft.Configuration
 	if snap := j.snapshots.newest(); snap != nil {
-		meta := snap.description.Raft
+		meta := snap.manifest.Raft
 		end.index, end.term, configuration = meta.Index, meta.Term, meta.Configuration
 	}
 	last, err := j.log.LastIndex()
@@ -119,7 +124,8 @@ func (j *Journal) readLogEnd() (end logEnd, err error) {
 	return end, nil
 }
 
-// checkMajorityLost refuses a recovery that is unnecessary, or that would lose more than it has to.
+// checkMajorityLost refuses a recovery that is unnecessary, or that would lose entries that a
+// reachable member has.
 func (j *Journal) checkMajorityLost(cluster dfs.Cluster, end logEnd) error {
 	refuse := func(format string, args ...any) error {
 		return dfs.Errorf(dfs.Conflict, "recover", j.config.ID, format, args...)
@@ -127,7 +133,7 @@ func (j *Journal) checkMajorityLost(cluster dfs.Cluster, end logEnd) error {
 	voters := slices.DeleteFunc(slices.Clone(end.members), func(m journal.Member) bool { return !m.Voter })
 	others := j.others(voters)
 	live := len(voters) - len(others) // this member, once it is started
-	var ahead *probed
+	var ahead *probeResult
 	for _, p := range j.probeAll(background, others, probeTimeLimit) {
 		switch {
 		case p.err != nil || !p.History || p.Cluster.ID != cluster.ID || p.Cluster.Generation < cluster.Generation:
@@ -143,7 +149,8 @@ func (j *Journal) checkMajorityLost(cluster dfs.Cluster, end logEnd) error {
 	}
 	switch {
 	case len(others) > 0 && live > len(voters)/2:
-		return refuse("with this master, %d of %d are available, which is a majority: start it instead", live, len(voters))
+		return refuse("with this master, %d of %d are available, which is a majority: start it instead",
+			live, len(voters))
 	case ahead != nil:
 		return refuse("master %s has a more recent log (entry %d, here %d): stop it and run the command there",
 			ahead.ID, ahead.LastIndex, end.index)

@@ -21,7 +21,8 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// step is a place where a disk fails. fails says whether a call fails there, and of a write how much is done anyway.
+// step is a point at which the disk fails. fails reports whether an operation fails and, for a
+// write, how many bytes are written anyway.
 type step struct {
 	name  string
 	fails func(op, path string, data []byte) (fails bool, written int)
@@ -33,7 +34,7 @@ const (
 
 func isSegment(path string) bool { return strings.HasSuffix(path, ".wal") }
 
-// seals tells whether a batch ends its segment.
+// seals reports whether a batch contains an index frame, which seals its segment.
 func seals(batch []byte) bool {
 	at := 0
 	if len(batch) > segmentHeaderBytes && batch[0] > segment.FrameCommit {
@@ -79,7 +80,8 @@ func steps() []step {
 		opStep("append's sync", opSync, isSegment),
 		writeStep("seal", sealing, none),
 		writeStep("seal torn", sealing, half),
-		writeStep("seal without its commit", sealing, noCommit), // what a master on a full disk met: the batch was larger than the file
+		// Seen on a real full disk, when the batch extended past the preallocated size.
+		writeStep("seal without its commit", sealing, noCommit),
 		writeStep("seal written", sealing, all),
 		opStep("next segment", opCreate, isSegment),
 		opStep("next segment's space", opPreallocate, isSegment),
@@ -89,11 +91,11 @@ func steps() []step {
 	}
 }
 
-// stepDisk fails at a step while one is set.
+// stepDisk is a file system that fails at the configured step, if any.
 type stepDisk struct {
 	vfs.FS
 	step  atomic.Pointer[step]
-	opens atomic.Int64 // of segments for writing
+	opens atomic.Int64 // how often a segment was opened for writing
 }
 
 func (d *stepDisk) fails(op, path string, data []byte) (bool, int) {
@@ -123,7 +125,7 @@ type stepFile struct {
 	name string
 }
 
-// Fd hides the real file, so that Preallocate below is asked.
+// Fd hides the descriptor, so that preallocate calls Preallocate.
 func (f stepFile) Fd() uintptr { return vfs.InvalidFd }
 
 func (f stepFile) WriteAt(p []byte, offset int64) (int, error) {
@@ -149,19 +151,19 @@ func (f stepFile) Preallocate(offset, length int64) error {
 	return f.File.Preallocate(offset, length)
 }
 
-// entry is a command whose data tells it from another try at the same index.
-func entry(index uint64, try int) *raft.Log {
-	data := fmt.Appendf(nil, "%d/%d %s", index, try, strings.Repeat("x", 300))
+// entry returns a command whose data is unique to its index and attempt.
+func entry(index uint64, attempt int) *raft.Log {
+	data := fmt.Appendf(nil, "%d/%d %s", index, attempt, strings.Repeat("x", 300))
 	return &raft.Log{Index: index, Type: raft.LogCommand, Data: data, Extensions: checksum(data)}
 }
 
-// model is a log under test and what must be in it.
+// model is a log under test together with its expected contents.
 type model struct {
-	t    *testing.T
-	log  *logStore
-	want []*raft.Log // acknowledged, consecutive
-	next uint64
-	try  int
+	t       *testing.T
+	log     *logStore
+	want    []*raft.Log // acknowledged, consecutive
+	next    uint64
+	attempt int
 }
 
 func openModel(t *testing.T, fs vfs.FS) *model {
@@ -179,12 +181,12 @@ func (m *model) reopen(fs vfs.FS) {
 	m.log = s
 }
 
-// store appends a batch of count entries; what was acknowledged must stay.
+// store appends a batch of count entries, and expects them in the log if the append succeeds.
 func (m *model) store(count int) error {
-	m.try++
+	m.attempt++
 	var batch []*raft.Log
 	for i := range count {
-		batch = append(batch, entry(m.next+uint64(i), m.try))
+		batch = append(batch, entry(m.next+uint64(i), m.attempt))
 	}
 	err := m.log.StoreLogs(batch)
 	if err == nil {
@@ -194,10 +196,11 @@ func (m *model) store(count int) error {
 	return err
 }
 
-// check compares what is on the disk; extra tells that a refused batch may have come behind it, as after a crash.
+// check compares the log on disk with the model. If extra is set, the log may also have a failed
+// batch, as after a crash.
 func (m *model) check(extra bool) {
 	m.t.Helper()
-	m.log.cache.cut(0, m.next)
+	m.log.cache.invalidate(0, m.next)
 	last, err := m.log.LastIndex()
 	if err != nil || last < m.next-1 || last > m.next-1 && !extra {
 		m.t.Fatalf("the log ends at %d (%v), %d was acknowledged", last, err, m.next-1)
@@ -210,11 +213,11 @@ func (m *model) check(extra bool) {
 	}
 }
 
-// rotate appends through several segments.
+// rotate appends enough entries to fill several segments.
 func (m *model) rotate() {
 	m.t.Helper()
 	for range 40 {
-		if err := m.store(1 + m.try%3); err != nil {
+		if err := m.store(1 + m.attempt%3); err != nil {
 			m.t.Fatal(err)
 		}
 	}
@@ -222,13 +225,15 @@ func (m *model) rotate() {
 
 func wantNoSpace(t *testing.T, err error, dir string) {
 	t.Helper()
-	if !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "free space") {
+	if !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), dir) ||
+		!strings.Contains(err.Error(), "free space") {
 		t.Fatalf("on a full disk: %v; want no space, naming %s and the remedy", err, dir)
 	}
 }
 
-// TestRepair: wherever a write fails, each try says that the disk is full, tries do not become a hot loop, and as soon as
-// there is room all goes on with what was acknowledged, and nothing else. A crash instead of room heals, too.
+// TestRepair checks, for each failure point, that writes return NoSpace, that repairs are
+// rate-limited, and that the log recovers with all acknowledged entries after space is freed or the
+// machine crashes.
 func TestRepair(t *testing.T) {
 	for _, s := range steps() {
 		t.Run(s.name, func(t *testing.T) {
@@ -244,13 +249,13 @@ func TestRepair(t *testing.T) {
 				var err error
 				for i := 0; err == nil; i++ {
 					if err = m.store(1 + i%3); i > 100 {
-						t.Fatal("it does not fail")
+						t.Fatal("the fault was never triggered")
 					}
 				}
 				wantNoSpace(t, err, "/log")
 				opens, began := disk.opens.Load(), time.Now()
 				for range 100 {
-					wantNoSpace(t, m.store(3), "/log") // 3: the batches that failed before were others
+					wantNoSpace(t, m.store(3), "/log") // Use a different batch from the one that failed.
 				}
 				if n := disk.opens.Load() - opens; n > 4*(1+int64(time.Since(began)/repairInterval)) {
 					t.Errorf("%d opens in %v", n, time.Since(began))
@@ -267,7 +272,7 @@ func TestRepair(t *testing.T) {
 				disk.step.Store(nil)
 				time.Sleep(repairInterval)
 				if err := m.store(2); err != nil {
-					t.Fatalf("there is room again: %v", err)
+					t.Fatalf("after freeing space: %v", err)
 				}
 				m.check(false)
 				m.rotate()
@@ -282,16 +287,16 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// TestSealWithoutRotation: a log that is closed, or crashes, between the batch that fills a segment and the rotation goes
-// on after the restart. raft-wal alone never does.
+// TestSealWithoutRotation checks that the log accepts writes after a restart between sealing a
+// segment and recording the seal. raft-wal alone does not.
 func TestSealWithoutRotation(t *testing.T) {
 	disk := &stepDisk{FS: vfs.NewMem()}
 	m := openModel(t, disk)
 	noList := writeStep("", func(path string, _ []byte) bool { return isMeta(path) }, func(int) int { return 0 })
 	disk.step.Store(&noList)
-	for m.store(1) == nil { // until the segment is sealed and cannot be listed
+	for m.store(1) == nil { // Append until the segment is sealed and the list update fails.
 	}
-	_ = m.log.close() // as it is: a crash leaves the same
+	_ = m.log.close() // A crash leaves the same state.
 	disk.step.Store(nil)
 	m.reopen(disk)
 	m.check(false)
@@ -299,10 +304,13 @@ func TestSealWithoutRotation(t *testing.T) {
 	m.check(false)
 }
 
-// TestDeletionFails: INV-2 of logStore, at each step of the deletion of a suffix, a prefix and everything.
+// TestDeletionFails checks that deleting a suffix, a prefix or the whole log is atomic at each
+// failure point.
 func TestDeletionFails(t *testing.T) {
 	for _, s := range steps() {
-		for name, cut := range map[string][2]uint64{"suffix": {15, 40}, "short suffix": {40, 40}, "prefix": {1, 20}, "all": {1, 40}} {
+		for name, cut := range map[string][2]uint64{
+			"suffix": {15, 40}, "short suffix": {40, 40}, "prefix": {1, 20}, "all": {1, 40},
+		} {
 			t.Run(s.name+" "+name, func(t *testing.T) {
 				t.Parallel()
 				disk := &stepDisk{FS: vfs.NewMem()}
@@ -339,17 +347,17 @@ func TestDeletionFails(t *testing.T) {
 	}
 }
 
-// TestGapBehindSnapshot: Raft goes on behind a snapshot even if the log before it could not be removed; a gap that no
-// snapshot covers is refused.
-func TestGapBehindSnapshot(t *testing.T) {
+// TestGapAfterSnapshot checks that an append after a gap succeeds only if a snapshot covers the
+// gap.
+func TestGapAfterSnapshot(t *testing.T) {
 	m := openModel(t, vfs.NewMem())
 	m.rotate()
 	m.next += 100
 	if err := m.store(1); err == nil {
-		t.Fatal("a gap was taken")
+		t.Fatal("an append after a gap succeeded")
 	}
 	time.Sleep(repairInterval)
-	m.log.covered = func() uint64 { return m.next - 1 }
+	m.log.snapshotIndex = func() uint64 { return m.next - 1 }
 	m.want = nil
 	if err := m.store(1); err != nil {
 		t.Fatal(err)
@@ -357,13 +365,15 @@ func TestGapBehindSnapshot(t *testing.T) {
 	m.check(false)
 }
 
-// stepMembers makes members on disks of their own that fail at steps.
+// stepMembers starts members that each have their own stepDisk.
 func stepMembers(t *testing.T, count int) (js []*Journal, disks []*stepDisk, sms []*journaltest.Recorder) {
 	c := newCluster(t, count, nil)
 	for i := range count {
 		config := c.config(i)
 		if count == 1 {
-			config.Timing = Timing{Heartbeat: 50 * time.Millisecond, Election: 50 * time.Millisecond, Lease: 50 * time.Millisecond}
+			config.Timing = Timing{
+				Heartbeat: 50 * time.Millisecond, Election: 50 * time.Millisecond, Lease: 50 * time.Millisecond,
+			}
 		}
 		disk := &stepDisk{FS: vfs.NewMem()}
 		config.Host, config.Dir = diskHost{host.NewReal(), disk}, "/journal"
@@ -373,23 +383,22 @@ func stepMembers(t *testing.T, count int) (js []*Journal, disks []*stepDisk, sms
 	return js, disks, sms
 }
 
-// leading waits for a leader and gives it.
-func leading(t *testing.T, js []*Journal) int {
+// awaitLeader waits for a confirmed leader and returns its index.
+func awaitLeader(t *testing.T, js []*Journal) int {
 	t.Helper()
-	for ctx := patient(t); ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
+	for ctx := testContext(t); ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
 		for i, j := range js {
 			if j.raft.State() == raft.Leader && j.VerifyLeader(ctx) == nil && j.Barrier(ctx) == nil {
 				return i
 			}
 		}
 	}
-	t.Fatal("nobody leads")
+	t.Fatal("no leader")
 	return 0
 }
 
-// TestFullDiskHeals runs members whose disks all fail at a step, under several writers. Every proposal is answered,
-// barriers and checks of leadership are answered, and when there is room again they go on by themselves with all that was
-// acknowledged, in the same order at each.
+// TestFullDiskHeals checks that all calls return while every member's disk is full, and that the
+// cluster resumes with all acknowledged entries once space is freed.
 func TestFullDiskHeals(t *testing.T) {
 	for _, members := range []int{1, 3} {
 		for _, s := range steps() {
@@ -403,11 +412,12 @@ func TestFullDiskHeals(t *testing.T) {
 
 func testFullDiskHeals(t *testing.T, members int, s step) {
 	js, disks, sms := stepMembers(t, members)
-	leader := js[leading(t, js)]
+	leader := js[awaitLeader(t, js)]
 	for _, d := range disks {
 		d.step.Store(&s)
 	}
-	votes := strings.HasPrefix(s.name, "list of segments") // terms cannot be saved either: members stand still (stable.go)
+	// These steps also block saving terms; see stableStore.
+	votes := strings.HasPrefix(s.name, "list of segments")
 	var mu sync.Mutex
 	acknowledged := make(map[string]bool)
 	var writers sync.WaitGroup
@@ -415,7 +425,7 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 		writers.Go(func() {
 			for i := range 400 {
 				data := fmt.Sprintf("w%d-%d %s", w, i, strings.Repeat("x", 200))
-				ctx := patient(t)
+				ctx := testContext(t)
 				_, err := leader.Propose(ctx, []byte(data)).Wait(ctx)
 				if err == nil {
 					mu.Lock()
@@ -426,7 +436,8 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 				if ctx.Err() != nil {
 					t.Errorf("no answer: %v", err)
 				}
-				if !dfs.IsKind(err, dfs.NoSpace) && !dfs.IsKind(err, dfs.NotLeader) || strings.Contains(err.Error(), "sealed") {
+				if !dfs.IsKind(err, dfs.NoSpace) && !dfs.IsKind(err, dfs.NotLeader) ||
+					strings.Contains(err.Error(), "sealed") {
 					t.Errorf("refused with %v", err)
 				}
 				return
@@ -441,10 +452,10 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 	if !votes {
 		for range 3 {
 			for _, j := range js {
-				verify, barrier := j.VerifyLeader(patient(t)), j.Barrier(patient(t))
+				verify, barrier := j.VerifyLeader(testContext(t)), j.Barrier(testContext(t))
 				if members == 1 {
 					wantNoSpace(t, barrier, "/journal")
-					if verify != nil { // it may lead for a moment, until its first entry is refused
+					if verify != nil { // The member may lead briefly, until its first append fails.
 						wantNoSpace(t, verify, "/journal")
 					}
 				}
@@ -454,15 +465,15 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 	for _, d := range disks {
 		d.step.Store(nil)
 	}
-	leader = js[leading(t, js)]
+	leader = js[awaitLeader(t, js)]
 	if err := propose(t, leader, "after"); err != nil {
 		t.Fatal(err)
 	}
 	index := leader.CommitIndex()
 	for i, sm := range sms {
-		for ctx := patient(t); sm.AppliedIndex() < index; time.Sleep(time.Millisecond) {
+		for ctx := testContext(t); sm.AppliedIndex() < index; time.Sleep(time.Millisecond) {
 			if ctx.Err() != nil {
-				t.Fatalf("member %d does not follow: %+v", i, js[i].Status())
+				t.Fatalf("member %d does not catch up: %+v", i, js[i].Status())
 			}
 		}
 		have := make(map[string]bool)

@@ -45,43 +45,44 @@ func (f syncHookFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// settledLeader waits until one of the members leads and all of them vote, and returns the leader.
-func settledLeader(t *testing.T, members []*Journal) int {
+// stableLeader waits until there is a leader and all members vote, and returns the leader's index.
+func stableLeader(t *testing.T, members []*Journal) int {
 	t.Helper()
-	leading(t, members)
+	awaitLeader(t, members)
 	for _, j := range members {
 		until(t, "every member votes", func() bool { h := j.admission.describe(true); return h.Voting && h.History })
 	}
-	return leading(t, members)
+	return awaitLeader(t, members)
 }
 
-// TestDeposedLeaderWritesNothing checks that a leader that learns of its successor through a heartbeat
-// appends no entry with the successor's term (hashicorp/raft issue 695).
+// TestDeposedLeaderWritesNothing checks that a leader that learns of its successor through a
+// heartbeat appends no entry with the successor's term (hashicorp/raft issue 695).
 func TestDeposedLeaderWritesNothing(t *testing.T) {
 	c, _ := startMembers(t, 3, nil)
-	at := settledLeader(t, c.running[:3])
+	at := stableLeader(t, c.running[:3])
 	j, successor := c.running[at], c.running[(at+1)%3]
 	if err := propose(t, j, "first"); err != nil && !dfs.IsKind(err, dfs.NotLeader) {
 		t.Fatal(err)
 	}
 	led := j.raft.CurrentTerm()
-	heartbeat := &raft.AppendEntriesRequest{RPCHeader: successor.vigil.header(), Term: led + 1}
+	heartbeat := &raft.AppendEntriesRequest{RPCHeader: successor.detector.header(), Term: led + 1}
 	err := successor.transport.AppendEntries(raft.ServerID(c.members[at].ID), raft.ServerAddress(c.members[at].Address),
 		heartbeat, new(raft.AppendEntriesResponse))
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer := propose(t, j, "late")
+	response := propose(t, j, "late")
 	last, _ := j.log.LastIndex()
 	for index := uint64(1); index <= last; index++ {
 		var l raft.Log
 		if j.log.GetLog(index, &l) == nil && string(l.Data) == "late" && l.Term == led+1 {
-			t.Errorf("the leader of term %d wrote entry %d with term %d; the proposal returned %v", led, index, l.Term, answer)
+			t.Errorf("the leader of term %d wrote entry %d with term %d; the proposal returned %v",
+				led, index, l.Term, response)
 		}
 	}
 }
 
-// startOnSlowDisks starts three members whose syncs take as many nanoseconds as delay says.
+// startOnSlowDisks starts three members whose syncs each take delay nanoseconds.
 func startOnSlowDisks(t *testing.T, tune func(*Config)) (c *cluster, delay *atomic.Int64) {
 	delay = new(atomic.Int64)
 	c, _ = startMembers(t, 3, func(config *Config) {
@@ -96,40 +97,41 @@ func startOnSlowDisks(t *testing.T, tune func(*Config)) (c *cluster, delay *atom
 	return c, delay
 }
 
-// TestSlowDisks checks that syncs that take longer than the lease and the heartbeat timeout depose no leader.
+// TestSlowDisks checks that syncs slower than the lease and the heartbeat timeout do not depose the
+// leader.
 func TestSlowDisks(t *testing.T) {
 	t.Parallel()
-	c, delay := startOnSlowDisks(t, slowRace)
-	at := settledLeader(t, c.running[:3])
+	c, delay := startOnSlowDisks(t, longTimeouts)
+	at := stableLeader(t, c.running[:3])
 	j := c.running[at]
 	term := j.raft.CurrentTerm()
 	delay.Store(int64(3 * j.config.Timing.Heartbeat))
 	if err := propose(t, j, "slow"); err != nil {
 		t.Fatal(err)
 	}
-	if err := j.VerifyLeader(patient(t)); err != nil || j.raft.CurrentTerm() != term {
+	if err := j.VerifyLeader(testContext(t)); err != nil || j.raft.CurrentTerm() != term {
 		t.Fatalf("term %d after %d, %v", j.raft.CurrentTerm(), term, err)
 	}
 }
 
-// TestElectionOnSlowDisks checks that a leader is replaced although the syncs of one vote take longer than
-// the configured election timeout.
+// TestElectionOnSlowDisks checks that a leader is replaced although the syncs of one vote take
+// longer than the configured election timeout.
 func TestElectionOnSlowDisks(t *testing.T) {
 	t.Parallel()
 	c, delay := startOnSlowDisks(t, func(*Config) {})
-	at := settledLeader(t, c.running[:3])
+	at := stableLeader(t, c.running[:3])
 	delay.Store(int64(c.running[at].config.Timing.Election * 4 / 5))
 	c.Kill(at)
 	c.running[at] = nil
 	waitLeader(t, c)
 }
 
-// TestTransferToHungMember checks that repeated transfers to a member that does not answer leave the
-// leader able to commit (hashicorp/raft issue 696).
+// TestTransferToHungMember checks that repeated transfers to a member that does not answer leave
+// the leader able to commit (hashicorp/raft issue 696).
 func TestTransferToHungMember(t *testing.T) {
 	t.Parallel()
-	c, _ := startMembers(t, 3, slowRace)
-	at := settledLeader(t, c.running[:3])
+	c, _ := startMembers(t, 3, longTimeouts)
+	at := stableLeader(t, c.running[:3])
 	j, hung := c.running[at], (at+1)%3
 	c.Kill(hung)
 	silent, err := net.Listen("tcp", c.members[hung].Address) // It never accepts.
@@ -141,7 +143,7 @@ func TestTransferToHungMember(t *testing.T) {
 		if err := propose(t, j, "x"); err != nil {
 			t.Fatalf("after %d transfers: %v", i, err)
 		}
-		if err := j.Transfer(patient(t), c.members[hung].ID); !dfs.IsKind(err, dfs.Unavailable) {
+		if err := j.Transfer(testContext(t), c.members[hung].ID); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Fatalf("transfer %d: %v", i, err)
 		}
 	}
@@ -150,33 +152,35 @@ func TestTransferToHungMember(t *testing.T) {
 	}
 }
 
-// TestSnapshotOverDivergentLog checks that a follower whose uncommitted entries reach to or beyond the
-// leader's snapshot catches up after installing it once (hashicorp/raft issue 697).
+// TestSnapshotOverDivergentLog checks that a follower whose uncommitted entries reach to or beyond
+// the leader's snapshot catches up after installing it once (hashicorp/raft issue 697).
 func TestSnapshotOverDivergentLog(t *testing.T) {
 	for _, beyond := range []uint64{0, 10} {
 		t.Run(fmt.Sprint(beyond), func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, 3, func(config *Config) {
-				slowRace(config)
+				longTimeouts(config)
 				config.TrailingLogs, config.SegmentBytes = 1, 256 // Trimming removes whole segments only.
 			})
 			var members []*Journal
 			for i := range 3 {
 				members = append(members, mustOpen(t, c.config(i), journaltest.NewRecorder(host.NewReal())))
 			}
-			at := settledLeader(t, members)
+			at := stableLeader(t, members)
 			behind, other := (at+1)%3, (at+2)%3
 			oldTerm := members[at].raft.CurrentTerm()
 			_ = members[behind].stop(nil)
-			until(t, "a transfer", func() bool { return members[at].Transfer(patient(t), c.members[other].ID) == nil })
+			until(t, "a transfer", func() bool {
+				return members[at].Transfer(testContext(t), c.members[other].ID) == nil
+			})
 			pair := []*Journal{members[at], members[other]}
-			j := pair[leading(t, pair)]
+			j := pair[awaitLeader(t, pair)]
 			for i := range 10 {
 				if err := propose(t, j, fmt.Sprint("e", i)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			snapshot, err := j.Snapshot(patient(t))
+			snapshot, err := j.Snapshot(testContext(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -256,6 +260,7 @@ func TestRecoveredEntriesAreDurable(t *testing.T) {
 	afterPowerLoss := mustOpenLog(t, fileSystem{disk.CrashClone(vfs.CrashCloneCfg{})}, "/log")
 	defer afterPowerLoss.close()
 	if restarted.last != 2 || afterPowerLoss.last != 2 {
-		t.Errorf("the log ends at %d after the restart, and at %d after the power failure", restarted.last, afterPowerLoss.last)
+		t.Errorf("the log ends at %d after the restart, and at %d after the power failure",
+			restarted.last, afterPowerLoss.last)
 	}
 }

@@ -6,37 +6,37 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// zeroAheadBytes is how much of a segment is written with zeros at a time, ahead of the entries. Space that was only
-// reserved costs the file system a transaction of its own with the first sync behind each write into it; space that was
-// written costs a write. Measured on ext4: 0.26 ms a sync of 6,000 bytes without, 0.15 ms with
+// zeroAheadBytes is how much of a segment is zero-filled at a time, ahead of the entries. Syncing a
+// write into space that was only preallocated costs a file system transaction, while overwriting
+// does not. On ext4, syncing 6,000 bytes took 0.26 ms without zero-filling and 0.15 ms with it
 // (docs/decisions/2026-11-25-segments-zeroed-ahead.md).
 const zeroAheadBytes = 512 << 10
 
 var zeros = sync.OnceValue(func() []byte { return make([]byte, zeroAheadBytes) })
 
-// segmentFile syncs its directory with its first sync, as raft-wal expects of a file that may be new, and zeroes ahead.
+// segmentFile is a log segment that is open for writing. Its first Sync also syncs the directory,
+// as raft-wal requires. It is used by one goroutine at a time.
 //
-// INV-1: zeros go only behind everything that was written through it, and within the file's size, where a new segment
-// reads as zeros anyway: whether they were written, in part or not at all, nobody can tell.
-// raft-wal writes and syncs one file from one task at a time.
+// It zero-fills only past the written data and within the file's size. That range already reads as
+// zeros, so a partial or failed fill is invisible.
 type segmentFile struct {
 	vfs.File
 	fs   fileSystem
 	dir  string
 	size int64
 
-	end    int64 // of what was written
-	zeroed int64 // up to where it was zeroed; at least end, or not zeroed at all
+	end    int64 // end of the written data
+	zeroed int64 // end of the zero-filled range
 
 	once   sync.Once
 	dirErr error
 }
 
-// newSegmentFile takes f over, also when it fails.
+// newSegmentFile takes ownership of f, even on error.
 func newSegmentFile(f vfs.File, fs fileSystem, dir string) (*segmentFile, error) {
 	info, err := f.Stat()
 	if err != nil {
-		_ = f.Close() // the file that could not be looked at is not used
+		_ = f.Close()
 		return nil, err
 	}
 	return &segmentFile{File: f, fs: fs, dir: dir, size: info.Size()}, nil
@@ -49,28 +49,28 @@ func (f *segmentFile) WriteAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// zeroAhead writes the next zeros when the entries have come to the end of the last ones. They ride on the sync that comes
-// anyway. An error is of no account: what they were written for is speed.
+// zeroAhead zero-fills the next range once the entries have used up the previous one. It is only an
+// optimization, so errors are ignored.
 func (f *segmentFile) zeroAhead() {
 	if f.end < f.zeroed {
 		return
 	}
-	room := min(zeroAheadBytes, f.size-f.end)
-	if room <= 0 {
+	length := min(zeroAheadBytes, f.size-f.end)
+	if length <= 0 {
 		return
 	}
-	_, _ = f.File.WriteAt(zeros()[:room], f.end)
-	f.zeroed = f.end + room
+	_, _ = f.File.WriteAt(zeros()[:length], f.end)
+	f.zeroed = f.end + length
 }
 
-// Sync implements types.WritableFile. The file has its size from the start, so its data is all there is to sync.
+// Sync implements types.WritableFile. The file is preallocated, so syncing its data is enough.
 func (f *segmentFile) Sync() error {
 	f.zeroAhead()
 	if err := f.SyncData(); err != nil {
 		return err
 	}
-	// A failure is kept: the file may vanish in a crash, so no later append to it may be acknowledged. The reopening after
-	// the failed write makes a new segmentFile, which tries again.
+	// The error is sticky: the file may vanish in a crash, so no append to it may be acknowledged.
+	// Repairing the log creates a new segmentFile, which retries.
 	f.once.Do(func() { f.dirErr = f.fs.syncDir(f.dir) })
 	return f.dirErr
 }

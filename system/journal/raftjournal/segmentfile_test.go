@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// TestZeroAhead writes entries of random sizes through a new segment and a reopened one, with some tries taken back as raft-wal
-// does after a failed write, and compares every byte with a plain file.
+// TestZeroAhead checks that zero-filling never overwrites data, across random writes, rewrites and
+// reopens.
 func TestZeroAhead(t *testing.T) {
 	const size = 3 * zeroAheadBytes
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -23,7 +23,7 @@ func TestZeroAhead(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := w.(*segmentFile)
-		f.size = size // which memory does not reserve
+		f.size = size // The in-memory file system does not preallocate.
 		return f
 	}
 	w := open(seg.Create("", "s", size))
@@ -34,7 +34,7 @@ func TestZeroAhead(t *testing.T) {
 		for j := range entry {
 			entry[j] = byte(1 + rng.IntN(255))
 		}
-		if offset+int64(len(entry)) > size+1000 { // the last batch may reach beyond the size
+		if offset+int64(len(entry)) > size+1000 { // The last batch may extend past the size.
 			break
 		}
 		if _, err := w.WriteAt(bytes.Clone(entry), offset); err != nil {
@@ -46,7 +46,7 @@ func TestZeroAhead(t *testing.T) {
 		want = append(want, make([]byte, max(0, offset+int64(len(entry))-int64(len(want))))...)
 		copy(want[offset:], entry)
 		switch {
-		case i%5 != 4: // every fifth is written over by the next
+		case i%5 != 4: // Every fifth entry is overwritten, as after a failed write.
 			offset += int64(len(entry))
 		case i%2 == 0:
 			if err := w.Close(); err != nil {
@@ -70,7 +70,7 @@ func TestZeroAhead(t *testing.T) {
 	}
 }
 
-// countedFile counts what is written, and refuses to write zeros if told so.
+// countedFile counts writes, and fails writes of zeros if refuse is set.
 type countedFile struct {
 	vfs.File
 	writes, zeros int
@@ -82,14 +82,14 @@ func (f *countedFile) WriteAt(p []byte, off int64) (int, error) {
 	if p[0] == 0 {
 		f.zeros++
 		if f.refuse {
-			return 0, errors.New("no zeros today")
+			return 0, errors.New("injected failure")
 		}
 	}
 	return f.File.WriteAt(p, off)
 }
 
-// TestZeroAheadIsRare: zeros are written once for each zeroAheadBytes of entries, not with each sync, and a disk that does
-// not take them costs nothing but speed.
+// TestZeroAheadIsRare checks that zeros are written once per zeroAheadBytes rather than with each
+// sync, and that a failure to write them is ignored.
 func TestZeroAheadIsRare(t *testing.T) {
 	for _, refuse := range []bool{false, true} {
 		const size = 4 * zeroAheadBytes
@@ -98,7 +98,7 @@ func TestZeroAheadIsRare(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := w.(*segmentFile)
-		f.size = size // which memory does not reserve
+		f.size = size // The in-memory file system does not preallocate.
 		counted := &countedFile{File: f.File, refuse: refuse}
 		f.File = counted
 		entry := bytes.Repeat([]byte{7}, 4096)
@@ -111,7 +111,7 @@ func TestZeroAheadIsRare(t *testing.T) {
 			}
 		}
 		if counted.zeros < 3 || counted.zeros > 5 {
-			t.Errorf("refuse %v: zeros were written %d times for four pieces of entries", refuse, counted.zeros)
+			t.Errorf("refuse %v: zeros were written %d times, want about 4", refuse, counted.zeros)
 		}
 	}
 }

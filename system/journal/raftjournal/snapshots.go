@@ -14,48 +14,49 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// snapshotStore keeps snapshots as directories: a description, and below "state" the state machine's checkpoint. Only the
-// newest is kept, and those that are being sent. It implements raft.SnapshotStore.
+// snapshotStore implements raft.SnapshotStore. Each snapshot is a directory with a manifest and,
+// under "state", the state machine's checkpoint. The store keeps only the newest snapshot and those
+// that are being read.
 //
-// INV-1: a directory whose name has no temporary suffix is complete and synced.
+// A directory without the temporary suffix is always complete and synced.
 type snapshotStore struct {
 	host host.Host
 	fs   fileSystem
 	dir  string
 
-	// mu is never held while the disk is busy: a follower's stream would hold up the snapshot that relieves a full disk.
+	// mu is never held during disk I/O, so that a transfer cannot delay a snapshot that would free
+	// disk space.
 	mu        sync.Mutex
 	snapshots []*snapshot // newest first
-	made      int
+	created   int
 }
 
-// snapshot is one directory.
-// Its directory does not change from its rename to its removal: readers need no lock for the files.
+// snapshot is one snapshot directory. Its files are immutable, so readers need no lock.
 type snapshot struct {
-	dir         string
-	description description
+	dir      string
+	manifest manifest
 
-	readers int  // guarded by the store's mu, like replaced
-	dropped bool // remove it with the last reader
+	readers int  // guarded by the store's mu, as is dropped
+	dropped bool // remove the directory when the last reader closes
 }
 
-// description is the file beside the state.
-type description struct {
+// manifest is the content of a snapshot's metadata file.
+type manifest struct {
 	Raft raft.SnapshotMeta
-	// StateIndex is what the state machine's checkpoint stands for: Raft's index, less Raft's own entries before it, plus
-	// what was applied while the checkpoint was being taken.
+	// StateIndex is the checkpoint's applied index. It can be below Raft.Index, which counts
+	// internal entries, or above it, if entries were applied while the snapshot was taken.
 	StateIndex uint64
 }
 
 const (
-	descriptionName = "snapshot.json"
+	manifestName    = "snapshot.json"
 	stateDirName    = "state"
 	temporarySuffix = ".tmp"
 )
 
 func (s *snapshot) stateDir(fs fileSystem) string { return fs.PathJoin(s.dir, stateDirName) }
 
-// openSnapshots reads what is in dir, and removes what a crash left unfinished.
+// openSnapshots loads the snapshots in dir and removes unfinished ones.
 func openSnapshots(h host.Host, fs fileSystem, dir string) (*snapshotStore, error) {
 	s := &snapshotStore{host: h, fs: fs, dir: dir}
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
@@ -68,7 +69,7 @@ func openSnapshots(h host.Host, fs fileSystem, dir string) (*snapshotStore, erro
 	if err != nil {
 		return nil, diskError(err, "open snapshots", dir)
 	}
-	// More than one is there when a crash came between the new one's rename and the old one's removal.
+	// A crash between finishing a snapshot and removing its predecessor leaves several.
 	slices.Sort(names) // by index
 	slices.Reverse(names)
 	for _, name := range names {
@@ -80,17 +81,17 @@ func openSnapshots(h host.Host, fs fileSystem, dir string) (*snapshotStore, erro
 	return s, nil
 }
 
-// load adds the snapshot in the directory of this name. By INV-1 one that cannot be read was damaged, not interrupted, and
-// the log that led to it may be gone: that is for a person to decide on, so it is an error and not left out.
+// load adds the named snapshot to the store, or removes it if it is unfinished. An unreadable
+// snapshot is an error rather than skipped, because the log that it replaced may have been trimmed.
 func (s *snapshotStore) load(name string) error {
 	dir := s.fs.PathJoin(s.dir, name)
 	if strings.HasSuffix(name, temporarySuffix) {
 		return diskError(s.fs.RemoveAll(dir), "remove an unfinished snapshot", dir)
 	}
 	snap := &snapshot{dir: dir}
-	data, err := s.fs.readFile(s.fs.PathJoin(dir, descriptionName))
+	data, err := s.fs.readFile(s.fs.PathJoin(dir, manifestName))
 	if err == nil {
-		err = json.Unmarshal(data, &snap.description)
+		err = json.Unmarshal(data, &snap.manifest)
 	}
 	if err != nil {
 		return corruptedError("open snapshot", dir, "%v", err)
@@ -99,8 +100,8 @@ func (s *snapshotStore) load(name string) error {
 	return nil
 }
 
-// newest is the newest snapshot, or nil.
-// It may be dropped as soon as this returns; who reads its files opens it (Open), which keeps them.
+// newest returns the newest snapshot, or nil. It may be removed at any time; use Open to read its
+// files.
 func (s *snapshotStore) newest() *snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +111,7 @@ func (s *snapshotStore) newest() *snapshot {
 	return s.snapshots[0]
 }
 
-// dropOld forgets all but the newest, and removes those that nobody reads.
+// dropOld drops all snapshots but the newest, and removes those that have no readers.
 func (s *snapshotStore) dropOld() {
 	s.mu.Lock()
 	var remove []string
@@ -132,45 +133,41 @@ func (s *snapshotStore) dropOld() {
 	}
 }
 
-// remove gives a snapshot the name of an unfinished one first, so that a crash cannot leave half of it under its own
-// (INV-1). What cannot be removed now is removed by the next open.
+// remove deletes a snapshot. It renames the directory to a temporary name first, so that a crash
+// cannot leave a partial snapshot under its final name.
 func (s *snapshotStore) remove(dir string) {
-	// No sync: if the rename is lost in a crash, the snapshot is whole under its old name, and dropped by the next open.
-	// Errors leave files behind and nothing else, so they are not reported.
+	// Neither a sync nor error handling is needed: the next start removes whatever remains.
 	if s.fs.Rename(dir, dir+temporarySuffix) == nil {
 		_ = s.fs.RemoveAll(dir + temporarySuffix)
 	}
 }
 
-// List implements raft.SnapshotStore.
-// At most one: Raft restores from the newest and has no use for others.
+// List implements raft.SnapshotStore. It returns only the newest snapshot.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	snap := s.newest()
 	if snap == nil {
 		return nil, nil
 	}
-	meta := snap.description.Raft
+	meta := snap.manifest.Raft
 	return []*raft.SnapshotMeta{&meta}, nil
 }
 
-// Open implements raft.SnapshotStore. What it returns streams the snapshot when it is read, and is what Restore on this
-// machine takes the directory from.
-// The caller closes the reader, which keeps the directory until then, though a newer snapshot comes. An id that is not the newest's is an error.
+// Open implements raft.SnapshotStore. id must name the newest snapshot. The reader yields the
+// snapshot stream, and pins the directory until it is closed.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, snap := range s.snapshots {
-		if snap.description.Raft.ID == id {
+		if snap.manifest.Raft.ID == id {
 			snap.readers++
-			meta := snap.description.Raft
+			meta := snap.manifest.Raft
 			return &meta, &snapshotReader{store: s, snapshot: snap}, nil
 		}
 	}
-	return nil, nil, fmt.Errorf("snapshot %s is not here any more", id)
+	return nil, nil, fmt.Errorf("snapshot %s no longer exists", id)
 }
 
-// release ends one reader's use. The last reader of a dropped snapshot removes it, so a slow follower costs disk space for as
-// long as it reads; after a crash the next open removes what was dropped.
+// release unpins snap, and removes it if it was dropped and has no other readers.
 func (s *snapshotStore) release(snap *snapshot) {
 	s.mu.Lock()
 	snap.readers--
@@ -181,18 +178,19 @@ func (s *snapshotStore) release(snap *snapshot) {
 	}
 }
 
-// Create implements raft.SnapshotStore. The sink is filled by checkpoint when the snapshot is our own, by Write when it
-// comes from the leader.
+// Create implements raft.SnapshotStore. The sink is filled by a checkpoint for a local snapshot,
+// and by Write for one from the leader.
 func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
 	configurationIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	s.mu.Lock()
-	// The counter tells apart what one clock reading would make the same. Names sort by index, then term (openSnapshots).
-	s.made++
-	id := fmt.Sprintf("%020d-%020d-%020d-%06d", index, term, s.host.Now().UnixNano(), s.made)
+	// The counter keeps names unique when the clock does not advance. Names sort by index, then by
+	// term.
+	s.created++
+	id := fmt.Sprintf("%020d-%020d-%020d-%06d", index, term, s.host.Now().UnixNano(), s.created)
 	s.mu.Unlock()
 	sink := &snapshotSink{store: s, final: s.fs.PathJoin(s.dir, id)}
 	sink.dir = sink.final + temporarySuffix
-	sink.description.Raft = raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term,
+	sink.manifest.Raft = raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term,
 		Configuration: configuration, ConfigurationIndex: configurationIndex}
 	if err := s.fs.MkdirAll(sink.dir, 0o755); err != nil {
 		return nil, diskError(err, "create snapshot", sink.dir)
@@ -200,37 +198,34 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return sink, nil
 }
 
-// snapshotSink is a snapshot that is being made.
-// One task of Raft's uses it: Create, then Write or the checkpoint, then Close or Cancel. What happens behind the first
-// of those two does nothing.
+// snapshotSink is a snapshot under construction. It is used by one goroutine. Only the first call
+// to Close or Cancel has an effect.
 type snapshotSink struct {
-	store       *snapshotStore
-	dir, final  string
-	description description
-	receiver    *receiver // nil: our own checkpoint
-	done        bool
+	store      *snapshotStore
+	dir, final string
+	manifest   manifest
+	receiver   *receiver // nil for a local snapshot
+	done       bool
 }
 
 var _ raft.SnapshotSink = (*snapshotSink)(nil)
 
 // ID implements raft.SnapshotSink.
-func (s *snapshotSink) ID() string { return s.description.Raft.ID }
+func (s *snapshotSink) ID() string { return s.manifest.Raft.ID }
 
 func (s *snapshotSink) stateDir() string { return s.store.fs.PathJoin(s.dir, stateDirName) }
 
-// Write implements raft.SnapshotSink: the next piece of a stream from the leader.
-// It may block while the disk is busy, which slows the leader's stream down. After an error every further Write
-// fails with it, and Raft cancels the sink.
+// Write implements raft.SnapshotSink. It unpacks the next part of the leader's stream, blocking on
+// the disk. Errors are sticky.
 func (s *snapshotSink) Write(p []byte) (int, error) {
 	if s.receiver == nil {
-		s.receiver = newReceiver(s.store.host, s.store.fs, s.stateDir(), s.store.brokenDir())
+		s.receiver = newReceiver(s.store.host, s.store.fs, s.stateDir(), s.store.partialDir())
 	}
 	return s.receiver.Write(p)
 }
 
-// Close implements raft.SnapshotSink: the snapshot becomes the newest one.
-// With an error the snapshot is not there, its files are removed, and the older one is still the newest. Without
-// one it is durable.
+// Close implements raft.SnapshotSink. It makes the snapshot durable and the newest one. If that
+// fails, it removes the snapshot's files.
 func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil
@@ -241,12 +236,11 @@ func (s *snapshotSink) Close() error {
 		return errors.Join(diskError(err, "finish snapshot", s.dir), s.store.fs.RemoveAll(s.dir))
 	}
 	s.store.dropOld()
-	return s.store.fs.RemoveAll(s.store.brokenDir())
+	return s.store.fs.RemoveAll(s.store.partialDir())
 }
 
-// finish makes INV-1 hold: files first (the state machine and the receiver have synced theirs), then the description, then
-// the directory that lists both, and the name last, with the directory above synced, before Raft hears of the snapshot and
-// trims the log. A crash before the rename leaves a name with the temporary suffix, which the next start removes.
+// finish publishes the snapshot, whose files are already synced. It writes the manifest, syncs the
+// directory, renames it, and syncs the parent, all before Raft can trim the log.
 func (s *snapshotSink) finish() error {
 	fs := s.store.fs
 	if s.receiver != nil {
@@ -254,20 +248,20 @@ func (s *snapshotSink) finish() error {
 		if err != nil {
 			return err
 		}
-		s.description.StateIndex = stateIndex
+		s.manifest.StateIndex = stateIndex
 	} else if err := fs.syncDir(s.stateDir()); err != nil {
 		return err
 	}
-	size, err := streamSize(fs, s.stateDir(), s.description.StateIndex)
+	size, err := streamSize(fs, s.stateDir(), s.manifest.StateIndex)
 	if err != nil {
 		return err
 	}
-	s.description.Raft.Size = size
-	data, err := json.MarshalIndent(s.description, "", "  ")
+	s.manifest.Raft.Size = size
+	data, err := json.MarshalIndent(s.manifest, "", "  ")
 	if err != nil {
 		return err
 	}
-	if err := fs.writeFile(fs.PathJoin(s.dir, descriptionName), data); err != nil {
+	if err := fs.writeFile(fs.PathJoin(s.dir, manifestName), data); err != nil {
 		return err
 	}
 	if err := fs.syncDir(s.dir); err != nil {
@@ -281,62 +275,58 @@ func (s *snapshotSink) finish() error {
 	}
 	s.store.mu.Lock()
 	defer s.store.mu.Unlock()
-	s.store.snapshots = append([]*snapshot{{dir: s.final, description: s.description}}, s.store.snapshots...)
+	s.store.snapshots = append([]*snapshot{{dir: s.final, manifest: s.manifest}}, s.store.snapshots...)
 	return nil
 }
 
-// Cancel implements raft.SnapshotSink. What came of a stream that broke is kept for the next one; otherwise the space is free again when it
-// returns, which a full disk is waiting for.
-//
-// A leader that sends a snapshot again asks first what is here (resume.go). Files are kept under one name, of which
-// there is one: what an earlier stream left is in the last one's folder already, as far as its leader took it for equal.
+// Cancel implements raft.SnapshotSink. If a transfer was interrupted, its complete files replace
+// the contents of partialDir, so that the next transfer can reuse them. Otherwise all space is
+// freed before Cancel returns.
 func (s *snapshotSink) Cancel() error {
 	if s.done {
 		return nil
 	}
 	s.done = true
-	fs, broken := s.store.fs, s.store.brokenDir()
-	err := fs.RemoveAll(broken)
+	fs, partial := s.store.fs, s.store.partialDir()
+	err := fs.RemoveAll(partial)
 	if s.receiver != nil && s.receiver.abort() && fs.exists(s.stateDir()) {
-		err = errors.Join(err, fs.Rename(s.stateDir(), broken))
+		err = errors.Join(err, fs.Rename(s.stateDir(), partial))
 	}
 	return errors.Join(err, fs.RemoveAll(s.dir))
 }
 
-// snapshotReader is a snapshot in use.
-// It counts as a reader of its snapshot from Open to Close, be it read or not: Restore on this machine takes the
-// directory and never reads the stream.
+// snapshotReader pins a snapshot from Open to Close. A local restore uses the snapshot's directory
+// directly and never calls Read.
 type snapshotReader struct {
 	store    *snapshotStore
 	snapshot *snapshot
-	kept     []string // files that are left out of the stream
+	reused   []string // files omitted from the stream
 	stream   *io.PipeReader
 	closed   bool
 }
 
-// Read implements io.Reader: the next piece of the stream, which starts with the first call.
+// Read implements io.Reader. The first call starts a goroutine that produces the stream.
 func (r *snapshotReader) Read(p []byte) (int, error) {
 	if r.stream == nil {
 		reader, writer := io.Pipe()
 		r.stream = reader
 		fs, snap := r.store.fs, r.snapshot
 		r.store.host.Go("send snapshot", func() {
-			writer.CloseWithError(writeStream(writer, fs, snap.stateDir(fs), snap.description.StateIndex, r.kept...))
+			writer.CloseWithError(writeStream(writer, fs, snap.stateDir(fs), snap.manifest.StateIndex, r.reused...))
 		})
 	}
 	return r.stream.Read(p)
 }
 
-// Close implements io.Closer.
-// The sending task ends with its next write, and may read the directory until then: a file that goes away under it
-// is an error that nobody hears.
+// Close implements io.Closer. The producing goroutine exits at its next write; any error that it
+// meets before then is discarded.
 func (r *snapshotReader) Close() error {
 	if r.closed {
 		return nil
 	}
 	r.closed = true
 	if r.stream != nil {
-		_ = r.stream.Close() // ends the sending task; it cannot fail
+		_ = r.stream.Close() // stops the producer; cannot fail
 	}
 	r.store.release(r.snapshot)
 	return nil

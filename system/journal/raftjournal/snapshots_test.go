@@ -20,7 +20,7 @@ import (
 
 func openStore(t *testing.T, fs vfs.FS) *snapshotStore {
 	t.Helper()
-	disk := fileSystem{fs} // the journal makes its own directory durable first
+	disk := fileSystem{fs} // As in Open, make the journal directory durable first.
 	if err := errors.Join(disk.MkdirAll("/journal", 0o755), disk.syncDir("/")); err != nil {
 		t.Fatal(err)
 	}
@@ -31,8 +31,8 @@ func openStore(t *testing.T, fs vfs.FS) *snapshotStore {
 	return s
 }
 
-// take makes a snapshot of index with files, as our own checkpoint would.
-func take(t *testing.T, s *snapshotStore, index uint64, files map[string][]byte) error {
+// takeSnapshot creates a local snapshot at index with the given files.
+func takeSnapshot(t *testing.T, s *snapshotStore, index uint64, files map[string][]byte) error {
 	t.Helper()
 	sink, err := s.Create(1, index, 1, raft.Configuration{}, 1, nil)
 	if err != nil {
@@ -51,7 +51,7 @@ func take(t *testing.T, s *snapshotStore, index uint64, files map[string][]byte)
 			return errors.Join(err, sink.Cancel())
 		}
 	}
-	own.description.StateIndex = index
+	own.manifest.StateIndex = index
 	return sink.Close()
 }
 
@@ -64,9 +64,9 @@ func list(t *testing.T, fs vfs.FS) []string {
 	return names
 }
 
-// TestSnapshotFailures fails each operation of the disk in turn while a second snapshot is taken. The first one stays the
-// newest until the second is complete; nothing is left of one that failed; and after a crash at that moment the store opens
-// with one of them, whole (INV-1).
+// TestSnapshotFailures fails each disk operation in turn while a second snapshot is taken. It
+// checks that the first remains the newest until the second is complete, and that a restart finds
+// exactly one intact snapshot.
 func TestSnapshotFailures(t *testing.T) {
 	old, next := map[string][]byte{"a": []byte("old")}, someFiles()
 	for _, errno := range []error{syscall.ENOSPC, syscall.EIO} {
@@ -84,34 +84,36 @@ func TestSnapshotFailures(t *testing.T) {
 				return nil
 			}))
 			s := openStore(t, disk)
-			if err := take(t, s, 5, old); err != nil {
+			if err := takeSnapshot(t, s, 5, old); err != nil {
 				t.Fatal(err)
 			}
 			n = 0
-			err := take(t, s, 9, next)
+			err := takeSnapshot(t, s, 9, next)
 			n = -1
 			want := uint64(9)
 			if err != nil {
 				want = 5
 			}
-			if !failed && err != nil || failed && err == nil && s.newest().description.Raft.Index != 9 {
+			if !failed && err != nil || failed && err == nil && s.newest().manifest.Raft.Index != 9 {
 				t.Fatalf("operation %d: %v", at, err)
 			}
 			if err != nil && errno == syscall.ENOSPC && !errors.Is(err, syscall.ENOSPC) {
-				t.Errorf("operation %d: %v does not say why", at, err)
+				t.Errorf("operation %d: %v does not wrap ENOSPC", at, err)
 			}
-			if got := s.newest().description.Raft.Index; got != want && err != nil {
+			if got := s.newest().manifest.Raft.Index; got != want && err != nil {
 				t.Errorf("operation %d: the newest is %d, want %d (%v)", at, got, want, err)
 			}
 			for _, clone := range []vfs.FS{memory, memory.CrashClone(vfs.CrashCloneCfg{}),
-				memory.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(1, uint64(at)))})} {
+				memory.CrashClone(vfs.CrashCloneCfg{
+					UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(1, uint64(at))),
+				})} {
 				again := openStore(t, clone)
 				snap := again.newest()
 				if snap == nil {
 					t.Fatalf("operation %d: no snapshot after a restart, there are %q", at, list(t, clone))
 				}
 				files := next
-				if snap.description.Raft.Index == 5 {
+				if snap.manifest.Raft.Index == 5 {
 					files = old
 				}
 				wantTree(t, again.fs, snap.stateDir(again.fs), files)
@@ -127,8 +129,8 @@ func TestSnapshotFailures(t *testing.T) {
 	}
 }
 
-// TestSnapshotReaders: a snapshot that is being sent stays, whatever newer ones come, until its last reader is done; then it
-// goes, and no reader of a snapshot that went finds it.
+// TestSnapshotReaders checks that a superseded snapshot is kept until its last reader closes, and
+// is then removed.
 func TestSnapshotReaders(t *testing.T) {
 	memory := vfs.NewMem()
 	s := openStore(t, memory)
@@ -139,7 +141,7 @@ func TestSnapshotReaders(t *testing.T) {
 	}
 	var open []reading
 	for index := uint64(1); index < 40; index++ {
-		if err := take(t, s, index, map[string][]byte{"f": fmt.Append(nil, index)}); err != nil {
+		if err := takeSnapshot(t, s, index, map[string][]byte{"f": fmt.Append(nil, index)}); err != nil {
 			t.Fatal(err)
 		}
 		for range random.IntN(3) {
@@ -159,11 +161,12 @@ func TestSnapshotReaders(t *testing.T) {
 			open = append(open[:k], open[k+1:]...)
 			var stream bytes.Buffer
 			if random.IntN(2) == 0 {
-				if _, err := io.Copy(&stream, one.r); err != nil || !strings.Contains(stream.String(), fmt.Sprint(one.index)) {
+				if _, err := io.Copy(&stream, one.r); err != nil ||
+					!strings.Contains(stream.String(), fmt.Sprint(one.index)) {
 					t.Fatalf("snapshot %d: %v", one.index, err)
 				}
 			}
-			if err := errors.Join(one.r.Close(), one.r.Close()); err != nil { // Raft closes twice
+			if err := errors.Join(one.r.Close(), one.r.Close()); err != nil { // Raft closes readers twice.
 				t.Fatal(err)
 			}
 		}
@@ -172,7 +175,7 @@ func TestSnapshotReaders(t *testing.T) {
 			want[o.index] = true
 		}
 		if names := list(t, memory); len(names) != len(want) {
-			t.Fatalf("at %d: %q are there, %v are wanted", index, names, want)
+			t.Fatalf("at %d: got snapshots %q, want %v", index, names, want)
 		}
 	}
 	if _, _, err := s.Open("gone"); err == nil {
@@ -180,8 +183,8 @@ func TestSnapshotReaders(t *testing.T) {
 	}
 }
 
-// TestCanceledSnapshots: one that is cancelled leaves nothing but what may be gone on with, be it our own or one that was arriving, at any
-// byte of its stream; cancelled or closed again it does nothing.
+// TestCanceledSnapshots checks that a snapshot canceled at any point leaves only reusable files,
+// and that a later Cancel or Close does nothing.
 func TestCanceledSnapshots(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	makeTree(t, fs, "/from", someFiles())
@@ -203,15 +206,16 @@ func TestCanceledSnapshots(t *testing.T) {
 		if err := errors.Join(sink.Cancel(), sink.Cancel(), sink.Close()); err != nil {
 			t.Errorf("cancelled at %d: %v", at, err)
 		}
-		if names := list(t, fs.FS); len(names) > 1 || len(names) == 1 && (at == 0 || names[0] != fs.PathBase(s.brokenDir())) || s.newest() != nil {
+		if names := list(t, fs.FS); len(names) > 1 ||
+			len(names) == 1 && (at == 0 || names[0] != fs.PathBase(s.partialDir())) || s.newest() != nil {
 			t.Errorf("cancelled at %d: %q are left", at, names)
 		}
 	}
 	own, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 	if err != nil || own.Cancel() != nil || len(list(t, fs.FS)) != 0 {
-		t.Fatalf("a cancelled snapshot of our own, as on a full disk, leaves %q; %v", list(t, fs.FS), err)
+		t.Fatalf("a canceled local snapshot leaves %q; %v", list(t, fs.FS), err)
 	}
-	// The same, closed in the middle as if it were whole: refused, and nothing is left.
+	// Closing a truncated stream must fail and leave nothing.
 	for _, at := range []int{1, 600, stream.Len() / 2, stream.Len() - 3*tarBlockBytes} {
 		sink, err := s.Create(1, 7, 1, raft.Configuration{}, 1, nil)
 		if err != nil {
@@ -229,36 +233,38 @@ func TestCanceledSnapshots(t *testing.T) {
 	if _, err := sink.Write(stream.Bytes()); err != nil {
 		t.Fatal(err)
 	}
-	if err := sink.Close(); err != nil || s.newest().description.StateIndex != 7 || s.newest().description.Raft.ID != sink.ID() {
+	if err := sink.Close(); err != nil || s.newest().manifest.StateIndex != 7 ||
+		s.newest().manifest.Raft.ID != sink.ID() {
 		t.Fatalf("a whole stream: %v", err)
 	}
 	wantTree(t, fs, s.newest().stateDir(fs), someFiles())
 }
 
-// TestDamagedSnapshot: a description that cannot be read is for a person to decide on: Corrupted, with the directory's name
-// and a remedy, and nothing is removed.
+// TestDamagedSnapshot checks that an unreadable manifest yields a Corrupted error with the
+// directory and a remedy, and that no files are removed.
 func TestDamagedSnapshot(t *testing.T) {
 	for _, text := range []string{"", "{", "[]"} {
 		memory := vfs.NewMem()
 		s := openStore(t, memory)
-		if err := take(t, s, 5, someFiles()); err != nil {
+		if err := takeSnapshot(t, s, 5, someFiles()); err != nil {
 			t.Fatal(err)
 		}
 		dir := s.newest().dir
-		if err := s.fs.writeFile(memory.PathJoin(dir, descriptionName), []byte(text)); err != nil {
+		if err := s.fs.writeFile(memory.PathJoin(dir, manifestName), []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 		_, err := openSnapshots(host.NewReal(), fileSystem{memory}, "/journal/snapshots")
-		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "backup") {
+		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), dir) ||
+			!strings.Contains(err.Error(), "backup") {
 			t.Errorf("%q: %v", text, err)
 		}
 		wantTree(t, s.fs, s.newest().stateDir(s.fs), someFiles())
 	}
 }
 
-// TestNamesThatCannotBeSent: a file name that tar's header has no room for fails the stream and says so, instead of arriving
-// as another one.
-func TestNamesThatCannotBeSent(t *testing.T) {
+// TestLongFileNames checks that a name too long for a tar header fails the stream instead of being
+// truncated.
+func TestLongFileNames(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	makeTree(t, fs, "/from", map[string][]byte{strings.Repeat("x", 100): []byte("data")})
 	if err := writeStream(io.Discard, fs, "/from", 1); err == nil || !strings.Contains(err.Error(), "cannot be sent") {

@@ -2,24 +2,27 @@ package raftjournal
 
 import "github.com/hashicorp/raft"
 
-// When Raft installs a snapshot, it empties the log but keeps the index and term of the old last entry
-// in memory. If that entry was at or beyond the snapshot's index, Raft fails to look up the entries that
-// it believes to have, rejects every AppendEntries, and is sent the same snapshot again without end
-// (a variant of https://github.com/hashicorp/raft/issues/697). Raft has no call to reset the last entry,
-// so the first append after such a snapshot is presented to it as an ordinary conflict.
+// When Raft installs a snapshot, it empties the log but keeps the index and term of the old last
+// entry in memory. If that entry was at or beyond the snapshot's index, Raft fails to look up
+// entries that it expects to have, rejects every AppendEntries, and is sent the same snapshot
+// forever (a variant of https://github.com/hashicorp/raft/issues/697). Raft has no call to reset
+// the last entry, so the first append after such a snapshot is presented to it as an ordinary
+// conflict.
 
 // followsStaleTail reports whether request continues the newest snapshot while the log is empty.
-func (v *vigil) followsStaleTail(request *raft.AppendEntriesRequest) bool {
+func (v *failureDetector) followsStaleTail(request *raft.AppendEntriesRequest) bool {
 	snap := v.snapshots.newest()
-	if snap == nil || request.PrevLogEntry != snap.description.Raft.Index || request.PrevLogTerm != snap.description.Raft.Term {
+	if snap == nil || request.PrevLogEntry != snap.manifest.Raft.Index ||
+		request.PrevLogTerm != snap.manifest.Raft.Term {
 		return false
 	}
 	last, err := v.log.LastIndex()
 	return err == nil && last == 0
 }
 
-// appendAfterSnapshot passes a request for which followsStaleTail is true, and waits for Raft's answer.
-func (v *vigil) appendAfterSnapshot(rpc raft.RPC, request *raft.AppendEntriesRequest) {
+// appendAfterSnapshot forwards a request for which followsStaleTail is true, and waits for Raft's
+// response.
+func (v *failureDetector) appendAfterSnapshot(rpc raft.RPC, request *raft.AppendEntriesRequest) {
 	checked := *request
 	checked.PrevLogEntry, checked.PrevLogTerm = 0, 0 // followsStaleTail has done the consistency check.
 	checked.LeaderCommitIndex = min(request.LeaderCommitIndex, request.PrevLogEntry+uint64(len(request.Entries)))
@@ -27,17 +30,17 @@ func (v *vigil) appendAfterSnapshot(rpc raft.RPC, request *raft.AppendEntriesReq
 		v.staleIndex.Store(request.PrevLogEntry + 1)
 		defer v.staleIndex.Store(0)
 	}
-	answered := make(chan raft.RPCResponse, 1)
-	v.pass(raft.RPC{Command: &checked, RespChan: answered})
+	responseCh := make(chan raft.RPCResponse, 1)
+	v.pass(raft.RPC{Command: &checked, RespChan: responseCh})
 	select {
-	case answer := <-answered:
-		rpc.RespChan <- answer
+	case response := <-responseCh:
+		rpc.RespChan <- response
 	case <-v.ctx.Done():
 		rpc.Respond(nil, raft.ErrTransportShutdown)
 	}
 }
 
-// staleEntry fills log with an entry of term 0 if Raft asks for the first entry of a stale tail. That
+// staleEntry fills log with an entry of term 0 if Raft reads the first entry of a stale tail. That
 // term conflicts with every leader's, so Raft truncates the tail and stores the leader's entries.
 func (j *Journal) staleEntry(index uint64, log *raft.Log) bool {
 	if index == 0 || !j.staleIndex.CompareAndSwap(index, 0) {

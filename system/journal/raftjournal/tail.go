@@ -14,66 +14,71 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// raft-wal seals a segment with an index frame, in the batch that fills it, and lists it as sealed, beside the next one,
-// later and from another task. Its recovery (v0.4.1) takes any index frame in the last segment for a seal, also one of a
-// batch that was torn, and does not list a seal that was completed; either way every append answers "segment is sealed"
-// from then on, after a restart too. So before raft-wal opens the log, its tail is settled:
+// raft-wal seals a segment by writing an index frame in the batch that fills it. Another goroutine
+// later records the seal and the next segment in the segment list. Its recovery (v0.4.1) treats any
+// index frame in the last segment as a seal, even in a torn batch, and does not record a completed
+// seal. In both cases every later append fails with "segment is sealed", even after a restart.
 //
-// INV-1: when raft-wal opens the log, the last segment listed holds no index frame.
+// repairTail therefore runs before raft-wal opens the log, and ensures that:
 //
-// INV-2: when the last acknowledged entry is known (a reopening), the last segment holds whole batches up to it and zeros
-// behind. Nothing refused comes back, and no rest of a torn batch can be taken for frames behind a later, shorter one.
+//   - The last listed segment has no index frame.
+//   - If the last acknowledged entry is known, the last segment has complete batches up to it and
+//     only zeros after it. Failed writes cannot reappear, and the remains of a torn batch cannot be
+//     parsed as frames after a later, shorter one.
 //
-// A crash in the middle leaves a tail that is settled again: what is zeroed was not acknowledged, and the list of
-// segments changes in one step.
+// The repair can be repeated after a crash, because it zeroes only unacknowledged data and updates
+// the segment list atomically.
 
-// The layout of a segment (raft-wal's README): a header, then frames of an 8-byte header and a payload padded to 8 bytes.
+// A segment is a header followed by frames. Each frame has an 8-byte header and a payload padded to
+// 8 bytes.
 const (
 	segmentHeaderBytes = 32
 	frameHeaderBytes   = 8
 )
 
-// noLimit keeps every whole batch: after a start nobody knows what was acknowledged, and Raft allows more.
+// noLimit keeps every complete batch. It is used at startup, when the last acknowledged entry is
+// unknown.
 const noLimit = math.MaxUint64
 
-// tailEnd is a place in a segment behind a whole batch; zero: its beginning.
+// tailEnd is the position after a complete batch. The zero value is the start of the segment.
 type tailEnd struct {
-	offset     int64  // behind the commit frame
-	entries    uint64 // before offset
-	indexStart uint64 // of the payload of an index frame before offset; 0: none
+	offset     int64  // just past the commit frame
+	entries    uint64 // the number of entries before offset
+	indexStart uint64 // the offset of the index frame's payload, or 0 if there is none
 }
 
-// settleTail establishes INV-1 and INV-2 for entries up to keep. s.writeMu is held, or s is not shared yet.
-func (s *logStore) settleTail(keep uint64) error {
+// repairTail repairs the last segment, keeping the entries up to keep. s.writeMu must be held,
+// unless s is not yet shared.
+func (s *logStore) repairTail(keep uint64) error {
 	state, err := s.meta.Load(s.dir)
 	if err != nil || len(state.Segments) == 0 {
 		return err
 	}
-	// Only the last one can be unfinished: the others were listed as sealed after their last sync.
+	// Earlier segments were recorded as sealed only after their last sync.
 	tail := state.Segments[len(state.Segments)-1]
 	path := s.fs.PathJoin(s.dir, segment.FileName(tail))
-	if !tail.SealTime.IsZero() || !s.fs.exists(path) { // listed and not made: raft-wal makes it
+	if !tail.SealTime.IsZero() || !s.fs.exists(path) { // raft-wal creates a listed segment that is missing.
 		return nil
 	}
 	file, err := s.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
-	end, err := settleSegment(file, tail, keep)
+	end, err := repairSegment(file, tail, keep)
 	if err = errors.Join(err, file.Close()); err != nil || end.indexStart == 0 {
 		return err
 	}
-	return s.listSeal(state, end)
+	return s.recordSeal(state, end)
 }
 
-// settleSegment zeroes what does not belong into the last segment, and gives its end.
-// It writes only zeros, and only what is not acknowledged or not whole. The file is the caller's to close.
+// repairSegment zeroes the incomplete or unacknowledged data in the last segment, and returns the
+// end of the remaining data.
 //
-// The cases are what a start and a reopening know. A start knows no acknowledged index, and may keep whatever is whole:
-// Raft allows an entry that was refused to come back after a crash, as from a member that was cut off. A reopening knows
-// it, and has promised to its callers that what was refused is gone.
-func settleSegment(file vfs.File, info types.SegmentInfo, keep uint64) (tailEnd, error) {
-	// With everything in the segment refused, limit is 0. Earlier segments are never cut here.
+// At startup keep is noLimit and all complete batches are kept, because Raft tolerates a failed
+// write that reappears after a crash. In a running process, StoreLogs guarantees that failed writes
+// are discarded.
+func repairSegment(file vfs.File, info types.SegmentInfo, keep uint64) (tailEnd, error) {
+	// limit is the number of entries to keep. It is 0 if none in this segment was acknowledged.
 	limit := uint64(noLimit)
 	if keep != noLimit {
 		limit = max(keep+1, info.BaseIndex) - info.BaseIndex
@@ -83,28 +88,30 @@ func settleSegment(file vfs.File, info types.SegmentInfo, keep uint64) (tailEnd,
 	case err != nil:
 		return tailEnd{}, err
 	case limit != noLimit && end.entries < limit:
-		return tailEnd{}, nil // acknowledged entries are missing: repair says so, and the file stays as it was found
+		// Acknowledged entries are missing. Leave the file unchanged; reopen reports the error.
+		return tailEnd{}, nil
 	case limit == noLimit && !stray:
-		// A killed process may have left a batch in the page cache only, and Raft acknowledges entries that it
-		// finds without writing them again. raft-wal validates whatever follows.
+		// A killed process may have left a batch in the page cache only, and Raft acknowledges
+		// entries that it finds without writing them again. raft-wal validates whatever follows.
 		return end, file.SyncData()
 	}
 	return end, zeroFrom(file, end.offset)
 }
 
-// scanTail finds the end of the first whole batch with which file has limit entries, or of the last one. stray tells of an
-// index frame behind it. Like raft-wal, it checks the sum of a last batch with nothing behind: one with frames behind it
-// was acknowledged before those were written.
+// scanTail returns the end of the first complete batch that brings the segment to limit entries, or
+// of the last complete batch. stray reports whether an index frame follows that end. Like raft-wal,
+// it verifies the checksum of a batch only if no frames follow, since a followed batch was
+// acknowledged.
 //
-// A batch that is damaged and has a torn one behind it becomes the last one when that is zeroed, and its sum is then
-// looked at for the first time. It is taken for torn: nothing in the file tells the two apart. What is missing then is
-// noticed by the state, which is ahead of the log.
+// If a damaged batch precedes a torn one, it becomes the last batch after the repair and is then
+// indistinguishable from a torn write. The loss is detected if the state machine is ahead of the
+// log.
 func scanTail(file io.ReaderAt, limit uint64) (end tailEnd, stray bool, err error) {
 	var before, now tailEnd
-	var sum uint32 // of the batch before end
+	var sum uint32 // checksum of the batch that ends at end
 	var header [frameHeaderBytes]byte
 	for now.offset = segmentHeaderBytes; limit > 0 && end.entries < limit; {
-		// A short read is the end of a file that never got its space.
+		// A short read means that the file was never preallocated.
 		if n, err := file.ReadAt(header[:], now.offset); n < len(header) {
 			if err != nil && !errors.Is(err, io.EOF) {
 				return end, false, err
@@ -122,7 +129,7 @@ func scanTail(file io.ReaderAt, limit uint64) (end tailEnd, stray bool, err erro
 		case segment.FrameCommit:
 			before, end, sum, length = end, now, length, 0
 		}
-		if kind == segment.FrameInvalid || kind > segment.FrameCommit { // zeros, or a sector that was torn
+		if kind == segment.FrameInvalid || kind > segment.FrameCommit { // zeros or a torn sector
 			break
 		}
 		now.offset += (int64(length) + 7) / 8 * 8
@@ -139,14 +146,15 @@ func scanTail(file io.ReaderAt, limit uint64) (end tailEnd, stray bool, err erro
 	return end, now.indexStart != end.indexStart, nil
 }
 
-// batchIntact tells whether the bytes from..to have the sum of their commit frame.
+// batchIntact reports whether the bytes in [from, to) have the checksum sum.
 func batchIntact(file io.ReaderAt, from, to int64, sum uint32) (bool, error) {
 	digest := crc32.New(castagnoli)
 	n, err := io.Copy(digest, io.NewSectionReader(file, from, to-from))
 	return n == to-from && digest.Sum32() == sum, err
 }
 
-// zeroFrom zeroes and syncs what is not zero at or behind offset. It needs no space: only what was written is written.
+// zeroFrom zeroes file from offset onward and syncs it. It rewrites only chunks that have nonzero
+// bytes, so it needs no new space.
 func zeroFrom(file vfs.File, offset int64) error {
 	chunk, changed := make([]byte, 64<<10), false
 	for {
@@ -172,11 +180,10 @@ func zeroFrom(file vfs.File, offset int64) error {
 	return file.SyncData()
 }
 
-// listSeal does the rotation that raft-wal did not come to: the tail is listed as sealed, and the next segment behind it,
-// whose file raft-wal makes when it opens the log.
-// The list changes in one synced step (metaFile): a crash before it finds the same tail again.
-func (s *logStore) listSeal(state types.PersistentState, end tailEnd) error {
-	// A copy, as the meta file keeps the list that it is about to replace until the new one is synced.
+// recordSeal completes an interrupted rotation. It atomically marks the last segment as sealed and
+// lists the next one, whose file raft-wal creates when it opens the log.
+func (s *logStore) recordSeal(state types.PersistentState, end tailEnd) error {
+	// Copy the list, because the meta file keeps the old one until the new one is synced.
 	segments := slices.Clone(state.Segments)
 	tail := &segments[len(segments)-1]
 	tail.SealTime = s.host.Now()
@@ -184,5 +191,7 @@ func (s *logStore) listSeal(state types.PersistentState, end tailEnd) error {
 	tail.IndexStart = end.indexStart
 	next := types.SegmentInfo{ID: state.NextSegmentID, BaseIndex: tail.MaxIndex + 1, MinIndex: tail.MaxIndex + 1,
 		SizeLimit: uint32(s.segmentBytes), Codec: wal.CodecBinaryV1, CreateTime: s.host.Now()}
-	return s.meta.CommitState(types.PersistentState{NextSegmentID: state.NextSegmentID + 1, Segments: append(segments, next)})
+	return s.meta.CommitState(types.PersistentState{
+		NextSegmentID: state.NextSegmentID + 1, Segments: append(segments, next),
+	})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// streamLayer is TCP with an advertised address that may be a name: unlike raft's own it resolves names when it dials, so
-// that a member may move.
+// streamLayer is a TCP raft.StreamLayer. Unlike Raft's own, it accepts a host name as the
+// advertised address and resolves names when it dials, so a member's IP address may change.
 type streamLayer struct {
 	net.Listener
 	advertised advertisedAddr
@@ -30,7 +30,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	return &acceptedConn{Conn: conn, admission: s.admission}, nil
 }
 
-// advertisedAddr is a "host:port" that others dial.
+// advertisedAddr is the host:port that other members dial.
 type advertisedAddr string
 
 // Network implements net.Addr.
@@ -39,19 +39,15 @@ func (advertisedAddr) Network() string { return "tcp" }
 // String implements net.Addr.
 func (a advertisedAddr) String() string { return string(a) }
 
-// Addr implements net.Listener.
-//
-// It is the address that goes into messages and configurations, not the one that is bound.
+// Addr implements net.Listener. It returns the advertised address rather than the bound one.
 func (s *streamLayer) Addr() net.Addr { return s.advertised }
 
-// Dial implements raft.StreamLayer.
-// timeout covers the look-up of the name, the connection and the handshake.
+// Dial implements raft.StreamLayer. timeout covers name resolution, connecting and the handshake.
 func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	return s.admission.dial(address, timeout)
 }
 
-// listen opens the transport.
-// The address is taken before anything of Raft runs, so a second process of the same member fails here or at the lock.
+// listen opens the transport on c.BindAddr.
 func listen(c *Config, logger hclog.Logger, a *admission) (*raft.NetworkTransport, error) {
 	l, err := net.Listen("tcp", c.BindAddr)
 	if err != nil {
@@ -64,25 +60,26 @@ func listen(c *Config, logger hclog.Logger, a *admission) (*raft.NetworkTranspor
 	}
 	t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: &streamLayer{l, advertisedAddr(advertised), a},
-		// A call's timeout. It bounds how long a member that hangs, rather than being gone, holds up one task.
+		// The RPC timeout bounds how long a hung member blocks a goroutine.
 		Timeout: 5 * time.Second,
 		MaxPool: 4,
 		Logger:  logger,
 	})
-	// A snapshot has that long for each 4 MiB. By default it is each 256 KiB, and one that hangs would be given up after hours.
+	// A snapshot transfer gets one Timeout per 4 MiB. With the default of 256 KiB, a hung transfer
+	// would take hours to time out.
 	t.TimeoutScale = 4 << 20
 	return t, nil
 }
 
-// raftLogger passes what the library logs to slog, one level lower: what it calls information is of use to those who debug
-// it, and each election warns several times.
+// raftLogger returns a logger that forwards Raft's messages to slog one level lower, because every
+// normal election logs several warnings.
 func raftLogger(to *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "journal", Output: io.Discard, Level: hclog.Info})
 	l.RegisterSink(slogSink{to})
 	return l
 }
 
-// slogSink drops what is below information: the library traces each message.
+// slogSink forwards hclog messages of level Info and above to slog.
 type slogSink struct{ to *slog.Logger }
 
 // Accept implements hclog.SinkAdapter.

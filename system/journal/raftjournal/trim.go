@@ -9,11 +9,10 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// trimLoop is the task that keeps the log bounded, on every member by itself, a lone one too.
-// After a failure it tries again at the next tick: a disk that is full may have room then. It ends with the
-// journal.
+// trimLoop takes a snapshot whenever the log exceeds its limits, until the journal stops. It runs
+// on every member, and retries at the next tick after a failure.
 func (j *Journal) trimLoop() {
-	// Raft's own loop looks at entries only, and at random times; it is switched off (never, in config.go).
+	// Raft's own snapshot loop is disabled, because it ignores the log's size in bytes.
 	ticker := host.NewTicker(j.host, j.config.Timing.TrimInterval)
 	for ticker.Wait(j.ctx) == nil {
 		entries, bytes := j.untrimmed(), j.log.appended.Load()-j.snapshotAt.Load()
@@ -21,44 +20,42 @@ func (j *Journal) trimLoop() {
 			continue
 		}
 		if _, err := j.Snapshot(j.ctx); err != nil && j.ctx.Err() == nil {
-			j.logger.Error("no snapshot, so the log grows", "error", err)
+			j.logger.Error("cannot take a snapshot; the log keeps growing", "error", err)
 		}
 	}
 }
 
-// untrimmed is how many entries lie above the newest snapshot.
-// A log that is being reopened has none to trim: 0.
+// untrimmed returns the number of entries after the newest snapshot, or 0 while the log awaits
+// repair.
 func (j *Journal) untrimmed() uint64 {
 	last, err := j.log.LastIndex()
 	if err != nil {
 		return 0
 	}
 	if snap := j.snapshots.newest(); snap != nil {
-		last -= min(last, snap.description.Raft.Index)
+		last -= min(last, snap.manifest.Raft.Index)
 	}
 	return last
 }
 
-// Snapshot implements journal.Journal. With nothing new it leaves the present snapshot as it is.
-// It runs on any member, at any time, beside proposals. It fails when the disk has no room for the links and files of a
-// checkpoint; the log then stays as long as it is.
-// When ctx ends first it goes on, and nobody hears of its end (await). The index is that of the newest snapshot, 0
-// when there is none.
+// Snapshot implements journal.Journal. It may run on any member, concurrently with proposals, and
+// does nothing if there are no new entries. It returns 0 if no snapshot exists. If ctx ends first,
+// the snapshot continues in the background.
 func (j *Journal) Snapshot(ctx context.Context) (uint64, error) {
 	j.setTrailing()
-	mark := j.log.appended.Load() // what is appended while it is being taken counts for the next one
+	mark := j.log.appended.Load() // Bytes appended during this snapshot count toward the next one.
 	err := j.await(ctx, "snapshot", func() raft.Future { return ignoreNothingNew{j.raft.Snapshot()} })
 	if err != nil {
 		return 0, err
 	}
 	j.snapshotAt.Store(mark)
 	if snap := j.snapshots.newest(); snap != nil {
-		return snap.description.Raft.Index, nil
+		return snap.manifest.Raft.Index, nil
 	}
 	return 0, nil
 }
 
-// ignoreNothingNew makes "nothing new to snapshot" a success.
+// ignoreNothingNew treats raft.ErrNothingNewToSnapshot as success.
 type ignoreNothingNew struct{ raft.SnapshotFuture }
 
 // Error implements raft.Future.
@@ -69,13 +66,14 @@ func (f ignoreNothingNew) Error() error {
 	return nil
 }
 
-// setTrailing bounds the entries that stay behind a snapshot by their bytes, too: Raft knows only a number.
+// setTrailing converts Config.TrailingBytes to a number of entries, which is the only limit that
+// Raft supports.
 func (j *Journal) setTrailing() {
 	trailing := j.config.TrailingLogs
 	if entries := j.untrimmed(); entries > 0 {
 		average := uint64(j.log.appended.Load()-j.snapshotAt.Load())/entries + 1
 		trailing = min(trailing, uint64(j.config.TrailingBytes)/average)
 	}
-	// Raft reads this when it trims behind the snapshot that the caller takes next.
+	// Raft reads this setting when it trims the log after the next snapshot.
 	j.reload(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = trailing })
 }

@@ -14,22 +14,24 @@ import (
 )
 
 const (
-	benchFiles     = 2_000_000
-	benchPerFolder = 1000
+	benchFiles        = 2_000_000
+	benchPerDirectory = 1000
 )
 
 func benchInode(i int) *Inode {
-	parent := dfs.InodeID(i/benchPerFolder*(benchPerFolder+1) + 2)
-	return &Inode{ID: parent + dfs.InodeID(i%benchPerFolder) + 1, Parent: parent, Name: benchName(i), Mode: 0o644,
+	parent := dfs.InodeID(i/benchPerDirectory*(benchPerDirectory+1) + 2)
+	return &Inode{ID: parent + dfs.InodeID(i%benchPerDirectory) + 1, Parent: parent, Name: benchName(i), Mode: 0o644,
 		Owner: "root", Group: "root", Length: int64(rand.Uint32N(200 << 20)), BlockSize: dfs.DefaultBlockSizeBytes,
-		ModTime: time.Unix(1_750_000_000+int64(rand.Uint32N(1e6)), 0).UTC(), Version: 1, LastVersion: 1, Persist: dfs.Persisted}
+		ModTime: time.Unix(1_750_000_000+int64(rand.Uint32N(1e6)), 0).UTC(), Version: 1, LastVersion: 1,
+		Persist: dfs.Persisted}
 }
 
 func benchName(i int) string {
-	return fmt.Sprintf("train-%06d-of-%06d.jpg", i%benchPerFolder, i/benchPerFolder)
+	return fmt.Sprintf("train-%06d-of-%06d.jpg", i%benchPerDirectory, i/benchPerDirectory)
 }
 
-// benchStore has benchFiles files, unless the driver differs, mostly in memtables and the upper levels.
+// benchStore returns a store with benchFiles files. In Pebble they are mostly in the memtables and
+// upper levels.
 func benchStore(b *testing.B, open func(h host.Host, dir string) (Store, error)) Store {
 	b.Helper()
 	slog.SetDefault(slog.New(slog.NewTextHandler(io.Discard, nil)))
@@ -68,15 +70,15 @@ var benchDrivers = []struct {
 	{"heap", OpenHeap},
 }
 
-// BenchmarkChild: absent names, as creates ask for them; cold ones; hot ones.
+// BenchmarkChild measures negative, cold and hot lookups.
 func BenchmarkChild(b *testing.B) {
 	for _, d := range benchDrivers {
 		s := benchStore(b, d.open)
-		ask := func(name string, question func(i int) (dfs.InodeID, string), want bool) {
+		run := func(name string, nextKey func(i int) (dfs.InodeID, string), want bool) {
 			b.Run(d.name+"/"+name, func(b *testing.B) {
 				parents, names := make([]dfs.InodeID, b.N), make([]string, b.N)
 				for i := range b.N {
-					parents[i], names[i] = question(i)
+					parents[i], names[i] = nextKey(i)
 				}
 				b.ReportAllocs()
 				b.ResetTimer()
@@ -88,17 +90,17 @@ func BenchmarkChild(b *testing.B) {
 			})
 		}
 		one := func(i int) (dfs.InodeID, string) { n := benchInode(i); return n.Parent, n.Name }
-		ask("absent", func(i int) (dfs.InodeID, string) {
+		run("absent", func(i int) (dfs.InodeID, string) {
 			p, n := one(rand.IntN(benchFiles))
 			return p, n + fmt.Sprint(i)
 		}, false)
-		ask("absent-new-folder", func(i int) (dfs.InodeID, string) { return 1 << 40, fmt.Sprint("n", i) }, false)
-		ask("present", func(int) (dfs.InodeID, string) { return one(rand.IntN(benchFiles)) }, true)
-		ask("hot", func(i int) (dfs.InodeID, string) { return one(i * 7919 % 20_000) }, true)
+		run("absent-new-directory", func(i int) (dfs.InodeID, string) { return 1 << 40, fmt.Sprint("n", i) }, false)
+		run("present", func(int) (dfs.InodeID, string) { return one(rand.IntN(benchFiles)) }, true)
+		run("hot", func(i int) (dfs.InodeID, string) { return one(i * 7919 % 20_000) }, true)
 	}
 }
 
-// BenchmarkApply: blind effects, 256 a batch.
+// BenchmarkApply measures inode writes in batches of 256.
 func BenchmarkApply(b *testing.B) {
 	for _, d := range benchDrivers {
 		b.Run(d.name, func(b *testing.B) {
@@ -115,7 +117,7 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// BenchmarkDisk reports bytes an inode after a full compaction.
+// BenchmarkDisk reports the bytes per inode after a full compaction.
 func BenchmarkDisk(b *testing.B) {
 	s := benchStore(b, benchDrivers[0].open).(*pebbleStore)
 	if err := s.Flush(); err != nil {
@@ -133,7 +135,8 @@ func BenchmarkDisk(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// BenchmarkCreates: the effects of creates by many callers in one directory, 32 creates an entry, among a million.
+// BenchmarkCreates measures the writes of concurrent creates in one directory, at 32 creates per
+// entry.
 func BenchmarkCreates(b *testing.B) {
 	for _, d := range benchDrivers[:1] {
 		b.Run(d.name, func(b *testing.B) {
@@ -150,7 +153,11 @@ func BenchmarkCreates(b *testing.B) {
 				err := s.Apply(index, func(w Batch) {
 					for c := range 32 {
 						id++
-						w.PutInode(&Inode{ID: id, Parent: 77, Name: fmt.Sprintf("sample-%02d-%08d.jpg", (made+c)%64, made/64), Mode: 0o644, Owner: "root", Group: "root", BlockSize: 64 << 20, LastVersion: 1, Writing: true, ModTime: time.Unix(1_750_000_000, 0)})
+						w.PutInode(&Inode{
+							ID: id, Parent: 77, Name: fmt.Sprintf("sample-%02d-%08d.jpg", (made+c)%64, made/64),
+							Mode: 0o644, Owner: "root", Group: "root", BlockSize: 64 << 20, LastVersion: 1,
+							Writing: true, ModTime: time.Unix(1_750_000_000, 0),
+						})
 						key := binary.BigEndian.AppendUint64(nil, uint64(id))
 						w.PutRecord(TableLocation, key, []byte("12345678sample-00-00000000.jpg"))
 						w.PutRecord(TableOpenWrite, binary.BigEndian.AppendUint32(key, 1), key)

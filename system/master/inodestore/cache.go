@@ -2,30 +2,30 @@ package inodestore
 
 import (
 	"hash/maphash"
+	"math"
+	"sync"
 	"sync/atomic"
+	"unsafe"
 
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// cache keeps hot entries of directories in front of a slower store, bounded in bytes. A known absence is an entry too
-// (its inode is nil), since programs that search along a path ask for what is not there again and again.
+// cache holds hot directory entries in front of a slower store, within a byte limit. It also caches
+// negative lookups, as entries with a nil inode.
 //
-// It is sharded so that readers on different cores seldom meet, and each shard evicts by CLOCK: a hit sets one bit, and
-// the hand passes over what was used since its last round. New entries start without the bit, so that a scan of things
-// used once cannot wash out what is used often.
+// The cache is sharded to reduce lock contention. Each shard evicts with CLOCK. New entries start
+// without the reference bit, so a scan cannot evict the hot set.
 //
-// INV-1: an entry that a reader fills in is never older than what Apply wrote. A reader takes the shard's version with
-// its miss, before it reads the store, and its fill is refused when the version has moved. Apply moves the version of a
-// key's shard after the store has the new value; a fill that comes between the store's commit and this step is
-// overwritten by it. Hence when Apply has returned, no entry that it changed is stale, and none can become so.
-//
-// INV-2: the bytes accounted to a shard never exceed its limit once an operation has returned.
+// Version check: on a miss, a reader notes the shard's version before reading the store, and its
+// fill is rejected if the version has changed. Apply increments the version after writing the
+// store, and overwrites any fill that came in between. So once Apply returns, the entries that it
+// changed cannot be stale.
 type cache struct {
 	seed   maphash.Seed
-	shards []cacheShard // a power of two
+	shards []cacheShard // the length is a power of two
 }
 
-// cacheShardCount is enough that a shard's version, which every Apply to it moves, stays put during most misses.
+// cacheShardCount is large enough that a shard's version rarely changes during a miss.
 const cacheShardCount = 256
 
 type cacheKey struct {
@@ -33,7 +33,8 @@ type cacheKey struct {
 	name   string
 }
 
-// newCache makes a cache of at most limit bytes; nil, which is a valid cache that holds nothing, when limit <= 0.
+// newCache returns a cache of at most limit bytes. If limit <= 0 it returns nil, which is a valid,
+// empty cache.
 func newCache(limit int64) *cache {
 	if limit <= 0 {
 		return nil
@@ -45,15 +46,16 @@ func newCache(limit int64) *cache {
 	return c
 }
 
-// locate gives a key's shard and hash. The shard comes from bits that its index uses last.
+// locate returns a key's shard and hash. The shard is chosen by the top bits, which the index does
+// not use for addressing.
 func (c *cache) locate(key cacheKey) (*cacheShard, uint64) {
 	h := maphash.String(c.seed, key.name) ^ uint64(key.parent)*0x9e3779b97f4a7c15
-	h *= 0xbf58476d1ce4e5b9 // the parent's low bits reach all of the hash
+	h *= 0xbf58476d1ce4e5b9 // Mix the parent's low bits into the whole hash.
 	h ^= h >> 29
 	return &c.shards[h>>56&(cacheShardCount-1)], h
 }
 
-// get returns what is known of an entry. On a miss it returns the version to hand to fill.
+// get looks up an entry. On a miss it returns the version to pass to fill.
 func (c *cache) get(parent dfs.InodeID, name string) (n *Inode, version uint64, hit bool) {
 	if c == nil {
 		return nil, 0, false
@@ -78,8 +80,8 @@ func (c *cache) get(parent dfs.InodeID, name string) (n *Inode, version uint64, 
 	return n, 0, true
 }
 
-// fill keeps what a reader found in the store (nil: nothing), unless an Apply to the shard came between (INV-1). name
-// must not alias memory that changes or that is much larger. A nil inode notes an absence.
+// fill caches the result of a store lookup, which is nil for a missing entry, unless the shard has
+// changed since version. The cache retains name, so it must not be a slice of a large buffer.
 func (c *cache) fill(version uint64, parent dfs.InodeID, name string, n *Inode) {
 	if c == nil {
 		return
@@ -93,8 +95,8 @@ func (c *cache) fill(version uint64, parent dfs.InodeID, name string, n *Inode) 
 	}
 }
 
-// apply records what Apply has written (nil: a delete). The store has it already. Only readers bring entries in (write-around): most
-// of a million new files are not read soon, and would take the place of what is, and the collector's time.
+// apply updates the cache after Apply has written n, or nil for a deletion, to the store. It does
+// not add entries (write-around), because most new files are not read soon.
 func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	if c == nil {
 		return
@@ -109,8 +111,8 @@ func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	}
 }
 
-// forget is apply of a value that is not at hand: the next reader takes it from the store.
-func (c *cache) forget(parent dfs.InodeID, name string) {
+// invalidate is like apply when the new inode has not been decoded: it drops the entry.
+func (c *cache) invalidate(parent dfs.InodeID, name string) {
 	if c == nil {
 		return
 	}
@@ -119,12 +121,12 @@ func (c *cache) forget(parent dfs.InodeID, name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.version++
-	if place, slot, ok := s.index.find(hash, s.slots, key); ok {
-		s.drop(place, slot)
+	if bucketIndex, slot, ok := s.index.find(hash, s.slots, key); ok {
+		s.drop(bucketIndex, slot)
 	}
 }
 
-// clear forgets everything, and refuses the fills that are under way. Hits and misses are counted on.
+// clear drops all entries and rejects fills in progress. It keeps the hit and miss counters.
 func (c *cache) clear() {
 	if c == nil {
 		return
@@ -138,7 +140,7 @@ func (c *cache) clear() {
 	}
 }
 
-// stats adds the figures of all shards, one after the other: they are of about one moment, which is enough for reports.
+// stats adds the cache's statistics to st. The shards are not read atomically.
 func (c *cache) stats(st *Stats) {
 	if c == nil {
 		return
@@ -151,4 +153,184 @@ func (c *cache) stats(st *Stats) {
 		st.CacheHits += s.hits.Load()
 		st.CacheMisses += s.misses.Load()
 	}
+}
+
+// cacheEntry is one slot of a shard. Only used is written under the read lock.
+type cacheEntry struct {
+	hash  uint64
+	key   cacheKey
+	inode *Inode // nil for a negative entry
+	cost  int32  // in bytes; 0 if the slot is free
+	used  uint32 // the CLOCK reference bit; accessed atomically under the read lock
+}
+
+// cacheShard is one shard of a cache. Entries keep their slot numbers, and free lists the unused
+// slots. bytes is the total cost of the entries, and does not exceed limit while mu is released.
+type cacheShard struct {
+	mu      sync.RWMutex
+	version uint64
+	index   slotIndex
+	slots   []cacheEntry
+	free    []uint32
+	hand    int
+	bytes   int64
+	limit   int64
+	hits    atomic.Int64
+	misses  atomic.Int64
+	_       [64]byte // padding against false sharing
+}
+
+// put sets an entry and evicts until the shard is within its limit, which may evict the new entry.
+// Overwriting an entry does not set its reference bit. s.mu must be held.
+func (s *cacheShard) put(hash uint64, key cacheKey, n *Inode) {
+	cost := entryCost(key, n)
+	_, slot, ok := s.index.find(hash, s.slots, key)
+	if !ok {
+		slot = s.newSlot()
+		s.slots[slot].hash, s.slots[slot].key = hash, key
+		s.index.insert(hash, slot, s.slots)
+	}
+	e := &s.slots[slot]
+	s.bytes += int64(cost - e.cost)
+	e.inode, e.cost = n, cost
+	for s.bytes > s.limit {
+		s.evictOne()
+	}
+}
+
+// newSlot returns a free slot, reusing one if possible. s.mu must be held.
+func (s *cacheShard) newSlot() uint32 {
+	if n := len(s.free); n > 0 {
+		slot := s.free[n-1]
+		s.free = s.free[:n-1]
+		return slot
+	}
+	s.slots = append(s.slots, cacheEntry{})
+	return uint32(len(s.slots) - 1)
+}
+
+// evictOne advances the CLOCK hand to the next unreferenced entry and evicts it, which takes at
+// most two passes. The shard must not be empty, and s.mu must be held for writing.
+func (s *cacheShard) evictOne() {
+	for {
+		s.hand++
+		if s.hand >= len(s.slots) {
+			s.hand = 0
+		}
+		e := &s.slots[s.hand]
+		switch {
+		case e.cost == 0:
+		case e.used != 0:
+			e.used = 0
+		default:
+			bucketIndex, slot, _ := s.index.find(e.hash, s.slots, e.key)
+			s.drop(bucketIndex, slot)
+			return
+		}
+	}
+}
+
+// drop removes the entry in slot, whose index bucket is bucketIndex. s.mu must be held.
+func (s *cacheShard) drop(bucketIndex int, slot uint32) {
+	s.index.remove(bucketIndex, s.slots)
+	s.bytes -= int64(s.slots[slot].cost)
+	s.slots[slot] = cacheEntry{}
+	s.free = append(s.free, slot)
+}
+
+// slotOverhead is the size of a slot plus its share of the index, which is between 3/8 and 3/4
+// full.
+const slotOverhead = int(unsafe.Sizeof(cacheEntry{}) + 2*unsafe.Sizeof(bucket{}))
+
+// entryCost returns the approximate memory that an entry retains, in bytes. It is always positive.
+// Owner and group names are interned, so they are not counted.
+func entryCost(key cacheKey, n *Inode) int32 {
+	cost := slotOverhead + len(key.name)
+	if n == nil {
+		return int32(cost)
+	}
+	cost += int(unsafe.Sizeof(*n)) + len(n.Fingerprint)
+	for name, value := range n.Xattr {
+		cost += len(name) + len(value) + 64
+	}
+	return int32(min(cost, math.MaxInt32))
+}
+
+// slotIndex maps hashes to slots with an open-addressed table and linear probing. Each 8-byte
+// bucket holds the upper half of the hash and a slot number. Compared with a Go map, a lookup
+// touches one cache line instead of four, and the table takes less than half the memory.
+//
+// There are no tombstones: no bucket between a hash's home bucket and its entry is ever free.
+type slotIndex struct {
+	buckets []bucket // the length is a power of two; at most 3/4 are used
+	used    int
+}
+
+type bucket struct {
+	tag  uint32
+	slot uint32 // the slot number + 1, or 0 if the bucket is free
+}
+
+const minBuckets = 16
+
+// find returns key's bucket and slot.
+func (x *slotIndex) find(hash uint64, slots []cacheEntry, key cacheKey) (bucketIndex int, slot uint32, ok bool) {
+	if len(x.buckets) == 0 {
+		return 0, 0, false
+	}
+	mask := len(x.buckets) - 1
+	tag := uint32(hash >> 32)
+	for i := int(hash) & mask; ; i = (i + 1) & mask {
+		b := x.buckets[i]
+		if b.slot == 0 {
+			return 0, 0, false
+		}
+		if b.tag == tag && slots[b.slot-1].key == key {
+			return i, b.slot - 1, true
+		}
+	}
+}
+
+// insert adds a slot that is not yet in the index.
+func (x *slotIndex) insert(hash uint64, slot uint32, slots []cacheEntry) {
+	if (x.used+1)*4 > len(x.buckets)*3 {
+		x.grow(slots)
+	}
+	x.assign(hash, slot)
+	x.used++
+}
+
+// assign stores slot in the first free bucket at or after its home bucket.
+func (x *slotIndex) assign(hash uint64, slot uint32) {
+	mask := len(x.buckets) - 1
+	i := int(hash) & mask
+	for x.buckets[i].slot != 0 {
+		i = (i + 1) & mask
+	}
+	x.buckets[i] = bucket{tag: uint32(hash >> 32), slot: slot + 1}
+}
+
+// grow doubles the table. It takes the full hashes from slots.
+func (x *slotIndex) grow(slots []cacheEntry) {
+	old := x.buckets
+	x.buckets = make([]bucket, max(2*len(old), minBuckets))
+	for _, b := range old {
+		if b.slot != 0 {
+			x.assign(slots[b.slot-1].hash, b.slot-1)
+		}
+	}
+}
+
+// remove frees bucket i, and shifts back the entries that had probed past it.
+func (x *slotIndex) remove(i int, slots []cacheEntry) {
+	mask := len(x.buckets) - 1
+	x.used--
+	for j := (i + 1) & mask; x.buckets[j].slot != 0; j = (j + 1) & mask {
+		home := int(slots[x.buckets[j].slot-1].hash) & mask
+		if (j-home)&mask >= (j-i)&mask { // The entry's home is at or before i.
+			x.buckets[i] = x.buckets[j]
+			i = j
+		}
+	}
+	x.buckets[i] = bucket{}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// INV-1: a fill whose reader missed before an Apply to the same entry is refused.
+// TestCacheRefusesStaleFill checks that a fill is rejected if an Apply or a clear followed its
+// miss.
 func TestCacheRefusesStaleFill(t *testing.T) {
 	c := newCache(1 << 20)
 	old, current := &Inode{Name: "a", Length: 1}, &Inode{Name: "a", Length: 2}
@@ -20,17 +21,18 @@ func TestCacheRefusesStaleFill(t *testing.T) {
 	c.apply(1, "a", current)
 	c.fill(version, 1, "a", old)
 	if n, _, hit := c.get(1, "a"); hit {
-		t.Fatalf("a fill from before the Apply was taken: %v", n)
+		t.Fatalf("a fill from before the Apply was cached: %v", n)
 	}
 	_, version, _ = c.get(1, "b")
 	c.clear()
 	c.fill(version, 1, "b", old)
 	if _, _, hit := c.get(1, "b"); hit {
-		t.Fatal("a fill from before clear was taken")
+		t.Fatal("a fill from before clear was cached")
 	}
 }
 
-// INV-2, and that accounting returns to zero with the entries.
+// TestCacheBound checks that the cache stays within its limit, and that its accounting returns to
+// zero when it is emptied.
 func TestCacheBound(t *testing.T) {
 	const limit = cacheShardCount * 4000
 	c := newCache(limit)
@@ -41,8 +43,8 @@ func TestCacheBound(t *testing.T) {
 		if rng.IntN(3) > 0 {
 			n = &Inode{Name: name, Fingerprint: string(make([]byte, rng.IntN(300)))}
 		}
-		c.keep(dfs.InodeID(i%7), name, n)
-		c.forget(dfs.InodeID(i%5), name) // most are not there
+		c.insert(dfs.InodeID(i%7), name, n)
+		c.invalidate(dfs.InodeID(i%5), name) // mostly not cached
 		if i%1000 == 0 {
 			var st Stats
 			if c.stats(&st); st.CacheBytes > limit {
@@ -56,21 +58,22 @@ func TestCacheBound(t *testing.T) {
 			s.evictOne()
 		}
 		if s.index.used != 0 || len(s.free) != len(s.slots) || s.bytes != 0 {
-			t.Fatalf("shard %d: %d entries, %d of %d free, %d bytes", i, s.index.used, len(s.free), len(s.slots), s.bytes)
+			t.Fatalf("shard %d: %d entries, %d of %d free, %d bytes",
+				i, s.index.used, len(s.free), len(s.slots), s.bytes)
 		}
 	}
 }
 
-// What is used often stays while ten times the cache's size passes through.
+// TestCacheKeepsHot checks that hot entries survive a scan of several times the cache's size.
 func TestCacheKeepsHot(t *testing.T) {
 	c := newCache(cacheShardCount * 8000)
 	hot := func(i int) string { return fmt.Sprintf("hot%d", i) }
 	for i := range 1000 {
-		c.keep(1, hot(i), &Inode{Name: hot(i)})
+		c.insert(1, hot(i), &Inode{Name: hot(i)})
 	}
 	for i := range 50_000 {
 		name := fmt.Sprintf("cold%d", i)
-		c.keep(2, name, &Inode{Name: name})
+		c.insert(2, name, &Inode{Name: name})
 		c.get(1, hot(i%1000))
 		c.get(1, hot(i*7%1000))
 	}
@@ -85,7 +88,8 @@ func TestCacheKeepsHot(t *testing.T) {
 	}
 }
 
-// BenchmarkCacheHit: a hot set that the processor's caches hold, and one that they do not.
+// BenchmarkCacheHit measures hits with a working set that fits the CPU caches, and with one that
+// does not.
 func BenchmarkCacheHit(b *testing.B) {
 	for _, entries := range []int{1 << 10, 1 << 18} {
 		b.Run(fmt.Sprint(entries), func(b *testing.B) { benchmarkHit(b, entries) })
@@ -97,7 +101,7 @@ func benchmarkHit(b *testing.B, entries int) {
 	names := make([]string, entries)
 	for i := range names {
 		names[i] = fmt.Sprintf("part-%05d.parquet", i)
-		c.keep(dfs.InodeID(i%16), names[i], &Inode{Name: names[i]})
+		c.insert(dfs.InodeID(i%16), names[i], &Inode{Name: names[i]})
 	}
 	b.ReportAllocs()
 	b.ResetTimer()
@@ -114,14 +118,14 @@ func benchmarkHit(b *testing.B, entries int) {
 
 func TestCacheHitDoesNotAllocate(t *testing.T) {
 	c := newCache(1 << 20)
-	c.keep(1, "a", &Inode{Name: "a"})
+	c.insert(1, "a", &Inode{Name: "a"})
 	if n := testing.AllocsPerRun(1000, func() { c.get(1, "a") }); n > 0 {
 		t.Errorf("%v allocations a hit", n)
 	}
 }
 
-// TestSlotIndex holds the index against a map, through growth and removals that move entries back (INV-1 of slotIndex).
-// Hashes are few and crowd together, so that entries probe past each other and wrap round the end.
+// TestSlotIndex checks slotIndex against a map through growth and removals, with hashes that
+// collide and wrap around the table.
 func TestSlotIndex(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -131,13 +135,13 @@ func TestSlotIndex(t *testing.T) {
 		for step := range 3000 {
 			key := cacheKey{parent: dfs.InodeID(rng.IntN(60)), name: "n"}
 			hash := uint64(key.parent)%5<<32 | uint64(key.parent)%7 + 14
-			place, slot, ok := x.find(hash, slots, key)
+			bucketIndex, slot, ok := x.find(hash, slots, key)
 			want, there := present[key]
 			if ok != there || ok && slot != want {
 				t.Fatalf("seed %d, step %d: found %v %d, want %v %d", seed, step, ok, slot, there, want)
 			}
 			if ok {
-				x.remove(place, slots)
+				x.remove(bucketIndex, slots)
 				delete(present, key)
 				continue
 			}
@@ -145,7 +149,8 @@ func TestSlotIndex(t *testing.T) {
 			present[key] = uint32(len(slots) - 1)
 			x.insert(hash, uint32(len(slots)-1), slots)
 			if x.used != len(present) || x.used*4 > len(x.buckets)*3 {
-				t.Fatalf("seed %d, step %d: %d used of %d, %d present", seed, step, x.used, len(x.buckets), len(present))
+				t.Fatalf("seed %d, step %d: %d used of %d, %d present",
+					seed, step, x.used, len(x.buckets), len(present))
 			}
 		}
 		for key, want := range present {
@@ -157,7 +162,7 @@ func TestSlotIndex(t *testing.T) {
 	}
 }
 
-// TestNoCache: a cache without room is nil, holds nothing, and is safe to use.
+// TestNoCache checks that a nil cache is safe to use and holds nothing.
 func TestNoCache(t *testing.T) {
 	for _, limit := range []int64{0, -1} {
 		c := newCache(limit)
@@ -174,32 +179,34 @@ func TestNoCache(t *testing.T) {
 	}
 }
 
-// TestCacheTooLargeEntry: an entry that is larger than a shard is not kept, and does not take the others' place for long.
+// TestCacheTooLargeEntry checks that an entry larger than a shard is not cached and does not block
+// later ones.
 func TestCacheTooLargeEntry(t *testing.T) {
 	c := newCache(cacheShardCount * 1000)
-	c.keep(1, "big", &Inode{Name: "big", Fingerprint: string(make([]byte, 5000))})
+	c.insert(1, "big", &Inode{Name: "big", Fingerprint: string(make([]byte, 5000))})
 	if _, _, hit := c.get(1, "big"); hit {
 		t.Error("kept beyond the limit")
 	}
 	var st Stats
 	if c.stats(&st); st.CacheBytes != 0 {
-		t.Errorf("%d bytes are accounted for nothing", st.CacheBytes)
+		t.Errorf("an empty cache accounts for %d bytes", st.CacheBytes)
 	}
-	c.keep(1, "small", &Inode{Name: "small"})
+	c.insert(1, "small", &Inode{Name: "small"})
 	if n, _, hit := c.get(1, "small"); !hit || n.Name != "small" {
 		t.Error("a small one is not kept afterwards")
 	}
 }
 
-// TestCacheCountsAbsence: a known absence is an answer, and ends with the entry that is applied.
-func TestCacheCountsAbsence(t *testing.T) {
+// TestCacheNegativeEntries checks that negative entries count as hits and are replaced by later
+// writes.
+func TestCacheNegativeEntries(t *testing.T) {
 	c := newCache(1 << 20)
 	_, version, _ := c.get(1, "a")
 	c.fill(version, 1, "a", nil)
 	if n, _, hit := c.get(1, "a"); !hit || n != nil {
 		t.Errorf("absence: %v, hit %v", n, hit)
 	}
-	c.keep(1, "a", &Inode{Name: "a"})
+	c.insert(1, "a", &Inode{Name: "a"})
 	if n, _, hit := c.get(1, "a"); !hit || n == nil {
 		t.Error("the absence outlived the entry")
 	}
@@ -213,8 +220,8 @@ func TestCacheCountsAbsence(t *testing.T) {
 	}
 }
 
-// TestCacheModel (INV-1, INV-2): readers miss, read the store and fill at any moments between an Apply's two steps. Once it has returned, a
-// hit is what the store has, and the cache is never larger than its bound.
+// TestCacheModel interleaves readers' misses and fills with the two steps of Apply. It checks that
+// hits match the store once Apply has returned, and that the cache stays within its limit.
 func TestCacheModel(t *testing.T) {
 	type reader struct {
 		name    string
@@ -226,10 +233,10 @@ func TestCacheModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(8, 1))
 	c, store := newCache(limit), map[string]*Inode{}
 	var readers []reader
-	halfway := map[string]bool{} // the store has it, the cache has not heard
+	halfway := map[string]bool{} // written to the store but not yet applied to the cache
 	hits := 0
 	for step := range 60_000 {
-		name := strings.Repeat("n", 1+rng.IntN(60)) // few shards and many names would seldom meet
+		name := strings.Repeat("n", 1+rng.IntN(60)) // Use few names, so that operations collide.
 		switch k := rng.IntN(10); {
 		case k < 2:
 			store[name], halfway[name] = &Inode{Name: name, Length: int64(step)}, true
@@ -241,7 +248,7 @@ func TestCacheModel(t *testing.T) {
 				c.apply(1, name, store[name])
 				delete(halfway, name)
 			}
-		case k < 7 && len(readers) < 30: // with more, nearly every fill would come too late
+		case k < 7 && len(readers) < 30: // With more readers, nearly every fill would be rejected.
 			n, version, hit := c.get(1, name)
 			if !hit {
 				readers = append(readers, reader{name: name, version: version})
@@ -257,7 +264,7 @@ func TestCacheModel(t *testing.T) {
 			c.fill(readers[i].version, 1, readers[i].name, readers[i].found)
 			readers = append(readers[:i], readers[i+1:]...)
 		}
-		if step%1000 == 999 { // a Replace
+		if step%1000 == 999 { // as in Replace
 			c.clear()
 		}
 		if step%100 == 0 {
@@ -268,26 +275,98 @@ func TestCacheModel(t *testing.T) {
 		}
 	}
 	if hits < 1000 {
-		t.Errorf("%d hits: the test shows little", hits)
+		t.Errorf("only %d hits: too few to test anything", hits)
 	}
 }
 
-// keep brings an entry in as a reader does, without counting a miss.
-func (c *cache) keep(parent dfs.InodeID, name string, n *Inode) {
+// insert fills an entry as a reader would, without counting a miss.
+func (c *cache) insert(parent dfs.InodeID, name string, n *Inode) {
 	s, _ := c.locate(cacheKey{parent, name})
 	c.fill(s.version, parent, name, n)
 }
 
-// What is only written takes no room; what was read follows its writes.
-func TestCacheIsWrittenAround(t *testing.T) {
+// TestCacheWriteAround checks that a write updates a cached entry but does not add one.
+func TestCacheWriteAround(t *testing.T) {
 	c, n := newCache(1<<20), &Inode{Name: "a"}
 	c.apply(1, "a", n)
 	if _, _, hit := c.get(1, "a"); hit {
-		t.Error("an entry that nobody has read is cached")
+		t.Error("an entry that was never read is cached")
 	}
-	c.keep(1, "a", nil)
+	c.insert(1, "a", nil)
 	c.apply(1, "a", n)
 	if got, _, _ := c.get(1, "a"); got != n {
 		t.Errorf("a cached absence became %v", got)
+	}
+}
+
+// check returns an error if a free bucket separates an entry from its home bucket, or if the count
+// is wrong.
+func (x *slotIndex) check(slots []cacheEntry) error {
+	used, mask := 0, len(x.buckets)-1
+	for i, b := range x.buckets {
+		if b.slot == 0 {
+			continue
+		}
+		used++
+		for j := int(slots[b.slot-1].hash) & mask; j != i; j = (j + 1) & mask {
+			if x.buckets[j].slot == 0 {
+				return fmt.Errorf("slot %d in bucket %d is cut off from its home by bucket %d", b.slot-1, i, j)
+			}
+		}
+	}
+	if used != x.used || used*4 > len(x.buckets)*3 {
+		return fmt.Errorf("%d buckets of %d are used, counted are %d", used, len(x.buckets), x.used)
+	}
+	return nil
+}
+
+// TestIndexAgainstMap checks that keys stay findable through random insertions and removals, with
+// hashes that collide in their home bucket or tag, or wrap around.
+func TestIndexAgainstMap(t *testing.T) {
+	hashes := map[string]func(r *rand.Rand) uint64{
+		"spread":         func(r *rand.Rand) uint64 { return r.Uint64() },
+		"one home":       func(r *rand.Rand) uint64 { return r.Uint64()<<32 | 5 },
+		"one tag":        func(r *rand.Rand) uint64 { return 7<<32 | uint64(r.Uint32()) },
+		"over the end":   func(r *rand.Rand) uint64 { return r.Uint64()<<32 | (1<<32 - 1 - uint64(r.IntN(3))) },
+		"all the same":   func(*rand.Rand) uint64 { return 42 },
+		"few neighbours": func(r *rand.Rand) uint64 { return r.Uint64()<<32 | uint64(r.IntN(8)) },
+	}
+	for name, hash := range hashes {
+		r := rand.New(rand.NewPCG(1, 9))
+		var x slotIndex
+		var slots []cacheEntry
+		there := map[uint32]bool{}
+		for step := range 3000 {
+			if slot := uint32(r.IntN(len(slots) + 1)); r.IntN(5) < 3 || !there[slot] {
+				slots = append(slots, cacheEntry{hash: hash(r), key: cacheKey{dfs.InodeID(step), fmt.Sprint(step)}})
+				slot = uint32(len(slots) - 1)
+				if _, _, ok := x.find(slots[slot].hash, slots, slots[slot].key); ok {
+					t.Fatalf("%s: a key is found before it was inserted", name)
+				}
+				x.insert(slots[slot].hash, slot, slots)
+				there[slot] = true
+			} else {
+				bucketIndex, found, ok := x.find(slots[slot].hash, slots, slots[slot].key)
+				if !ok || found != slot {
+					t.Fatalf("%s, step %d: slot %d is found as %d: %t", name, step, slot, found, ok)
+				}
+				x.remove(bucketIndex, slots)
+				delete(there, slot)
+			}
+			if step%50 == 0 {
+				if err := x.check(slots); err != nil {
+					t.Fatalf("%s, step %d: %v", name, step, err)
+				}
+			}
+			if len(there) > 400 { // Start over, to exercise small tables too.
+				x, slots, there = slotIndex{}, nil, map[uint32]bool{}
+			}
+		}
+		for slot := range uint32(len(slots)) {
+			if _, found, ok := x.find(slots[slot].hash, slots, slots[slot].key); ok != there[slot] ||
+				ok && found != slot {
+				t.Errorf("%s: slot %d is found %t, and is there %t", name, slot, ok, there[slot])
+			}
+		}
 	}
 }

@@ -17,8 +17,7 @@ func pebbleDriver(opts inodestore.Options) inodestoretest.Driver {
 
 var heapDriver = inodestoretest.Driver{Open: inodestore.OpenHeap}
 
-// The variants of the pebble driver that take different ways to an answer: with its cache, with one so small that it
-// evicts all the time, with none, without filters on the last level, with memtables that flush often.
+// pebbleVariants are configurations that exercise different read and flush paths.
 var pebbleVariants = map[string]inodestore.Options{
 	"pebble":         {},
 	"tiny cache":     {InodeCacheBytes: 256 * 2000},
@@ -34,7 +33,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// TestMetamorphic: heap and pebble are one store, whatever is done to them.
+// TestMetamorphic checks that the heap and Pebble drivers behave identically under random
+// operations.
 func TestMetamorphic(t *testing.T) {
 	for name, opts := range pebbleVariants {
 		t.Run(name, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestMetamorphic(t *testing.T) {
 	}
 }
 
-// TestHeapInMemory: without a directory nothing is kept, and nothing is promised.
+// TestHeapInMemory checks that a heap store without a directory never advances FlushedIndex.
 func TestHeapInMemory(t *testing.T) {
 	s, err := inodestore.OpenHeap(host.NewReal(), "")
 	if err != nil {

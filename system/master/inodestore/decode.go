@@ -3,65 +3,64 @@ package inodestore
 import (
 	"encoding/binary"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// decoder reads the fields whose bits are set. After the first failure it reads zeros and keeps the failure.
+// decoder reads the fields of an inode record. After the first failure it returns zero values.
 type decoder struct {
-	buf  []byte
-	mask uint64
-	bad  string // what was wrong; "" while all is well
+	buf     []byte
+	mask    uint64
+	failure string // the first failure, or ""
 }
 
-// fail keeps the first failure, which is the cause of those after it, and takes the rest of the input away, so that
-// loops over it end.
+// fail records the first failure and discards the remaining input, so that loops end.
 func (d *decoder) fail(why string) {
-	if d.bad == "" {
-		d.bad = why
+	if d.failure == "" {
+		d.failure = why
 	}
 	d.buf = nil
 }
 
-// uvarint reads one number that is always there. A number of more than 64 bits is a failure like one that is cut off.
+// uvarint reads an unsigned varint.
 func (d *decoder) uvarint() uint64 {
 	v, n := binary.Uvarint(d.buf)
 	if n <= 0 {
-		d.fail("it ends within a number")
+		d.fail("truncated number")
 		return 0
 	}
 	d.buf = d.buf[n:]
 	return v
 }
 
-// varint is uvarint for numbers that may be negative, in zigzag form.
+// varint reads a signed varint.
 func (d *decoder) varint() int64 {
 	v, n := binary.Varint(d.buf)
 	if n <= 0 {
-		d.fail("it ends within a number")
+		d.fail("truncated number")
 		return 0
 	}
 	d.buf = d.buf[n:]
 	return v
 }
 
-// uint reads a number of at most limit, or returns absent when the field is not there.
-// The limit is that of the field's type: a number that would be cut off when it is narrowed is refused, since it would
-// read as another value than the one that was written.
+// uint reads an optional unsigned field, or returns absent if bit is not set. It fails if the value
+// exceeds limit, the maximum of the field's type.
 func (d *decoder) uint(bit, absent, limit uint64) uint64 {
 	if d.mask&bit == 0 {
 		return absent
 	}
 	v := d.uvarint()
 	if v > limit {
-		d.fail("a number is out of its range")
+		d.fail("number out of range")
 		return 0
 	}
 	return v
 }
 
-// int reads a signed number, or returns absent when the field is not there.
+// int reads an optional signed field, or returns absent if bit is not set.
 func (d *decoder) int(bit uint64, absent int64) int64 {
 	if d.mask&bit == 0 {
 		return absent
@@ -69,22 +68,21 @@ func (d *decoder) int(bit uint64, absent int64) int64 {
 	return d.varint()
 }
 
-// int32 is int for fields of 32 bits, whose absent value is 0.
+// int32 reads an optional 32-bit field whose default is 0.
 func (d *decoder) int32(bit uint64) int32 {
 	v := d.int(bit, 0)
 	if v < math.MinInt32 || v > math.MaxInt32 {
-		d.fail("a number is out of its range")
+		d.fail("number out of range")
 		return 0
 	}
 	return int32(v)
 }
 
-// bytes reads a length and as many bytes, which alias the record.
-// The length is compared with what is left before anything is allocated, so a bad one costs nothing.
+// bytes reads a length-prefixed byte string. The result aliases the record.
 func (d *decoder) bytes() []byte {
 	size := d.uvarint()
 	if size > uint64(len(d.buf)) {
-		d.fail("it ends within a string")
+		d.fail("truncated string")
 		return nil
 	}
 	b := d.buf[:size]
@@ -92,8 +90,8 @@ func (d *decoder) bytes() []byte {
 	return b
 }
 
-// principal reads a user or group name; the same few occur millions of times, so they share memory.
-// It copies: the record's memory belongs to the database and is reused.
+// principal reads an optional string that few distinct values share, such as a user or group name,
+// and interns it.
 func (d *decoder) principal(bit uint64, absent string) string {
 	if d.mask&bit == 0 {
 		return absent
@@ -101,8 +99,8 @@ func (d *decoder) principal(bit uint64, absent string) string {
 	return principals.intern(d.bytes())
 }
 
-// A time without seconds is the zero time; nanoseconds alone mean nothing and are read over. Times are UTC, whatever
-// zone they were set in, so that equal instants have one form.
+// time reads an optional timestamp as UTC. Without seconds it returns the zero time, ignoring any
+// nanoseconds.
 func (d *decoder) time(secondsBit, nanosBit uint64) time.Time {
 	seconds := d.int(secondsBit, 0)
 	nanos := d.uint(nanosBit, 0, 999_999_999)
@@ -110,23 +108,23 @@ func (d *decoder) time(secondsBit, nanosBit uint64) time.Time {
 		return time.Time{}
 	}
 	if seconds > math.MaxInt64-epochSeconds {
-		d.fail("a time is out of its range")
+		d.fail("time out of range")
 		return time.Time{}
 	}
 	return time.Unix(seconds+epochSeconds, int64(nanos)).UTC()
 }
 
-// Values are copies and never nil, so an attribute without content can be told from one that is not there.
+// xattr reads the extended attributes. The values are non-nil copies.
 func (d *decoder) xattr() map[string][]byte {
 	if d.mask&hasXattr == 0 {
 		return nil
 	}
 	count := d.uvarint()
-	if count > uint64(len(d.buf)) { // each takes two bytes or more: a bound on what a bad count can allocate
+	if count > uint64(len(d.buf)) { // Bound the allocation for a corrupted count.
 		d.fail("more attributes than bytes")
 		return nil
 	}
-	if count == 0 { // no encoder writes this; equal inodes have one form in memory, too
+	if count == 0 { // Canonicalize an empty map to nil.
 		return nil
 	}
 	attributes := make(map[string][]byte, count)
@@ -137,11 +135,9 @@ func (d *decoder) xattr() map[string][]byte {
 	return attributes
 }
 
-// decodeInode reads the record at (parent, name). It keeps name and nothing of record. Bytes that no encoder wrote give
-// dfs.Corrupted, never a panic.
-// The error names the directory and the entry, so that a person can find what is damaged. A record that a newer build
-// wrote is Corrupted too, with the remedy in its text: nothing of it can be used.
-func decodeInode(parent dfs.InodeID, name string, record []byte) (*Inode, error) {
+// DecodeInode decodes the record stored at (parent, name). It retains name but not record. It
+// returns dfs.Corrupted for a malformed record or one with unknown fields.
+func DecodeInode(parent dfs.InodeID, name string, record []byte) (*Inode, error) {
 	n := new(Inode)
 	if err := n.decode(parent, name, record); err != nil {
 		return nil, err
@@ -149,29 +145,27 @@ func decodeInode(parent dfs.InodeID, name string, record []byte) (*Inode, error)
 	return n, nil
 }
 
-// decode fills n from its record. The record has neither parent nor name, which are its key, and the id as a difference from the parent's: most files are made soon
-// after their directory.
+// decode fills n from its record and its key, (parent, name).
 func (n *Inode) decode(parent dfs.InodeID, name string, record []byte) error {
 	d := decoder{buf: record}
 	d.mask = d.uvarint()
 	if d.mask&^knownBits != 0 {
-		d.fail("it has a field that this build does not know: run a newer one")
+		d.fail("unknown field: upgrade Forebay")
 	}
 	d.fields(n)
 	n.Parent, n.Name = parent, name
 	n.ID += parent
 	if len(d.buf) > 0 {
-		d.fail("bytes are left over")
+		d.fail("trailing bytes")
 	}
-	if d.bad != "" {
-		return dfs.Errorf(dfs.Corrupted, "decode inode", name, "entry of directory %d: %s", uint64(parent), d.bad)
+	if d.failure != "" {
+		return dfs.Errorf(dfs.Corrupted, "decode inode", name, "entry of directory %d: %s", uint64(parent), d.failure)
 	}
 	return nil
 }
 
-// fields reads everything after the mask, in the order of the encoder. ID is still the difference from the parent's.
-// The order of the calls is the format: a new field goes to the end, whatever it is about. Values that no encoder
-// writes, such as a mode equal to the default, are taken as they are: the form differs, the inode does not.
+// fields reads everything after the mask, leaving ID relative to the parent's. The order of the
+// calls defines the format, so a new field must go at the end.
 func (d *decoder) fields(n *Inode) {
 	kind := dfs.TypeFile
 	if d.mask&hasDirectory != 0 {
@@ -208,4 +202,35 @@ func (d *decoder) fields(n *Inode) {
 	n.Unpublished = d.mask&hasUnpublished != 0
 	n.StoredAttributes = d.principal(hasStoredAttributes, "")
 	n.Replaces = d.principal(hasReplaces, "")
+}
+
+// internLimit is the maximum number of interned strings.
+const internLimit = 4096
+
+var principals interner
+
+// interner deduplicates strings and never evicts them. It is safe for concurrent use.
+type interner struct {
+	mu     sync.RWMutex
+	shared map[string]string
+}
+
+// intern returns a string equal to b. Only the first internLimit distinct strings are shared.
+func (i *interner) intern(b []byte) string {
+	i.mu.RLock()
+	s, ok := i.shared[string(b)] // does not allocate
+	i.mu.RUnlock()
+	if ok {
+		return s
+	}
+	s = string(b)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.shared == nil {
+		i.shared = make(map[string]string)
+	}
+	if len(i.shared) < internLimit {
+		i.shared[s] = s
+	}
+	return s
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// fileSystem adds to the host's disk the steps that both drivers share.
+// fileSystem adds helper methods to a vfs.FS.
 type fileSystem struct{ vfs.FS }
 
-// makeDir makes dir so that it survives a crash; its parents are there or are the caller's to sync.
+// makeDir creates dir and syncs its parent.
 func (f fileSystem) makeDir(dir string) error {
 	if err := host.MakePrivateDir(f.FS, dir); err != nil {
 		return err
@@ -25,8 +25,7 @@ func (f fileSystem) makeDir(dir string) error {
 	return f.syncDir(f.PathDir(dir))
 }
 
-// syncDir makes the names in dir durable: a file that was synced and whose name was not is lost in a crash all the
-// same.
+// syncDir makes the entries of dir durable.
 func (f fileSystem) syncDir(dir string) error {
 	d, err := f.OpenDir(dir)
 	if err != nil {
@@ -35,7 +34,7 @@ func (f fileSystem) syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// writeFile writes a file and syncs it; its directory is the caller's to sync.
+// writeFile writes and syncs a file. The caller must sync its directory.
 func (f fileSystem) writeFile(name string, data []byte) error {
 	file, err := f.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -48,8 +47,7 @@ func (f fileSystem) writeFile(name string, data []byte) error {
 	return errors.Join(err, file.Close())
 }
 
-// readFile reads a whole file.
-// An error leaves the bytes that were read, which callers do not use.
+// readFile returns the contents of a file.
 func (f fileSystem) readFile(name string) ([]byte, error) {
 	file, err := f.Open(name)
 	if err != nil {
@@ -59,12 +57,10 @@ func (f fileSystem) readFile(name string) ([]byte, error) {
 	return data, errors.Join(err, file.Close())
 }
 
-// cloneName makes a name that outlives the request it came in.
-// A name from a request is a piece of the message's memory; kept in the cache it would keep all of the message.
+// cloneName copies name, so that caching it does not retain the request buffer that it points into.
 func cloneName(name string) string { return strings.Clone(name) }
 
-// diskError gives an error of Pebble or of the file system its kind. It returns nil for nil.
-// A path is named even where Pebble's error names a file of its own: it is the directory that a person has to look at.
+// diskError converts a Pebble or file system error to a dfs.Error for path. It returns nil for nil.
 func diskError(err error, op, path string) error {
 	switch {
 	case err == nil:
@@ -72,21 +68,21 @@ func diskError(err error, op, path string) error {
 	case pebble.IsCorruptionError(err):
 		return corruptedError(op, path, err)
 	case errors.Is(err, syscall.ENOSPC):
-		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Detail: "free space on this disk; " + err.Error(), Err: err}
+		return &dfs.Error{
+			Kind: dfs.NoSpace, Op: op, Path: path, Detail: "free space on this disk; " + err.Error(), Err: err,
+		}
 	}
 	return dfs.Wrap(err, op, path)
 }
 
-// corruptedError says what a person can do about a state that cannot be read.
+// corruptedError returns a Corrupted error that includes recovery instructions.
 func corruptedError(op, path string, cause any) error {
-	return dfs.Errorf(dfs.Corrupted, op, path, "%s; the journal and its snapshots have this state too: move the directory "+
-		"away and start again, and this member rebuilds it", fmt.Sprint(cause))
+	return dfs.Errorf(dfs.Corrupted, op, path, "%s; move the directory "+
+		"away and restart the master, which rebuilds it from the journal and its snapshots", fmt.Sprint(cause))
 }
 
-// openError is diskError for opening, where an unreadable file means a damaged store.
-// Refusals of the system (no space, no permission, read-only) are not damage: the state is whole, and moving it away
-// would be the wrong advice.
-// ENOSPC, EACCES and EROFS are asked for by number, since their words differ between file systems.
+// openError is like diskError, but treats anything other than ENOSPC, EACCES and EROFS as
+// corruption.
 func openError(err error, dir string) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EACCES) || errors.Is(err, syscall.EROFS) {
 		return diskError(err, "open inode store", dir)

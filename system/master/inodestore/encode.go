@@ -8,57 +8,57 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// The stored form of an inode. The key is its place: parent id, 8 bytes big endian, then the name, so that a directory
-// is one range of keys in the order that listings want. The value is a bit mask of the fields that differ from what most
-// inodes have, then only these fields, in the order of their bits, as varints. A file that was loaded from an under store
-// takes 9 to 14 bytes this way before compression.
+// An inode's key is its parent's ID (8 bytes, big endian) followed by its name, so a directory is
+// one key range in listing order. The value is a bit mask of the fields that differ from their
+// defaults, the inode's ID relative to its parent's, and then those fields in bit order. A typical
+// file takes about 11 bytes before compression, plus its fingerprint.
 //
-// The bits are persistent: append only. A reader that meets a bit it does not know refuses the record, since it cannot
-// tell where the unknown field ends.
+// The bits are persistent, so only append to this list. A reader rejects a record with an unknown
+// bit, because it cannot know where that field ends.
 const (
-	hasDirectory        = 1 << iota // no field of its own
+	hasDirectory        = 1 << iota // flag only
 	hasLength                       // uvarint
-	hasModTime                      // varint, seconds after epochSeconds
-	hasModNanos                     // uvarint, nanoseconds of the second
+	hasModTime                      // varint, seconds since epochSeconds
+	hasModNanos                     // uvarint, nanoseconds within the second
 	hasMode                         // uvarint
 	hasOwner                        // string
-	hasGroup                        // string; above here the mask takes one byte
+	hasGroup                        // string; the last bit that fits a one-byte mask
 	hasVersion                      // uvarint
 	hasLastVersion                  // uvarint
 	hasPersist                      // uvarint
 	hasBlockSize                    // varint
 	hasFingerprint                  // string
 	hasMountID                      // uvarint
-	hasPinned                       // no field of its own
-	hasLoaded                       // no field of its own
-	hasWriting                      // no field of its own
+	hasPinned                       // flag only
+	hasLoaded                       // flag only
+	hasWriting                      // flag only
 	hasReplicaMin                   // varint
 	hasReplicaMax                   // varint
 	hasReplicaDurable               // varint
 	hasTTL                          // varint, nanoseconds
 	hasTTLAction                    // uvarint
-	hasXattr                        // count, then name and value of each, names ascending
-	hasNegativeLength               // no field of its own: Length is the complement of what is stored
+	hasXattr                        // count, then each name and value, sorted by name
+	hasNegativeLength               // flag only; Length is the complement of the stored value
 	hasChangeTime                   // as hasModTime
 	hasChangeNanos                  // as hasModNanos
-	hasUnpublished                  // no field of its own
+	hasUnpublished                  // flag only
 	hasStoredAttributes             // string
 	hasReplaces                     // string
 	knownBits           = 1<<iota - 1
 )
 
-// Defaults: fields that are equal to these take no space.
+// Default values, which take no space in a record. They are part of the format and must not change.
 const (
 	defaultOwner         = "root"
 	defaultGroup         = "root"
 	defaultFileMode      = 0o644
 	defaultDirectoryMode = 0o755
-	// epochSeconds (2020-01-01) makes the times that occur take four bytes or fewer.
+	// epochSeconds is 2020-01-01, which keeps current times short.
 	epochSeconds = 1577836800
 )
 
-// defaults is what an inode of type t has when its record does not say otherwise. Version 0 and NotPersisted, though the
-// zero values, are rare: nearly every file was completed once and is in its under store.
+// defaults returns an inode of type t with all default values. They describe the most common case:
+// a file that was written once and is persisted.
 func defaults(t dfs.FileType) Inode {
 	n := Inode{Type: t, Owner: defaultOwner, Group: defaultGroup, Persist: dfs.Persisted}
 	if t == dfs.TypeDirectory {
@@ -71,15 +71,13 @@ func defaults(t dfs.FileType) Inode {
 	return n
 }
 
-// appendInodeKey appends the place of an inode: parent, name.
+// appendInodeKey appends an inode's key.
 func appendInodeKey(dst []byte, parent dfs.InodeID, name string) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(parent))
 	return append(dst, name...)
 }
 
-// maskOf tells which fields of n have to be written.
-// A field that has the default of its type takes no byte, and a boolean is its bit alone. So the defaults are part of the format: to change one
-// would change every stored inode that left the field out.
+// maskOf returns the bits of the fields of n that differ from their defaults.
 func maskOf(n *Inode) uint64 {
 	d := defaults(n.Type)
 	var mask uint64
@@ -125,7 +123,7 @@ type encoder struct {
 	mask uint64
 }
 
-// The mask says which fields are written; the caller names each field once, in the order of the bits.
+// uint appends v if bit is set. Fields must be appended in bit order.
 func (e *encoder) uint(bit, v uint64) {
 	if e.mask&bit != 0 {
 		e.buf = binary.AppendUvarint(e.buf, v)
@@ -145,15 +143,16 @@ func (e *encoder) string(bit uint64, s string) {
 	}
 }
 
-// time writes seconds and, only where they are not 0, nanoseconds: most stores keep whole seconds.
+// time appends a timestamp as seconds and optional nanoseconds.
 func (e *encoder) time(secondsBit, nanosBit uint64, t time.Time) {
 	e.int(secondsBit, t.Unix()-epochSeconds)
 	e.uint(nanosBit, uint64(t.Nanosecond()))
 }
 
-// appendInode appends n's record. The id is written as its difference from the parent's: a directory's children are
-// mostly made soon after it.
-func appendInode(dst []byte, n *Inode) []byte {
+// AppendInode appends n's record, which excludes the parent and name. Journal entries use the same
+// encoding. The ID is stored relative to the parent's, because children are usually created soon
+// after their directory.
+func AppendInode(dst []byte, n *Inode) []byte {
 	e := encoder{mask: maskOf(n)}
 	e.buf = binary.AppendUvarint(dst, e.mask)
 	e.buf = binary.AppendVarint(e.buf, int64(n.ID-n.Parent))
@@ -184,7 +183,7 @@ func appendInode(dst []byte, n *Inode) []byte {
 	return e.buf
 }
 
-// xattr writes the names in order, so that equal inodes have equal records on every member.
+// xattr appends the attributes sorted by name, so that equal inodes have equal records.
 func (e *encoder) xattr(attributes map[string][]byte) {
 	if len(attributes) == 0 {
 		return
@@ -200,4 +199,10 @@ func (e *encoder) xattr(attributes map[string][]byte) {
 		e.buf = binary.AppendUvarint(e.buf, uint64(len(attributes[name])))
 		e.buf = append(e.buf, attributes[name]...)
 	}
+}
+
+// CheckInode returns the error that DecodeInode would, usually without allocating.
+func CheckInode(parent dfs.InodeID, name string, record []byte) error {
+	var n Inode
+	return n.decode(parent, name, record)
 }

@@ -15,26 +15,30 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// usualFile is what a load from an under store makes most of.
-func usualFile() *Inode {
-	return &Inode{ID: 1_000_123, Parent: 1_000_000, Name: "part-00017.parquet", Mode: 0o644, Owner: "root", Group: "root",
+// typicalFile returns a typical file inode, without a fingerprint.
+func typicalFile() *Inode {
+	return &Inode{
+		ID: 1_000_123, Parent: 1_000_000, Name: "part-00017.parquet", Mode: 0o644, Owner: "root", Group: "root",
 		Length: 1 << 20, BlockSize: dfs.DefaultBlockSizeBytes, ModTime: time.Unix(1_750_000_000, 0).UTC(), Version: 1,
-		LastVersion: 1, Persist: dfs.Persisted}
+		LastVersion: 1, Persist: dfs.Persisted,
+	}
 }
 
-// The record of a usual file is small: this is where a billion inodes fit or do not.
+// TestRecordSize checks that the records of typical inodes stay small.
 func TestRecordSize(t *testing.T) {
-	if got := len(appendInode(nil, usualFile())); got > 11 {
+	if got := len(AppendInode(nil, typicalFile())); got > 11 {
 		t.Errorf("a usual file takes %d bytes, want 11 or fewer", got)
 	}
-	dir := &Inode{ID: 2, Parent: 1, Type: dfs.TypeDirectory, Mode: 0o755, Owner: "root", Group: "root", Persist: dfs.Persisted}
-	if got := len(appendInode(nil, dir)); got != 2 {
+	dir := &Inode{
+		ID: 2, Parent: 1, Type: dfs.TypeDirectory, Mode: 0o755, Owner: "root", Group: "root", Persist: dfs.Persisted,
+	}
+	if got := len(AppendInode(nil, dir)); got != 2 {
 		t.Errorf("a usual directory takes %d bytes, want 2", got)
 	}
 }
 
-// fill sets the fields of n to what rng says, by reflection, so that a field added to Inode and forgotten in the
-// encoding fails TestRoundTrip.
+// fill sets random fields of n by reflection, so that TestRoundTrip fails if a new field is not
+// encoded.
 func fill(rng *rand.Rand, n *Inode) {
 	v := reflect.ValueOf(n).Elem()
 	for i := range v.NumField() {
@@ -77,53 +81,53 @@ func TestRoundTrip(t *testing.T) {
 	for i := range 20000 {
 		n := defaults(dfs.FileType(i % 2))
 		fill(rng, &n)
-		record := appendInode(nil, &n)
-		got, err := decodeInode(n.Parent, n.Name, record)
+		record := AppendInode(nil, &n)
+		got, err := DecodeInode(n.Parent, n.Name, record)
 		if err != nil {
 			t.Fatalf("%d: %+v: %v", i, n, err)
 		}
 		if !reflect.DeepEqual(*got, n) {
 			t.Fatalf("%d: got\n%+v, want\n%+v", i, *got, n)
 		}
-		if again := appendInode(nil, got); !bytes.Equal(again, record) {
+		if again := AppendInode(nil, got); !bytes.Equal(again, record) {
 			t.Fatalf("%d: a second encoding differs: %x and %x", i, again, record)
 		}
-		for cut := range record { // no prefix of a record is a record
-			if got, err := decodeInode(n.Parent, n.Name, record[:cut]); !dfs.IsKind(err, dfs.Corrupted) {
+		for cut := range record { // No prefix of a record may decode.
+			if got, err := DecodeInode(n.Parent, n.Name, record[:cut]); !dfs.IsKind(err, dfs.Corrupted) {
 				t.Fatalf("%d: the first %d of %d bytes: %+v, %v", i, cut, len(record), got, err)
 			}
 		}
 	}
 }
 
-// Records of this shape are on disks: they have to be read for ever.
+// TestStoredForm checks that the on-disk encoding does not change.
 func TestStoredForm(t *testing.T) {
-	n := usualFile()
+	n := typicalFile()
 	n.Owner, n.Fingerprint, n.Pinned = "ann", "e", true
 	want := []byte{0xa6, 0x50, 0xf6, 0x1, 0x80, 0x80, 0x40, 0x80, 0x82, 0x98, 0xa4, 0x1, 3, 'a', 'n', 'n', 1, 'e'}
-	if got := appendInode(nil, n); !bytes.Equal(got, want) {
+	if got := AppendInode(nil, n); !bytes.Equal(got, want) {
 		t.Errorf("got %#v, want %#v", got, want)
 	}
 }
 
 func FuzzDecodeInode(f *testing.F) {
 	f.Add([]byte{}, uint64(1))
-	f.Add(appendInode(nil, usualFile()), uint64(7))
+	f.Add(AppendInode(nil, typicalFile()), uint64(7))
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 20 {
 		var n Inode
 		fill(rng, &n)
-		f.Add(appendInode(nil, &n), uint64(n.Parent))
+		f.Add(AppendInode(nil, &n), uint64(n.Parent))
 	}
 	f.Fuzz(func(t *testing.T, record []byte, parent uint64) {
-		n, err := decodeInode(dfs.InodeID(parent), "x", record)
+		n, err := DecodeInode(dfs.InodeID(parent), "x", record)
 		if err != nil {
 			if !dfs.IsKind(err, dfs.Corrupted) {
 				t.Fatalf("kind of %v", err)
 			}
 			return
 		}
-		again, err := decodeInode(dfs.InodeID(parent), "x", appendInode(nil, n))
+		again, err := DecodeInode(dfs.InodeID(parent), "x", AppendInode(nil, n))
 		if err != nil || !reflect.DeepEqual(n, again) {
 			t.Fatalf("decoded %+v, and again %+v, %v", n, again, err)
 		}
@@ -134,9 +138,9 @@ func FuzzParseHeapFile(f *testing.F) {
 	f.Add([]byte(heapMagic))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, _, _ = parseHeapFile(data)
-		// Past the checksum, where random input never gets by itself.
+		// Add a valid checksum, so that the fuzzer reaches the parser.
 		var b bytes.Buffer
-		w := newSumWriter(&b)
+		w := newChecksumWriter(&b)
 		w.raw([]byte(heapMagic))
 		w.raw(data)
 		if err := w.finish(); err != nil {
@@ -146,39 +150,42 @@ func FuzzParseHeapFile(f *testing.F) {
 	})
 }
 
-// TestDecodeRefuses: numbers beyond their fields, fields of a newer build, counts that would allocate, and left-overs.
+// TestDecodeRefuses checks that out-of-range numbers, unknown fields, oversized counts and trailing
+// bytes are rejected.
 func TestDecodeRefuses(t *testing.T) {
 	mask := func(bits uint64) []byte { return binary.AppendVarint(binary.AppendUvarint(nil, bits), 1) }
 	number := func(bit, v uint64) []byte { return binary.AppendUvarint(mask(bit), v) }
 	for name, c := range map[string]struct {
-		record []byte
-		says   string
+		record  []byte
+		wantErr string
 	}{
-		"empty":               {nil, "ends within a number"},
-		"a newer field":       {mask(knownBits + 1), "run a newer one"},
-		"a length too long":   {number(hasLength, 1<<63), "out of its range"},
-		"a version too high":  {number(hasVersion, 1<<32), "out of its range"},
-		"a mode too wide":     {number(hasMode, 1<<32), "out of its range"},
-		"a persist state":     {number(hasPersist, 256), "out of its range"},
-		"a TTL action":        {number(hasTTLAction, 256), "out of its range"},
-		"replicas":            {binary.AppendVarint(mask(hasReplicaMin), math.MaxInt32+1), "out of its range"},
-		"negative replicas":   {binary.AppendVarint(mask(hasReplicaMax), math.MinInt32-1), "out of its range"},
-		"nanoseconds":         {binary.AppendUvarint(binary.AppendVarint(mask(hasModTime|hasModNanos), 1), 1e9), "out of its range"},
-		"a time too late":     {binary.AppendVarint(mask(hasModTime), math.MaxInt64), "time is out of its range"},
-		"a string too long":   {number(hasFingerprint, 9), "ends within a string"},
-		"attributes too many": {number(hasXattr, 1<<40), "more attributes than bytes"},
-		"left-overs":          {append(mask(0), 7), "left over"},
+		"empty":              {nil, "truncated number"},
+		"a newer field":      {mask(knownBits + 1), "unknown field"},
+		"a length too long":  {number(hasLength, 1<<63), "out of range"},
+		"a version too high": {number(hasVersion, 1<<32), "out of range"},
+		"a mode too wide":    {number(hasMode, 1<<32), "out of range"},
+		"a persist state":    {number(hasPersist, 256), "out of range"},
+		"a TTL action":       {number(hasTTLAction, 256), "out of range"},
+		"replicas":           {binary.AppendVarint(mask(hasReplicaMin), math.MaxInt32+1), "out of range"},
+		"negative replicas":  {binary.AppendVarint(mask(hasReplicaMax), math.MinInt32-1), "out of range"},
+		"nanoseconds": {
+			binary.AppendUvarint(binary.AppendVarint(mask(hasModTime|hasModNanos), 1), 1e9), "out of range",
+		},
+		"a time too late":     {binary.AppendVarint(mask(hasModTime), math.MaxInt64), "time out of range"},
+		"a string too long":   {number(hasFingerprint, 9), "truncated string"},
+		"too many attributes": {number(hasXattr, 1<<40), "more attributes than bytes"},
+		"left-overs":          {append(mask(0), 7), "trailing bytes"},
 	} {
-		n, err := decodeInode(1, "x", c.record)
-		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %+v, %v; want %q", name, n, err, c.says)
+		n, err := DecodeInode(1, "x", c.record)
+		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: %+v, %v; want %q", name, n, err, c.wantErr)
 		}
 	}
 }
 
-// TestFormsOfOneInode: what no encoder writes and every decoder takes becomes the one form again, so that members which got an inode in
-// different ways have equal records.
-func TestFormsOfOneInode(t *testing.T) {
+// TestCanonicalEncoding checks that non-canonical records are re-encoded canonically, so that equal
+// inodes have equal records on all members.
+func TestCanonicalEncoding(t *testing.T) {
 	form := func(bits uint64, fields ...uint64) []byte {
 		b := binary.AppendVarint(binary.AppendUvarint(nil, bits), 0)
 		for _, v := range fields {
@@ -191,27 +198,28 @@ func TestFormsOfOneInode(t *testing.T) {
 		"a default mode":               form(hasMode, defaultFileMode),
 		"a default owner":              append(form(hasOwner, 4), "root"...),
 		"a default version":            form(hasVersion|hasLastVersion, 1, 1),
-		"a length of nothing":          form(hasLength, 0),
+		"zero length":                  form(hasLength, 0),
 		"no attributes":                form(hasXattr, 0),
 		"no time to live":              form(hasTTL|hasTTLAction, 0, 0),
 		"nanoseconds without a second": form(hasModNanos, 5),
-		"a number with a long tail":    {0x80, 0x80, 0x00, 0x80, 0x00},
+		"padded varints":               {0x80, 0x80, 0x00, 0x80, 0x00},
 	} {
-		n, err := decodeInode(1, "x", record)
+		n, err := DecodeInode(1, "x", record)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
-		} else if again := appendInode(nil, n); !bytes.Equal(again, plain) || n.Xattr != nil {
+		} else if again := AppendInode(nil, n); !bytes.Equal(again, plain) || n.Xattr != nil {
 			t.Errorf("%s: it is written as %x, want %x", name, again, plain)
 		}
 	}
-	here, there := usualFile(), usualFile()
+	here, there := typicalFile(), typicalFile()
 	there.ModTime = there.ModTime.In(time.FixedZone("", 5*3600))
-	if !bytes.Equal(appendInode(nil, here), appendInode(nil, there)) {
-		t.Error("one instant in two zones has two forms")
+	if !bytes.Equal(AppendInode(nil, here), AppendInode(nil, there)) {
+		t.Error("the encoding depends on the time zone")
 	}
 }
 
-// TestPrincipalsAreShared: equal names of users share memory, and a crowd of different ones does not grow without end.
+// TestPrincipalsAreShared checks that interned names share memory, and that the interner is
+// bounded.
 func TestPrincipalsAreShared(t *testing.T) {
 	var i interner
 	a, b := i.intern([]byte("alice")), i.intern([]byte("alice"))

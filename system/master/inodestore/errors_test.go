@@ -15,24 +15,25 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestErrorsSayWhatToDo: damage, a full disk and a refusal of the system ask three different things of an operator, also when an
-// error comes wrapped; only damage may tell anybody to move the directory away.
-func TestErrorsSayWhatToDo(t *testing.T) {
+// TestErrorRemedies checks the kind and the remedy for corruption, a full disk and missing
+// permissions. Only corruption may advise moving the directory away.
+func TestErrorRemedies(t *testing.T) {
 	const away = "move the directory away"
 	damaged := pebble.ErrCorruption
 	for _, tt := range []struct {
-		name    string
-		err     error
-		opening bool
-		kind    dfs.Kind
-		words   string
+		name     string
+		err      error
+		opening  bool
+		kind     dfs.Kind
+		wantText string
 	}{
 		{"damaged table", damaged, false, dfs.Corrupted, away},
 		{"damaged table, wrapped", fmt.Errorf("read: %w", damaged), false, dfs.Corrupted, away},
 		{"full disk", fmt.Errorf("write: %w", syscall.ENOSPC), false, dfs.NoSpace, "free space"},
 		{"full disk at the start", syscall.ENOSPC, true, dfs.NoSpace, "free space"},
 		{"a file that is no store", errors.New("bad magic"), true, dfs.Corrupted, away},
-		{"no permission at the start", &fs.PathError{Op: "open", Path: "x", Err: syscall.EACCES}, true, 0, "permission denied"},
+		{"no permission at the start", &fs.PathError{Op: "open", Path: "x", Err: syscall.EACCES}, true, 0,
+			"permission denied"},
 		{"read-only at the start", syscall.EROFS, true, 0, "read-only"},
 	} {
 		convert := func(err error) error { return diskError(err, "flush", "/state") }
@@ -40,37 +41,38 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 			convert = func(err error) error { return openError(err, "/state") }
 		}
 		err := convert(tt.err)
-		if err == nil || tt.kind != 0 && !dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.words) || !strings.Contains(err.Error(), "/state") {
+		if err == nil || tt.kind != 0 && !dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.wantText) ||
+			!strings.Contains(err.Error(), "/state") {
 			t.Errorf("%s: %v", tt.name, err)
 		}
-		if strings.Contains(fmt.Sprint(err), away) != (tt.words == away) {
+		if strings.Contains(fmt.Sprint(err), away) != (tt.wantText == away) {
 			t.Errorf("%s: the advice is wrong: %v", tt.name, err)
 		}
 	}
 	if diskError(nil, "flush", "/state") != nil {
-		t.Error("no error became one")
+		t.Error("nil became an error")
 	}
 }
 
-// TestLogOfPebble: routine messages are made only for who debugs, errors always come, and what Pebble cannot survive ends the process
-// with the reason: Pebble relies on Fatalf not to return.
-func TestLogOfPebble(t *testing.T) {
+// TestPebbleLogger checks that informational messages appear only at debug level, that errors
+// always appear, and that Fatalf panics with the reason.
+func TestPebbleLogger(t *testing.T) {
 	for _, level := range []slog.Level{slog.LevelInfo, slog.LevelDebug} {
 		var out bytes.Buffer
 		l := pebbleLogger{slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: level}))}
 		l.Infof("compacted %d", 5)
 		if got := strings.Contains(out.String(), "pebble: compacted 5"); got != (level == slog.LevelDebug) {
-			t.Errorf("at level %v routine messages come: %v", level, got)
+			t.Errorf("at level %v, informational message logged: %v", level, got)
 		}
 		if l.Errorf("lost %s", "x"); !strings.Contains(out.String(), "pebble: lost x") {
-			t.Errorf("an error does not come: %s", &out)
+			t.Errorf("the error was not logged: %s", &out)
 		}
 	}
 	for _, l := range []pebble.Logger{pebbleLogger{slog.New(slog.DiscardHandler)}, silentLogger{}} {
 		func() {
 			defer func() {
 				if r := recover(); !strings.Contains(fmt.Sprint(r), "manifest 7") {
-					t.Errorf("%T: it went on, or said %v", l, r)
+					t.Errorf("%T: Fatalf returned, or panicked with %v", l, r)
 				}
 			}()
 			l.Infof("nothing")
@@ -79,10 +81,12 @@ func TestLogOfPebble(t *testing.T) {
 	}
 }
 
-// TestDefaults: zero is the default and negative is none, for those settings that can do without.
+// TestDefaults checks that zero options take their defaults, and that negative ones disable the
+// cache and the filter.
 func TestDefaults(t *testing.T) {
 	o := Options{}.withDefaults()
-	if o.InodeCacheBytes != 256<<20 || o.BlockCacheBytes != 256<<20 || o.MemTableBytes != 64<<20 || o.LastLevelFilterBits != 10 || o.CompactionTasks != 1 || o.Logger == nil {
+	if o.InodeCacheBytes != 256<<20 || o.BlockCacheBytes != 256<<20 || o.MemTableBytes != 64<<20 ||
+		o.LastLevelFilterBits != 10 || o.CompactionTasks != 1 || o.Logger == nil {
 		t.Errorf("%+v", o)
 	}
 	none := Options{InodeCacheBytes: -1, LastLevelFilterBits: -1, CompactionTasks: -4}.withDefaults()
@@ -92,7 +96,8 @@ func TestDefaults(t *testing.T) {
 	for bits, filtered := range map[int]bool{10: true, 0: true, -1: false} {
 		po := Options{LastLevelFilterBits: bits}.withDefaults().pebble(nil, nil)
 		last := po.Levels[len(po.Levels)-1].FilterPolicy
-		if (last != pebble.NoFilterPolicy) != filtered || po.Levels[0].FilterPolicy == pebble.NoFilterPolicy || !po.DisableWAL {
+		if (last != pebble.NoFilterPolicy) != filtered ||
+			po.Levels[0].FilterPolicy == pebble.NoFilterPolicy || !po.DisableWAL {
 			t.Errorf("%d bits: the last level has the filter %v", bits, last)
 		}
 	}

@@ -29,10 +29,10 @@ func openPebble(d host.Host) (inodestore.Store, error) {
 
 var faultDrivers = map[string]func(host.Host) (inodestore.Store, error){"heap": openHeap, "pebble": openPebble}
 
-// fault is a disk that fails the operations that match, while it is on.
+// fault is an errorfs.Injector that fails matching operations.
 type fault struct {
 	mu    sync.Mutex
-	match func(op errorfs.Op) bool // nil: off
+	match func(op errorfs.Op) bool // nil disables the fault
 	err   error
 	hits  int
 }
@@ -62,7 +62,9 @@ func faultyDisk() (host.Host, *fault, *vfs.MemFS) {
 
 func putFile(t *testing.T, s inodestore.Store, index uint64, name string) {
 	t.Helper()
-	if err := s.Apply(index, func(b inodestore.Batch) { b.PutInode(inodestoretest.File(1, dfs.InodeID(index+1), name)) }); err != nil {
+	if err := s.Apply(index, func(b inodestore.Batch) {
+		b.PutInode(inodestoretest.File(1, dfs.InodeID(index+1), name))
+	}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -76,7 +78,7 @@ func has(t *testing.T, s inodestore.Store, name string) bool {
 	return n != nil
 }
 
-// steps lists the distinct writing operations of one action, so that each can be failed in turn.
+// steps returns the write operations that action performs.
 func steps(f *fault, action func()) []string {
 	var seen []string
 	f.set(nil, func(op errorfs.Op) bool {
@@ -90,8 +92,8 @@ func steps(f *fault, action func()) []string {
 	return seen
 }
 
-// TestHeapFlushFailsAtEveryStep: whatever step of a flush the disk refuses, the flush says so, promises nothing, and
-// leaves the file of the last flush for a restart; once the disk works, the next flush has everything.
+// TestHeapFlushFailsAtEveryStep checks that a flush that fails at any step returns the error, keeps
+// FlushedIndex and a valid file, and succeeds when repeated.
 func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 	probe, f, _ := faultyDisk()
 	s, err := openHeap(probe)
@@ -124,12 +126,12 @@ func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 		err = s.Flush()
 		f.set(nil, nil)
 		if err == nil {
-			continue // closing a file, or an operation whose failure loses nothing
+			continue // This failure is harmless.
 		}
 		if !dfs.IsKind(err, dfs.NoSpace) || s.FlushedIndex() != 1 {
 			t.Errorf("step %d: %v, flushed %d", i, err, s.FlushedIndex())
 		}
-		again, err := openHeap(disk) // as after a crash: what is on the disk now
+		again, err := openHeap(disk) // as after a crash
 		if err != nil {
 			t.Fatalf("step %d: the store cannot be opened: %v", i, err)
 		}
@@ -142,7 +144,8 @@ func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 	}
 }
 
-// TestCheckpointFails: a full disk fails a checkpoint with its kind, and the store goes on.
+// TestCheckpointFails checks that a checkpoint on a full disk returns NoSpace and leaves the store
+// usable.
 func TestCheckpointFails(t *testing.T) {
 	for name, open := range faultDrivers {
 		t.Run(name, func(t *testing.T) {
@@ -158,7 +161,8 @@ func TestCheckpointFails(t *testing.T) {
 			f.set(syscall.ENOSPC, func(op errorfs.Op) bool {
 				return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && strings.HasPrefix(op.Path, "/copy")
 			})
-			if _, err := s.Checkpoint("/copy"); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "free space") {
+			if _, err := s.Checkpoint("/copy"); !dfs.IsKind(err, dfs.NoSpace) ||
+				!strings.Contains(err.Error(), "free space") {
 				t.Errorf("%v", err)
 			}
 			f.set(nil, nil)
@@ -173,15 +177,15 @@ func TestCheckpointFails(t *testing.T) {
 	}
 }
 
-// hits counts how often each fault was met, by any driver.
+// hits counts how often each fault was triggered, across drivers.
 type hits map[string]int
 
-// all fails the test when a fault was never met: then its case shows nothing.
+// all checks that want faults were tried, and that each was triggered.
 func (h hits) all(t *testing.T, want int) {
 	t.Helper()
 	for name, n := range h {
 		if n == 0 {
-			t.Errorf("%s was never met", name)
+			t.Errorf("%s was never triggered", name)
 		}
 	}
 	if len(h) != want {
@@ -189,17 +193,17 @@ func (h hits) all(t *testing.T, want int) {
 	}
 }
 
-// TestReplaceFails: a Replace that fails at any renaming or syncing step leaves the present state, which goes on and can
-// be replaced later.
+// TestReplaceFails checks that a failed Replace leaves the state unchanged, and that a later
+// Replace succeeds.
 func TestReplaceFails(t *testing.T) {
 	kinds := map[string]func(op errorfs.Op) bool{
 		"renaming": func(op errorfs.Op) bool { return op.Kind == errorfs.OpRename },
-		"naming the new one": func(op errorfs.Op) bool {
+		"writing CURRENT": func(op errorfs.Op) bool {
 			return op.Kind == errorfs.OpCreate && strings.Contains(op.Path, "CURRENT.new")
 		},
 	}
-	met := hits{}
-	defer met.all(t, len(kinds))
+	triggered := hits{}
+	defer triggered.all(t, len(kinds))
 	for name, open := range faultDrivers {
 		for what, match := range kinds {
 			t.Run(name+"/"+what, func(t *testing.T) {
@@ -217,7 +221,7 @@ func TestReplaceFails(t *testing.T) {
 				err = s.Replace("/copy")
 				hits := f.hits
 				f.set(nil, nil)
-				if met[what] += hits; hits == 0 { // the other driver does that
+				if triggered[what] += hits; hits == 0 { // This fault applies only to the other driver.
 					return
 				}
 				if err == nil || s.AppliedIndex() != 2 || !has(t, s, "newer") {
@@ -247,7 +251,8 @@ func TestReplaceFails(t *testing.T) {
 	}
 }
 
-// TestReadsFail: a disk that cannot be read is an error of its operation, never an absent entry.
+// TestReadsFail checks that a read error is returned, and is neither reported nor cached as a
+// missing entry.
 func TestReadsFail(t *testing.T) {
 	disk, f, _ := faultyDisk()
 	s, err := openPebble(disk)
@@ -263,7 +268,7 @@ func TestReadsFail(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if s, err = openPebble(disk); err != nil { // nothing is in its caches
+	if s, err = openPebble(disk); err != nil { // Reopen with empty caches.
 		t.Fatal(err)
 	}
 	broken := errors.New("the disk is broken")
@@ -277,7 +282,7 @@ func TestReadsFail(t *testing.T) {
 		t.Error("list: no error")
 	}
 	if b, err := s.Record(inodestore.TableMeta, []byte("k")); err == nil && b != nil {
-		t.Error("record: made up")
+		t.Error("record: got a value that was never written")
 	}
 	if got := s.FlushedIndex(); got != 0 && got != 2000 {
 		t.Errorf("flushed index %d", got)
@@ -289,10 +294,10 @@ func TestReadsFail(t *testing.T) {
 	_ = s.Close()
 }
 
-// TestOpenFails: each thing that keeps a store from opening, with its kind.
+// TestOpenFails checks that disk errors fail Open without damaging the store.
 func TestOpenFails(t *testing.T) {
-	met := hits{}
-	defer met.all(t, 3)
+	triggered := hits{}
+	defer triggered.all(t, 3)
 	for name, c := range map[string]struct {
 		err  error
 		op   errorfs.OpKind
@@ -318,7 +323,7 @@ func TestOpenFails(t *testing.T) {
 				s, err = open(disk)
 				hits := f.hits
 				f.set(nil, nil)
-				if met[name] += hits; hits == 0 { // the other driver does that
+				if triggered[name] += hits; hits == 0 { // This fault applies only to the other driver.
 					_ = s.Close()
 					return
 				}
@@ -338,9 +343,9 @@ func TestOpenFails(t *testing.T) {
 	}
 }
 
-// TestCheckpointBesideApply: a checkpoint that is taken while entries are applied stands for exactly the index that it
-// tells: all effects up to it, and none after.
-func TestCheckpointBesideApply(t *testing.T) {
+// TestCheckpointDuringApply checks that a checkpoint taken concurrently with Apply holds exactly
+// the entries up to its index.
+func TestCheckpointDuringApply(t *testing.T) {
 	for name, open := range faultDrivers {
 		t.Run(name, func(t *testing.T) {
 			disk, _, _ := faultyDisk()
@@ -389,12 +394,18 @@ func TestCheckpointBesideApply(t *testing.T) {
 					t.Fatal(err)
 				}
 				n, last := uint64(0), ""
-				if err := s.List(1, "", func(f *inodestore.Inode) bool { n++; last = f.Name; return true }); err != nil {
+				if err := s.List(1, "", func(f *inodestore.Inode) bool {
+					n++
+					last = f.Name
+					return true
+				}); err != nil {
 					t.Fatal(err)
 				}
 				record, _ := s.Record(inodestore.TableMeta, []byte("last"))
-				if s.AppliedIndex() != c.index || n != c.index || last != fmt.Sprintf("%09d", c.index) || string(record) != fmt.Sprint(c.index) {
-					t.Errorf("a copy of index %d: index %d, %d files, the last %s, record %s", c.index, s.AppliedIndex(), n, last, record)
+				if s.AppliedIndex() != c.index || n != c.index || last != fmt.Sprintf("%09d", c.index) ||
+					string(record) != fmt.Sprint(c.index) {
+					t.Errorf("a copy of index %d: index %d, %d files, the last %s, record %s",
+						c.index, s.AppliedIndex(), n, last, record)
 				}
 			}
 			if err := s.Close(); err != nil {

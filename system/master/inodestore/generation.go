@@ -9,41 +9,43 @@ import (
 
 	"github.com/cockroachdb/errors/oserror"
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/forebay/forebay/system/dfs"
 )
 
-// The pebble driver's directory holds a lock file, generations (databases in directories named by a number) and a file
-// that names the current one. Replace brings the next generation in beside the present one, so that readers are never
-// held up and never see a closed database; the former one goes when its last reader does.
+// The Pebble driver's directory holds a lock file, numbered subdirectories with one database each
+// (generations), and a CURRENT file that names the active one. Replace installs a new generation
+// beside the old one, so readers never block or see a closed database. The old generation is
+// removed when its last reader finishes.
 //
-// INV-1: currentName changes in one step, and only to a generation that is complete and synced. Whatever else a crash
-// leaves is not referred to, and is removed at the next open.
+// CURRENT is updated atomically, and only to name a complete, synced generation. The next open
+// removes all others.
 const (
 	lockFileName    = "LOCK"
 	currentName     = "CURRENT"
 	firstGeneration = 1
 )
 
-// generation is one open database. It is closed when its users, the store among them until it moves on, are gone.
-// users begins at 1, the store's own use. A count that has reached 0 never rises again (acquire sees to it), so
-// closing happens once.
+// generation is a reference-counted open database. The store holds one reference while the
+// generation is current. Once the count reaches 0 it never rises again, and the database is closed.
 type generation struct {
-	store   *pebbleStore
-	number  uint64
-	dir     string
-	db      *pebble.DB
-	buffer  writeBuffer
-	aside   atomic.Bool // a task is to drain the buffer
-	users   atomic.Int64
-	retired atomic.Bool // remove it from the disk, too
-	closed  chan error  // gets the result of closing
+	store    *pebbleStore
+	number   uint64
+	dir      string
+	db       *pebble.DB
+	buffer   writeBuffer
+	draining atomic.Bool // a background drain is scheduled or running
+	refs     atomic.Int64
+	retired  atomic.Bool // remove the directory after closing
+	closed   chan error  // receives the result of closing
 }
 
-// acquire takes the current generation for a read; release it. It never waits. A generation that is given up between
-// the two looks is found closed, and its successor is taken.
+// acquire returns a reference to the current generation, which the caller must release. It never
+// blocks, and retries if the generation is replaced concurrently.
 func (s *pebbleStore) acquire() *generation {
 	for {
 		g := s.current.Load()
-		if g.use() {
+		if g.tryRef() {
 			return g
 		}
 		if s.current.Load() == g {
@@ -52,38 +54,35 @@ func (s *pebbleStore) acquire() *generation {
 	}
 }
 
-// use counts one more user, unless the generation is closed.
-func (g *generation) use() bool {
-	for n := g.users.Load(); n > 0; n = g.users.Load() {
-		if g.users.CompareAndSwap(n, n+1) {
+// tryRef takes a reference and reports whether it could, which fails once the generation is closed.
+func (g *generation) tryRef() bool {
+	for n := g.refs.Load(); n > 0; n = g.refs.Load() {
+		if g.refs.CompareAndSwap(n, n+1) {
 			return true
 		}
 	}
 	return false
 }
 
-// drainAside has a task drain the write buffer, unless one does. The task becomes a user only when it runs: Close waits for users, and on
-// a simulated host no task starts while it does.
-// The task drains once. What is applied meanwhile starts the next when it is enough, and less stays in the buffer until a scan or Flush wants it.
-func (g *generation) drainAside() {
-	if !g.aside.CompareAndSwap(false, true) {
+// drainInBackground starts a goroutine that drains the write buffer once, unless one is already
+// pending. The goroutine takes its reference only when it runs, because Close waits for references,
+// and a simulated host starts no goroutine during that wait.
+func (g *generation) drainInBackground() {
+	if !g.draining.CompareAndSwap(false, true) {
 		return
 	}
 	g.store.h.Go("inode-store-drain", func() {
-		defer g.aside.Store(false)
-		if g.use() {
+		defer g.draining.Store(false)
+		if g.tryRef() {
 			defer g.release()
-			_ = g.buffer.drain(g.db) // the buffer keeps its error for the next Apply
+			_ = g.buffer.drain(g.db) // The next Apply reports the error.
 		}
 	})
 }
 
-// release ends a use. The last one closes the database, and removes it when another has taken its place. It must not
-// be called by somebody who has not acquired.
-// Whoever releases last waits for the closing, which may be a reader; it is short, since nothing is flushed for a
-// state that is given up.
+// release drops a reference. The last one closes the database, and removes it if it was replaced.
 func (g *generation) release() {
-	if g.users.Add(-1) > 0 {
+	if g.refs.Add(-1) > 0 {
 		return
 	}
 	err := g.db.Close()
@@ -91,7 +90,7 @@ func (g *generation) release() {
 		err = errors.Join(err, g.store.fs.RemoveAll(g.dir))
 	}
 	if err != nil {
-		g.store.opts.Logger.Error("inode store: closing a database", "path", g.dir, "err", err.Error())
+		g.store.opts.Logger.Error("inode store: cannot close a database", "path", g.dir, "err", err.Error())
 	}
 	g.closed <- err
 }
@@ -100,8 +99,8 @@ func (s *pebbleStore) generationDir(number uint64) string {
 	return s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", number))
 }
 
-// openCurrent opens the current generation and removes the others.
-// Others go first, so that a disk which is full of what a failed Replace left can be opened.
+// openCurrent opens the current generation. It removes the others first, to free the space left by
+// a failed Replace.
 func (s *pebbleStore) openCurrent() error {
 	number, err := s.readCurrent()
 	if err != nil {
@@ -119,8 +118,8 @@ func (s *pebbleStore) openCurrent() error {
 	return nil
 }
 
-// readCurrent tells which generation is the state; the first, when none was ever replaced.
-// Corrupted for a file that names nothing: to take the first generation instead could serve a state that was replaced.
+// readCurrent returns the number of the current generation, or firstGeneration if CURRENT does not
+// exist. A malformed file is Corrupted, because falling back could serve a replaced state.
 func (s *pebbleStore) readCurrent() (uint64, error) {
 	name := s.fs.PathJoin(s.dir, currentName)
 	data, err := s.fs.readFile(name)
@@ -137,8 +136,7 @@ func (s *pebbleStore) readCurrent() (uint64, error) {
 	return number, nil
 }
 
-// removeOthers removes the generations that a crash has left: finished and not named yet, or named no more (INV-1).
-// Names that are no numbers are not ours and stay.
+// removeOthers removes all generations except keep. It ignores non-numeric names.
 func (s *pebbleStore) removeOthers(keep uint64) error {
 	names, err := s.fs.List(s.dir)
 	if err != nil {
@@ -156,10 +154,9 @@ func (s *pebbleStore) removeOthers(keep uint64) error {
 	return nil
 }
 
-// openGeneration opens a database and reads its applied index.
-// The generation begins with one user, the store, who releases it when it moves on or is closed.
+// openGeneration opens a database and returns it, with one reference, and its applied index.
 func (s *pebbleStore) openGeneration(number uint64, dir string) (g *generation, index uint64, err error) {
-	defer func() { // a table or manifest of random bytes can panic inside Pebble: to us it is a bad disk
+	defer func() { // Pebble can panic on a corrupted table or manifest.
 		if r := recover(); r != nil {
 			err = corruptedError("open inode store", dir, r)
 		}
@@ -172,6 +169,76 @@ func (s *pebbleStore) openGeneration(number uint64, dir string) (g *generation, 
 		return nil, 0, errors.Join(openError(err, dir), db.Close())
 	}
 	g = &generation{store: s, number: number, dir: dir, db: db, closed: make(chan error, 1)}
-	g.users.Store(1)
+	g.refs.Store(1)
 	return g, index, nil
+}
+
+// Replace implements Store. It moves the checkpoint into a new generation and opens it before
+// switching. Readers of the old generation continue undisturbed. After an error the old generation
+// stays current, and the next Replace or open removes the leftovers.
+func (s *pebbleStore) Replace(dir string) error {
+	old := s.current.Load()
+	if err := s.repairCurrent(old.number); err != nil {
+		return diskError(err, "replace inode store", s.dir)
+	}
+	number := old.number + 1
+	next := s.generationDir(number)
+	if _, err := s.fs.Stat(dir); err != nil {
+		return diskError(err, "replace inode store", dir)
+	}
+	if err := s.fs.RemoveAll(next); err != nil && !oserror.IsNotExist(err) { // left by a failed Replace
+		return diskError(err, "replace inode store", next)
+	}
+	if err := s.fs.Rename(dir, next); err != nil {
+		return diskError(err, "replace inode store", dir)
+	}
+	g, index, err := s.openGeneration(number, next)
+	if err != nil {
+		return dfs.Wrap(err, "replace inode store", dir)
+	}
+	if err := s.makeCurrent(number); err != nil {
+		s.currentDirty.Store(true)
+		_ = s.repairCurrent(old.number) // If this fails too, the next Flush or Replace retries.
+		return errors.Join(diskError(err, "replace inode store", s.dir), g.db.Close())
+	}
+	s.current.Store(g)
+	// Readers note the cache version before acquiring a generation, so this also rejects fills from
+	// the old one.
+	s.cache.clear()
+	s.applied.Store(index)
+	old.retired.Store(true)
+	old.release()
+	return nil
+}
+
+// repairCurrent makes CURRENT name the present generation again after makeCurrent failed in
+// Replace. Until it succeeds, a restart may open the next generation, so that directory must be
+// left alone and FlushedIndex must return 0.
+func (s *pebbleStore) repairCurrent(present uint64) error {
+	s.currentMu.Lock()
+	defer s.currentMu.Unlock()
+	if !s.currentDirty.Load() {
+		return nil
+	}
+	if err := s.makeCurrent(present); err != nil {
+		return err
+	}
+	s.currentDirty.Store(false)
+	return nil
+}
+
+// makeCurrent durably updates CURRENT. After an error the file names either the old generation or
+// this one.
+func (s *pebbleStore) makeCurrent(number uint64) error {
+	name := s.fs.PathJoin(s.dir, currentName)
+	if err := s.fs.syncDir(s.dir); err != nil { // Make the generation's directory entry durable first.
+		return err
+	}
+	if err := s.fs.writeFile(name+".new", fmt.Appendf(nil, "%d\n", number)); err != nil {
+		return err
+	}
+	if err := s.fs.Rename(name+".new", name); err != nil {
+		return err
+	}
+	return s.fs.syncDir(s.dir)
 }

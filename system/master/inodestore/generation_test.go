@@ -2,6 +2,7 @@ package inodestore
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -41,8 +42,9 @@ func generations(t *testing.T, fs vfs.FS) (found []string) {
 	return found
 }
 
-// A replaced database stays while a reader has it, and its disk space is given back with the last one.
-func TestReplacedGenerationGoes(t *testing.T) {
+// TestReplacedGenerationIsRemoved checks that a replaced database is kept until its last reader
+// releases it.
+func TestReplacedGenerationIsRemoved(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openMem(t, fs)
 	replace := func() {
@@ -76,7 +78,7 @@ func TestReplacedGenerationGoes(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// What a crash within Replace leaves is removed at the next open.
+	// The next open removes a generation left by a crash during Replace.
 	if err := fs.MkdirAll("/s/000004", 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -102,5 +104,56 @@ func TestUnreadableCurrent(t *testing.T) {
 	}
 	if _, err := OpenPebble(memHost{host.NewReal(), fs}, "/s", Options{}); !dfs.IsKind(err, dfs.Corrupted) {
 		t.Errorf("opened: %v", err)
+	}
+}
+
+// TestReadCurrent checks that a malformed CURRENT file is Corrupted, and that a missing one means
+// the first generation.
+func TestReadCurrent(t *testing.T) {
+	for content, want := range map[string]uint64{
+		"1\n": 1, "7": 7, " 12 \n": 12, "000003\n": 3, "18446744073709551615": 1<<64 - 1,
+		"": 0, "\n": 0, "0\n": 0, "-1": 0, "+1": 0, "1 2": 0, "0x10": 0, "1\x00": 0,
+		"18446744073709551616": 0, "000001.new": 0,
+	} {
+		s := &pebbleStore{fs: fileSystem{vfs.NewMem()}, dir: "/"}
+		if err := s.fs.writeFile("/"+currentName, []byte(content)); err != nil {
+			t.Fatal(err)
+		}
+		got, err := s.readCurrent()
+		if got != want || dfs.IsKind(err, dfs.Corrupted) != (want == 0) {
+			t.Errorf("%q names generation %d, want %d: %v", content, got, want, err)
+		}
+		if want == 0 && !strings.Contains(err.Error(), "/"+currentName) {
+			t.Errorf("%q: the file is not named: %v", content, err)
+		}
+	}
+	s := &pebbleStore{fs: fileSystem{vfs.NewMem()}, dir: "/"}
+	if got, err := s.readCurrent(); got != firstGeneration || err != nil {
+		t.Errorf("a store that was never replaced: generation %d, %v", got, err)
+	}
+}
+
+// TestOnlyGenerationsAreRemoved checks that removeOthers removes only directories with numeric
+// names.
+func TestOnlyGenerationsAreRemoved(t *testing.T) {
+	s := &pebbleStore{fs: fileSystem{vfs.NewMem()}, dir: "/s"}
+	for _, name := range []string{"000001", "000002", "000003", "4", "1000000", "lost+found", "000002.bak", "-5"} {
+		if err := s.fs.MkdirAll("/s/"+name+"/tables", 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, name := range []string{currentName, lockFileName} {
+		if err := s.fs.writeFile("/s/"+name, []byte("2\n")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.removeOthers(2); err != nil {
+		t.Fatal(err)
+	}
+	left, err := s.fs.List("/s")
+	slices.Sort(left)
+	if want := []string{"-5", "000002", "000002.bak", currentName, lockFileName, "lost+found"}; err != nil ||
+		!slices.Equal(left, want) {
+		t.Errorf("remaining: %q, want %q: %v", left, want, err)
 	}
 }

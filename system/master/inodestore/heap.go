@@ -1,6 +1,8 @@
 package inodestore
 
 import (
+	"bytes"
+	"reflect"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,36 +13,36 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// heapStore keeps decoded inodes in a B-tree: the comparison with the way Alluxio's heap metastore works, and the
-// simulator's store at sizes where Pebble's own goroutines would cost too much. It is durable only in Flush and
-// Checkpoint, which write everything to one file.
+// heapStore keeps decoded inodes in an in-memory B-tree, like Alluxio's heap metastore. It is used
+// for comparison and by the simulator, where Pebble's goroutines would cost too much. Flush and
+// Checkpoint write the whole state to one file.
 type heapStore struct {
-	fs    fileSystem
-	dir   string
-	among *Heaps // nil: it shares no inodes
+	fs     fileSystem
+	dir    string
+	shared *Heaps // if not nil, deduplicates inodes across stores
 
-	mu      sync.RWMutex // guards what follows; never held over disk I/O or a caller's function
+	mu      sync.RWMutex // guards state; never held during disk I/O or callbacks
 	state   heapState
-	flushMu sync.Mutex // one writer of the file at a time
+	flushMu sync.Mutex // serializes writes of the file
 
 	applied atomic.Uint64
 	flushed atomic.Uint64
 }
 
-// heapState is everything that a checkpoint holds.
-// Inodes in it are shared with readers, and with the copies that are being written: they are replaced, never changed.
+// heapState is the content of a heapStore. Its inodes are immutable, because readers and
+// checkpoints share them.
 type heapState struct {
 	inodes  *btree.BTreeG[*Inode]
 	records *btree.BTreeG[heapRecord]
 }
 
-// heapRecord is a record of any table; key begins with the table's byte.
+// heapRecord is a record of any table. key begins with the table's byte.
 type heapRecord struct {
 	key   string
 	value []byte
 }
 
-// newHeapState makes empty trees without locks of their own: heapStore.mu guards them.
+// newHeapState returns empty trees without internal locking.
 func newHeapState() heapState {
 	options := btree.Options{NoLocks: true}
 	return heapState{
@@ -54,13 +56,13 @@ func newHeapState() heapState {
 	}
 }
 
-// OpenHeap opens or makes the store whose file lies in dir on the host's disk. With dir "" it lives in memory alone: a
-// restart finds nothing, and FlushedIndex stays 0.
+// OpenHeap opens or creates a heap store in dir. If dir is "", the store is not persistent and
+// FlushedIndex stays 0.
 func OpenHeap(h host.Host, dir string) (Store, error) { return openHeap(h, dir, nil) }
 
-// openHeap reads the state of the last flush from dir. Without a dir the store begins empty and keeps nothing.
-func openHeap(h host.Host, dir string, among *Heaps) (Store, error) {
-	s := &heapStore{among: among, fs: fileSystem{h.FS()}, dir: dir, state: newHeapState()}
+// openHeap implements OpenHeap and Heaps.Open.
+func openHeap(h host.Host, dir string, shared *Heaps) (Store, error) {
+	s := &heapStore{shared: shared, fs: fileSystem{h.FS()}, dir: dir, state: newHeapState()}
 	if dir == "" {
 		return s, nil
 	}
@@ -73,29 +75,27 @@ func openHeap(h host.Host, dir string, among *Heaps) (Store, error) {
 	return s, nil
 }
 
-// probes are inodes to search the tree with: a new one for each name of each path would be most of what a lookup allocates.
-var probes = sync.Pool{New: func() any { return new(Inode) }}
+// searchKeys pools the inodes used as B-tree search keys, so that lookups do not allocate.
+var searchKeys = sync.Pool{New: func() any { return new(Inode) }}
 
-// Child implements Reader.
-// It cannot fail: everything is in memory.
+// Child implements Reader. It never fails.
 func (s *heapStore) Child(parent dfs.InodeID, name string) (*Inode, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	probe := probes.Get().(*Inode)
-	defer probes.Put(probe)
+	probe := searchKeys.Get().(*Inode)
+	defer searchKeys.Put(probe)
 	probe.Parent, probe.Name = parent, name
 	n, _ := s.state.inodes.Get(probe)
 	return n, nil
 }
 
-// scanChunk is how many entries are taken under the lock at a time, so that a long listing does not hold up Apply.
+// scanChunk is the number of entries that a scan copies per lock acquisition, so that it does not
+// block Apply for long.
 const scanChunk = 256
 
-// List implements Reader. It takes the entries in chunks, without the lock in between, so a listing beside Apply may
-// see some of an entry's effects and not others; whoever needs one state holds a lock of its own (namespace.Machine
-// does).
-// yield runs without the lock, so it may call the store. An Apply between two chunks is seen by the later chunk; names
-// do not come twice or out of order, whatever is applied.
+// List implements Reader. It releases the lock between chunks, so it may see part of a concurrent
+// Apply, but never yields a name twice or out of order. yield runs without the lock and may call
+// the store.
 func (s *heapStore) List(parent dfs.InodeID, after string, yield func(*Inode) bool) error {
 	from, skip := Inode{Parent: parent, Name: after}, after != ""
 	for {
@@ -134,7 +134,7 @@ func (s *heapStore) Record(t Table, key []byte) ([]byte, error) {
 	return append([]byte{}, r.value...), nil
 }
 
-// Records implements Reader. The rules of List hold.
+// Records implements Reader, with the same guarantees as List.
 func (s *heapStore) Records(t Table, prefix, from []byte, yield func(key, value []byte) bool) error {
 	want := string(recordKey(nil, t, prefix))
 	start := max(want, string(recordKey(nil, t, from)))
@@ -167,8 +167,8 @@ func (s *heapStore) AppliedIndex() uint64 { return s.applied.Load() }
 // FlushedIndex implements Store.
 func (s *heapStore) FlushedIndex() uint64 { return s.flushed.Load() }
 
-// Stats implements Store.
-// DiskBytes is the file as it was written last. The cache's figures stay 0: all of the store is in memory.
+// Stats implements Store. DiskBytes is the size of the last written file, and the cache statistics
+// are 0.
 func (s *heapStore) Stats() Stats {
 	s.mu.RLock()
 	st := Stats{Inodes: int64(s.state.inodes.Len())}
@@ -181,5 +181,106 @@ func (s *heapStore) Stats() Stats {
 	return st
 }
 
-// Close implements Store. It flushes, as the pebble driver does.
+// Close implements Store.
 func (s *heapStore) Close() error { return s.Flush() }
+
+// heapBatch collects the effects of one Apply, so that they become visible together.
+type heapBatch struct {
+	effects []heapEffect
+}
+
+// heapEffect sets or deletes an inode if inode is not nil, and otherwise a record.
+type heapEffect struct {
+	inode  *Inode
+	record heapRecord
+	remove bool
+}
+
+// PutInode implements Batch.
+func (b *heapBatch) PutInode(n *Inode) { b.effects = append(b.effects, heapEffect{inode: n}) }
+
+// PutInodeRecord implements Batch.
+func (b *heapBatch) PutInodeRecord(parent dfs.InodeID, name string, record []byte) {
+	n, err := DecodeInode(parent, name, record)
+	if err != nil {
+		panic(err) // The caller must have called CheckInode.
+	}
+	b.PutInode(n)
+}
+
+// DeleteInode implements Batch.
+func (b *heapBatch) DeleteInode(parent dfs.InodeID, name string) {
+	b.effects = append(b.effects, heapEffect{inode: &Inode{Parent: parent, Name: name}, remove: true})
+}
+
+// PutRecord implements Batch.
+func (b *heapBatch) PutRecord(t Table, key, value []byte) {
+	r := heapRecord{key: string(recordKey(nil, t, key)), value: bytes.Clone(value)}
+	b.effects = append(b.effects, heapEffect{record: r})
+}
+
+// DeleteRecord implements Batch.
+func (b *heapBatch) DeleteRecord(t Table, key []byte) {
+	r := heapRecord{key: string(recordKey(nil, t, key))}
+	b.effects = append(b.effects, heapEffect{record: r, remove: true})
+}
+
+// Apply implements Store. It never fails. fill runs without the lock.
+func (s *heapStore) Apply(index uint64, fill func(Batch)) error {
+	var b heapBatch
+	fill(&b)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range b.effects {
+		e := &b.effects[i]
+		if s.shared != nil && e.inode != nil && !e.remove {
+			e.inode = s.shared.share(e.inode)
+		}
+		s.state.apply(e)
+	}
+	s.applied.Store(index)
+	return nil
+}
+
+// apply applies one effect. heapStore.mu must be held for writing.
+func (st *heapState) apply(e *heapEffect) {
+	switch {
+	case e.inode != nil && e.remove:
+		st.inodes.Delete(e.inode)
+	case e.inode != nil:
+		st.inodes.Set(e.inode)
+	case e.remove:
+		st.records.Delete(e.record)
+	default:
+		st.records.Set(e.record)
+	}
+}
+
+// Heaps deduplicates inodes among heap stores in one process that apply the same journal, such as
+// simulated masters. Only equal inodes are shared, so divergence between members stays visible. The
+// zero value is ready to use, and is safe for concurrent use.
+type Heaps struct {
+	mu     sync.Mutex
+	recent map[dfs.InodeID]*Inode
+}
+
+// maxRecent is the size at which Heaps.recent is cleared. A member that lags further keeps its own
+// copies.
+const maxRecent = 1 << 17
+
+// Open is like OpenHeap, but the store shares inodes with the others opened from g.
+func (g *Heaps) Open(h host.Host, dir string) (Store, error) { return openHeap(h, dir, g) }
+
+// share returns a recently stored inode that equals n, or else n.
+func (g *Heaps) share(n *Inode) *Inode {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if other := g.recent[n.ID]; reflect.DeepEqual(other, n) {
+		return other
+	}
+	if g.recent == nil || len(g.recent) >= maxRecent {
+		g.recent = map[dfs.InodeID]*Inode{}
+	}
+	g.recent[n.ID] = n
+	return n
+}

@@ -15,11 +15,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// heapBytes is a file whose sum is right, whatever is in it.
-func heapBytes(t testing.TB, index uint64, body func(w *sumWriter)) []byte {
+// heapBytes returns a state file with the given body and a valid checksum.
+func heapBytes(t testing.TB, index uint64, body func(w *checksumWriter)) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	w := newSumWriter(&b)
+	w := newChecksumWriter(&b)
 	w.raw([]byte(heapMagic))
 	w.raw(binary.BigEndian.AppendUint64(nil, index))
 	body(w)
@@ -29,42 +29,51 @@ func heapBytes(t testing.TB, index uint64, body func(w *sumWriter)) []byte {
 	return b.Bytes()
 }
 
-// TestHeapFileRefuses: a file with the right sum and the wrong content was written by another build or by a bug. It is refused whole, and
-// an inode in it that cannot be read is named.
+// TestHeapFileRefuses checks that malformed files are rejected, with or without a valid checksum,
+// and that the error names an undecodable inode.
 func TestHeapFileRefuses(t *testing.T) {
-	record := appendInode(nil, usualFile())
-	end := func(w *sumWriter) { w.raw([]byte{0}) }
-	file := func(w *sumWriter) { w.entry(inodeKey(nil, 1, "report"), record) }
+	record := AppendInode(nil, typicalFile())
+	end := func(w *checksumWriter) { w.raw([]byte{0}) }
+	file := func(w *checksumWriter) { w.entry(inodeKey(nil, 1, "report"), record) }
 	for name, c := range map[string]struct {
-		body []func(w *sumWriter)
-		says string
+		body    []func(w *checksumWriter)
+		wantErr string
 	}{
-		"no end":                   {[]func(*sumWriter){file}, "damaged"},
-		"nothing at all":           {nil, "damaged"},
-		"something behind the end": {[]func(*sumWriter){file, end, file}, "damaged"},
-		"two ends":                 {[]func(*sumWriter){end, end}, "damaged"},
-		"a key without a value":    {[]func(*sumWriter){func(w *sumWriter) { w.raw([]byte{2, 's', 'x'}) }}, "damaged"},
-		"a key beyond the file":    {[]func(*sumWriter){func(w *sumWriter) { w.raw([]byte{200, 1, 's'}) }, end}, "damaged"},
-		"a key without a parent":   {[]func(*sumWriter){func(w *sumWriter) { w.entry([]byte{prefixInode, 0, 0, 1}, record) }, end}, "a key of 4 bytes"},
-		"half an inode":            {[]func(*sumWriter){func(w *sumWriter) { w.entry(inodeKey(nil, 1, "report"), record[:5]) }, end}, "report"},
-		"an inode of a newer build": {[]func(*sumWriter){func(w *sumWriter) {
+		"no end":             {[]func(*checksumWriter){file}, "damaged"},
+		"nothing at all":     {nil, "damaged"},
+		"data after the end": {[]func(*checksumWriter){file, end, file}, "damaged"},
+		"two ends":           {[]func(*checksumWriter){end, end}, "damaged"},
+		"a key without a value": {[]func(*checksumWriter){func(w *checksumWriter) {
+			w.raw([]byte{2, 's', 'x'})
+		}}, "damaged"},
+		"a key beyond the file": {[]func(*checksumWriter){func(w *checksumWriter) {
+			w.raw([]byte{200, 1, 's'})
+		}, end}, "damaged"},
+		"a key without a parent": {[]func(*checksumWriter){func(w *checksumWriter) {
+			w.entry([]byte{prefixInode, 0, 0, 1}, record)
+		}, end}, "a key of 4 bytes"},
+		"half an inode": {[]func(*checksumWriter){func(w *checksumWriter) {
+			w.entry(inodeKey(nil, 1, "report"), record[:5])
+		}, end}, "report"},
+		"an inode of a newer build": {[]func(*checksumWriter){func(w *checksumWriter) {
 			w.entry(inodeKey(nil, 1, "report"), binary.AppendUvarint(nil, knownBits+1))
-		}, end}, "run a newer one"},
+		}, end}, "unknown field"},
 	} {
-		_, _, err := parseHeapFile(heapBytes(t, 7, func(w *sumWriter) {
+		_, _, err := parseHeapFile(heapBytes(t, 7, func(w *checksumWriter) {
 			for _, part := range c.body {
 				part(w)
 			}
 		}))
-		if err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
+		if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: %v, want %q", name, err, c.wantErr)
 		}
 	}
-	whole := heapBytes(t, 7, func(w *sumWriter) { file(w); w.entry([]byte("s1"), nil); end(w) })
-	if index, state, err := parseHeapFile(whole); err != nil || index != 7 || state.inodes.Len() != 1 || state.records.Len() != 1 {
+	whole := heapBytes(t, 7, func(w *checksumWriter) { file(w); w.entry([]byte("s1"), nil); end(w) })
+	if index, state, err := parseHeapFile(whole); err != nil || index != 7 || state.inodes.Len() != 1 ||
+		state.records.Len() != 1 {
 		t.Fatalf("a whole file: index %d, %v", index, err)
 	}
-	for at := range whole { // any byte that changed, and any end that came too early
+	for at := range whole { // Flip a bit in each byte, and truncate at each offset.
 		changed := bytes.Clone(whole)
 		changed[at] ^= 0x40
 		for what, data := range map[string][]byte{"changed": changed, "cut": whole[:at]} {
@@ -75,17 +84,22 @@ func TestHeapFileRefuses(t *testing.T) {
 	}
 }
 
-// TestHeapFileIsCanonical: equal states are equal files, in whatever order they came about, and a file gives back the state with all
-// of its indexes: members' checkpoints can be compared byte by byte.
+// TestHeapFileIsCanonical checks that equal states produce identical files regardless of write
+// order, and that a file round-trips.
 func TestHeapFileIsCanonical(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	var effects []heapEffect
 	for i := range 300 {
 		n := defaults(dfs.FileType(i % 2))
 		fill(rng, &n)
-		n.Parent, n.Name = dfs.InodeID(rng.Uint64()>>rng.IntN(64)), fmt.Sprint(i) // also ids with the highest bit
+		// Including IDs with the top bit set.
+		n.Parent, n.Name = dfs.InodeID(rng.Uint64()>>rng.IntN(64)), fmt.Sprint(i)
 		effects = append(effects, heapEffect{inode: &n},
-			heapEffect{record: heapRecord{key: string(recordKey(nil, TableSession, fmt.Append(nil, i))), value: make([]byte, i%3)}})
+			heapEffect{
+				record: heapRecord{
+					key: string(recordKey(nil, TableSession, fmt.Append(nil, i))), value: make([]byte, i%3),
+				},
+			})
 	}
 	s := &heapStore{fs: fileSystem{vfs.NewMem()}}
 	var files [2][]byte
@@ -111,14 +125,15 @@ func TestHeapFileIsCanonical(t *testing.T) {
 	if err != nil || index != 42 {
 		t.Fatalf("index %d: %v", index, err)
 	}
-	if !reflect.DeepEqual(got.inodes.Items(), states[0].inodes.Items()) || !reflect.DeepEqual(got.records.Items(), states[0].records.Items()) {
+	if !reflect.DeepEqual(got.inodes.Items(), states[0].inodes.Items()) ||
+		!reflect.DeepEqual(got.records.Items(), states[0].records.Items()) {
 		t.Error("what is read is not what was written")
 	}
 }
 
-// TestKeysSortAsTheTree: both drivers list a directory's entries in one order, and a directory's range holds its own entries and no
-// others, also for the ids and names at which a byte overflows.
-func TestKeysSortAsTheTree(t *testing.T) {
+// TestKeyOrder checks that Pebble keys sort like the B-tree, and that a directory's key range holds
+// exactly its entries, even at byte boundaries.
+func TestKeyOrder(t *testing.T) {
 	less := newHeapState().inodes.Less
 	parents := []dfs.InodeID{0, 1, 0xfe, 0xff, 0x100, 0xffff, 1<<63 - 1, 1 << 63, 1<<64 - 2, 1<<64 - 1}
 	names := []string{"", "\x00", "a", "a\x00", "a\xff", "aa", "b", "\xff", "\xff\xff"}
@@ -139,33 +154,36 @@ func TestKeysSortAsTheTree(t *testing.T) {
 				t.Errorf("%d/%q is in the range of directory %d: %t", b.Parent, b.Name, a.Parent, within)
 			}
 		}
-		if record := string(recordKey(nil, TableIntent, []byte(a.Name))); record >= string(first) && record < string(prefixEnd(first)) {
+		if record := string(recordKey(nil, TableIntent, []byte(a.Name))); record >= string(first) &&
+			record < string(prefixEnd(first)) {
 			t.Errorf("record %q is in the range of directory %d", a.Name, a.Parent)
 		}
 	}
 }
 
-// fullAfter takes some bytes and then refuses, each time with another error.
-type fullAfter struct{ room, refusals int }
+// fullAfter is a writer that accepts capacity bytes and then fails, with a different error each
+// time.
+type fullAfter struct{ capacity, refusals int }
 
 func (f *fullAfter) Write(p []byte) (int, error) {
-	if f.room -= len(p); f.room < 0 {
+	if f.capacity -= len(p); f.capacity < 0 {
 		f.refusals++
 		return 0, fmt.Errorf("refusal %d", f.refusals)
 	}
 	return len(p), nil
 }
 
-// TestSumWriterKeepsTheFirstError: a disk that is full in the middle of a file is told once, by its first words, and is not asked again.
-func TestSumWriterKeepsTheFirstError(t *testing.T) {
-	for _, room := range []int{0, 2 << 20, 5 << 20} { // refused in the middle, and by the last flush
-		f := &fullAfter{room: room}
-		w := newSumWriter(f)
+// TestChecksumWriterKeepsFirstError checks that the writer returns its first error and stops
+// writing.
+func TestChecksumWriterKeepsFirstError(t *testing.T) {
+	for _, capacity := range []int{0, 2 << 20, 5 << 20} { // Fail in the middle, and in the final flush.
+		f := &fullAfter{capacity: capacity}
+		w := newChecksumWriter(f)
 		for range 5 {
 			w.entry([]byte("k"), make([]byte, 1<<20))
 		}
 		if err := w.finish(); err == nil || err.Error() != "refusal 1" || f.refusals != 1 {
-			t.Errorf("room for %d: %v after %d refusals", room, err, f.refusals)
+			t.Errorf("capacity %d: %v after %d failures", capacity, err, f.refusals)
 		}
 	}
 }

@@ -20,19 +20,19 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
 )
 
-// storeMachine is the smallest state machine over a store: an entry is one inode in JSON.
+// storeMachine is a minimal state machine over a store. Each entry is one inode in JSON.
 type storeMachine struct{ inodestore.Store }
 
 // Apply implements journal.StateMachine.
 func (m storeMachine) Apply(entries []journal.Entry) []error {
-	answers := make([]error, len(entries))
+	results := make([]error, len(entries))
 	for i, e := range entries {
 		var n inodestore.Inode
-		if answers[i] = json.Unmarshal(e.Data, &n); answers[i] == nil {
-			answers[i] = m.Store.Apply(e.Index, func(b inodestore.Batch) { b.PutInode(&n) })
+		if results[i] = json.Unmarshal(e.Data, &n); results[i] == nil {
+			results[i] = m.Store.Apply(e.Index, func(b inodestore.Batch) { b.PutInode(&n) })
 		}
 	}
-	return answers
+	return results
 }
 
 // Restore implements journal.StateMachine.
@@ -58,9 +58,8 @@ func (m *journaledMember) open(t *testing.T, open func(d inodestoretest.Disk) (i
 	}
 }
 
-// TestJournaled: three members keep their stores under a journal that trims its log and sends snapshots; one after the
-// other loses power, with whatever the store had not flushed, or its whole disk. Every acknowledged inode is in every
-// store at the end.
+// TestJournaled runs three stores under a Raft journal while members lose power or their whole
+// disk. It checks that every store ends up with every acknowledged inode.
 func TestJournaled(t *testing.T) {
 	for name, open := range map[string]func(d inodestoretest.Disk) (inodestore.Store, error){
 		"pebble": func(d inodestoretest.Disk) (inodestore.Store, error) {
@@ -85,16 +84,20 @@ func testJournaled(t *testing.T, open func(d inodestoretest.Disk) (inodestore.St
 			if err != nil {
 				t.Fatal(err)
 			}
-			writeSomewhere(t, members, data)
+			proposeUntilAcknowledged(t, members, data)
 			count++
 		}
 	}
 	caughtUp := func(m *journaledMember) {
-		waitFor(t, func() bool { n, err := m.store.Child(1, fmt.Sprintf("f%05d", count-1)); return n != nil && err == nil })
+		waitFor(t, func() bool {
+			n, err := m.store.Child(1, fmt.Sprintf("f%05d", count-1))
+			return n != nil && err == nil
+		})
 	}
 	for round := range 8 {
 		write(60)
-		for _, m := range members { // who began with nothing has no vote before that: without it there would be no majority
+		// A wiped member does not vote until it has caught up, so wait before stopping another.
+		for _, m := range members {
 			caughtUp(m)
 		}
 		m := members[rng.IntN(len(members))]
@@ -150,15 +153,16 @@ func newJournaled(t *testing.T) []*journaledMember {
 	var members []*journaledMember
 	for _, p := range peers {
 		members = append(members, &journaledMember{fs: vfs.NewCrashableMem(), config: raftjournal.Config{ID: p.ID,
-			Dir: "/journal", BindAddr: p.Address, Peers: peers, SnapshotEntries: 100, TrailingLogs: 20, SegmentBytes: 8 << 10,
-			Timing: raftjournal.Timing{TrimInterval: 20 * time.Millisecond},
-			Logger: slog.New(slog.NewTextHandler(io.Discard, nil))}})
+			Dir: "/journal", BindAddr: p.Address, Peers: peers, SnapshotEntries: 100, TrailingLogs: 20,
+			SegmentBytes: 8 << 10,
+			Timing:       raftjournal.Timing{TrimInterval: 20 * time.Millisecond},
+			Logger:       slog.New(slog.NewTextHandler(io.Discard, nil))}})
 	}
 	return members
 }
 
-// writeSomewhere proposes at whoever leads until it is acknowledged: the entry is idempotent.
-func writeSomewhere(t *testing.T, members []*journaledMember, data []byte) {
+// proposeUntilAcknowledged retries an idempotent entry on the current leader until it succeeds.
+func proposeUntilAcknowledged(t *testing.T, members []*journaledMember, data []byte) {
 	t.Helper()
 	waitFor(t, func() bool {
 		for _, m := range members {
@@ -178,7 +182,7 @@ func waitFor(t *testing.T, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("waited in vain")
+			t.Fatal("timed out")
 		}
 	}
 }

@@ -6,14 +6,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// markerFS is the disk as Pebble gets it. Pebble names its manifest and its format by markers, which are empty files.
-// It creates a manifest, creates the new marker, removes the old one, and only then syncs the directory (v2.1.7,
-// atomicfs.Marker.Move). POSIX gives unsynced changes of a directory no order, so a crash could leave a marker without
-// its manifest, or no marker at all. A sync before each of the two steps orders them; markers move too rarely for the
-// cost to matter.
+// markerFS orders Pebble's marker updates. Pebble records its current manifest and format in the
+// names of empty marker files. It creates a manifest, creates the new marker, removes the old one,
+// and only then syncs the directory (v2.1.7, atomicfs.Marker.Move). POSIX does not order unsynced
+// directory changes, so a crash could leave a marker without its manifest, or no marker at all.
+// markerFS syncs the directory before both marker operations, which are too rare for the cost to
+// matter.
 type markerFS struct{ fileSystem }
 
-// Create implements vfs.FS. What a marker names is durable before the marker can be.
+// Create implements vfs.FS. It makes a marker's target durable before creating the marker.
 func (f markerFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := f.syncBeforeMarker(name); err != nil {
 		return nil, err
@@ -21,7 +22,7 @@ func (f markerFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File,
 	return f.FS.Create(name, category)
 }
 
-// Remove implements vfs.FS. A marker's successor is durable before the marker can be gone.
+// Remove implements vfs.FS. It makes the new marker durable before removing the old one.
 func (f markerFS) Remove(name string) error {
 	if err := f.syncBeforeMarker(name); err != nil {
 		return err
@@ -29,7 +30,7 @@ func (f markerFS) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
-// Unwrap implements vfs.FS. The embedded method would skip the file system right below this one.
+// Unwrap implements vfs.FS. The promoted method would skip the directly wrapped file system.
 func (f markerFS) Unwrap() vfs.FS { return f.FS }
 
 func (f markerFS) syncBeforeMarker(name string) error {

@@ -13,9 +13,9 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
 )
 
-// TestCrashWhileMarkerMoves crashes a second start, which moves to a new manifest, at each write. Of all that was not
-// synced only the making of markers, or only their removal, reaches the disk. TestCrashAtAnyWrite meets the first by
-// chance and never the second, since a crash clone undoes every removal that was not synced.
+// TestCrashWhileMarkerMoves crashes at each write of a restart, which switches to a new manifest.
+// Of the unsynced changes, it keeps only marker creations or only marker removals.
+// TestCrashAtAnyWrite covers the first case only by chance, and never the second.
 func TestCrashWhileMarkerMoves(t *testing.T) {
 	for name, keep := range map[string]func(disk vfs.FS, synced, live []string) error{
 		"made": keepMadeMarkers, "removed": keepRemovedMarkers,
@@ -38,7 +38,7 @@ func TestCrashWhileMarkerMoves(t *testing.T) {
 			life(fs, 1)
 			before := markers(t, fs)
 			var crashes []vfs.FS
-			f.set(nil, func(op errorfs.Op) bool { // under the fault's lock
+			f.set(nil, func(op errorfs.Op) bool { // called with f.mu held
 				if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 					disk := fs.CrashClone(vfs.CrashCloneCfg{})
 					if err := keep(disk, markers(t, disk), markers(t, fs)); err != nil {
@@ -59,7 +59,7 @@ func TestCrashWhileMarkerMoves(t *testing.T) {
 	}
 }
 
-// markers lists the paths of the markers in the first generation of openPebble's store.
+// markers returns the paths of the marker files in the first generation of openPebble's store.
 func markers(t *testing.T, fs vfs.FS) (paths []string) {
 	names, err := fs.List("/s/000001")
 	if err != nil {

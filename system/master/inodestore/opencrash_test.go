@@ -13,29 +13,29 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
 )
 
-// TestCrashAtAnyWrite crashes the machine at each write of a store's whole life: its first start, entries, a flush, its end and a
-// second start. What is left opens, has at least what a flush had promised by then, and never one entry without those before it.
+// TestCrashAtAnyWrite crashes at each write of two open, apply, flush and close cycles. It checks
+// that the store reopens with a prefix of the entries that includes all flushed ones.
 func TestCrashAtAnyWrite(t *testing.T) {
 	for name, open := range faultDrivers {
 		t.Run(name, func(t *testing.T) {
 			type crash struct {
-				when     string
-				disk     *vfs.MemFS
-				promised uint64
+				when    string
+				disk    *vfs.MemFS
+				flushed uint64
 			}
 			var (
-				mu       sync.Mutex // Pebble writes from tasks of its own
-				crashes  []crash
-				promised uint64
-				fs, f    = vfs.NewCrashableMem(), &fault{}
-				rng      = rand.New(rand.NewPCG(1, 2))
+				mu      sync.Mutex // Pebble writes from its own goroutines.
+				crashes []crash
+				flushed uint64
+				fs, f   = vfs.NewCrashableMem(), &fault{}
+				rng     = rand.New(rand.NewPCG(1, 2))
 			)
 			f.set(nil, func(op errorfs.Op) bool {
 				if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 					mu.Lock()
 					defer mu.Unlock()
 					crashes = append(crashes, crash{fmt.Sprintf("write %d (%v %s)", len(crashes), op.Kind, op.Path),
-						fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}), promised})
+						fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}), flushed})
 				}
 				return false
 			})
@@ -52,7 +52,7 @@ func TestCrashAtAnyWrite(t *testing.T) {
 							t.Fatal(err)
 						}
 						mu.Lock()
-						promised = index
+						flushed = index
 						mu.Unlock()
 					}
 				}
@@ -70,8 +70,8 @@ func TestCrashAtAnyWrite(t *testing.T) {
 					continue
 				}
 				at := s.AppliedIndex()
-				if at < c.promised {
-					t.Errorf("%s: the store is at %d, and %d was flushed", c.when, at, c.promised)
+				if at < c.flushed {
+					t.Errorf("%s: the store is at %d, and %d was flushed", c.when, at, c.flushed)
 				}
 				for index := uint64(1); index <= 8; index++ {
 					if there := has(t, s, fmt.Sprint("f", index)); there != (index <= at) {
@@ -87,7 +87,8 @@ func TestCrashAtAnyWrite(t *testing.T) {
 	}
 }
 
-// TestFirstOpenFailsAtAnyWrite: a disk that refuses one write of the first start hinders no later start.
+// TestFirstOpenFailsAtAnyWrite checks that a failed write during the first open does not prevent a
+// later open.
 func TestFirstOpenFailsAtAnyWrite(t *testing.T) {
 	for name, open := range faultDrivers {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +96,7 @@ func TestFirstOpenFailsAtAnyWrite(t *testing.T) {
 				disk, f, fs := faultyDisk()
 				failed = false
 				n, what := -1, ""
-				f.set(syscall.ENOSPC, func(op errorfs.Op) bool { // under the fault's lock
+				f.set(syscall.ENOSPC, func(op errorfs.Op) bool { // called with f.mu held
 					if op.Kind.ReadOrWrite() != errorfs.OpIsWrite {
 						return false
 					}

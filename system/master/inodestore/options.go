@@ -1,6 +1,8 @@
 package inodestore
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -10,26 +12,28 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Options tune the pebble driver. The zero value serves a master of some tens of millions of files.
+// Options configure the Pebble driver. The zero value suits tens of millions of files.
 type Options struct {
-	// InodeCacheBytes bounds the cache of decoded hot inodes. 0: 256 MiB; negative: no cache.
+	// InodeCacheBytes is the size of the cache of decoded inodes. The default is 256 MiB, and a
+	// negative value disables the cache.
 	InodeCacheBytes int64
-	// BlockCacheBytes bounds the cache of table blocks. 0: 256 MiB.
+	// BlockCacheBytes is the size of Pebble's block cache. The default is 256 MiB.
 	BlockCacheBytes int64
-	// MemTableBytes is the size at which a memtable is flushed; up to four exist. 0: 64 MiB. What is in memtables is what
-	// a restart replays from the journal.
+	// MemTableBytes is the size at which a memtable is flushed. Up to four can exist, and a restart
+	// after a crash replays their contents from the journal. The default is 64 MiB.
 	MemTableBytes uint64
-	// LastLevelFilterBits are the bits an entry of a Bloom filter on the last level, where nearly all inodes of a large
-	// store are. 0: 10, which cost 1.25 bytes an inode and answer 99% of the questions for absent names, which every
-	// create asks, without reading a block. Negative: none, for the smallest store.
+	// LastLevelFilterBits is the number of Bloom filter bits per key in the last level, which holds
+	// nearly all inodes of a large store. The default of 10 costs 1.25 bytes per inode and resolves
+	// 99% of negative lookups, which every create performs, without reading a block. A negative
+	// value disables the filter.
 	LastLevelFilterBits int
-	// CompactionTasks bounds concurrent compactions. 0: 1.
+	// CompactionTasks is the maximum number of concurrent compactions. The default is 1.
 	CompactionTasks int
-	// Logger hears of Pebble's errors. nil: slog.Default().
+	// Logger receives Pebble's errors. The default is slog.Default().
 	Logger *slog.Logger
 }
 
-// withDefaults fills in what was left at zero. Negative caches and filters mean none, and stay.
+// withDefaults returns o with its zero fields set to their defaults.
 func (o Options) withDefaults() Options {
 	if o.InodeCacheBytes == 0 {
 		o.InodeCacheBytes = 256 << 20
@@ -53,18 +57,19 @@ func (o Options) withDefaults() Options {
 }
 
 const (
-	// formatVersion is pinned: raising it is a one-way step for a store on disk.
-	formatVersion  = pebble.FormatTableFormatV6
-	blockBytes     = 16 << 10
-	tableBytes     = 128 << 20
-	upperFilterBit = 10
+	// formatVersion is pinned, because upgrading an existing store is irreversible.
+	formatVersion   = pebble.FormatTableFormatV6
+	blockBytes      = 16 << 10
+	tableBytes      = 128 << 20
+	upperFilterBits = 10
 )
 
-// pebble are the database's options (DESIGN section 5).
-// The write-ahead log is off: the journal is the log (INV-1 of pebbleStore). Four memtables bound what a restart
-// replays; when all are full, Apply waits for the disk. L0StopWritesThreshold is far above the point where compactions
-// begin, so that only a disk which cannot keep up at all stops writes. These wait for 12 tables above each other and not for 4: every one
-// writes what it meets below anew, and a third as many cost a create on three masters a third less CPU time.
+// pebble returns the database options.
+//
+// The write-ahead log is disabled, because the journal serves that purpose. Four memtables bound
+// the replay after a crash; Apply blocks when all are full. Compaction starts at 12 L0 sublevels
+// instead of the default 4, which cut the CPU time of a create on three masters by a third.
+// L0StopWritesThreshold is far higher, so that only a disk that cannot keep up stops writes.
 func (o Options) pebble(fs vfs.FS, cache *pebble.Cache) *pebble.Options {
 	po := &pebble.Options{
 		FS:                          fs,
@@ -87,22 +92,22 @@ func (o Options) pebble(fs vfs.FS, cache *pebble.Cache) *pebble.Options {
 	for i := range po.Levels {
 		o.level(&po.Levels[i], i, len(po.Levels)-1)
 	}
-	// Pebble tries again after a background error by itself; what it cannot survive comes to pebbleLogger.Fatalf.
+	// Pebble retries after background errors, and calls pebbleLogger.Fatalf for unrecoverable ones.
 	po.EventListener = &pebble.EventListener{
 		BackgroundError: func(err error) { o.Logger.Error("inode store: background error", "err", err.Error()) },
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			o.Logger.Error("inode store: corrupted table", "path", info.Path, "err", info.Details)
 		},
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
-			o.Logger.Warn("inode store: writes wait for the disk", "reason", info.Reason)
+			o.Logger.Warn("inode store: writes are stalled", "reason", info.Reason)
 		},
 	}
 	po.EventListener.EnsureDefaults(silentLogger{})
 	return po
 }
 
-// level: Snappy where tables are rewritten soon, ZSTD where the bytes stay.
-// The last two levels hold nearly all bytes of a large store.
+// level configures level i. The last two levels hold nearly all data and use Zstandard; the others
+// are rewritten soon and use Snappy.
 func (o Options) level(l *pebble.LevelOptions, i, last int) {
 	l.BlockSize = blockBytes
 	l.IndexBlockSize = 4 * blockBytes
@@ -111,7 +116,7 @@ func (o Options) level(l *pebble.LevelOptions, i, last int) {
 		profile = sstable.ZstdCompression
 	}
 	l.Compression = func() *block.CompressionProfile { return profile }
-	l.FilterPolicy = bloom.FilterPolicy(upperFilterBit)
+	l.FilterPolicy = bloom.FilterPolicy(upperFilterBits)
 	if i == last {
 		l.FilterPolicy = pebble.NoFilterPolicy
 		if o.LastLevelFilterBits > 0 {
@@ -119,3 +124,38 @@ func (o Options) level(l *pebble.LevelOptions, i, last int) {
 		}
 	}
 }
+
+// pebbleLogger forwards Pebble's log to slog, with informational messages at debug level.
+type pebbleLogger struct{ to *slog.Logger }
+
+func (l pebbleLogger) enabled() bool { return l.to.Enabled(context.Background(), slog.LevelDebug) }
+
+// Infof implements pebble.Logger.
+func (l pebbleLogger) Infof(format string, args ...any) {
+	if l.enabled() {
+		l.to.Debug("pebble: " + fmt.Sprintf(format, args...))
+	}
+}
+
+// Errorf implements pebble.Logger.
+func (l pebbleLogger) Errorf(format string, args ...any) {
+	l.to.Error("pebble: " + fmt.Sprintf(format, args...))
+}
+
+// Fatalf implements pebble.Logger. Pebble calls it for unrecoverable errors, such as a failed
+// manifest write, and requires that it not return. It panics; a restart recovers from the journal.
+func (l pebbleLogger) Fatalf(format string, args ...any) {
+	panic("inode store: fatal Pebble error: " + fmt.Sprintf(format, args...))
+}
+
+// silentLogger discards the Pebble events that have no listener.
+type silentLogger struct{}
+
+// Infof implements pebble.Logger.
+func (silentLogger) Infof(string, ...any) {}
+
+// Errorf implements pebble.Logger.
+func (silentLogger) Errorf(string, ...any) {}
+
+// Fatalf implements pebble.Logger.
+func (silentLogger) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }

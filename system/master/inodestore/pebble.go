@@ -13,20 +13,18 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Keys of the pebble driver begin with a byte that names their table: the Tables, and these two. Persistent.
+// Every key begins with a Table or one of these prefixes. The values are persistent.
 const (
-	prefixInode   = 'i' // parent id, name -> inode
-	prefixPrivate = 0   // the driver's own; no Reader shows it
+	prefixInode   = 'i' // parent ID, name -> inode
+	prefixPrivate = 0   // internal to the driver
 )
 
-var keyApplied = []byte{prefixPrivate, 'a'} // -> applied index, 8 bytes big endian
+var keyApplied = []byte{prefixPrivate, 'a'} // -> applied index, 8 bytes, big endian
 
-// pebbleStore keeps the state in a Pebble database without a write-ahead log: the journal is the log. A batch carries the
-// index it was applied at, so that a crash takes the state back to some earlier index as a whole, and the journal replays
-// from there.
-//
-// INV-1: what tables hold is the state after exactly the entries up to the applied index that they hold. A batch is never
-// split between memtables, and memtables reach tables in order.
+// pebbleStore keeps the state in a Pebble database without a write-ahead log. Each batch includes
+// its applied index. Batches are never split across memtables, and memtables are flushed in order.
+// After a crash the database therefore holds exactly the entries up to its applied index, and the
+// journal replays the rest.
 type pebbleStore struct {
 	h     host.Host
 	fs    fileSystem
@@ -37,18 +35,18 @@ type pebbleStore struct {
 
 	health diskHealth
 
-	lock    io.Closer   // of dir
-	applyMu sync.Mutex  // Apply against the short end of a checkpoint; never held while waiting for anything but the disk
-	batch   pebbleBatch // of Apply, whose calls are serial
+	lock    io.Closer   // the lock on dir
+	applyMu sync.Mutex  // excludes Apply during the final step of Checkpoint
+	batch   pebbleBatch // reused by each Apply
 	applied atomic.Uint64
 	current atomic.Pointer[generation]
 
-	settleMu  sync.Mutex  // one settleCurrent at a time
-	unsettled atomic.Bool // CURRENT may name a generation that is not current
+	currentMu    sync.Mutex  // serializes repairCurrent
+	currentDirty atomic.Bool // after a failed Replace: CURRENT may name the wrong generation
 }
 
-// OpenPebble opens or makes the store in dir on the host's disk, which no other process may use meanwhile. A store that
-// cannot be read gives dfs.Corrupted with what to do about it.
+// OpenPebble opens or creates a Pebble store in dir and locks the directory. It returns
+// dfs.Unavailable if another process holds the lock, and dfs.Corrupted if the store is unreadable.
 func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	opts = opts.withDefaults()
 	s := &pebbleStore{h: h, fs: fileSystem{h.FS()}, dir: dir, opts: opts, cache: newCache(opts.InodeCacheBytes)}
@@ -57,8 +55,9 @@ func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	}
 	lock, err := s.fs.Lock(s.fs.PathJoin(dir, lockFileName))
 	if err != nil {
-		return nil, dfs.Errorf(dfs.Unavailable, "open inode store", dir, "another process uses this directory: stop it, or "+
-			"give this master a directory of its own; %v", err)
+		return nil, dfs.Errorf(dfs.Unavailable, "open inode store", dir,
+			"another process uses this directory: stop it, or "+
+				"give this master a directory of its own; %v", err)
 	}
 	s.lock = lock
 	s.block = pebble.NewCache(opts.BlockCacheBytes)
@@ -69,7 +68,7 @@ func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	return s, nil
 }
 
-// readApplied reads the applied index that opts can see; 0 when there is none.
+// readApplied returns the applied index that an iterator with opts sees, or 0 if there is none.
 func readApplied(db *pebble.DB, opts *pebble.IterOptions) (uint64, error) {
 	it, err := db.NewIter(opts)
 	if err != nil {
@@ -82,17 +81,18 @@ func readApplied(db *pebble.DB, opts *pebble.IterOptions) (uint64, error) {
 	return index, it.Close()
 }
 
-// keyPool holds buffers for the keys of reads.
+// keyPool holds key buffers for lookups.
 var keyPool = sync.Pool{New: func() any { b := make([]byte, 0, 64); return &b }}
 
-// inodeKey writes the database's key of an entry.
+// inodeKey appends the database key of a directory entry.
 func inodeKey(dst []byte, parent dfs.InodeID, name string) []byte {
 	return appendInodeKey(append(dst, prefixInode), parent, name)
 }
 
 func recordKey(dst []byte, t Table, key []byte) []byte { return append(append(dst, byte(t)), key...) }
 
-// prefixEnd is the first key after all that begin with prefix, whose first byte is a table and so not 0xff.
+// prefixEnd returns the smallest key that is greater than all keys with prefix. The first byte of
+// prefix must not be 0xff.
 func prefixEnd(prefix []byte) []byte {
 	end := append([]byte{}, prefix...)
 	for i := len(end) - 1; ; i-- {
@@ -100,4 +100,319 @@ func prefixEnd(prefix []byte) []byte {
 			return end[:i+1]
 		}
 	}
+}
+
+// Child implements Reader. Errors are not cached.
+func (s *pebbleStore) Child(parent dfs.InodeID, name string) (*Inode, error) {
+	n, version, hit := s.cache.get(parent, name)
+	if hit {
+		return n, nil
+	}
+	name = cloneName(name)
+	n, err := s.readChild(parent, name)
+	if err != nil {
+		return nil, err
+	}
+	s.cache.fill(version, parent, name, n)
+	return n, nil
+}
+
+// readChild reads an inode, bypassing the cache. It returns nil, nil if there is none.
+func (s *pebbleStore) readChild(parent dfs.InodeID, name string) (*Inode, error) {
+	buf := keyPool.Get().(*[]byte)
+	defer keyPool.Put(buf)
+	*buf = inodeKey((*buf)[:0], parent, name)
+	g := s.acquire()
+	defer g.release()
+	if record, written := g.buffer.get(*buf); record != nil {
+		return DecodeInode(parent, name, record)
+	} else if written {
+		return nil, nil
+	}
+	if s.opts.LastLevelFilterBits > 0 {
+		return s.seekChild(g.db, *buf, parent, name)
+	}
+	record, done, err := g.db.Get(*buf)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, diskError(err, "read inode", s.dir)
+	}
+	n, err := DecodeInode(parent, name, record)
+	return n, errors.Join(err, done.Close())
+}
+
+// seekChild looks up key with an iterator, because Get does not use the last level's Bloom filter.
+func (s *pebbleStore) seekChild(db *pebble.DB, key []byte, parent dfs.InodeID, name string) (n *Inode, err error) {
+	it, err := db.NewIter(&pebble.IterOptions{UseL6Filters: true})
+	if err != nil {
+		return nil, diskError(err, "read inode", s.dir)
+	}
+	if it.SeekPrefixGE(key) {
+		n, err = DecodeInode(parent, name, it.Value())
+	}
+	if closeErr := it.Close(); closeErr != nil {
+		return nil, diskError(closeErr, "read inode", s.dir)
+	}
+	return n, err
+}
+
+// List implements Reader. It reads a consistent snapshot of the directory, and stops at the first
+// record that cannot be decoded. yield may call the store.
+func (s *pebbleStore) List(parent dfs.InodeID, after string, yield func(*Inode) bool) error {
+	from := inodeKey(nil, parent, after)
+	if after != "" {
+		from = append(from, 0) // the first name greater than after
+	}
+	const prefixLen = 1 + 8
+	opts := &pebble.IterOptions{LowerBound: from, UpperBound: prefixEnd(from[:prefixLen])}
+	return s.scan(opts, "list directory", func(key, record []byte) (bool, error) {
+		n, err := DecodeInode(parent, string(key[prefixLen:]), record)
+		return err == nil && yield(n), err
+	})
+}
+
+// Record implements Reader. It returns a copy of the value.
+func (s *pebbleStore) Record(t Table, key []byte) ([]byte, error) {
+	g := s.acquire()
+	defer g.release()
+	key = recordKey(nil, t, key)
+	if value, written := g.buffer.get(key); written {
+		return value, nil
+	}
+	value, done, err := g.db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, diskError(err, "read record", s.dir)
+	}
+	value = append([]byte{}, value...)
+	return value, done.Close()
+}
+
+// Records implements Reader. Like List, it reads a consistent snapshot.
+func (s *pebbleStore) Records(t Table, prefix, from []byte, yield func(key, value []byte) bool) error {
+	lower, upper := recordKey(nil, t, prefix), prefixEnd(recordKey(nil, t, prefix))
+	if start := recordKey(nil, t, from); string(start) > string(lower) {
+		lower = start
+	}
+	if string(lower) >= string(upper) {
+		return nil
+	}
+	return s.scan(&pebble.IterOptions{LowerBound: lower, UpperBound: upper}, "read records",
+		func(key, value []byte) (bool, error) { return yield(key[1:], value), nil })
+}
+
+// scan calls each for the keys within the bounds of opts, until it returns false or an error. The
+// iterator pins sstables, so each should not block for long.
+func (s *pebbleStore) scan(opts *pebble.IterOptions, op string, each func(key, value []byte) (bool, error)) error {
+	g := s.acquire()
+	defer g.release()
+	if err := g.buffer.drainFor(g.db, opts.LowerBound); err != nil {
+		return diskError(err, op, s.dir)
+	}
+	it, err := g.db.NewIter(opts)
+	if err != nil {
+		return diskError(err, op, s.dir)
+	}
+	more := true
+	for ok := it.First(); ok && more && err == nil; ok = it.Next() {
+		more, err = each(it.Key(), it.Value())
+	}
+	if closeErr := it.Close(); closeErr != nil && err == nil {
+		err = diskError(closeErr, op, s.dir)
+	}
+	return err
+}
+
+// pebbleBatch collects the writes of one Apply, and the inodes to update in the cache. It is
+// reused, so callers must not retain it.
+type pebbleBatch struct {
+	writes  writeList
+	touched []touchedInode
+	key     []byte
+	value   []byte
+}
+
+// touchedInode is a directory entry that a batch changed.
+type touchedInode struct {
+	parent  dfs.InodeID
+	name    string
+	inode   *Inode // nil for a deletion
+	encoded bool   // written as an encoded record, so inode is unset
+}
+
+// PutInode implements Batch.
+func (b *pebbleBatch) PutInode(n *Inode) {
+	b.key = inodeKey(b.key[:0], n.Parent, n.Name)
+	b.value = AppendInode(b.value[:0], n)
+	b.writes.add(b.key, b.value, false)
+	b.touched = append(b.touched, touchedInode{parent: n.Parent, name: n.Name, inode: n})
+}
+
+// PutInodeRecord implements Batch.
+func (b *pebbleBatch) PutInodeRecord(parent dfs.InodeID, name string, record []byte) {
+	b.key = inodeKey(b.key[:0], parent, name)
+	b.writes.add(b.key, record, false)
+	b.touched = append(b.touched, touchedInode{parent: parent, name: name, encoded: true})
+}
+
+// DeleteInode implements Batch.
+func (b *pebbleBatch) DeleteInode(parent dfs.InodeID, name string) {
+	b.key = inodeKey(b.key[:0], parent, name)
+	b.writes.add(b.key, nil, true)
+	b.touched = append(b.touched, touchedInode{parent: parent, name: cloneName(name)})
+}
+
+// PutRecord implements Batch.
+func (b *pebbleBatch) PutRecord(t Table, key, value []byte) {
+	b.key = recordKey(b.key[:0], t, key)
+	b.writes.add(b.key, value, false)
+}
+
+// DeleteRecord implements Batch.
+func (b *pebbleBatch) DeleteRecord(t Table, key []byte) {
+	b.key = recordKey(b.key[:0], t, key)
+	b.writes.add(b.key, nil, true)
+}
+
+// Apply implements Store. It blocks if the write buffer is full and Pebble is stalled, which on a
+// full disk lasts until space is freed. It updates the cache after the write buffer, as the cache's
+// version check requires.
+//
+// After an error the applied index is unchanged but the effects may be visible, so the caller must
+// not apply further entries.
+func (s *pebbleStore) Apply(index uint64, fill func(Batch)) error {
+	b := &s.batch
+	defer b.reset()
+	fill(b)
+	b.value = binary.BigEndian.AppendUint64(b.value[:0], index)
+	b.writes.add(keyApplied, b.value, false)
+
+	s.applyMu.Lock()
+	defer s.applyMu.Unlock()
+	g := s.current.Load() // Replace never runs concurrently with Apply.
+	waiting, err := g.buffer.add(&b.writes)
+	switch {
+	case err != nil:
+	case waiting >= bufferLimitBytes:
+		err = g.buffer.drain(g.db)
+	case waiting >= bufferDrainBytes:
+		g.drainInBackground()
+	}
+	if err != nil {
+		return diskError(err, "apply to inode store", s.dir)
+	}
+	for i := range b.touched {
+		t := &b.touched[i]
+		if t.encoded {
+			s.cache.invalidate(t.parent, t.name)
+			continue
+		}
+		s.cache.apply(t.parent, t.name, t.inode)
+	}
+	s.applied.Store(index)
+	return nil
+}
+
+// reset prepares the batch for reuse, releasing oversized buffers.
+func (b *pebbleBatch) reset() {
+	b.writes.reset()
+	const keep = 1 << 14
+	clear(b.touched)
+	if b.touched = b.touched[:0]; cap(b.touched) > keep {
+		b.touched = nil
+	}
+}
+
+// AppliedIndex implements Store.
+func (s *pebbleStore) AppliedIndex() uint64 { return s.applied.Load() }
+
+// FlushedIndex implements Store. It reads the index from the synced sstables, so it is never too
+// high.
+func (s *pebbleStore) FlushedIndex() uint64 {
+	if s.currentDirty.Load() { // A restart might open a different generation.
+		return 0
+	}
+	g := s.acquire()
+	defer g.release()
+	index, err := readApplied(g.db, &pebble.IterOptions{OnlyReadGuaranteedDurable: true})
+	if err != nil { // Nothing is known to be durable, so prevent trimming.
+		return 0
+	}
+	return index
+}
+
+// Flush implements Store. Entries applied concurrently may or may not be included.
+func (s *pebbleStore) Flush() error {
+	if err := s.repairCurrent(s.current.Load().number); err != nil {
+		return diskError(err, "flush inode store", s.dir)
+	}
+	if s.FlushedIndex() == s.AppliedIndex() {
+		return nil
+	}
+	g := s.acquire()
+	defer g.release()
+	if err := g.buffer.drain(g.db); err != nil {
+		return diskError(err, "flush inode store", s.dir)
+	}
+	return diskError(s.health.flushOrFail(g.db), "flush inode store", s.dir)
+}
+
+// Checkpoint implements Store. Without a write-ahead log, a Pebble checkpoint omits the memtables,
+// so they must be flushed first. The first flush runs concurrently with Apply. The second, short
+// one blocks Apply, so that the checkpoint corresponds to exactly one index.
+func (s *pebbleStore) Checkpoint(dir string) (uint64, error) {
+	if err := s.Flush(); err != nil {
+		return 0, err
+	}
+	s.applyMu.Lock()
+	defer s.applyMu.Unlock()
+	if err := s.Flush(); err != nil {
+		return 0, err
+	}
+	g := s.acquire()
+	defer g.release()
+	index := s.applied.Load()
+	if err := g.db.Checkpoint(dir); err != nil {
+		return 0, diskError(err, "checkpoint inode store", dir)
+	}
+	return index, nil
+}
+
+// Stats implements Store. It estimates the number of inodes from the memtable size and the sstable
+// properties, where each deletion counts as an entry and cancels another. Overwritten entries count
+// twice until they are compacted.
+func (s *pebbleStore) Stats() Stats {
+	g := s.acquire()
+	defer g.release()
+	const memtableEntryBytes = 100
+	m := g.db.Metrics()
+	st := Stats{DiskBytes: int64(m.DiskSpaceUsage()), Inodes: int64(m.MemTable.Size) / memtableEntryBytes}
+	s.cache.stats(&st)
+	levels, err := g.db.SSTables(pebble.WithProperties())
+	if err != nil {
+		return st
+	}
+	for _, tables := range levels {
+		for i := range tables {
+			if p := tables[i].Properties; p != nil {
+				st.Inodes += int64(p.NumEntries) - 2*int64(p.NumDeletions)
+			}
+		}
+	}
+	return st
+}
+
+// Close implements Store. It flushes, so that a clean restart replays nothing, and releases the
+// directory lock last.
+func (s *pebbleStore) Close() error {
+	err := s.Flush()
+	g := s.current.Load()
+	g.release()
+	err = errors.Join(err, diskError(<-g.closed, "close inode store", s.dir))
+	s.block.Unref()
+	return errors.Join(err, s.lock.Close())
 }

@@ -15,25 +15,27 @@ import (
 )
 
 const (
-	// retryPause delays each new table while the disk fails. Pebble retries a failed flush or compaction
-	// at once and without end, which on a full disk takes a core and floods the log.
+	// retryPause delays the creation of each sstable while the disk is failing. Pebble otherwise
+	// retries a failed flush or compaction in a tight loop, which takes a core and floods the log.
 	retryPause = 200 * time.Millisecond
-	// maxFlushFailures is how many failed flushes in a row make Flush give up.
+	// maxFlushFailures is the number of consecutive failed flushes after which Flush returns an
+	// error.
 	maxFlushFailures = 3
 )
 
 // FaultReporter is a Store that writes to its disk in the background.
 type FaultReporter interface {
-	// Fault returns why the background writes are failing, or nil if they are not. It does not block.
+	// Fault returns why the background writes are failing, or nil if they are not. It does not
+	// block.
 	Fault() error
 }
 
 // diskHealth tracks whether Pebble's flushes and compactions succeed.
 type diskHealth struct {
 	mu                sync.Mutex
-	flush, compaction error         // of the last attempt
-	failures          int           // of flushes, in a row
-	gaveUp            chan struct{} // closed at the next failure from maxFlushFailures on
+	flush, compaction error         // the result of the last attempt
+	failures          int           // consecutive failed flushes
+	gaveUp            chan struct{} // closed when a failure reaches or exceeds maxFlushFailures
 }
 
 // Fault implements FaultReporter.
@@ -48,8 +50,8 @@ func (d *diskHealth) fault() error {
 	return d.compaction
 }
 
-// systemError returns err if the file system caused it. Pebble also reports empty flushes and canceled
-// compactions as errors.
+// systemError returns err if the file system caused it. Pebble also reports empty flushes and
+// canceled compactions as errors.
 func systemError(err error) error {
 	if errno := syscall.Errno(0); errors.As(err, &errno) {
 		return err
@@ -57,7 +59,7 @@ func systemError(err error) error {
 	return nil
 }
 
-// watch makes d follow the database that is opened with options.
+// watch adds hooks to options that report flush and compaction results to d.
 func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
 	options.FS = pausingFS{options.FS, d}
 	options.EventListener.FlushEnd = func(info pebble.FlushInfo) {
@@ -78,7 +80,8 @@ func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
 	return options
 }
 
-// flushOrFail is db.Flush, except that it returns the disk's error instead of waiting until the disk works.
+// flushOrFail is like db.Flush, but returns the disk's error instead of blocking until the disk
+// recovers.
 func (d *diskHealth) flushOrFail(db *pebble.DB) error {
 	flushed, err := db.AsyncFlush()
 	for err == nil {
@@ -105,7 +108,7 @@ type pausingFS struct {
 // Create implements vfs.FS.
 func (f pausingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasSuffix(name, ".sst") && f.health.fault() != nil {
-		// Pebble's goroutines run on the machine's clock, whatever the host.
+		// Pebble's goroutines always run in real time.
 		_ = host.NewReal().Sleep(context.Background(), retryPause)
 	}
 	return f.FS.Create(name, category)

@@ -16,9 +16,9 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
 )
 
-// replacing is a store with a state of its own (index 2) and a checkpoint of an earlier one (index 1) to replace it by,
-// on a disk that can refuse and crash.
-type replacing struct {
+// replaceFixture is a store at index 2 with a checkpoint at index 1, on a disk that can fail and
+// crash.
+type replaceFixture struct {
 	t    *testing.T
 	open func(host.Host) (inodestore.Store, error)
 	fs   *vfs.MemFS
@@ -26,9 +26,9 @@ type replacing struct {
 	s    inodestore.Store
 }
 
-func newReplacing(t *testing.T, open func(host.Host) (inodestore.Store, error)) *replacing {
+func newReplaceFixture(t *testing.T, open func(host.Host) (inodestore.Store, error)) *replaceFixture {
 	t.Helper()
-	r := &replacing{t: t, open: open, fs: vfs.NewCrashableMem(), f: &fault{}}
+	r := &replaceFixture{t: t, open: open, fs: vfs.NewCrashableMem(), f: &fault{}}
 	s, err := open(inodestoretest.NewDisk(errorfs.Wrap(r.fs, r.f)))
 	if err != nil {
 		t.Fatal(err)
@@ -45,17 +45,17 @@ func newReplacing(t *testing.T, open func(host.Host) (inodestore.Store, error)) 
 	return r
 }
 
-// present holds the state that a failed Replace must have left.
-func (r *replacing) present() {
+// checkUnchanged checks that the store still has the state at index 2.
+func (r *replaceFixture) checkUnchanged() {
 	r.t.Helper()
 	if r.s.AppliedIndex() != 2 || !has(r.t, r.s, "old") || !has(r.t, r.s, "newer") {
 		r.t.Errorf("the present state is at %d, newer there: %v", r.s.AppliedIndex(), has(r.t, r.s, "newer"))
 	}
 }
 
-// crashed opens what is left of the disk when the machine loses power now, with nothing of what was not synced or with
-// all of it: what was promised to be durable is there, and the store goes on.
-func (r *replacing) crashed(promised uint64) {
+// checkAfterCrash simulates a power loss that keeps none or all of the unsynced data. It checks
+// that the store reopens at index flushed or later and accepts writes.
+func (r *replaceFixture) checkAfterCrash(flushed uint64) {
 	r.t.Helper()
 	for _, kept := range []int{0, 100} {
 		left := r.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rand.New(rand.NewPCG(1, 1))})
@@ -63,9 +63,9 @@ func (r *replacing) crashed(promised uint64) {
 		if err != nil {
 			r.t.Fatalf("after a crash that kept %d%%: %v", kept, err)
 		}
-		if again.AppliedIndex() < promised || !has(r.t, again, "old") {
-			r.t.Errorf("after a crash that kept %d%% the store is at %d, %d was promised; old there: %v",
-				kept, again.AppliedIndex(), promised, has(r.t, again, "old"))
+		if again.AppliedIndex() < flushed || !has(r.t, again, "old") {
+			r.t.Errorf("after a crash that kept %d%% the store is at %d, %d was flushed; old present: %v",
+				kept, again.AppliedIndex(), flushed, has(r.t, again, "old"))
 		}
 		putFile(r.t, again, 9, "goes on")
 		if err := again.Close(); err != nil {
@@ -74,18 +74,18 @@ func (r *replacing) crashed(promised uint64) {
 	}
 }
 
-// replaceStep tells the writing operations of a Replace in the directories that both drivers are answerable for;
-// what Pebble does within a database that it opens is Pebble's.
+// replaceStep reports whether op is a write by the driver itself, rather than by Pebble inside a
+// generation.
 func replaceStep(op errorfs.Op) bool {
 	return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && !strings.Contains(op.Path, "/00000")
 }
 
-// TestReplaceFailsAtEveryStep: whichever step of a Replace the disk refuses, alone or with all that follow, the present
-// state stays, also over a second Replace that gets no further than its first renaming and a crash at any of these
-// moments; the next Replace that the disk allows does all of it.
+// TestReplaceFailsAtEveryStep fails each step of Replace, once or persistently. It checks that the
+// state survives that, a second failed Replace and crashes in between, and that a later Replace
+// succeeds.
 func TestReplaceFailsAtEveryStep(t *testing.T) {
 	for name, open := range faultDrivers {
-		probe := newReplacing(t, open)
+		probe := newReplaceFixture(t, open)
 		n := 0
 		probe.f.set(nil, func(op errorfs.Op) bool {
 			if replaceStep(op) {
@@ -100,14 +100,14 @@ func TestReplaceFailsAtEveryStep(t *testing.T) {
 		for i := range n {
 			for _, lasting := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%s/step %d lasting %v", name, i, lasting), func(t *testing.T) {
-					testReplaceFailsAt(t, newReplacing(t, open), i, lasting)
+					testReplaceFailsAt(t, newReplaceFixture(t, open), i, lasting)
 				})
 			}
 		}
 	}
 }
 
-func testReplaceFailsAt(t *testing.T, r *replacing, i int, lasting bool) {
+func testReplaceFailsAt(t *testing.T, r *replaceFixture, i int, lasting bool) {
 	step := -1
 	r.f.set(syscall.EIO, func(op errorfs.Op) bool {
 		if replaceStep(op) {
@@ -119,30 +119,30 @@ func testReplaceFailsAt(t *testing.T, r *replacing, i int, lasting bool) {
 	err := r.s.Replace("/copy")
 	r.f.set(nil, nil)
 	if err == nil || r.s.AppliedIndex() == 1 {
-		_ = r.s.Close() // a step that no promise rests on, such as removing what was used
+		_ = r.s.Close() // Only a cleanup step failed.
 		return
 	}
-	r.present()
-	r.crashed(r.s.FlushedIndex())
+	r.checkUnchanged()
+	r.checkAfterCrash(r.s.FlushedIndex())
 	if _, err := r.s.Checkpoint("/copy2"); err != nil {
 		t.Fatal(err)
 	}
-	r.crashed(2)
+	r.checkAfterCrash(2)
 	r.f.set(syscall.EIO, func(op errorfs.Op) bool {
 		return op.Kind == errorfs.OpRename && strings.HasPrefix(op.Path, "/copy2")
 	})
 	if err := r.s.Replace("/copy2"); err == nil {
-		t.Fatal("a Replace without its renaming succeeded")
+		t.Fatal("Replace succeeded although its rename failed")
 	}
 	r.f.set(nil, nil)
-	r.present()
-	r.crashed(2)
+	r.checkUnchanged()
+	r.checkAfterCrash(2)
 	putFile(t, r.s, 3, "dropped")
 	if err := r.s.Replace("/copy2"); err != nil {
 		t.Fatalf("the next replace: %v", err)
 	}
-	r.present()
-	r.crashed(2)
+	r.checkUnchanged()
+	r.checkAfterCrash(2)
 	if err := r.s.Close(); err != nil {
 		t.Error(err)
 	}

@@ -1,40 +1,42 @@
-// Package inodestore keeps the master's state: inodes clustered by directory, and small records of other tables. It owns
-// their encoding and their durability (the applied index travels in the same batch as its effects); it knows nothing of
-// paths, permissions or the journal. Two drivers pass one conformance suite: pebble with a bounded cache of hot inodes
-// in front, and heap, a B-tree for comparison and for the simulator. The namespace is its caller.
+// Package inodestore stores the master's state: inodes, clustered by directory, and small records
+// in other tables. It defines their encoding and durability, and knows nothing about paths,
+// permissions or the journal. Package namespace is its caller.
+//
+// There are two drivers, which pass the suite in package inodestoretest. OpenPebble returns the
+// production store, with a cache of hot inodes. OpenHeap returns an in-memory B-tree for comparison
+// and for the simulator.
 //
 // # Keys
 //
-// An inode's key is its parent's id and its name, so a directory is one range, in the order of listings, and looking a
-// path up costs one read for each name. Records lie in tables, each a range of its own. Both drivers have the same
-// keys and the same encoding; the heap driver has them in its file alone.
+// An inode's key is its parent's ID and its name. A directory is therefore one key range in listing
+// order, and resolving a path takes one lookup per component. Each table of records has its own key
+// range.
 //
-// # The way of a write in the pebble driver
+// # Write path of the Pebble driver
 //
-//	Apply -> write buffer -> memtable -> tables
-//	         (about 256 KiB)  (64 MiB)    (durable: FlushedIndex)
+//	Apply  ->  write buffer     ->  memtable  ->  sstables
+//	           (about 256 KiB)      (64 MiB)      (durable: FlushedIndex)
 //
-// Apply returns after the first step. A lookup asks the cache of hot inodes, then each of these from left to right, and keeps what it
-// found in the cache. Apply corrects what the cache has and adds nothing to it.
+// Apply returns once the write buffer has the effects. A lookup checks the inode cache and then
+// each stage from left to right, and caches the result. Apply updates cached entries but adds none.
 //
-// # What survives a crash
+// # Crash recovery
 //
-// Neither driver logs: the journal is the log. A crash takes the state back to some applied index as a whole, never to
-// half an entry, and never behind FlushedIndex; the journal replays from there. So Apply waits for no disk, and the
-// caller may trim the journal up to FlushedIndex and no further. Pebble gets there by flushing memtables in order,
-// heap by writing its one file anew and renaming it into place.
+// Neither driver has a write-ahead log, because the journal serves as one. The applied index is
+// written atomically with its effects, so a crash reverts the state to some applied index at or
+// after FlushedIndex. The journal replays from there, and may be trimmed only up to FlushedIndex.
 //
 // # Errors
 //
-// A disk that refuses keeps its kind (NoSpace, with what to do); a state that cannot be decoded is Corrupted and says
-// how the member is rebuilt. Reads never take a failure for absence.
+// A full disk is NoSpace, and an undecodable state is Corrupted. A failed read is never reported as
+// a missing entry.
 //
 // # Concurrency
 //
-// Apply, Flush, Checkpoint, Replace and Close have one caller or callers that keep out of each other's way, as Store
-// says; readers come at any time from any task. A lookup never waits for a disk write. A scan of what was changed just now first drains the
-// writeBuffer, and so waits while Pebble stalls writes. Nothing waits for a scan's yield.
-// Inodes are shared between readers, caches and trees without copies, which is why they are immutable.
+// Store documents which writing methods may overlap. Reads are always safe. A lookup never waits
+// for a disk write, but a scan of recently changed keys first drains the write buffer, and so
+// blocks while Pebble stalls writes. Inodes are immutable, because readers, caches and trees share
+// them.
 package inodestore
 
 import (
@@ -43,7 +45,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Inode is one file or directory. A *Inode is immutable once it was stored: change a copy.
+// Inode is a file or directory. A stored *Inode is immutable; modify a copy.
 type Inode struct {
 	ID     dfs.InodeID
 	Parent dfs.InodeID
@@ -56,22 +58,23 @@ type Inode struct {
 	Length    int64
 	BlockSize int64
 	ModTime   time.Time
-	// ChangeTime is when attributes were last set. It is zero, and takes no space, if they never were.
+	// ChangeTime is when attributes were last set. It is zero, and takes no space, if they never
+	// were.
 	ChangeTime time.Time
 
-	Version     uint32 // of the readable content; 0: never completed
-	LastVersion uint32 // highest ever given out; versions are not used again
+	Version     uint32 // of the readable content; 0 if never completed
+	LastVersion uint32 // the highest ever assigned; versions are not reused
 	Writing     bool   // LastVersion is being written
 	Persist     dfs.PersistState
 	Fingerprint string
-	MountID     dfs.MountID // of the mount that begins at this directory; 0 otherwise
+	MountID     dfs.MountID // of the under-store mount rooted at this directory, or 0
 	Pinned      bool
-	Loaded      bool // a directory whose under store children were all loaded once
-	// Unpublished is set while no version of the file can have reached the under store. Whatever the
-	// store has at the file's path then belongs to another program.
+	Loaded      bool // the directory's children were loaded from the under store
+	// Unpublished is set while no version of the file can have reached the under store. Whatever
+	// the store has at the file's path then belongs to another program.
 	Unpublished bool
-	// StoredAttributes encodes the mode, owner and group last seen in the under store, if they differ
-	// from the inode's own. Package namespace defines the encoding.
+	// StoredAttributes encodes the mode, owner and group last seen in the under store, if they
+	// differ from the inode's own. Package namespace defines the encoding.
 	StoredAttributes string
 	// Replaces identifies the under-store object that this unpersisted version is to replace. It is
 	// empty if that is unknown. Package namespace defines the encoding.
@@ -85,87 +88,106 @@ type Inode struct {
 	Xattr              map[string][]byte
 }
 
-// Completed tells whether the file has a readable content.
+// Completed reports whether the inode is a directory or has readable content.
 func (n *Inode) Completed() bool { return n.Type == dfs.TypeDirectory || n.Version > 0 }
 
-// IsDir tells whether this is a directory.
+// IsDir reports whether the inode is a directory.
 func (n *Inode) IsDir() bool { return n.Type == dfs.TypeDirectory }
 
-// Table names a set of records that are not inodes. Values are persistent: append only.
+// Table identifies a set of records other than inodes. The values are persistent and must not be
+// reused.
 type Table byte
 
-// The tables.
+// The tables, each described as key -> value. ‖ denotes concatenation.
 const (
-	TableMeta       Table = 'm' // applied index and journal position, id counters, cluster id
-	TableLocation   Table = 'l' // inode id -> parent id, name: every directory; files that are unpersisted, pinned, or have a TTL or a least number of copies
-	TableSession    Table = 's' // session id [first sequence] -> session, answers
-	TableMount      Table = 'M' // mount id -> mount
-	TableTTL        Table = 't' // expiry ‖ inode id -> nothing
-	TablePersist    Table = 'p' // inode id -> what is to be persisted
-	TableOpenWrite  Table = 'w' // inode id -> version, session, write type, parent id, name
-	TableIntent     Table = 'I' // session id ‖ sequence -> its plan, or nothing: a mutation that may have changed an under store
-	TableGarbage    Table = 'g' // inode id of a removed directory -> what is left to remove below it
-	TableReplicas   Table = 'r' // inode id of a file with a least number of copies -> nothing
-	TableJob        Table = 'j' // job id -> job; job id ‖ task id -> task that is not done; 0 -> last job id given out
-	TableDirs       Table = 'd' // id of a directory -> how many directories are in it; directories of former versions have none
-	TableDirTimes   Table = 'T' // id of a directory -> when its entries last changed
-	TableAlias      Table = 'h' // id of a file with several names ‖ inode id of one after the first -> nothing
-	TableSwap       Table = 'x' // id of a file that moves to another of its names in its under store -> that name's inode id
-	TableLock       Table = 'k' // inode id -> who has locks of the file, and which
-	TableAccess     Table = 'a' // inode id, mount id or 0 -> hours since 1970: when that file, all files of that mount or all files were last read, or may have been
-	TableUnmappable Table = 'u' // directory ID -> proto.Unmappable: what its under store has that no path can name
-	TableRename     Table = 'R' // directory ID -> its unfinished rename in an object store
+	TableMeta Table = 'm' // TableMeta holds the journal position, the ID counters and the cluster ID.
+	// TableLocation maps inode ID -> parent ID, name. It has every directory, and every file that
+	// is unpersisted or pinned, or has a TTL or a minimum replication.
+	TableLocation Table = 'l'
+	TableSession  Table = 's' // TableSession maps session ID [‖ first sequence] -> session, cached responses.
+	TableMount    Table = 'M' // TableMount maps mount ID -> under-store mount.
+	TableTTL      Table = 't' // TableTTL is the set of expiry time ‖ inode ID.
+	TablePersist  Table = 'p' // TablePersist maps inode ID -> pending persist request.
+	// TableOpenWrite maps inode ID -> version, session, write type, parent ID, name.
+	TableOpenWrite Table = 'w'
+	// TableIntent maps session ID ‖ sequence -> optional plan, for each mutation that may have
+	// changed an under store.
+	TableIntent Table = 'I'
+	// TableGarbage is the purge queue. It maps a removed directory's ID -> its remaining contents.
+	TableGarbage  Table = 'g'
+	TableReplicas Table = 'r' // TableReplicas is the set of IDs of files with a minimum replication.
+	// TableJob maps job ID -> job, job ID ‖ task ID -> unfinished task, and 0 -> last job ID.
+	TableJob      Table = 'j'
+	TableDirs     Table = 'd' // TableDirs maps directory ID -> number of subdirectories.
+	TableDirTimes Table = 'T' // TableDirTimes maps directory ID -> when its entries last changed.
+	// TableAlias is the set of file ID ‖ inode ID of each hard link other than the primary link.
+	TableAlias Table = 'h'
+	// TableSwap maps the ID of a file that is moving to another of its hard links in the under
+	// store -> that link's inode ID.
+	TableSwap Table = 'x'
+	TableLock Table = 'k' // TableLock maps inode ID -> the file's locks and their owners.
+	// TableAccess maps an inode ID, a mount ID or 0 -> the latest time, in hours since 1970, at
+	// which that file, any file of that mount, or any file may have been read.
+	TableAccess Table = 'a'
+	// TableUnmappable maps directory ID -> proto.Unmappable, the under store entries that no path
+	// can name.
+	TableUnmappable Table = 'u'
+	TableRename     Table = 'R' // TableRename maps directory ID -> its unfinished rename in an object store.
 )
 
-// Reader reads the applied state. Methods are safe for concurrent use with each other and with Apply, but a sequence of
-// calls sees one state only under the caller's own lock.
+// Reader reads the applied state. Its methods are safe for concurrent use with each other and with
+// Apply. A caller that needs a consistent view across calls must hold its own lock.
 type Reader interface {
-	// Child finds an entry of a directory; nil, nil when there is none.
+	// Child returns a directory entry, or nil, nil if there is none.
 	Child(parent dfs.InodeID, name string) (*Inode, error)
-	// List calls yield for the entries of a directory with names greater than after, ascending, until it returns false.
+	// List calls yield for each entry of a directory whose name is greater than after, in ascending
+	// order, until yield returns false.
 	List(parent dfs.InodeID, after string, yield func(*Inode) bool) error
-	// Record reads one record; nil, nil when there is none (an empty value is not nil).
+	// Record returns a record's value, or nil, nil if there is none. An empty value is not nil.
 	Record(t Table, key []byte) ([]byte, error)
-	// Records calls yield for the records of a table with key >= from and the given prefix, ascending, until it returns
-	// false. Key and value are valid only during the call.
+	// Records calls yield for each record of a table that has prefix and a key >= from, in
+	// ascending order, until yield returns false. key and value are valid only during the call.
 	Records(t Table, prefix, from []byte, yield func(key, value []byte) bool) error
 }
 
-// Batch is a set of blind effects, applied together.
+// Batch collects unconditional writes that are applied atomically and in order.
 type Batch interface {
-	PutInode(n *Inode) // at (n.Parent, n.Name)
-	// PutInodeRecord is PutInode of what CheckInode has passed. It takes a fraction of the time, and takes the inode out of the cache: it is for replicas, which
-	// nobody asks for what they have just applied.
+	PutInode(n *Inode) // stores n at (n.Parent, n.Name)
+	// PutInodeRecord is like PutInode for an encoded record that has passed CheckInode. It is much
+	// faster, but evicts the inode from the cache, so it suits followers.
 	PutInodeRecord(parent dfs.InodeID, name string, record []byte)
 	DeleteInode(parent dfs.InodeID, name string)
 	PutRecord(t Table, key, value []byte)
 	DeleteRecord(t Table, key []byte)
 }
 
-// Store is the whole of a master's durable state.
+// Store holds all of a master's durable state.
 type Store interface {
 	Reader
-	// Apply writes what fill puts in the batch, together with index as the applied index, in one atomic step. It is
-	// readable when Apply returns and durable once FlushedIndex reaches index. Calls are serial.
+	// Apply atomically writes the batch that fill builds, and sets the applied index to index. The
+	// writes are readable when Apply returns, and durable once FlushedIndex reaches index. Calls
+	// must be serialized.
 	Apply(index uint64, fill func(Batch)) error
 	AppliedIndex() uint64
 	FlushedIndex() uint64
-	// Flush makes everything applied durable.
+	// Flush makes all applied entries durable.
 	Flush() error
-	// Checkpoint flushes and writes a consistent, synced copy into the new directory dir. It may run beside Apply.
+	// Checkpoint flushes, writes a consistent, synced copy to the new directory dir, and returns
+	// the copy's applied index. It may run concurrently with Apply.
 	Checkpoint(dir string) (uint64, error)
-	// Replace swaps the state for a checkpoint in dir, which it consumes. Readers may go on meanwhile and see either state;
-	// Apply, Flush and Checkpoint may not. When it fails the present state stays.
+	// Replace replaces the state with the checkpoint in dir, which it consumes. Concurrent readers
+	// see either state. It must not overlap with Apply, Flush or Checkpoint. After an error the
+	// state is unchanged.
 	Replace(dir string) error
-	// Stats may be called at any time before Close.
+	// Stats returns statistics. It may be called at any time before Close.
 	Stats() Stats
-	// Close flushes. Nothing may be called meanwhile or afterwards.
+	// Close flushes and closes the store. No other call may overlap or follow it.
 	Close() error
 }
 
-// Stats is for reports and metrics.
+// Stats describes a store for reports and metrics.
 type Stats struct {
-	Inodes      int64 // exact in heap, estimated in pebble
+	Inodes      int64 // exact for the heap driver, estimated for Pebble
 	DiskBytes   int64
 	CacheBytes  int64
 	CacheHits   int64

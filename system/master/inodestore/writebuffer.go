@@ -1,41 +1,48 @@
 package inodestore
 
 import (
+	"bytes"
+	"encoding/binary"
+	"hash/maphash"
+	"slices"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Sizes of a writeBuffer, in bytes of keys and values: about 3,000 creates, and four times that.
+// Thresholds of a writeBuffer, in bytes of keys and values. 256 KiB is about 3,000 creates.
 const (
-	bufferDrainBytes = 256 << 10 // from here on a task drains it
-	bufferLimitBytes = 1 << 20   // from here on Apply drains it itself, which is the back-pressure
+	bufferDrainBytes = 256 << 10 // start a background drain
+	bufferLimitBytes = 1 << 20   // drain synchronously in Apply, as backpressure
 )
 
-// writeBuffer holds what was applied and is not in the database yet. Finding a key's place in Pebble's memtable is most of what applying costs,
-// and the callers of an entry would wait for it. From here thousands of keys go in at once, beside Apply and in their order, which a skip list
-// takes faster; a key that was written several times meanwhile goes in once. Nothing more is at risk in a crash: the memtable is memory too.
+// writeBuffer holds applied writes that are not yet in the database. Inserting into Pebble's
+// memtable dominates the cost of Apply, so the buffer defers it to a background goroutine, which
+// inserts thousands of sorted, deduplicated keys at once. Durability is unaffected, because the
+// memtable is volatile too.
 //
-// INV-1: a key's value is the first found in filling, in draining, and in the database. draining is emptied only when the database has it.
-// INV-2: sets change places between two Applies, and each goes in as one batch, so the database is always at some applied index as a whole.
+// A lookup checks filling, then draining, then the database; draining is cleared only after the
+// database has its writes. The two sets are swapped between calls to Apply, and each is written as
+// one batch, so the database is always at a whole applied index.
 //
-// Lock order: drainMu, then mu.
+// The lock order is drainMu, then mu.
 type writeBuffer struct {
 	mu       sync.RWMutex
 	filling  writeSet
-	draining writeSet // changes under both locks
-	failed   error    // of the database, for good
+	draining writeSet // modified only under both locks
+	err      error    // the database's error; sticky
 
-	drainMu sync.Mutex // held while waiting for nothing but the database
+	drainMu sync.Mutex // serializes drains
 	order   []write
 }
 
-// add takes the writes of one Apply in one step, and tells how many bytes wait now. After a drain has failed it takes nothing.
+// add atomically adds the writes of one Apply, and returns the size of the filling set. It fails if
+// a drain has failed.
 func (b *writeBuffer) add(l *writeList) (bytes int, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.failed != nil {
-		return 0, b.failed
+	if b.err != nil {
+		return 0, b.err
 	}
 	for _, w := range l.writes {
 		b.filling.set(l.keyOf(w), l.valueOf(w), w.deleted)
@@ -43,7 +50,7 @@ func (b *writeBuffer) add(l *writeList) (bytes int, err error) {
 	return len(b.filling.data), nil
 }
 
-// get is writeSet.get. What was not written here is the database's to tell, when it is asked afterwards (INV-1).
+// get is like writeSet.get. If key was not written, the caller must then read the database.
 func (b *writeBuffer) get(key []byte) (value []byte, written bool) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -53,9 +60,8 @@ func (b *writeBuffer) get(key []byte) (value []byte, written bool) {
 	return b.draining.get(key)
 }
 
-// drainFor readies db for a scan from key on: the buffer has no order to scan in. Scans of what nobody is changing do not wait.
-// When neither set has a key of the range, the database has all of it (INV-1). What is drained before the scan begins is of whole later
-// entries (INV-2), so the scan still sees one state.
+// drainFor prepares db for a scan of the directory or table that contains key. The buffer is
+// unordered, so it is drained if it has any key in that range.
 func (b *writeBuffer) drainFor(db *pebble.DB, key []byte) error {
 	b.mu.RLock()
 	touched := b.filling.touched[rangeOf(key)] || b.draining.touched[rangeOf(key)]
@@ -66,24 +72,23 @@ func (b *writeBuffer) drainFor(db *pebble.DB, key []byte) error {
 	return b.drain(db)
 }
 
-// drain returns when db has all that was applied before the call. It waits when Pebble has to flush first.
-// Sorting and inserting happen outside of mu, so that Apply and lookups go on meanwhile; they only read draining. A caller that finds filling
-// empty has waited for drainMu, and with it for the drain that took what it needs.
+// drain blocks until db has every write added before the call. It holds mu only briefly, so Apply
+// and lookups continue meanwhile.
 func (b *writeBuffer) drain(db *pebble.DB) error {
 	b.drainMu.Lock()
 	defer b.drainMu.Unlock()
 	b.mu.Lock()
-	if b.failed != nil || len(b.filling.writes) == 0 {
+	if b.err != nil || len(b.filling.writes) == 0 {
 		defer b.mu.Unlock()
-		return b.failed
+		return b.err
 	}
 	b.filling, b.draining = b.draining, b.filling
 	b.mu.Unlock()
 
 	batch := db.NewBatch()
-	defer batch.Close() // only gives its memory back
+	defer batch.Close() // only releases memory
 	b.order = b.draining.sorted(b.order)
-	for _, w := range b.order { // a batch's errors are always nil: it only grows a buffer
+	for _, w := range b.order { // Delete and Set only append to a buffer, and cannot fail.
 		if w.deleted {
 			_ = batch.Delete(b.draining.keyOf(w), nil)
 		} else {
@@ -94,8 +99,123 @@ func (b *writeBuffer) drain(db *pebble.DB) error {
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.failed = err; err == nil {
+	if b.err = err; err == nil {
 		b.draining.reset()
 	}
 	return err
+}
+
+// writeList is a list of sets and deletions. Its slices hold no pointers and are reused after
+// reset, so a write costs neither an allocation nor GC time. The zero value is empty.
+type writeList struct {
+	data   []byte // keys, each followed by its value
+	writes []write
+}
+
+// write holds the offsets of a key and its value in writeList.data. 32 bits suffice, because a list
+// holds at most one Apply plus bufferLimitBytes.
+type write struct {
+	key, value, end uint32
+	deleted         bool
+}
+
+func (l *writeList) keyOf(w write) []byte   { return l.data[w.key:w.value] }
+func (l *writeList) valueOf(w write) []byte { return l.data[w.value:w.end] }
+
+// add appends a copy of key and value.
+func (l *writeList) add(key, value []byte, deleted bool) {
+	at := len(l.data)
+	l.data = append(append(l.data, key...), value...)
+	l.writes = append(l.writes,
+		write{key: uint32(at), value: uint32(at + len(key)), end: uint32(len(l.data)), deleted: deleted})
+}
+
+// reset empties the list, releasing an oversized buffer.
+func (l *writeList) reset() {
+	if cap(l.data) > 4*bufferLimitBytes {
+		*l = writeList{}
+	}
+	l.data, l.writes = l.data[:0], l.writes[:0]
+}
+
+// writeSet is an indexed writeList that keeps only the last write of each key. The bytes of
+// overwritten values remain until reset.
+type writeSet struct {
+	writeList
+	buckets []uint32     // open-addressed, at most half full; an index into writes + 1, or 0
+	touched [ranges]bool // indexed by rangeOf
+}
+
+// ranges is the number of key ranges that a writeSet tracks.
+const ranges = 4096
+
+// rangeOf returns the same number for all keys of one directory or table. Different directories
+// rarely collide.
+func rangeOf(key []byte) int {
+	if key[0] != prefixInode {
+		return int(key[0])
+	}
+	const tables = 256
+	// An odd modulus spreads IDs that have an even stride.
+	return tables + int(binary.BigEndian.Uint64(key[1:])%(ranges-tables-1))
+}
+
+var writeSeed = maphash.MakeSeed()
+
+// bucket returns the bucket that holds key, or the free bucket where it belongs.
+func (s *writeSet) bucket(key []byte) *uint32 {
+	mask := uint64(len(s.buckets) - 1)
+	for i := maphash.Bytes(writeSeed, key); ; i++ {
+		if b := &s.buckets[i&mask]; *b == 0 || bytes.Equal(s.keyOf(s.writes[*b-1]), key) {
+			return b
+		}
+	}
+}
+
+// set stores a copy of key and value, replacing any earlier write of key.
+func (s *writeSet) set(key, value []byte, deleted bool) {
+	if 2*len(s.writes) >= len(s.buckets) {
+		s.buckets = make([]uint32, max(2*len(s.buckets), minBuckets))
+		for i, w := range s.writes {
+			*s.bucket(s.keyOf(w)) = uint32(i + 1)
+		}
+	}
+	s.add(key, value, deleted)
+	s.touched[rangeOf(key)] = true
+	if b, last := s.bucket(key), len(s.writes)-1; *b == 0 {
+		*b = uint32(last + 1)
+	} else {
+		s.writes[*b-1] = s.writes[last]
+		s.writes = s.writes[:last]
+	}
+}
+
+// get returns a copy of key's value and reports whether key was written. The value is nil for a
+// deletion.
+func (s *writeSet) get(key []byte) (value []byte, written bool) {
+	if len(s.writes) == 0 {
+		return nil, false
+	}
+	b := *s.bucket(key)
+	if b == 0 || s.writes[b-1].deleted {
+		return nil, b != 0
+	}
+	return append([]byte{}, s.valueOf(s.writes[b-1])...), true
+}
+
+// sorted returns the writes in key order, reusing dst. It does not modify the set.
+func (s *writeSet) sorted(dst []write) []write {
+	dst = append(dst[:0], s.writes...)
+	slices.SortFunc(dst, func(a, b write) int { return bytes.Compare(s.keyOf(a), s.keyOf(b)) })
+	return dst
+}
+
+// reset empties the set. It releases an oversized bucket array, which would be slow to clear.
+func (s *writeSet) reset() {
+	if len(s.buckets) > 16*len(s.writes) {
+		s.buckets = nil
+	}
+	clear(s.buckets)
+	clear(s.touched[:])
+	s.writeList.reset()
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// A writeSet answers as a map does, through growth, overwrites, deletions, empty values and being used again.
+// TestWriteSetIsAMap checks a writeSet against a map through growth, overwrites, deletions, empty
+// values and reuse.
 func TestWriteSetIsAMap(t *testing.T) {
 	var s writeSet
 	r := rand.New(rand.NewPCG(1, 2))
@@ -30,7 +31,8 @@ func TestWriteSetIsAMap(t *testing.T) {
 		}
 		for i := range keys + 10 {
 			value, known := want[fmt.Sprint(i)]
-			if got, written := s.get(fmt.Append(nil, i)); written != known || !bytes.Equal(got, value) || (got == nil) != (value == nil) {
+			if got, written := s.get(fmt.Append(nil, i)); written != known || !bytes.Equal(got, value) ||
+				(got == nil) != (value == nil) {
 				t.Fatalf("key %d is %#v, %v; want %#v, %v", i, got, written, value, known)
 			}
 		}
@@ -45,7 +47,7 @@ func TestWriteSetIsAMap(t *testing.T) {
 	}
 }
 
-// stamp applies an entry of about 10 KiB whose records all begin with its index.
+// stamp applies an entry of about 10 KiB whose record values all begin with index.
 func stamp(t *testing.T, s Store, index uint64) {
 	t.Helper()
 	value := append(binary.BigEndian.AppendUint64(nil, index), make([]byte, 100)...)
@@ -59,8 +61,9 @@ func stamp(t *testing.T, s Store, index uint64) {
 	}
 }
 
-// While writes move from the buffer to the database no lookup goes back in time (INV-1), and no scan sees half an entry (INV-2).
-func TestReadersBesideDrains(t *testing.T) {
+// TestReadersDuringDrains checks that during drains a lookup never returns a stale value and a scan
+// never sees part of an entry.
+func TestReadersDuringDrains(t *testing.T) {
 	const last = 2000
 	s := openMem(t, vfs.NewMem())
 	defer s.Close()
@@ -68,7 +71,8 @@ func TestReadersBesideDrains(t *testing.T) {
 	var readers sync.WaitGroup
 	readers.Go(func() {
 		for applied := uint64(1); applied < last && !t.Failed(); applied = s.AppliedIndex() {
-			if value, err := s.Record(TableJob, []byte{99}); len(value) == 0 || binary.BigEndian.Uint64(value) < applied {
+			if value, err := s.Record(TableJob, []byte{99}); len(value) == 0 ||
+				binary.BigEndian.Uint64(value) < applied {
 				t.Errorf("after entry %d a lookup gave %.8x, %v", applied, value, err)
 			}
 		}
@@ -91,18 +95,19 @@ func TestReadersBesideDrains(t *testing.T) {
 	readers.Wait()
 }
 
-// lateHost starts no task: the test runs them.
-type lateHost struct {
+// deferringHost collects goroutines for the test to run, instead of starting them.
+type deferringHost struct {
 	memHost
-	tasks []func()
+	goroutines []func()
 }
 
-func (h *lateHost) Go(_ string, task func()) { h.tasks = append(h.tasks, task) }
+func (h *deferringHost) Go(_ string, task func()) { h.goroutines = append(h.goroutines, task) }
 
-// With a draining task that does not get to run, the buffer stays bounded, Close loses nothing, and the task is harmless afterwards.
-func TestDrainThatComesLate(t *testing.T) {
+// TestLateDrain checks that if the background drain never runs, the buffer stays bounded and Close
+// loses nothing, and that the drain is harmless after Close.
+func TestLateDrain(t *testing.T) {
 	const last = 350
-	h := &lateHost{memHost: memHost{host.NewReal(), vfs.NewMem()}}
+	h := &deferringHost{memHost: memHost{host.NewReal(), vfs.NewMem()}}
 	s, err := OpenPebble(h, "/s", Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -113,10 +118,10 @@ func TestDrainThatComesLate(t *testing.T) {
 			t.Fatalf("the buffer holds %d bytes", held)
 		}
 	}
-	if err := s.Close(); err != nil || len(h.tasks) != 1 {
-		t.Fatalf("closed with %v and %d tasks, want one", err, len(h.tasks))
+	if err := s.Close(); err != nil || len(h.goroutines) != 1 {
+		t.Fatalf("closed with %v and %d goroutines, want one", err, len(h.goroutines))
 	}
-	h.tasks[0]()
+	h.goroutines[0]()
 	again := openMem(t, h.fs)
 	defer again.Close()
 	if got := again.AppliedIndex(); got != last {
@@ -124,14 +129,16 @@ func TestDrainThatComesLate(t *testing.T) {
 	}
 }
 
-// What a database has refused can still be read, and nothing is taken behind it: the database would have a gap.
-func TestDrainThatFails(t *testing.T) {
+// TestFailedDrain checks that after a failed drain the buffered writes stay readable and new writes
+// are rejected.
+func TestFailedDrain(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openMem(t, fs)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	db, err := pebble.Open(s.generationDir(firstGeneration), &pebble.Options{FS: fs, ReadOnly: true, Logger: silentLogger{}})
+	db, err := pebble.Open(s.generationDir(firstGeneration),
+		&pebble.Options{FS: fs, ReadOnly: true, Logger: silentLogger{}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,15 +153,16 @@ func TestDrainThatFails(t *testing.T) {
 		t.Error("a drain into a read-only database succeeded")
 	}
 	if _, err := b.add(&l); err == nil {
-		t.Error("writes were taken after a failed drain")
+		t.Error("writes were accepted after a failed drain")
 	}
 	if got, _ := b.get([]byte("key")); string(got) != "value" {
 		t.Errorf("read %q", got)
 	}
 }
 
-// A scan leaves the buffer alone unless that has something of its directory or table.
-func TestScansDrainWhatTheyNeed(t *testing.T) {
+// TestScansDrainOnlyTheirRange checks that a scan drains the buffer only if it has keys of that
+// directory or table.
+func TestScansDrainOnlyTheirRange(t *testing.T) {
 	s := openMem(t, vfs.NewMem())
 	defer s.Close()
 	if err := s.Apply(1, func(b Batch) { b.PutInode(&Inode{Parent: 2, Name: "a"}) }); err != nil {
@@ -171,15 +179,16 @@ func TestScansDrainWhatTheyNeed(t *testing.T) {
 	}
 }
 
-// A crash while drains and flushes are under way leaves the state of one entry, at FlushedIndex or later; a checkpoint has what the buffer held.
-func TestCrashesBesideDrains(t *testing.T) {
+// TestCrashesDuringDrains checks that a crash during drains and flushes leaves a whole entry at or
+// after FlushedIndex, and that a checkpoint includes buffered writes.
+func TestCrashesDuringDrains(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, err := OpenPebble(memHost{host.NewReal(), fs}, "/s", Options{MemTableBytes: 64 << 10})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	whole := func(s Store, least uint64) {
+	whole := func(s Store, minIndex uint64) {
 		t.Helper()
 		at, stamped := s.AppliedIndex(), 0
 		err := s.Records(TableJob, nil, nil, func(_, value []byte) bool {
@@ -188,8 +197,8 @@ func TestCrashesBesideDrains(t *testing.T) {
 			}
 			return true
 		})
-		if err != nil || at < least || at > 0 && stamped != 100 {
-			t.Fatalf("at entry %d, want %d or later, with %d of its 100 records: %v", at, least, stamped, err)
+		if err != nil || at < minIndex || at > 0 && stamped != 100 {
+			t.Fatalf("at entry %d, want %d or later, with %d of its 100 records: %v", at, minIndex, stamped, err)
 		}
 	}
 	const last = 1001
@@ -204,7 +213,7 @@ func TestCrashesBesideDrains(t *testing.T) {
 	if _, err := s.Checkpoint("/checkpoint"); err != nil {
 		t.Fatal(err)
 	}
-	stamp(t, s, last+1) // stays in the buffer of the state that is given up
+	stamp(t, s, last+1) // stays in the replaced generation's buffer
 	if err := s.Replace("/checkpoint"); err != nil {
 		t.Fatal(err)
 	}

@@ -77,7 +77,7 @@ func TestDeletedLogFolder(t *testing.T) {
 	erase(t, dir, victim, "journal/log")
 	mkdirs(t, cl, "b", 5)
 	said := startAndEnd(t, "master", filepath.Join(dir, victim.Name+".yaml"))
-	for _, want := range []string{"corrupted", filepath.Join(dir, victim.Name, "journal"), "log is gone", "start it again"} {
+	for _, want := range []string{"corrupted", filepath.Join(dir, victim.Name, "journal"), "log is missing", "start it again"} {
 		if !strings.Contains(said, want) {
 			t.Errorf("the refusal lacks %q:\n%s", want, said)
 		}
@@ -109,7 +109,7 @@ func TestDeletedDataFolder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const refusal = "it has not caught up with a leader"
+	const refusal = "has not caught up with a leader"
 	eventually(t, "the master that lost its log refuses its vote", func() error {
 		if !strings.Contains(victim.Log(100), refusal) {
 			return fmt.Errorf("it says:\n%s", victim.Log(10))

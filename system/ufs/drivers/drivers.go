@@ -1,15 +1,11 @@
-// Package drivers opens under stores by their URI. It knows every driver by name, so that what a process can mount is
-// what is written here and not what happens to be linked in.
+// Package drivers opens under stores by URI. The supported forms are
 //
-// What a URI may say:
+//	/path, file:///path   a directory that is shared by all masters and workers
+//	s3://bucket/prefix    also s3a and s3n, as in Hadoop; see s3.Options
+//	mem://name            for tests and the simulator
 //
-//	/path, file:///path   a directory of this machine, the same one on every master and worker
-//	s3://bucket/prefix    also s3a and s3n, as Hadoop writes them; options as s3.Options says
-//	mem://name            tests and the simulator only
-//
-// A new driver is one case in Open, a package beside local and s3, and a run of ufstest's suite. Nothing here wraps
-// what it opens: the caller knows what a mount's options ask for (throttle, read-only), and package ufs in which order
-// they go.
+// To add a driver, add a case to Drivers.Open and to Location. The returned stores are not wrapped;
+// see package ufs for the wrappers and their order.
 package drivers
 
 import (
@@ -27,19 +23,19 @@ import (
 
 const op = "open under store"
 
-// Drivers is the table of drivers. The zero value has those of production.
+// Drivers is a set of drivers. The zero value has the production drivers.
 type Drivers struct {
-	// Mem holds the stores of mem:// URIs, for tests and the simulator; nil refuses them.
+	// Mem holds the stores of mem:// URIs. If it is nil, those URIs are rejected.
 	Mem *mem.Space
 }
 
-// Open opens the store at uri with the drivers of production.
+// Open opens the under store at uri with the production drivers.
 func Open(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
 	return Drivers{}.Open(ctx, h, uri, options)
 }
 
-// Open opens the store at uri: /path, file:///path, s3://bucket/prefix or mem://name. Unknown schemes and options are
-// InvalidArgument; what the store itself says (missing, wrong keys, no connection) has its kind.
+// Open opens the under store at uri. It returns InvalidArgument for an unknown scheme or option,
+// and otherwise the driver's error.
 func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
 	scheme, rest, found := strings.Cut(uri, "://")
 	if !found {
@@ -52,15 +48,17 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 		return openS3(ctx, h, rest, options)
 	case "mem":
 		if d.Mem == nil {
-			return nil, dfs.Errorf(dfs.InvalidArgument, op, uri, "mem:// stores exist only in tests: mount /path or s3://bucket")
+			return nil, dfs.Errorf(dfs.InvalidArgument, op, uri,
+				"mem:// stores exist only in tests: mount /path or s3://bucket")
 		}
 		return d.Mem.Open(h, rest), nil
 	}
-	return nil, dfs.Errorf(dfs.InvalidArgument, op, uri, "no driver for %q: use /path, file:///path or s3://bucket/prefix", scheme)
+	return nil, dfs.Errorf(dfs.InvalidArgument, op, uri,
+		"no driver for %q: use /path, file:///path or s3://bucket/prefix", scheme)
 }
 
-// openLocal opens a directory store. It uses a plain path as it is and percent-decodes the path of a
-// URI.
+// openLocal opens a directory store. It uses a plain path as it is and percent-decodes the path of
+// a URI.
 func openLocal(h host.Host, uri, path string, isURI bool, options map[string]string) (ufs.Store, error) {
 	o, err := local.ParseOptions(options)
 	if err != nil {
@@ -75,13 +73,12 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 	}
 	s, err := local.Open(h, path, o)
 	if err != nil {
-		return nil, err // not a typed nil
+		return nil, err // Avoid returning a typed nil.
 	}
 	return s, nil
 }
 
-// openS3 splits s3://bucket/prefix. A store that s3.Open refuses is nil here, not an interface around a nil pointer,
-// since callers compare with nil.
+// openS3 opens an S3 store. rest has the form bucket/prefix.
 func openS3(ctx context.Context, h host.Host, rest string, options map[string]string) (ufs.Store, error) {
 	o, err := s3.ParseOptions(options)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// TestOpen checks which driver a URI leads to, and what is said of one that leads to none.
+// TestOpen checks the accepted spellings of a local URI, and the errors for invalid URIs.
 func TestOpen(t *testing.T) {
 	dir := t.TempDir() + "/with space"
 	ufstest.Put(t.Context(), t, open(t, t.TempDir()), "x", nil)
@@ -24,7 +24,9 @@ func TestOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	ufstest.Put(t.Context(), t, open(t, dir), "o", []byte("content"))
-	for _, uri := range []string{dir, "file://" + dir, "file://" + strings.ReplaceAll(dir, " ", "%20"), "FILE://localhost" + dir} {
+	for _, uri := range []string{
+		dir, "file://" + dir, "file://" + strings.ReplaceAll(dir, " ", "%20"), "FILE://localhost" + dir,
+	} {
 		if got := ufstest.Get(t.Context(), t, open(t, uri), "o", 0, 100); string(got) != "content" {
 			t.Errorf("%q reads %q", uri, got)
 		}
@@ -47,7 +49,7 @@ func open(t *testing.T, uri string) ufs.Store {
 	return s
 }
 
-// TestMem checks that mem:// opens where a Space is given.
+// TestMem checks that mem:// URIs work when Drivers.Mem is set.
 func TestMem(t *testing.T) {
 	d := drivers.Drivers{Mem: &mem.Space{}}
 	s, err := d.Open(t.Context(), host.NewReal(), "mem://a", nil)

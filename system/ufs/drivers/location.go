@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// Location is where an under store lies, in one form whatever way its URI is written: locations that begin alike, name by name, share
-// files. It asks nobody, so links and further names of one server are not seen through. It ends without a slash.
+// Location returns a canonical form of an under store's URI, without a trailing slash. Two stores
+// overlap if one location is a path prefix of the other. Location does no I/O, so it does not
+// resolve symbolic links or host aliases.
 func Location(uri string, options map[string]string) string {
 	scheme, rest, found := strings.Cut(uri, "://")
 	if !found {

@@ -26,7 +26,9 @@ const (
 // SetAttr implements ufs.AttrSetter. Owner and group are names or numbers. The changes are applied
 // one after the other, so after an error the caller must repeat all of them. A symbolic link is
 // changed itself and ignores mode.
-func (s *Store) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error {
+func (s *Store) SetAttr(
+	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
+) error {
 	const op = "set attributes"
 	uid, gid, err := lookupIDs(op, path, owner, group)
 	if err != nil {
@@ -82,9 +84,9 @@ func fchmodSafely(fd int, mode uint32, uid, gid int) error {
 	return unix.Fchmod(fd, safeMode(mode, st, uid, gid))
 }
 
-// keepAttributes gives the open file fd the owner, extended attributes and mode of old, the file name
-// in dir that it is about to replace. It keeps a set-ID bit only if mode, which the new content was
-// written with, has it too, and the file belongs to uid or gid, for which it was written.
+// keepAttributes copies the owner, extended attributes and mode of the file name in dir, whose
+// status is old, to the open file fd that will replace it. A set-ID bit is kept only if the
+// writer's mode has it too, and the file belongs to the writer's uid or gid.
 func keepAttributes(fd int, dir directory, name string, old *unix.Stat_t, mode uint32, uid, gid int) error {
 	chown := func(uid, gid int) error { return unix.Fchown(fd, uid, gid) }
 	if err := chownIfPermitted(chown, int(old.Uid), int(old.Gid)); err != nil {
@@ -123,7 +125,7 @@ func chownIfPermitted(chown func(uid, gid int) error, uid, gid int) error {
 	return err
 }
 
-// refused reports whether err says that the process or the file system cannot make a change, as
+// refused reports whether err means that the process or the file system cannot make a change, as
 // opposed to an I/O failure.
 func refused(err error) bool {
 	return errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EINVAL) ||
@@ -134,7 +136,8 @@ func refused(err error) bool {
 const maxXattrBytes = 64 << 10
 
 // copyXattrs copies the extended attributes of the file name in dir to the open file fd. It skips
-// attributes that the process may not read or set, and those that vouch for the old content.
+// attributes that the process may not read or set, and security attributes that are tied to the old
+// content.
 func copyXattrs(dir directory, name string, fd int) error {
 	from, err := dir.open(name, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
 	if refused(err) || errors.Is(err, unix.ENOENT) {
@@ -167,11 +170,9 @@ func copyXattrs(dir directory, name string, fd int) error {
 	return nil
 }
 
-// lookupIDs finds the numbers of a user and a group; -1, which leaves the owner as it is, for one that is not given. A
-// number is taken as it stands, known to this machine or not: on NFS it is the server's. One that the system calls would cut is
-// refused: 2^32 would be root, and 2^32-1 nobody's change.
-// A number that is a name as well is taken for the number, as chown(1) would not: names of digits alone are rare, and numbers
-// from an NFS server are not.
+// lookupIDs resolves a user and a group to numeric IDs, returning -1 for a nil argument. A numeric
+// string is used as is, even if this host does not know the ID, because on NFS the IDs are the
+// server's.
 func lookupIDs(op, path string, owner, group *string) (uid, gid int, err error) {
 	uid, gid = -1, -1
 	if owner != nil {
@@ -181,7 +182,8 @@ func lookupIDs(op, path string, owner, group *string) (uid, gid int, err error) 
 		if uid < 0 {
 			u, err := user.Lookup(*owner)
 			if err != nil {
-				return 0, 0, dfs.Errorf(dfs.InvalidArgument, op, path, "this machine has no user %q: give a number", *owner)
+				return 0, 0, dfs.Errorf(dfs.InvalidArgument, op, path, "this host has no user %q: use a numeric ID",
+					*owner)
 			}
 			uid, _ = strconv.Atoi(u.Uid)
 		}
@@ -193,7 +195,8 @@ func lookupIDs(op, path string, owner, group *string) (uid, gid int, err error) 
 		if gid < 0 {
 			g, err := user.LookupGroup(*group)
 			if err != nil {
-				return 0, 0, dfs.Errorf(dfs.InvalidArgument, op, path, "this machine has no group %q: give a number", *group)
+				return 0, 0, dfs.Errorf(dfs.InvalidArgument, op, path, "this host has no group %q: use a numeric ID",
+					*group)
 			}
 			gid, _ = strconv.Atoi(g.Gid)
 		}
@@ -201,22 +204,22 @@ func lookupIDs(op, path string, owner, group *string) (uid, gid int, err error) 
 	return uid, gid, nil
 }
 
-// numericID reads a number; -1 for what is none, and so a name.
+// numericID parses a numeric ID, or returns -1 if text is a name. It rejects values that chown(2)
+// would misread: 2^32 would become root, and 2^32-1 means no change.
 func numericID(op, path, text string) (int, error) {
 	if strings.Trim(text, "0123456789") != "" || text == "" {
 		return -1, nil
 	}
 	id, err := strconv.ParseUint(text, 10, 32)
 	if err != nil || id == math.MaxUint32 {
-		return 0, dfs.Errorf(dfs.InvalidArgument, op, path, "%s is no user or group: their numbers end at %d", text, uint32(math.MaxUint32-1))
+		return 0, dfs.Errorf(dfs.InvalidArgument, op, path, "%s is not a valid user or group ID: the maximum is %d",
+			text, uint32(math.MaxUint32-1))
 	}
 	return int(id), nil
 }
 
-// idNames remembers the names of users and groups, which cost a file read each. A machine has few; idNamesMax bounds
-// what a hostile tree can make it remember.
-// It is cleared when it is full rather than evicting one: names are cheap to find again. A name that changes on
-// the machine is told by the old one until then.
+// idNames caches the names of users and groups. Each map is cleared when it reaches idNamesMax
+// entries; until then, a renamed user or group keeps its old name.
 type idNames struct {
 	mu            sync.Mutex
 	users, groups map[uint32]string
@@ -224,7 +227,7 @@ type idNames struct {
 
 const idNamesMax = 4096
 
-// user is the name of a user, or the number where this machine knows none. It never fails: a listing is worth more than a name.
+// user returns the name of a user, or its decimal ID if the lookup fails.
 func (n *idNames) user(id uint32) string {
 	return n.lookup(&n.users, id, func(s string) (string, error) {
 		u, err := user.LookupId(s)
@@ -235,7 +238,7 @@ func (n *idNames) user(id uint32) string {
 	})
 }
 
-// group is user for groups, which have numbers of their own.
+// group returns the name of a group, or its decimal ID if the lookup fails.
 func (n *idNames) group(id uint32) string {
 	return n.lookup(&n.groups, id, func(s string) (string, error) {
 		g, err := user.LookupGroupId(s)
@@ -246,8 +249,8 @@ func (n *idNames) group(id uint32) string {
 	})
 }
 
-// lookup answers with the number where there is no name. The lock is held while the machine's database is asked: a
-// file, in the common case, and a hundred listings that meet a new owner ask once.
+// lookup returns the cached name of id, calling find on a miss. It holds the lock during find, so
+// that concurrent listings look up a new ID only once.
 func (n *idNames) lookup(names *map[uint32]string, id uint32, find func(string) (string, error)) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

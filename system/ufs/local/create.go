@@ -78,7 +78,7 @@ func (w *writer) replaced(op string, dir directory, name string) (*unix.Stat_t, 
 	case isSymlink(old):
 		return nil, ufs.ErrIsSymlink(op, w.path)
 	case !isRegular(old):
-		return nil, special(op, w.path)
+		return nil, errSpecialFile(op, w.path)
 	}
 	return old, nil
 }
@@ -97,7 +97,7 @@ func (w *writer) Write(p []byte) (int, error) {
 func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	const op = "commit"
 	if w.done {
-		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, w.path, "the writer was committed or aborted before")
+		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, w.path, "the writer is already committed or aborted")
 	}
 	dir, name, err := w.s.openParent(ctx, op, w.path, forWriting)
 	if err != nil {
@@ -151,8 +151,8 @@ func (w *writer) publish(dir directory, name string) error {
 	return dir.sync()
 }
 
-// finishFile gives the file its attributes and syncs it. If old is not nil, the attributes are those
-// of that file, which is name in dir.
+// finishFile gives the file its attributes and syncs it. If old is not nil, the attributes are
+// those of that file, which is name in dir.
 func (w *writer) finishFile(dir directory, name string, old *unix.Stat_t) error {
 	uid, gid := knownIDs(w.o.Owner, w.o.Group)
 	var err error

@@ -49,7 +49,8 @@ func (s *Store) openParent(ctx context.Context, op, path string, why purpose) (d
 		return directory{}, "", dfs.Wrap(err, op, path)
 	}
 	if s.follow && why != forReading {
-		return directory{}, "", dfs.Errorf(dfs.ReadOnly, op, path, "a mount with %s is read-only", ufs.OptionFollowSymlinks)
+		return directory{}, "", dfs.Errorf(dfs.ReadOnly, op, path, "a mount with %s is read-only",
+			ufs.OptionFollowSymlinks)
 	}
 	dir, err := s.openRoot(op)
 	if err != nil || path == "" {
@@ -179,7 +180,9 @@ func (d directory) mkdir(name string, a ufs.Attributes) error {
 		return err
 	}
 	uid, gid := knownIDs(a.Owner, a.Group)
-	if err := chownIfPermitted(func(uid, gid int) error { return unix.Fchown(made.fd, uid, gid) }, uid, gid); err != nil {
+	if err := chownIfPermitted(func(uid, gid int) error {
+		return unix.Fchown(made.fd, uid, gid)
+	}, uid, gid); err != nil {
 		return err
 	}
 	if a.Mode != 0 || a.Owner != "" {

@@ -8,10 +8,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// kinds maps what the kernel says to what a caller can do about it.
-// The order matters only where one errno equals another on some system. ESTALE and EBUSY are worth a retry: the path is
-// looked up anew, and what is in use will not be for ever. EIO is not in the table: a disk that cannot be read is
-// UnderStore at once.
+// kinds maps errno values to error kinds and remedies. ESTALE and EBUSY are transient, because a
+// retry resolves the path again. EIO is deliberately absent, so it is not retried.
 var kinds = []struct {
 	errno  syscall.Errno
 	kind   dfs.Kind
@@ -31,7 +29,7 @@ var kinds = []struct {
 	{syscall.ENAMETOOLONG, dfs.NameTooLong, "the file system has a lower limit on names"},
 	{syscall.ELOOP, dfs.NotDirectory, "a path component is a symbolic link"},
 	{syscall.EXDEV, dfs.CrossMount, "another file system is mounted there: copy instead"},
-	{syscall.ESTALE, dfs.Unavailable, "the NFS server has another file there now"},
+	{syscall.ESTALE, dfs.Unavailable, "the file was replaced on the NFS server"},
 	{syscall.ETIMEDOUT, dfs.Unavailable, "the file server does not answer"},
 	{syscall.EHOSTDOWN, dfs.Unavailable, "the file server does not answer"},
 	{syscall.EBUSY, dfs.Unavailable, "it is in use"},
@@ -40,8 +38,8 @@ var kinds = []struct {
 	{syscall.ENFILE, dfs.ResourceExhausted, "raise the machine's limit on open files (fs.file-max)"},
 }
 
-// convert makes a dfs.Error of what the operating system answered. It returns nil for nil.
-// An error that is ours already keeps its kind, whatever op and path this caller would add.
+// convert converts an operating system error to a dfs.Error. It returns nil and dfs.Errors
+// unchanged.
 func convert(err error, op, path string) error {
 	if err == nil {
 		return nil
@@ -58,7 +56,7 @@ func convert(err error, op, path string) error {
 	return &dfs.Error{Kind: kind, Op: op, Path: path, Detail: detail, Err: err}
 }
 
-// classify looks the errno up, through whatever wraps it; what is in no row is UnderStore, which nothing repeats.
+// classify returns the kind and remedy for the errno that err wraps. The default is UnderStore.
 func classify(err error) (dfs.Kind, string) {
 	for _, k := range kinds {
 		if errors.Is(err, k.errno) {
@@ -68,7 +66,7 @@ func classify(err error) (dfs.Kind, string) {
 	return dfs.UnderStore, ""
 }
 
-// cause is the error without the path that os puts in front, since ours has it.
+// cause returns err's message without the path that package os adds.
 func cause(err error) string {
 	var p *fs.PathError
 	if errors.As(err, &p) {

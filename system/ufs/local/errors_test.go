@@ -12,16 +12,21 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestErrnoKinds: each errno has its kind through whatever wraps it, says its remedy and where it happened, and stays in the
-// chain; what is in no row is UnderStore, which nobody repeats.
+// TestErrnoKinds checks that convert gives each errno its kind, however it is wrapped, and keeps it
+// in the error chain.
 func TestErrnoKinds(t *testing.T) {
 	for errno, want := range map[syscall.Errno]dfs.Kind{
-		syscall.ENOENT: dfs.NotFound, syscall.EEXIST: dfs.AlreadyExists, syscall.ENOTDIR: dfs.NotDirectory, syscall.EISDIR: dfs.IsDirectory,
-		syscall.ENOTEMPTY: dfs.NotEmpty, syscall.EACCES: dfs.PermissionDenied, syscall.EPERM: dfs.PermissionDenied, syscall.EROFS: dfs.ReadOnly,
-		syscall.ENOSPC: dfs.NoSpace, syscall.EDQUOT: dfs.NoSpace, syscall.EFBIG: dfs.NoSpace, syscall.ENAMETOOLONG: dfs.NameTooLong,
-		syscall.ELOOP: dfs.NotDirectory, syscall.EXDEV: dfs.CrossMount, syscall.ESTALE: dfs.Unavailable, syscall.ETIMEDOUT: dfs.Unavailable,
-		syscall.EBUSY: dfs.Unavailable, syscall.EINTR: dfs.Unavailable, syscall.EMFILE: dfs.ResourceExhausted, syscall.ENFILE: dfs.ResourceExhausted,
-		syscall.EIO: dfs.UnderStore, syscall.EINVAL: dfs.UnderStore, syscall.ENXIO: dfs.UnderStore,
+		syscall.ENOENT: dfs.NotFound, syscall.EEXIST: dfs.AlreadyExists, syscall.ENOTDIR: dfs.NotDirectory,
+		syscall.EISDIR:    dfs.IsDirectory,
+		syscall.ENOTEMPTY: dfs.NotEmpty, syscall.EACCES: dfs.PermissionDenied, syscall.EPERM: dfs.PermissionDenied,
+		syscall.EROFS:  dfs.ReadOnly,
+		syscall.ENOSPC: dfs.NoSpace, syscall.EDQUOT: dfs.NoSpace, syscall.EFBIG: dfs.NoSpace,
+		syscall.ENAMETOOLONG: dfs.NameTooLong,
+		syscall.ELOOP:        dfs.NotDirectory, syscall.EXDEV: dfs.CrossMount, syscall.ESTALE: dfs.Unavailable,
+		syscall.ETIMEDOUT: dfs.Unavailable,
+		syscall.EBUSY:     dfs.Unavailable, syscall.EINTR: dfs.Unavailable, syscall.EMFILE: dfs.ResourceExhausted,
+		syscall.ENFILE: dfs.ResourceExhausted,
+		syscall.EIO:    dfs.UnderStore, syscall.EINVAL: dfs.UnderStore, syscall.ENXIO: dfs.UnderStore,
 	} {
 		for form, err := range map[string]error{
 			"bare": errno, "of a path": &fs.PathError{Op: "openat", Path: "/secret/place", Err: errno},
@@ -29,7 +34,8 @@ func TestErrnoKinds(t *testing.T) {
 		} {
 			got := convert(err, "write", "dir/o")
 			var e *dfs.Error
-			if !errors.As(got, &e) || e.Kind != want || e.Op != "write" || e.Path != "dir/o" || !errors.Is(got, errno) || !strings.Contains(e.Detail, errno.Error()) {
+			if !errors.As(got, &e) || e.Kind != want || e.Op != "write" || e.Path != "dir/o" ||
+				!errors.Is(got, errno) || !strings.Contains(e.Detail, errno.Error()) {
 				t.Errorf("%v %s: %#v, want %v", errno, form, got, want)
 			}
 			if form == "of a path" && strings.Contains(e.Detail, "/secret/place") {

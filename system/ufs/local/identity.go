@@ -74,7 +74,8 @@ func (s *Store) openRoot(op string) (directory, error) {
 		return root, convert(err, op, s.dir)
 	}
 	if err != nil {
-		return root, dfs.Errorf(dfs.Unavailable, op, s.dir, "the store's directory cannot be opened (%v): %s", err, remedy)
+		return root, dfs.Errorf(dfs.Unavailable, op, s.dir, "the store's directory cannot be opened (%v): %s",
+			err, remedy)
 	}
 	found, err := identify(root.fd)
 	if err == nil && !s.id.matches(found) {

@@ -47,7 +47,7 @@ import (
 
 const opOpenStore = "open under store"
 
-// Options are the mount options of a directory store.
+// Options are the under-store mount options of the local driver.
 type Options struct {
 	// ID is the expected result of Store.ID. Empty or ufs.AnyStoreID accepts any directory.
 	ID string
@@ -56,7 +56,8 @@ type Options struct {
 	FollowSymlinks bool
 }
 
-// ParseOptions parses a mount's options. It returns InvalidArgument for an unknown or malformed one.
+// ParseOptions parses a mount's options. It returns InvalidArgument for an unknown or malformed
+// one.
 func ParseOptions(options map[string]string) (o Options, err error) {
 	for name, value := range options {
 		switch name {
@@ -67,7 +68,8 @@ func ParseOptions(options map[string]string) (o Options, err error) {
 				return o, dfs.Errorf(dfs.InvalidArgument, opOpenStore, name, "value %q: want true or false", value)
 			}
 		default:
-			return o, dfs.Errorf(dfs.InvalidArgument, opOpenStore, name, "a directory store has no such option: use %s or %s",
+			return o, dfs.Errorf(dfs.InvalidArgument, opOpenStore, name,
+				"a directory store has no such option: use %s or %s",
 				ufs.OptionFollowSymlinks, ufs.OptionStoreID)
 		}
 	}
@@ -98,10 +100,12 @@ func Open(h host.Host, dir string, o Options) (*Store, error) {
 	root, err := s.openRoot(opOpenStore)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
-		return nil, dfs.Errorf(dfs.NotFound, opOpenStore, dir, "no such directory on this machine: make it (on every master and "+
-			"worker: a local under store must be one shared directory), or correct the mount's URI")
+		return nil, dfs.Errorf(dfs.NotFound, opOpenStore, dir,
+			"no such directory on this machine: create it (a local under store must be "+
+				"one directory shared by all masters and workers), or correct the mount's URI")
 	case dfs.IsKind(err, dfs.NotDirectory):
-		return nil, dfs.Errorf(dfs.NotDirectory, opOpenStore, dir, "an under store is a directory: mount the one that holds this file")
+		return nil, dfs.Errorf(dfs.NotDirectory, opOpenStore, dir,
+			"an under store must be a directory: mount the directory that contains this file")
 	case err != nil:
 		return nil, err
 	}
@@ -125,15 +129,17 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 		return ufs.Entry{}, convert(err, op, path)
 	}
 	if e.Unmappable != "" {
-		return ufs.Entry{}, special(op, path)
+		return ufs.Entry{}, errSpecialFile(op, path)
 	}
 	_, e.Name = ufs.Split(path)
 	return e, nil
 }
 
-// special returns the error for a pipe, device or socket. Opening one could block or have effects.
-func special(op, path string) error {
-	return dfs.Errorf(dfs.UnsupportedFeature, op, path, "it is a pipe, device or socket: only files and directories are served")
+// errSpecialFile returns the error for a pipe, device or socket. Opening one could block or have
+// effects.
+func errSpecialFile(op, path string) error {
+	return dfs.Errorf(dfs.UnsupportedFeature, op, path,
+		"it is a pipe, device or socket: only files and directories are served")
 }
 
 // describe returns the entry for name in dir.
@@ -180,7 +186,7 @@ func fingerprint(st *unix.Stat_t) string {
 func (s *Store) Remove(ctx context.Context, path string) error {
 	const op = "remove"
 	if path == "" {
-		return dfs.Errorf(dfs.InvalidArgument, op, path, "the root stays: unmount the store instead")
+		return dfs.Errorf(dfs.InvalidArgument, op, path, "the root cannot be removed: unmount the under store instead")
 	}
 	dir, name, err := s.openParent(ctx, op, path, forWriting)
 	if err != nil {
@@ -201,8 +207,8 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 	return convert(err, op, path)
 }
 
-// removeTemporaries empties the directory name in parent if it holds only Forebay's temporary files,
-// and reports whether it did. A writer that still uses one of them fails at its commit.
+// removeTemporaries empties the directory name in parent if it holds only Forebay's temporary
+// files, and reports whether it did. A writer that still uses one of them fails at its commit.
 func removeTemporaries(parent directory, name string) bool {
 	dir, err := parent.child(name, false)
 	if err != nil {
@@ -224,5 +230,5 @@ func removeTemporaries(parent directory, name string) bool {
 	return true
 }
 
-// notExist reports whether err says that a name does not exist.
+// notExist reports whether err means that a name does not exist.
 func notExist(err error) bool { return errors.Is(err, os.ErrNotExist) }

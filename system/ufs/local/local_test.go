@@ -27,13 +27,15 @@ func open(t *testing.T, dir string) *local.Store {
 	return s
 }
 
-// TestConformance holds the driver to ufs.Store's contract on a real directory.
+// TestConformance runs the conformance suite on a real directory.
 func TestConformance(t *testing.T) {
-	ufstest.Run(t, func(t *testing.T) ufs.Store { return open(t, t.TempDir()) }, ufstest.Options{BigObjectBytes: 9 << 20,
+	ufstest.Run(t, func(t *testing.T) ufs.Store {
+		return open(t, t.TempDir())
+	}, ufstest.Options{BigObjectBytes: 9 << 20,
 		Model: func() ufs.Store { return mem.New(host.NewReal()) }})
 }
 
-// TestOpenErrors checks that a wrong root is explained when the store is opened.
+// TestOpenErrors checks that Open explains an invalid root.
 func TestOpenErrors(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
@@ -43,8 +45,8 @@ func TestOpenErrors(t *testing.T) {
 		kind dfs.Kind
 		word string
 	}{
-		{filepath.Join(dir, "missing"), dfs.NotFound, "make it"},
-		{file, dfs.NotDirectory, "mount the one"},
+		{filepath.Join(dir, "missing"), dfs.NotFound, "create it"},
+		{file, dfs.NotDirectory, "mount the directory"},
 		{"relative/path", dfs.InvalidArgument, "absolute"},
 	} {
 		_, err := local.Open(host.NewReal(), test.dir, local.Options{})
@@ -71,7 +73,8 @@ func list(t *testing.T, s ufs.Store, dir string) map[string]ufs.Entry {
 	return entries
 }
 
-// TestSpecialFiles checks that pipes and odd names are reported as unmappable, and that opening a pipe does not hang.
+// TestSpecialFiles checks that pipes and odd names are reported as unmappable, and that opening a
+// pipe does not hang.
 func TestSpecialFiles(t *testing.T) {
 	root := t.TempDir()
 	must(t, syscall.Mkfifo(filepath.Join(root, "pipe"), 0o644))
@@ -89,7 +92,8 @@ func TestSpecialFiles(t *testing.T) {
 	}
 }
 
-// TestTemporaryFiles checks that they are hidden, that a fresh one stays, and that a day-old one goes.
+// TestTemporaryFiles checks that a listing hides temporary files, and removes only those older than
+// a day.
 func TestTemporaryFiles(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
@@ -110,7 +114,7 @@ func TestTemporaryFiles(t *testing.T) {
 	}
 }
 
-// TestModes checks that modes pass the umask and come back.
+// TestModes checks that modes are stored exactly, regardless of the umask.
 func TestModes(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
@@ -121,12 +125,14 @@ func TestModes(t *testing.T) {
 	must(t, s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o1777}))
 	d, err := s.Stat(t.Context(), "d")
 	must(t, err)
-	if again, _ := s.Stat(t.Context(), "o"); again.Mode != 0o666 || d.Mode != 0o1777 || again.Fingerprint != e.Fingerprint {
+	if again, _ := s.Stat(t.Context(), "o"); again.Mode != 0o666 || d.Mode != 0o1777 ||
+		again.Fingerprint != e.Fingerprint {
 		t.Errorf("file %+v, directory %+v", again, d)
 	}
 }
 
-// TestDiskFull checks the kind that a full disk answers, on a small tmpfs (which takes root to mount).
+// TestDiskFull checks the error kinds for a full and a read-only file system. It needs root to
+// mount a tmpfs.
 func TestDiskFull(t *testing.T) {
 	root := t.TempDir()
 	if err := syscall.Mount("tmpfs", root, "tmpfs", 0, "size=64k"); err != nil {
@@ -155,8 +161,8 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestRemoveDirectoryWithWriters: a directory that looks empty goes, also while writers have temporary files in it; their
-// commits fail. One with a real entry stays, and its writers go on.
+// TestRemoveDirectoryWithWriters checks that a directory with only temporary files can be removed,
+// which fails their commits, and that one with a real entry cannot.
 func TestRemoveDirectoryWithWriters(t *testing.T) {
 	dir := t.TempDir()
 	s, err := local.Open(host.NewReal(), dir, local.Options{})
@@ -184,8 +190,8 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 	}
 }
 
-// TestSpecialFilesStay: what listings do not show is not replaced by who writes to its name, nor by who renames over it.
-func TestSpecialFilesStay(t *testing.T) {
+// TestSpecialFilesAreNotReplaced checks that neither a write nor a rename replaces a pipe.
+func TestSpecialFilesAreNotReplaced(t *testing.T) {
 	dir := t.TempDir()
 	s, ctx := open(t, dir), t.Context()
 	if err := syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600); err != nil {
@@ -204,8 +210,8 @@ func TestSpecialFilesStay(t *testing.T) {
 	}
 }
 
-// TestRenameOverWriters: a directory that looks empty is replaced by another, also while a writer has a temporary file in it; one with
-// an entry is not, and its writer goes on.
+// TestRenameOverWriters checks that a rename can replace a directory with only temporary files, but
+// not one with a real entry.
 func TestRenameOverWriters(t *testing.T) {
 	for _, entry := range []bool{false, true} {
 		s, ctx := open(t, t.TempDir()), t.Context()

@@ -9,14 +9,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestNamesAreAskedOnce: a name costs one question, a number without one as well, and what a tree with ever new owners makes this
-// remember is bounded.
-func TestNamesAreAskedOnce(t *testing.T) {
+// TestIDNamesCache checks that idNames looks up each ID once, including unknown ones, and stays
+// bounded.
+func TestIDNamesCache(t *testing.T) {
 	var n idNames
 	var names map[uint32]string
-	asked := 0
+	lookups := 0
 	find := func(id string) (string, error) {
-		if asked++; id == "7" {
+		if lookups++; id == "7" {
 			return "seven", nil
 		}
 		return "", errors.New("unknown")
@@ -26,20 +26,21 @@ func TestNamesAreAskedOnce(t *testing.T) {
 			t.Errorf("7 is called %q, 8 %q", a, b)
 		}
 	}
-	if asked != 2 {
-		t.Errorf("two names cost %d questions", asked)
+	if lookups != 2 {
+		t.Errorf("two IDs took %d lookups", lookups)
 	}
 	for id := range uint32(3 * idNamesMax) {
 		if n.lookup(&names, id, find); len(names) > idNamesMax {
-			t.Fatalf("%d names are remembered", len(names))
+			t.Fatalf("%d names are cached", len(names))
 		}
 	}
 	if got := n.lookup(&names, 7, find); got != "seven" {
-		t.Errorf("forgotten and asked again, 7 is called %q", got)
+		t.Errorf("after eviction, 7 is called %q", got)
 	}
 }
 
-// TestOwnersByNameAndNumber: numbers are taken as they stand, known or not; names must be known here; what is not given is left.
+// TestOwnersByNameAndNumber checks that lookupIDs accepts known names and any valid number, and
+// rejects everything else.
 func TestOwnersByNameAndNumber(t *testing.T) {
 	me, err := user.Current()
 	if err != nil {
@@ -49,7 +50,8 @@ func TestOwnersByNameAndNumber(t *testing.T) {
 	for _, tt := range []struct {
 		owner, group *string
 		uid, gid     int
-	}{{nil, nil, -1, -1}, {new("4000123"), nil, 4000123, -1}, {nil, new("17"), -1, 17}, {&me.Username, nil, mine, -1}, {new("0"), new("0"), 0, 0}} {
+	}{{nil, nil, -1, -1}, {new("4000123"), nil, 4000123, -1}, {nil, new("17"), -1, 17}, {&me.Username, nil, mine, -1},
+		{new("0"), new("0"), 0, 0}} {
 		uid, gid, err := lookupIDs("test", "f", tt.owner, tt.group)
 		if err != nil || uid != tt.uid || gid != tt.gid {
 			t.Errorf("%+v: %d and %d, %v", tt, uid, gid, err)
@@ -57,8 +59,9 @@ func TestOwnersByNameAndNumber(t *testing.T) {
 	}
 	unknown := new("no-such-name-here")
 	for _, tt := range [][2]*string{{unknown, nil}, {nil, unknown}, {new("1"), unknown}, {new(""), nil},
-		// chown(2) would cut these to root, and to "leave it"
-		{new("4294967296"), nil}, {new("4294967295"), nil}, {nil, new("4294967296")}, {new("-1"), nil}, {nil, new("99999999999999999999")}} {
+		// chown(2) would read these as root or as "no change".
+		{new("4294967296"), nil}, {new("4294967295"), nil}, {nil, new("4294967296")}, {new("-1"), nil},
+		{nil, new("99999999999999999999")}} {
 		if _, _, err := lookupIDs("test", "f", tt[0], tt[1]); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("an unknown name: %v", err)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// everyOperation calls each operation on path and gives their errors by name.
+// everyOperation calls each operation on path and returns the errors by operation name.
 func everyOperation(ctx context.Context, s ufs.Store, path string) map[string]error {
 	errs := map[string]error{}
 	_, errs["stat"] = s.Stat(ctx, path)
@@ -45,10 +45,13 @@ func everyOperation(ctx context.Context, s ufs.Store, path string) map[string]er
 	return errs
 }
 
-// FuzzPaths: whatever a path is, no operation touches anything outside of the root, or a name that is Forebay's own.
+// FuzzPaths checks that no operation on any path modifies anything outside the root.
 func FuzzPaths(f *testing.F) {
-	for _, path := range []string{"", "a", "a/b", "../secret", "a/../../secret", "/etc/passwd", ".", "..", "a//b", "a/", "/", "a\x00b", "\xff",
-		"...", "a/./b", "link/secret", "linkdir/x", strings.Repeat("x", 300), strings.Repeat("d/", 600) + "x", ufs.TempPrefix + "1", "a\\..\\..", " ", "é"} {
+	for _, path := range []string{
+		"", "a", "a/b", "../secret", "a/../../secret", "/etc/passwd", ".", "..", "a//b", "a/", "/", "a\x00b", "\xff",
+		"...", "a/./b", "link/secret", "linkdir/x", strings.Repeat("x", 300), strings.Repeat("d/", 600) + "x",
+		ufs.TempPrefix + "1", "a\\..\\..", " ", "é",
+	} {
 		f.Add(path)
 	}
 	f.Fuzz(func(t *testing.T, path string) {
@@ -71,13 +74,14 @@ func FuzzPaths(f *testing.F) {
 		info, err := os.Stat(filepath.Join(top, "secret"))
 		must(t, err)
 		if len(names) != 3 || string(secret) != "secret" || len(outside) != 0 || info.Mode().Perm() != 0o600 {
-			t.Errorf("path %q: beside the root are %v, the secret is %q with mode %v, outside %v", path, names, secret, info.Mode(), outside)
+			t.Errorf("path %q: beside the root are %v, the secret is %q with mode %v, outside %v",
+				path, names, secret, info.Mode(), outside)
 		}
 	})
 }
 
-// TestSwappedLinks: while a directory is replaced by a link that leads out, over and over, writes below it go into the root
-// or fail; none goes out.
+// TestSwappedLinks checks that writes never escape the root while a directory is repeatedly swapped
+// with a symbolic link to the outside.
 func TestSwappedLinks(t *testing.T) {
 	top := t.TempDir()
 	root, outside := filepath.Join(top, "root"), filepath.Join(top, "outside")
@@ -114,7 +118,8 @@ func TestSwappedLinks(t *testing.T) {
 	}
 }
 
-// TestCanceledCallers: every operation of a caller that has given up says so, and changes nothing.
+// TestCanceledCallers checks that every operation returns Canceled for a canceled context, and
+// changes nothing.
 func TestCanceledCallers(t *testing.T) {
 	s := open(t, t.TempDir())
 	ufstest.Put(t.Context(), t, s, "x", []byte("content"))
@@ -140,7 +145,8 @@ func TestCanceledCallers(t *testing.T) {
 	}
 }
 
-// TestAttributes sets each attribute alone and all at once, by name and by number, and reads them back.
+// TestAttributes sets each attribute alone and all at once, by name and by number, and reads them
+// back.
 func TestAttributes(t *testing.T) {
 	s := open(t, t.TempDir())
 	ufstest.Put(t.Context(), t, s, "o", []byte("content"))
@@ -163,7 +169,7 @@ func TestAttributes(t *testing.T) {
 		{name: "group by name", group: &group.Name},
 		{name: "group by number", group: &me.Gid},
 		{name: "mode", mode: &mode},
-		{name: "mode and owner, whose change takes set-id bits away", mode: &mode, owner: &me.Username, group: &group.Name},
+		{name: "mode and owner together", mode: &mode, owner: &me.Username, group: &group.Name},
 		{name: "time", modTime: &when},
 		{name: "unknown owner", owner: &unknown, kind: dfs.InvalidArgument},
 		{name: "unknown group", group: &unknown, kind: dfs.InvalidArgument},
@@ -183,7 +189,8 @@ func TestAttributes(t *testing.T) {
 		}
 		got, err := s.Stat(t.Context(), "o")
 		must(t, err)
-		if got.Owner != me.Username || got.Group != group.Name || got.Mode&0o777 != want.Mode&0o777 || !got.ModTime.Equal(want.ModTime) {
+		if got.Owner != me.Username || got.Group != group.Name || got.Mode&0o777 != want.Mode&0o777 ||
+			!got.ModTime.Equal(want.ModTime) {
 			t.Errorf("%s: %+v, want %+v", test.name, got, want)
 		}
 		if test.mode != nil && got.Mode&0o1777 != mode&0o1777 { // TestSetIDNeedsTheRealOwner covers the rest
@@ -195,8 +202,8 @@ func TestAttributes(t *testing.T) {
 	}
 }
 
-// TestRepeatedCommit: a commit whose directory could not be synced may be repeated, and finds its rename done; it never
-// replaces what another writer has put there since.
+// TestRepeatedCommit checks that Commit can be repeated after a failure but not after success, and
+// that a later Abort leaves another writer's object intact.
 func TestRepeatedCommit(t *testing.T) {
 	s := open(t, t.TempDir())
 	w, err := s.Create(t.Context(), "d/o", ufs.CreateOptions{Mode: 0o640})
@@ -206,7 +213,7 @@ func TestRepeatedCommit(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := w.Commit(ended); !dfs.IsKind(err, dfs.Canceled) {
-		t.Errorf("a caller that gave up: %v", err)
+		t.Errorf("canceled commit: %v", err)
 	}
 	e, err := w.Commit(t.Context())
 	if err != nil || e.Size != 7 || e.Name != "o" {
@@ -218,6 +225,6 @@ func TestRepeatedCommit(t *testing.T) {
 	ufstest.Put(t.Context(), t, s, "d/o", []byte("another"))
 	w.Abort()
 	if got := ufstest.Get(t.Context(), t, s, "d/o", 0, 100); string(got) != "another" {
-		t.Errorf("an abort behind the commit left %q", got)
+		t.Errorf("an abort after the commit left %q", got)
 	}
 }

@@ -41,7 +41,7 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	case isDir(st):
 		err = dfs.Errorf(dfs.IsDirectory, op, path, "only files can be read")
 	case !isRegular(st):
-		err = special(op, path)
+		err = errSpecialFile(op, path)
 	}
 	if err != nil {
 		_ = unix.Close(fd)
@@ -77,7 +77,8 @@ func (r *reader) Read(p []byte) (int, error) {
 		return 0, convert(err, op, r.path)
 	}
 	if now.Size != r.opened.Size || now.Mtim != r.opened.Mtim {
-		return 0, dfs.Errorf(dfs.Stale, op, r.path, "the content changed in the under store while it was read: read it again")
+		return 0, dfs.Errorf(dfs.Stale, op, r.path,
+			"the content changed in the under store while it was read: read it again")
 	}
 	return n, readErr
 }

@@ -36,7 +36,8 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	switch {
 	case err != nil && !notExist(err):
 		return convert(err, op, to)
-	case err == nil && (!o.NoReplace || o.Resume) && idOf(source) == idOf(target) && isRegular(source) && source.Nlink > 1 &&
+	case err == nil && (!o.NoReplace || o.Resume) && idOf(source) == idOf(target) && isRegular(source) &&
+		source.Nlink > 1 &&
 		!strings.EqualFold(from, to): // one entry, on a case-insensitive file system
 		// rename(2) leaves two hard links to one file as they are. An earlier attempt that stopped
 		// between link(2) and unlink(2) leaves them too; see renameNoReplace.
@@ -68,15 +69,16 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	return convert(err, op, from)
 }
 
-// copyStaged moves a staged object to a target that rename(2) cannot reach, because it is on a nested
-// file system or under another project quota.
+// copyStaged moves a staged object to a target that rename(2) cannot reach, because it is on a
+// nested file system or under another project quota.
 func (s *Store) copyStaged(ctx context.Context, source ufs.Entry, from, to string, exclusive bool) error {
 	r, err := s.Open(ctx, from, 0, source.Size)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = r.Close() }()
-	w, err := s.Create(ctx, to, ufs.CreateOptions{Mode: source.Mode, Owner: source.Owner, Group: source.Group, Exclusive: exclusive})
+	w, err := s.Create(ctx, to,
+		ufs.CreateOptions{Mode: source.Mode, Owner: source.Owner, Group: source.Group, Exclusive: exclusive})
 	if err != nil {
 		return err
 	}
@@ -92,7 +94,9 @@ func (s *Store) copyStaged(ctx context.Context, source ufs.Entry, from, to strin
 }
 
 // prepareReplace checks that source may replace the existing target and prepares both for it.
-func prepareReplace(fromDir directory, from string, source *unix.Stat_t, toDir directory, to string, target *unix.Stat_t) error {
+func prepareReplace(
+	fromDir directory, from string, source *unix.Stat_t, toDir directory, to string, target *unix.Stat_t,
+) error {
 	const op = "rename"
 	_, toName := ufs.Split(to)
 	if err := ufs.CheckReplace(isDir(source), isDir(target), false, to); err != nil {
@@ -102,7 +106,7 @@ func prepareReplace(fromDir directory, from string, source *unix.Stat_t, toDir d
 	case isDir(target):
 		removeTemporaries(toDir, toName)
 	case !isRegular(target) && !isSymlink(target):
-		return special(op, to)
+		return errSpecialFile(op, to)
 	case ufs.IsStaged(from) && isSymlink(target):
 		return ufs.ErrIsSymlink(op, to)
 	case ufs.IsStaged(from):
@@ -114,7 +118,8 @@ func prepareReplace(fromDir directory, from string, source *unix.Stat_t, toDir d
 			return convert(err, op, from)
 		}
 		defer func() { _ = unix.Close(fd) }()
-		return convert(keepAttributes(fd, toDir, toName, target, permissions(source), int(source.Uid), int(source.Gid)), op, to)
+		return convert(
+			keepAttributes(fd, toDir, toName, target, permissions(source), int(source.Uid), int(source.Gid)), op, to)
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// The tests in this file share the directory with another program.
+// write creates an empty file with the given options.
 
 func write(t *testing.T, s ufs.Store, path string, o ufs.CreateOptions) {
 	t.Helper()
@@ -35,8 +35,8 @@ func ownerAndMode(t *testing.T, path string) (uid, mode uint32) {
 	return st.Uid, uint32(st.Mode) & 0o7777
 }
 
-// TestSetIDNeedsTheRealOwner checks that a file never becomes setuid or setgid to anyone but the
-// user and group that it was written for.
+// TestSetIDNeedsTheRealOwner checks that a file becomes setuid or setgid only for the user and
+// group that it was written for.
 func TestSetIDNeedsTheRealOwner(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
@@ -88,7 +88,8 @@ func TestOwnership(t *testing.T) {
 	}
 }
 
-// TestIdentity checks that a missing or replaced root is an outage that ends when the original returns.
+// TestIdentity checks that a missing or replaced root is an outage that ends when the original
+// returns.
 func TestIdentity(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "share")
 	must(t, os.Mkdir(root, 0o755))
@@ -147,8 +148,8 @@ func TestChangeDuringRead(t *testing.T) {
 	}
 }
 
-// TestFollowSymlinks checks the option for datasets made of links: they are readable, cycles end,
-// and nothing can be changed.
+// TestFollowSymlinks checks that with Options.FollowSymlinks, links are read as their targets,
+// cycles are not followed, and the store is read-only.
 func TestFollowSymlinks(t *testing.T) {
 	root, outside := t.TempDir(), t.TempDir()
 	must(t, os.WriteFile(filepath.Join(outside, "blob"), []byte("data"), 0o644))
@@ -186,7 +187,8 @@ func TestStagedAcrossFileSystems(t *testing.T) {
 	s := open(t, root)
 	ufstest.Put(t.Context(), t, s, "nested/f", []byte("old"))
 	ufstest.Put(t.Context(), t, s, ufs.Staged("1"), []byte("new"))
-	if err := s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{NoReplace: true}); !dfs.IsKind(err, dfs.AlreadyExists) {
+	if err := s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{NoReplace: true}); !dfs.IsKind(err,
+		dfs.AlreadyExists) {
 		t.Errorf("no-replace rename: %v", err)
 	}
 	must(t, s.Rename(t.Context(), ufs.Staged("1"), "nested/f", ufs.RenameOptions{}))

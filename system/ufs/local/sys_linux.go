@@ -13,7 +13,8 @@ func renameExclusive(fromDir int, from string, toDir int, to string) error {
 // identify returns the identity of the open directory fd.
 func identify(fd int) (identity, error) {
 	var stx unix.Statx_t
-	if unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &stx) != nil || stx.Mask&unix.STATX_BTIME == 0 ||
+	if unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &stx) != nil ||
+		stx.Mask&unix.STATX_BTIME == 0 ||
 		stx.Btime.Sec <= 0 {
 		st, err := fstat(fd)
 		return identity{inode: st.Ino}, err

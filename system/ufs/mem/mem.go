@@ -1,40 +1,37 @@
-// Package mem is an under store in memory, for tests and the simulator: a small true implementation with directories,
-// fingerprints and atomic commits. It owns its objects and nothing else; it is never used in production.
+// Package mem implements an in-memory under store for tests and the simulator. It is also the
+// reference model that the conformance suite compares other drivers with.
 //
-// It is the reference of what ufs.Store means: where the conformance suite leaves a question open, this answers it in
-// the simplest way. One lock guards a store, no call waits while it holds it, and nothing depends on the clock except
-// the times that entries show, so that the simulator runs it in virtual time and meets the same history for the same
-// seed.
-//
-// Contents are kept whole and never changed in place: a reader goes on with what it has opened, and a replaced content
-// is free when its last reader is. There is no bound on what a store holds but the test's own.
+// No call blocks, and the clock is used only for modification times, so the store is deterministic
+// in the simulator. Contents are immutable, so a reader keeps the version that it opened. The
+// store's size is unbounded.
 package mem
 
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"iter"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/tidwall/btree"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
-	"github.com/tidwall/btree"
 )
 
-// Space is a set of named stores that several nodes of one process share, as they would share a bucket.
-// The zero value is ready. Stores are never removed from it: a mount that comes again finds what it left.
+// Space is a set of named stores that the nodes in one process share, like buckets. The zero value
+// is ready to use. Stores are never removed.
 type Space struct {
 	mu     sync.Mutex
 	stores map[string]*Store
 }
 
-// Open returns the store called name, making it at first use.
-//
-// The store has the clock of the host that came first, also for those that open it later.
+// Open returns the named store, creating it on first use. The store uses the clock of the first
+// host that opens it.
 func (s *Space) Open(h host.Host, name string) *Store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,26 +44,21 @@ func (s *Space) Open(h host.Host, name string) *Store {
 	return s.stores[name]
 }
 
-// Store is one store. A directory is a node of its own.
-//
-// The map is one tree of keys and not one of directories: a listing is then a range, a lookup is one search however deep
-// the path, and a rename of a directory is the only thing that has to walk. Tests rename small directories.
+// Store is an in-memory ufs.Store. It is safe for concurrent use.
 type Store struct {
 	h  host.Host
 	mu sync.Mutex
-	// nodes holds every path but the root, keyed by parent, NUL, name, so that a directory's children lie together in
-	// the order of their names. INV-1: the parent of every node is a directory node or the root.
+	// nodes holds every path except the root, under the keys that key returns. The parent of every
+	// node is a directory node or the root.
 	nodes btree.Map[string, *node]
-	// version makes fingerprints; it never repeats.
+	// version is a counter that makes fingerprints unique.
 	version uint64
 }
 
-// node is an object or a directory. Its attributes are changed in place under the store's lock, its content never is.
-//
-// Directories have no fingerprint: nothing is read from them that could be stale.
+// node is an object, a directory or a symbolic link. Store.mu guards its attributes.
 type node struct {
 	dir          bool
-	data         []byte // replaced whole, never changed: readers keep it
+	data         []byte // immutable, since readers share it
 	mode         uint32
 	owner, group string
 	modTime      time.Time
@@ -74,31 +66,31 @@ type node struct {
 	symlink      string
 }
 
-// New makes an empty store.
+// New returns an empty store.
 func New(h host.Host) *Store { return &Store{h: h} }
 
-// key sorts a directory's children together, by name: NUL is in no name.
+// key returns the parent and name of path joined by NUL, so that a directory's children are
+// adjacent and sorted by name.
 func key(path string) string {
 	dir, name := ufs.Split(path)
 	return dir + "\x00" + name
 }
 
-// get is nil for what is not there, and for the root, which has no node. The caller holds mu.
+// get returns the node at path, or nil if path is missing or is the root. s.mu must be held.
 func (s *Store) get(path string) *node {
 	n, _ := s.nodes.Get(key(path))
 	return n
 }
 
-// entry describes the node under the last name of path.
+// entry returns the ufs.Entry for the node at path.
 func (n *node) entry(path string) ufs.Entry {
 	_, name := ufs.Split(path)
 	return ufs.Entry{Name: name, Dir: n.dir, Size: int64(len(n.data)), ModTime: n.modTime, Mode: n.mode,
 		Owner: n.owner, Group: n.group, Fingerprint: n.fingerprint, Symlink: n.symlink}
 }
 
-// lookup finds a node, telling a missing path from one that leads through a file. The caller holds mu.
-//
-// The root's node is made for each call. What is set on it is forgotten.
+// lookup returns the node at path, or NotFound, or NotDirectory if an ancestor is a file. For the
+// root it returns a temporary node. s.mu must be held.
 func (s *Store) lookup(op, path string) (*node, error) {
 	if err := ufs.CheckPath(op, path); err != nil {
 		return nil, err
@@ -128,12 +120,11 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	return n.entry(path), ctx.Err()
 }
 
-// listPage is how many entries are copied out under the lock at a time.
+// listPage is the number of entries that List copies per lock acquisition.
 const listPage = 1000
 
-// List implements ufs.Store. Entries made or removed meanwhile may or may not be seen.
-//
-// A directory that is removed between two pages ends the listing with NotFound.
+// List implements ufs.Store. It may or may not see concurrent changes, and ends with NotFound if
+// the directory is removed between pages.
 func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return func(yield func(ufs.Entry, error) bool) {
 		for {
@@ -158,8 +149,8 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 	}
 }
 
-// children copies out the next page of entries, so that the lock is not held while they are yielded: a consumer may
-// call the store.
+// children returns the next page of entries. List yields them without the lock, so its caller may
+// use the store.
 func (s *Store) children(dir, after string) ([]ufs.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,9 +171,8 @@ func (s *Store) children(dir, after string) ([]ufs.Entry, error) {
 	return entries, nil
 }
 
-// ascend visits the children of dir whose names are greater than after, in order, until visit returns false.
-//
-// The caller holds mu. visit must not change the tree, which is being walked.
+// ascend visits the children of dir whose names are greater than after, in order, until visit
+// returns false. s.mu must be held, and visit must not modify the tree.
 func (s *Store) ascend(dir, after string, visit func(path string, n *node) bool) {
 	prefix := dir + "\x00"
 	s.nodes.Ascend(prefix+after, func(k string, n *node) bool {
@@ -194,8 +184,7 @@ func (s *Store) ascend(dir, after string, visit func(path string, n *node) bool)
 	})
 }
 
-// reader reads one content, which later writes do not touch.
-// ctx does not end it: a read of memory waits for nothing.
+// reader reads one version of an object. It ignores Open's context.
 type reader struct {
 	io.Reader
 	fingerprint string
@@ -206,9 +195,6 @@ func (r reader) Close() error { return nil }
 func (r reader) Fingerprint() string { return r.fingerprint }
 
 // Open implements ufs.Store.
-// The reader has the content that is there now, for as long as it likes.
-//
-// A range that goes beyond the end is cut, to nothing if need be, and is no error.
 func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -223,12 +209,256 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 		return nil, ufs.ErrIsSymlink("open", path)
 	}
 	if offset < 0 || length < 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0", offset, length)
+		return nil, dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0",
+			offset, length)
 	}
 	from := min(offset, int64(len(n.data)))
 	to := from + min(length, int64(len(n.data))-from)
 	return reader{bytes.NewReader(n.data[from:to]), n.fingerprint}, ctx.Err()
 }
 
-// Close implements ufs.Store; the content stays for the Space's other users.
+// Close implements ufs.Store. The contents remain available to other users of the Space.
 func (s *Store) Close() error { return nil }
+
+// Mkdir implements ufs.Store. Missing parents get the same mode. Like Remove, Rename and SetAttr,
+// it ignores ctx.
+func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ufs.CheckPath("mkdir", path); err != nil {
+		return err
+	}
+	existed := s.get(path) != nil
+	if err := s.mkdir("mkdir", path, a.Mode); err != nil {
+		return err
+	}
+	if n := s.get(path); n != nil && !existed {
+		n.owner, n.group = a.Owner, a.Group
+	}
+	return nil
+}
+
+// Symlink implements ufs.Symlinker.
+func (s *Store) Symlink(_ context.Context, path, target string, a ufs.Attributes) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ufs.CheckPath("symlink", path); err != nil {
+		return err
+	}
+	if path == "" || s.get(path) != nil {
+		return ufs.ErrExists("symlink", path)
+	}
+	parent, _ := ufs.Split(path)
+	if err := s.mkdir("symlink", parent, 0o755); err != nil {
+		return err
+	}
+	s.nodes.Set(key(path), &node{symlink: target, mode: 0o777, owner: a.Owner, group: a.Group, modTime: s.h.Now()})
+	return nil
+}
+
+// mkdir creates path and its missing parents with the given mode. After an error it has created
+// nothing. s.mu must be held.
+func (s *Store) mkdir(op, path string, mode uint32) error {
+	if path == "" {
+		return nil
+	}
+	if n := s.get(path); n != nil {
+		if !n.dir {
+			return dfs.Errorf(dfs.NotDirectory, op, path, "a file of that name exists")
+		}
+		return nil
+	}
+	parent, _ := ufs.Split(path)
+	if err := s.mkdir(op, parent, mode); err != nil {
+		return err
+	}
+	s.nodes.Set(key(path), &node{dir: true, mode: mode, modTime: s.h.Now()})
+	return nil
+}
+
+// Remove implements ufs.Store.
+func (s *Store) Remove(ctx context.Context, path string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, err := s.lookup("remove", path)
+	switch {
+	case err != nil:
+		return err
+	case path == "":
+		return dfs.Errorf(dfs.InvalidArgument, "remove", path,
+			"the root cannot be removed: unmount the under store instead")
+	case n.dir && s.hasChildren(path):
+		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
+	}
+	s.nodes.Delete(key(path))
+	return nil
+}
+
+// hasChildren reports whether the directory at path has entries. s.mu must be held.
+func (s *Store) hasChildren(path string) bool {
+	found := false
+	s.ascend(path, "", func(string, *node) bool { found = true; return false })
+	return found
+}
+
+// Rename implements ufs.Store. It is atomic, and preserves fingerprints and modification times.
+func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ufs.CheckRename(from, to); err != nil {
+		return err
+	}
+	n, err := s.lookup("rename", from)
+	if err != nil || from == to {
+		return err
+	}
+	target, err := s.lookup("rename", to)
+	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+	if target != nil && o.NoReplace {
+		return ufs.ErrExists("rename", to)
+	}
+	if target != nil && target.symlink != "" && ufs.IsStaged(from) {
+		return ufs.ErrIsSymlink("rename", to)
+	}
+	if target != nil {
+		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && s.hasChildren(to), to); err != nil {
+			return err
+		}
+	}
+	parent, _ := ufs.Split(to)
+	if err := s.mkdir("rename", parent, 0o755); err != nil {
+		return err
+	}
+	if target != nil && ufs.IsStaged(from) {
+		n.mode, n.owner, n.group = target.mode&(0o1777|n.mode), target.owner, target.group
+	}
+	s.move(from, to)
+	return nil
+}
+
+// move moves from and its descendants to to. s.mu must be held.
+func (s *Store) move(from, to string) {
+	n := s.get(from)
+	s.nodes.Delete(key(from))
+	s.nodes.Set(key(to), n)
+	if !n.dir {
+		return
+	}
+	var below []string
+	s.ascend(from, "", func(path string, _ *node) bool { below = append(below, path); return true })
+	for _, path := range below {
+		s.move(path, to+path[len(from):])
+	}
+}
+
+// SetAttr implements ufs.AttrSetter. It accepts any owner and group, and does not change the
+// fingerprint.
+func (s *Store) SetAttr(
+	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
+) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, err := s.lookup("set attributes", path)
+	if err != nil {
+		return err
+	}
+	if mode != nil {
+		n.mode = *mode & 0o7777
+	}
+	if owner != nil {
+		n.owner = *owner
+	}
+	if group != nil {
+		n.group = *group
+	}
+	if modTime != nil {
+		n.modTime = *modTime
+	}
+	return nil
+}
+
+// Create implements ufs.Store. It checks path now and again in Commit. Among concurrent writers,
+// the last to commit wins.
+func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if path == "" {
+		return nil, dfs.Errorf(dfs.IsDirectory, "create", path, "the root is a directory: give a path below it")
+	}
+	n, err := s.lookup("create", path)
+	if err != nil && (!dfs.IsKind(err, dfs.NotFound) || ufs.CheckPath("create", path) != nil) {
+		return nil, err
+	}
+	if err := checkReplace("create", path, n, o); err != nil {
+		return nil, err
+	}
+	return &writer{s: s, path: path, o: o}, nil
+}
+
+// checkReplace returns an error if a file created with o may not replace old, which is nil if the
+// path is free.
+func checkReplace(op, path string, old *node, o ufs.CreateOptions) error {
+	switch {
+	case old == nil:
+		return nil
+	case o.Exclusive:
+		return ufs.ErrExists(op, path)
+	case old.dir:
+		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
+	case old.symlink != "":
+		return ufs.ErrIsSymlink(op, path)
+	}
+	return nil
+}
+
+// writer buffers an object's content. Commit hands the buffer to the object without copying, so
+// nothing may be written afterwards.
+type writer struct {
+	s    *Store
+	path string
+	o    ufs.CreateOptions
+	data bytes.Buffer
+	done bool
+}
+
+// Write implements io.Writer.
+func (w *writer) Write(p []byte) (int, error) { return w.data.Write(p) }
+
+// Commit implements ufs.Writer. It may be repeated after an error, but not after success.
+func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
+	w.s.mu.Lock()
+	defer w.s.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return ufs.Entry{}, dfs.Wrap(err, "commit", w.path)
+	}
+	if w.done {
+		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path,
+			"the writer is already committed or aborted")
+	}
+	old := w.s.get(w.path)
+	if err := checkReplace("commit", w.path, old, w.o); err != nil {
+		return ufs.Entry{}, err
+	}
+	parent, _ := ufs.Split(w.path)
+	if err := w.s.mkdir("commit", parent, 0o755); err != nil {
+		return ufs.Entry{}, err
+	}
+	w.done = true
+	w.s.version++
+	n := &node{data: w.data.Bytes(), mode: w.o.Mode & 0o7777, owner: w.o.Owner, group: w.o.Group, modTime: w.s.h.Now(),
+		fingerprint: fmt.Sprintf("%d-%d", w.s.version, w.data.Len())}
+	if old != nil {
+		n.mode, n.owner, n.group = old.mode&(0o1777|n.mode), old.owner, old.group
+	}
+	w.s.nodes.Set(key(w.path), n)
+	return n.entry(w.path), nil
+}
+
+// Abort implements ufs.Writer.
+func (w *writer) Abort() {
+	if !w.done {
+		w.done, w.data = true, bytes.Buffer{}
+	}
+}

@@ -9,7 +9,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// TestConformance holds the in-memory driver to ufs.Store's contract.
+// TestConformance runs the conformance suite on the in-memory driver.
 func TestConformance(t *testing.T) {
 	ufstest.Run(t, func(t *testing.T) ufs.Store { return mem.New(host.NewReal()) }, ufstest.Options{})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// paths is every path of a store, in the order of a walk.
+// paths returns all paths under dir in depth-first order.
 func paths(t *testing.T, s ufs.Store, dir string) (all []string) {
 	t.Helper()
 	for e, err := range s.List(t.Context(), dir, "") {
@@ -30,7 +30,8 @@ func paths(t *testing.T, s ufs.Store, dir string) (all []string) {
 	return all
 }
 
-// TestMoves renames trees and checks where everything is then, siblings with a common prefix left alone.
+// TestMoves checks that a rename moves a whole subtree and leaves siblings with a common prefix
+// alone.
 func TestMoves(t *testing.T) {
 	for _, test := range []struct {
 		from, to string
@@ -56,7 +57,8 @@ func TestMoves(t *testing.T) {
 	}
 }
 
-// TestRefusedMoves: a rename that is refused says why and changes nothing, not even a parent of the target.
+// TestRefusedMoves checks that a failed rename returns the right kind and changes nothing, not even
+// the target's parents.
 func TestRefusedMoves(t *testing.T) {
 	s := mem.New(host.NewReal())
 	for _, path := range []string{"d/o", "e/o", "o"} {
@@ -67,8 +69,10 @@ func TestRefusedMoves(t *testing.T) {
 		from, to string
 		kind     dfs.Kind
 	}{
-		{"missing", "new/x", dfs.NotFound}, {"o/x", "y", dfs.NotDirectory}, {"d", "e", dfs.NotEmpty}, {"d", "o", dfs.NotDirectory},
-		{"o", "d", dfs.IsDirectory}, {"d", "d/o/x", dfs.InvalidArgument}, {"", "x", dfs.InvalidArgument}, {"o", "", dfs.InvalidArgument},
+		{"missing", "new/x", dfs.NotFound}, {"o/x", "y", dfs.NotDirectory}, {"d", "e", dfs.NotEmpty},
+		{"d", "o", dfs.NotDirectory},
+		{"o", "d", dfs.IsDirectory}, {"d", "d/o/x", dfs.InvalidArgument}, {"", "x", dfs.InvalidArgument},
+		{"o", "", dfs.InvalidArgument},
 		{"d", "o/x", dfs.NotDirectory}, {"d", "o/x/y", dfs.NotDirectory}, {"missing", "missing", dfs.NotFound},
 	} {
 		if err := s.Rename(t.Context(), test.from, test.to, ufs.RenameOptions{}); !dfs.IsKind(err, test.kind) {
@@ -80,9 +84,9 @@ func TestRefusedMoves(t *testing.T) {
 	}
 }
 
-// TestWritersMeet: a path that was taken by a directory, or led through a file, since Create is refused at Commit; the writer
-// may be committed once the way is free, and only once.
-func TestWritersMeet(t *testing.T) {
+// TestCommitConflicts checks that Commit fails if the path became a directory or a parent became a
+// file, and that it succeeds exactly once after the conflict is removed.
+func TestCommitConflicts(t *testing.T) {
 	s := mem.New(host.NewReal())
 	begin := func(path string) ufs.Writer {
 		w, err := s.Create(t.Context(), path, ufs.CreateOptions{Mode: 0o7_0644})
@@ -114,7 +118,7 @@ func TestWritersMeet(t *testing.T) {
 	cancel()
 	for path, w := range map[string]ufs.Writer{"a": taken, "b/c": through} {
 		if _, err := w.Commit(canceled); !dfs.IsKind(err, dfs.Canceled) {
-			t.Errorf("%s for a caller that gave up: %v", path, err)
+			t.Errorf("%s with a canceled context: %v", path, err)
 		}
 		if e, err := w.Commit(t.Context()); err != nil || e.Size != int64(len(path)) || e.Mode != 0o644 {
 			t.Errorf("%s: %+v, %v", path, e, err)
@@ -129,7 +133,8 @@ func TestWritersMeet(t *testing.T) {
 	}
 }
 
-// TestReadersKeepTheirContent: a reader goes on with what it opened when the object is replaced and when it is removed.
+// TestReadersKeepTheirContent checks that an open reader is unaffected when its object is replaced
+// or removed.
 func TestReadersKeepTheirContent(t *testing.T) {
 	s := mem.New(host.NewReal())
 	first := ufstest.Put(t.Context(), t, s, "o", []byte("first"))
@@ -153,9 +158,9 @@ func TestReadersKeepTheirContent(t *testing.T) {
 	}
 }
 
-// TestPagesOfAListing: a listing over many pages gives each name that stays once, in order, while others come and go between
-// the entries, and stops when its consumer or its context does.
-func TestPagesOfAListing(t *testing.T) {
+// TestListAcrossPages checks that a multi-page listing yields each unchanged name once and in order
+// during concurrent changes, and stops when its context is canceled.
+func TestListAcrossPages(t *testing.T) {
 	s := mem.New(host.NewReal())
 	const n = 2500
 	for i := range n {
@@ -169,7 +174,7 @@ func TestPagesOfAListing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got = append(got, e.Name); i%3 == 0 { // behind, and at the place
+		if got = append(got, e.Name); i%3 == 0 { // Add an entry after the cursor and remove the one at it.
 			_ = s.Mkdir(t.Context(), "d/"+e.Name+"-new", ufs.Attributes{Mode: 0})
 			_ = s.Remove(t.Context(), "d/"+e.Name)
 		}
@@ -190,11 +195,12 @@ func TestPagesOfAListing(t *testing.T) {
 		cancel()
 	}
 	if !dfs.IsKind(last, dfs.Canceled) || seen > 1000 {
-		t.Errorf("%d entries for a caller that gave up, then %v", seen, last)
+		t.Errorf("%d entries after cancellation, then %v", seen, last)
 	}
 }
 
-// TestSetAttr: what is nil stays, the type bits of a mode are cut off, and a path that is not there has no attributes.
+// TestSetAttr checks that nil arguments change nothing, that file type bits are dropped from the
+// mode, and that invalid paths fail.
 func TestSetAttr(t *testing.T) {
 	s := mem.New(host.NewReal())
 	before := ufstest.Put(t.Context(), t, s, "o", []byte("x"))
@@ -208,10 +214,13 @@ func TestSetAttr(t *testing.T) {
 	if err := s.SetAttr(t.Context(), "o", &mode, &owner, nil, &when); err != nil {
 		t.Error(err)
 	}
-	if e, _ := s.Stat(t.Context(), "o"); e.Mode != 0o4711 || e.Owner != owner || e.Group != "" || !e.ModTime.Equal(when) || e.Fingerprint != before.Fingerprint {
+	if e, _ := s.Stat(t.Context(), "o"); e.Mode != 0o4711 || e.Owner != owner || e.Group != "" ||
+		!e.ModTime.Equal(when) || e.Fingerprint != before.Fingerprint {
 		t.Errorf("set: %+v", e)
 	}
-	for path, kind := range map[string]dfs.Kind{"missing": dfs.NotFound, "o/x": dfs.NotDirectory, "../o": dfs.InvalidArgument} {
+	for path, kind := range map[string]dfs.Kind{
+		"missing": dfs.NotFound, "o/x": dfs.NotDirectory, "../o": dfs.InvalidArgument,
+	} {
 		if err := s.SetAttr(t.Context(), path, &mode, nil, &group, nil); !dfs.IsKind(err, kind) {
 			t.Errorf("%s: %v", path, err)
 		}

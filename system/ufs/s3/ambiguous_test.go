@@ -17,8 +17,8 @@ import (
 
 func isCopy(r *http.Request) bool { return r.Header.Get("X-Amz-Copy-Source") != "" }
 
-// TestAbortedUploadIsNoSuccess checks that an object of equal size does not pass for the result of an
-// upload that the server has forgotten.
+// TestAbortedUploadIsNoSuccess checks that an existing object of equal size is not mistaken for the
+// result of an upload that the server aborted.
 func TestAbortedUploadIsNoSuccess(t *testing.T) {
 	const size = 6 << 20
 	server := s3fake.Start(t)
@@ -58,7 +58,8 @@ func TestExclusiveWriteWithLostReply(t *testing.T) {
 	}
 }
 
-// TestRenameFailures checks what a directory rename leaves when one object cannot be copied or deleted.
+// TestRenameFailures checks what a directory rename leaves when one object cannot be copied or
+// deleted.
 func TestRenameFailures(t *testing.T) {
 	keysBelow := func(dir string) (keys []string) {
 		for i := range 50 {
@@ -73,10 +74,12 @@ func TestRenameFailures(t *testing.T) {
 		want  []string
 	}{
 		"archived object": {
-			fail: isCopy, reply: s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidObjectState"}, want: keysBelow("from"),
+			fail: isCopy, reply: s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidObjectState"},
+			want: keysBelow("from"),
 		},
 		"error in the body of a 200": {
-			fail: isCopy, reply: s3fake.Failure{Status: http.StatusOK, Code: "InternalError"}, cause: ufs.ErrRenameUnfinished,
+			fail: isCopy, reply: s3fake.Failure{Status: http.StatusOK, Code: "InternalError"},
+			cause: ufs.ErrRenameUnfinished,
 		},
 		"locked object": {
 			fail:  func(r *http.Request) bool { return r.Method == http.MethodDelete },
@@ -113,8 +116,8 @@ func TestRenameFailures(t *testing.T) {
 	}
 }
 
-// TestRenameSparesConcurrentWrites checks that an object written to the source after its copy is not
-// deleted, and that objects are copied concurrently.
+// TestRenameSparesConcurrentWrites checks that an object written to the source after its copy is
+// not deleted, and that objects are copied concurrently.
 func TestRenameSparesConcurrentWrites(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Put("from/a", "old")

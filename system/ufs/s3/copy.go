@@ -14,7 +14,8 @@ import (
 // copyPartBytes is the part size of a multipart copy. It allows the protocol's largest object.
 const copyPartBytes = 1 << 30
 
-// placementHeaders are the properties that a server resets on a copy unless the request repeats them.
+// placementHeaders are the properties that a server resets on a copy unless the request repeats
+// them.
 var placementHeaders = []string{
 	"X-Amz-Storage-Class",
 	"X-Amz-Server-Side-Encryption",
@@ -23,8 +24,11 @@ var placementHeaders = []string{
 	"X-Amz-Website-Redirect-Location",
 }
 
-// contentHeaders are the properties that a single-request copy inherits and a multipart copy does not.
-var contentHeaders = []string{"Content-Type", "Content-Encoding", "Content-Language", "Content-Disposition", "Cache-Control"}
+// contentHeaders are the properties that a single-request copy inherits and a multipart copy does
+// not.
+var contentHeaders = []string{
+	"Content-Type", "Content-Encoding", "Content-Language", "Content-Disposition", "Cache-Control",
+}
 
 // copy copies the object at key from to key to on the server, with its encryption, storage class,
 // content headers, user metadata and tags. It returns Conflict if the source no longer has the
@@ -42,7 +46,9 @@ func (s *Store) copy(ctx context.Context, from, to, etag string, exclusive bool)
 	if source.Size > s.copyLimitBytes {
 		err = s.copyInParts(ctx, source, from, to, exclusive)
 	} else {
-		err = conditionally(exclusive, func(exclusive bool) error { return s.copyWhole(ctx, source, from, to, exclusive) })
+		err = conditionally(exclusive, func(exclusive bool) error {
+			return s.copyWhole(ctx, source, from, to, exclusive)
+		})
 	}
 	if exclusive && isPreconditionFailed(err) {
 		if _, missing := s.core.StatObject(ctx, s.bucket, to, minio.StatObjectOptions{}); missing == nil {
@@ -69,21 +75,24 @@ func (s *Store) copyWhole(ctx context.Context, source minio.ObjectInfo, from, to
 	if exclusive {
 		headers["If-None-Match"] = "*"
 	}
-	made, err := s.core.CopyObject(ctx, s.bucket, from, s.bucket, to, headers, minio.CopySrcOptions{}, minio.PutObjectOptions{})
+	made, err := s.core.CopyObject(ctx, s.bucket, from, s.bucket, to, headers, minio.CopySrcOptions{},
+		minio.PutObjectOptions{})
 	if err == nil && made.ETag == "" {
 		return errCopyUnconfirmed
 	}
 	return err
 }
 
-// errCopyUnconfirmed stands for a copy that failed after the server had sent status 200. The error is
+// errCopyUnconfirmed reports a copy that failed after the server had sent status 200. The error is
 // then in the body, which minio-go decodes as an empty result.
 var errCopyUnconfirmed = minio.ErrorResponse{
 	StatusCode: http.StatusInternalServerError, Code: "InternalError", Message: "the server did not confirm the copy",
 }
 
 func (s *Store) copyInParts(ctx context.Context, source minio.ObjectInfo, from, to string, exclusive bool) (err error) {
-	o := minio.PutObjectOptions{UserMetadata: headersOf(source, append(contentHeaders, placementHeaders...)), Expires: source.Expires}
+	o := minio.PutObjectOptions{
+		UserMetadata: headersOf(source, append(contentHeaders, placementHeaders...)), Expires: source.Expires,
+	}
 	for name, value := range source.UserMetadata {
 		o.UserMetadata["X-Amz-Meta-"+name] = value
 	}

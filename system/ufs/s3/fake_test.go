@@ -23,7 +23,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
-// The client tries a request twice, with a pause of up to a second in between that no test needs.
+// init shortens minio-go's retry backoff, which is up to a second.
 func init() { minio.DefaultRetryUnit, minio.DefaultRetryCap = time.Millisecond, time.Millisecond }
 
 func openFake(t *testing.T, server *s3fake.Server, uri string) ufs.Store {
@@ -35,8 +35,8 @@ func openFake(t *testing.T, server *s3fake.Server, uri string) ufs.Store {
 	return s
 }
 
-// TestFakeConformance holds the driver to ufs.Store's contract on the server in this process: where no real server is at
-// hand, and with pages of a few keys, which shift every listing's place among its pages.
+// TestFakeConformance runs the conformance suite against the fake server, with several small page
+// sizes to exercise page boundaries.
 func TestFakeConformance(t *testing.T) {
 	o := ufstest.Options{BigObjectBytes: 13 << 20, NoAttributes: true, NoFileAsDirectory: true,
 		Model: func() ufs.Store { return mem.New(host.NewReal()) }}
@@ -52,8 +52,8 @@ func TestFakeConformance(t *testing.T) {
 	}
 }
 
-// TestKinds gives each operation each sort of error that a server has, and checks the kind that comes out, and that it says
-// where and why. A kind decides whether a call is tried again, so a wrong one is a lost write or an endless loop.
+// TestKinds checks the error kind that each operation returns for each S3 error. The kind
+// determines whether a call is retried.
 func TestKinds(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
@@ -90,25 +90,33 @@ func TestKinds(t *testing.T) {
 		kind   dfs.Kind
 	}{
 		{403, "AccessDenied", dfs.PermissionDenied}, {403, "SignatureDoesNotMatch", dfs.PermissionDenied},
-		{403, "ExpiredToken", dfs.PermissionDenied}, {403, "RequestTimeTooSkewed", dfs.PermissionDenied}, {401, "Whatever", dfs.PermissionDenied},
-		{403, "SomethingNew", dfs.PermissionDenied}, {403, "QuotaExceeded", dfs.NoSpace}, {507, "XMinioStorageFull", dfs.NoSpace},
-		{507, "SomethingNew", dfs.NoSpace}, {412, "PreconditionFailed", dfs.Conflict}, {400, "KeyTooLongError", dfs.NameTooLong},
+		{403, "ExpiredToken", dfs.PermissionDenied}, {403, "RequestTimeTooSkewed", dfs.PermissionDenied},
+		{401, "Whatever", dfs.PermissionDenied},
+		{403, "SomethingNew", dfs.PermissionDenied}, {403, "QuotaExceeded", dfs.NoSpace},
+		{507, "XMinioStorageFull", dfs.NoSpace},
+		{507, "SomethingNew", dfs.NoSpace}, {412, "PreconditionFailed", dfs.Conflict},
+		{400, "KeyTooLongError", dfs.NameTooLong},
 		{400, "SomethingNew", dfs.UnderStore}, {403, "InvalidObjectState", dfs.UnsupportedFeature},
-		{501, "NotImplemented", dfs.UnsupportedFeature}, {503, "SlowDown", dfs.Unavailable}, {500, "InternalError", dfs.Unavailable},
-		{503, "ServiceUnavailable", dfs.Unavailable}, {429, "TooManyRequests", dfs.Unavailable}, {502, "SomethingNew", dfs.Unavailable},
+		{501, "NotImplemented", dfs.UnsupportedFeature}, {503, "SlowDown", dfs.Unavailable},
+		{500, "InternalError", dfs.Unavailable},
+		{503, "ServiceUnavailable", dfs.Unavailable}, {429, "TooManyRequests", dfs.Unavailable},
+		{502, "SomethingNew", dfs.Unavailable},
 	} {
-		server.Fail(func(*http.Request) *s3fake.Failure { return &s3fake.Failure{Status: test.status, Code: test.code} })
+		server.Fail(func(*http.Request) *s3fake.Failure {
+			return &s3fake.Failure{Status: test.status, Code: test.code}
+		})
 		for name, do := range operations {
 			err := do()
-			if (name == "stat" || name == "mkdir" || name == "remove" || name == "rename") && bodiless(test.code) {
-				continue // they ask by HEAD, whose answer has no body: only the status tells
+			if (name == "stat" || name == "mkdir" || name == "remove" || name == "rename") &&
+				needsErrorBody(test.code) {
+				continue // These operations use HEAD, whose response has no error code.
 			}
 			if !dfs.IsKind(err, test.kind) {
 				t.Errorf("%s, %d %s: %v, want %v", name, test.status, test.code, err, test.kind)
 			}
 			var e *dfs.Error
 			if !errors.As(err, &e) || e.Op == "" {
-				t.Errorf("%s, %d %s: %v does not say what was tried", name, test.status, test.code, err)
+				t.Errorf("%s, %d %s: %v does not name the operation", name, test.status, test.code, err)
 			}
 		}
 	}
@@ -124,24 +132,34 @@ func TestKinds(t *testing.T) {
 	}
 }
 
-// bodiless tells whether a status alone leads to another kind than the code that would come with it.
-func bodiless(code string) bool {
+// needsErrorBody reports whether code maps to a different kind than its HTTP status alone.
+func needsErrorBody(code string) bool {
 	return slices.Contains([]string{"QuotaExceeded", "KeyTooLongError", "InvalidObjectState", "NotImplemented"}, code)
 }
 
-// TestLostReplies loses the answer to each request of a write, a removal and a rename, one after the other, under Retry:
-// what the caller is told is what is there, and nothing is left of the attempts.
+// TestLostReplies drops the reply to each request of a write, a removal and a rename in turn. It
+// checks that the operation succeeds under Retry and leaves no extra objects.
 func TestLostReplies(t *testing.T) {
 	big := strings.Repeat("x", 11<<20)
 	for name, test := range map[string]struct {
 		do   func(s ufs.Store) error
 		want []string
 	}{
-		"small":              {func(s ufs.Store) error { return put(s, "new", "content") }, []string{"d/a", "d/b", "new", "o"}},
-		"big":                {func(s ufs.Store) error { return put(s, "new", big) }, []string{"d/a", "d/b", "new", "o"}},
-		"remove":             {func(s ufs.Store) error { return s.Remove(context.Background(), "o") }, []string{"d/a", "d/b"}},
-		"rename":             {func(s ufs.Store) error { return s.Rename(context.Background(), "o", "p", ufs.RenameOptions{}) }, []string{"d/a", "d/b", "p"}},
-		"rename a directory": {func(s ufs.Store) error { return s.Rename(context.Background(), "d", "e", ufs.RenameOptions{}) }, []string{"e/", "e/a", "e/b", "o"}},
+		"small": {func(s ufs.Store) error {
+			return put(s, "new", "content")
+		}, []string{"d/a", "d/b", "new", "o"}},
+		"big": {func(s ufs.Store) error {
+			return put(s, "new", big)
+		}, []string{"d/a", "d/b", "new", "o"}},
+		"remove": {func(s ufs.Store) error {
+			return s.Remove(context.Background(), "o")
+		}, []string{"d/a", "d/b"}},
+		"rename": {func(s ufs.Store) error {
+			return s.Rename(context.Background(), "o", "p", ufs.RenameOptions{})
+		}, []string{"d/a", "d/b", "p"}},
+		"rename a directory": {func(s ufs.Store) error {
+			return s.Rename(context.Background(), "d", "e", ufs.RenameOptions{})
+		}, []string{"e/", "e/a", "e/b", "o"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for at, lost := 1, true; lost; at++ {
@@ -149,7 +167,8 @@ func TestLostReplies(t *testing.T) {
 				for _, key := range []string{"d/a", "d/b", "o"} {
 					server.Put(key, "content")
 				}
-				s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{Base: time.Microsecond, Max: time.Microsecond})
+				s := ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"),
+					ufs.RetryOptions{Base: time.Microsecond, Max: time.Microsecond})
 				var requests atomic.Int64 // a directory rename sends requests concurrently
 				server.Fail(func(r *http.Request) *s3fake.Failure {
 					if n := int(requests.Add(1)); n == at || n == at+1 { // minio-go retries once
@@ -192,8 +211,8 @@ func put(s ufs.Store, path, content string) error {
 	return err
 }
 
-// TestForgottenUpload: an upload that a lifecycle rule aborted is not taken for one that was completed, even with an object
-// of another size there; one whose completion was only not heard of is.
+// TestForgottenUpload checks that Commit fails, and the old object survives, if a lifecycle rule
+// aborted the upload.
 func TestForgottenUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
@@ -220,8 +239,8 @@ func TestForgottenUpload(t *testing.T) {
 	}
 }
 
-// TestAbortEndsTheUpload: what a writer has uploaded in parts is dropped when it is aborted, also after its caller's context
-// has ended, since parts cost money.
+// TestAbortEndsTheUpload checks that Abort aborts the multipart upload even after the writer's
+// context has ended.
 func TestAbortEndsTheUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
@@ -248,7 +267,7 @@ func TestAbortEndsTheUpload(t *testing.T) {
 	}
 }
 
-// TestFailedPartIsKept: a part that could not be uploaded is tried again by the next call, in its place (INV-1 of the writer).
+// TestFailedPartIsKept checks that the next Write retries a part that failed to upload.
 func TestFailedPartIsKept(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
@@ -270,22 +289,22 @@ func TestFailedPartIsKept(t *testing.T) {
 	})
 	n, err := w.Write(content)
 	if !dfs.IsKind(err, dfs.Unavailable) || n != 5<<20 {
-		t.Fatalf("%d bytes taken, %v", n, err)
+		t.Fatalf("wrote %d bytes, %v", n, err)
 	}
 	down = false
 	if m, err := w.Write(content[n:]); err != nil || m != len(content)-n {
-		t.Fatalf("%d bytes taken, %v", m, err)
+		t.Fatalf("wrote %d bytes, %v", m, err)
 	}
 	if e, err := w.Commit(t.Context()); err != nil || e.Size != int64(len(content)) {
 		t.Fatalf("%+v, %v", e, err)
 	}
 	if got := ufstest.Get(t.Context(), t, s, "o", 0, 1<<30); string(got) != string(content) {
-		t.Errorf("%d bytes, or others", len(got))
+		t.Errorf("wrong content of %d bytes", len(got))
 	}
 }
 
-// TestBrokenBody: a body that ends early is Unavailable, not a short read, and Retry reads on where it broke, within the same
-// content.
+// TestBrokenBody checks that a truncated response is Unavailable rather than a short read, and that
+// Retry resumes it only if the object is unchanged.
 func TestBrokenBody(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
@@ -308,8 +327,9 @@ func TestBrokenBody(t *testing.T) {
 	_ = r.Close()
 	breaks = 2
 	retrying := ufs.Retry(host.NewReal(), s, ufs.RetryOptions{Base: time.Microsecond})
-	if got := ufstest.Get(t.Context(), t, retrying, "o", 5, 9_000); string(got) != strings.Repeat("0123456789", 1000)[5:9005] {
-		t.Errorf("%d bytes, or others", len(got))
+	if got := ufstest.Get(t.Context(), t, retrying, "o", 5,
+		9_000); string(got) != strings.Repeat("0123456789", 1000)[5:9005] {
+		t.Errorf("wrong content of %d bytes", len(got))
 	}
 	breaks = 1
 	r, err = retrying.Open(t.Context(), "o", 0, 10_000)
@@ -318,19 +338,20 @@ func TestBrokenBody(t *testing.T) {
 	}
 	server.Put("o", strings.Repeat("abcdefghij", 1000))
 	if _, err := io.ReadAll(r); !dfs.IsKind(err, dfs.Stale) {
-		t.Errorf("another content behind the break: %v", err)
+		t.Errorf("object replaced during the read: %v", err)
 	}
 }
 
-// TestRenameCutOffAnywhere cuts a rename of a directory off at each of its requests. Called again it ends the same; in
-// between every object is at its old or its new path. So it is when an earlier rename into the source was cut off and left its mark.
-func TestRenameCutOffAnywhere(t *testing.T) {
-	for name, earlier := range map[string]bool{"first rename": false, "after one that was cut off": true} {
-		t.Run(name, func(t *testing.T) { cutOffAnywhere(t, earlier) })
+// TestRenameInterruptedAnywhere interrupts a directory rename at each request. It checks that every
+// object exists under its old or new name, and that a second call completes the rename, even if the
+// source has a stale mark.
+func TestRenameInterruptedAnywhere(t *testing.T) {
+	for name, earlier := range map[string]bool{"first rename": false, "after an interrupted rename": true} {
+		t.Run(name, func(t *testing.T) { interruptAnywhere(t, earlier) })
 	}
 }
 
-func cutOffAnywhere(t *testing.T, earlier bool) {
+func interruptAnywhere(t *testing.T, earlier bool) {
 	for at := 1; ; at++ {
 		server := s3fake.Start(t)
 		server.MaxKeys = 2
@@ -345,7 +366,7 @@ func cutOffAnywhere(t *testing.T, earlier bool) {
 		var requests atomic.Int64
 		server.Fail(func(*http.Request) *s3fake.Failure {
 			if requests.Add(1) >= int64(at) {
-				return &s3fake.Failure{Status: 403, Code: "AccessDenied"} // which nothing tries again
+				return &s3fake.Failure{Status: 403, Code: "AccessDenied"} // not retried
 			}
 			return nil
 		})
@@ -358,12 +379,12 @@ func cutOffAnywhere(t *testing.T, earlier bool) {
 		keys := server.Keys()
 		for i := range 5 {
 			if !slices.Contains(keys, fmt.Sprintf("from/%d", i)) && !slices.Contains(keys, fmt.Sprintf("to/%d", i)) {
-				t.Errorf("request %d: object %d is nowhere: %v", at, i, keys)
+				t.Errorf("request %d: object %d is lost: %v", at, i, keys)
 			}
 		}
 		if cut {
 			if err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
-				t.Errorf("request %d: going on: %v, keys %v", at, err, keys)
+				t.Errorf("request %d: resuming: %v, keys %v", at, err, keys)
 			}
 		}
 		if got := server.Keys(); fmt.Sprint(got) != "[to/ to/0 to/1 to/2 to/3 to/4 to/sub/]" {

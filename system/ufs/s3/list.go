@@ -15,30 +15,33 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Listing limits. The protocol's page has at most 1,000 keys; a listing holds at most lookAheadKeys of them.
+// pageKeys is S3's maximum page size, and lookAheadKeys is the maximum number of keys that a
+// listing buffers.
 const (
 	pageKeys      = 1000
 	lookAheadKeys = 2 * pageKeys
 )
 
-// bound carries a context into requests of minio-go calls that take none (Core.ListObjectsV2).
-// Its client is made for one request, which is cheap: connections are the transport's, and shared.
-type bound struct {
+// contextTransport attaches a context to requests, for minio-go calls that take none
+// (Core.ListObjectsV2).
+type contextTransport struct {
 	ctx  context.Context
 	base http.RoundTripper
 }
 
 // RoundTrip implements http.RoundTripper.
-func (b bound) RoundTrip(r *http.Request) (*http.Response, error) {
+func (b contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.base.RoundTrip(r.WithContext(b.ctx))
 }
 
-// page reads one page of keys.
-// The errors are converted, and a context that ended is told as such: minio-go would hide it in an error of the
-// connection.
-func (s *Store) page(ctx context.Context, prefix, startAfter, token, delimiter string, keys int) (minio.ListBucketV2Result, error) {
+// page sends one ListObjectsV2 request. It creates a client for the request, which is cheap because
+// the connections are shared. If ctx ends it returns the context's error, which minio-go would
+// report as a network error.
+func (s *Store) page(
+	ctx context.Context, prefix, startAfter, token, delimiter string, keys int,
+) (minio.ListBucketV2Result, error) {
 	options := s.options
-	options.Transport = bound{ctx, s.transport}
+	options.Transport = contextTransport{ctx, s.transport}
 	core, err := minio.NewCore(s.endpoint, &options)
 	if err != nil {
 		return minio.ListBucketV2Result{}, s.convert(err, "list", "")
@@ -50,7 +53,8 @@ func (s *Store) page(ctx context.Context, prefix, startAfter, token, delimiter s
 	return result, s.convert(err, "list", strings.TrimPrefix(prefix, s.prefix))
 }
 
-// keys yields every object whose key starts with prefix, in key order, requesting pageSize at a time.
+// keys yields every object whose key starts with prefix, in key order, requesting pageSize at a
+// time.
 func (s *Store) keys(ctx context.Context, prefix string, pageSize int) iter.Seq2[minio.ObjectInfo, error] {
 	return func(yield func(minio.ObjectInfo, error) bool) {
 		if len(prefix) > maxKeyBytes {
@@ -75,13 +79,13 @@ func (s *Store) keys(ctx context.Context, prefix string, pageSize int) iter.Seq2
 	}
 }
 
-// firstKeys returns up to most keys that start with prefix.
-func (s *Store) firstKeys(ctx context.Context, prefix string, most int) (keys []string, err error) {
-	for o, err := range s.keys(ctx, prefix, most) {
+// firstKeys returns up to limit keys that start with prefix.
+func (s *Store) firstKeys(ctx context.Context, prefix string, limit int) (keys []string, err error) {
+	for o, err := range s.keys(ctx, prefix, limit) {
 		if err != nil {
 			return nil, err
 		}
-		if keys = append(keys, o.Key); len(keys) == most {
+		if keys = append(keys, o.Key); len(keys) == limit {
 			break
 		}
 	}
@@ -91,8 +95,9 @@ func (s *Store) firstKeys(ctx context.Context, prefix string, most int) (keys []
 // prefixParallelism is the number of prefixes that livePrefixes checks at a time.
 const prefixParallelism = 16
 
-// livePrefixes removes the prefixes that hold only delete markers. MinIO, among others, keeps listing
-// them in a versioned bucket, where a removed directory would otherwise come back at every sync.
+// livePrefixes removes the prefixes that hold only delete markers. MinIO, among others, keeps
+// listing them in a versioned bucket, where a removed directory would otherwise come back at every
+// sync.
 func (s *Store) livePrefixes(ctx context.Context, prefixes []minio.CommonPrefix) ([]minio.CommonPrefix, error) {
 	if len(prefixes) == 0 || !s.isVersioned(ctx) {
 		return prefixes, nil
@@ -114,8 +119,8 @@ func (s *Store) livePrefixes(ctx context.Context, prefixes []minio.CommonPrefix)
 	return slices.DeleteFunc(prefixes, func(p minio.CommonPrefix) bool { return p.Prefix == "" }), nil
 }
 
-// isVersioned reports whether the bucket has, or once had, versioning enabled. It asks the server
-// once, and returns false if the server does not say.
+// isVersioned reports whether the bucket has, or once had, versioning enabled. It caches the
+// result, and returns false if the request fails.
 func (s *Store) isVersioned(ctx context.Context) bool {
 	if known := s.versioned.Load(); known != nil {
 		return *known
@@ -128,9 +133,7 @@ func (s *Store) isVersioned(ctx context.Context) bool {
 	return versioned
 }
 
-// List implements ufs.Store.
-// An error may come after entries. Entries are yielded as their pages arrive, so a consumer that stops early spares the
-// rest of the requests.
+// List implements ufs.Store. It fetches pages on demand, so an error may follow some entries.
 func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return func(yield func(ufs.Entry, error) bool) {
 		if err := s.begin(ctx, "list", dir); err != nil {

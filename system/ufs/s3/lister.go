@@ -9,18 +9,16 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// lister turns the server's order into that of names.
+// lister converts S3's key order to name order.
 //
-// The server sorts by key, in which a directory's name ends with "/": "a.txt" comes before "a/", since "." sorts before
-// "/". Names must ascend: "a" before "a.txt". So before a name is yielded, each of its proper prefixes that is followed
-// by a byte below "/" is a candidate: a directory of that name would come later in the server's order and must be
-// yielded now.
+// S3 sorts by key, and a directory's key ends with "/". So "a.txt" precedes "a/", although the name
+// "a" must precede "a.txt". Before yielding a name, the lister therefore checks each of its proper
+// prefixes that is followed by a byte below "/". If a directory with that name exists, S3 would
+// list it later, and it must be yielded now. This preserves the order, because every name yielded
+// before the first key with such a prefix is less than the prefix.
 //
-// INV-1: before the first name with candidate X is yielded, only names below X were: what the server lists earlier and
-// does not begin with X and a byte below "/" is less than X.
-// INV-2: known holds only prefixes of the current key, so it has at most as many elements as a name has bytes.
-//
-// Whether X exists is looked up in the keys that are ahead (at most two pages), else asked with one request.
+// The lister looks for the directory in up to two buffered pages, and otherwise sends one extra
+// request. known holds only prefixes of the current key, so it is bounded by the length of a name.
 type lister struct {
 	s           *Store
 	ctx         context.Context
@@ -28,27 +26,26 @@ type lister struct {
 	after       string
 	yield       func(ufs.Entry) bool
 
-	ahead []item // in the server's order
+	ahead []item // buffered items, in key order
 	token string
 	more  bool // the server has more pages
-	seen  bool // some key lies below the prefix: the directory exists
+	seen  bool // a key exists under the prefix, so the directory exists
 	known []candidate
 }
 
-// item is one line of the server's answer: an object, or a common prefix that stands for a directory.
+// item is an object or a common prefix in a listing response.
 type item struct {
 	key   string // relative to the directory: name, or name/ for a directory
 	entry ufs.Entry
 }
 
-// candidate is a name of which it is known whether it was yielded as a directory.
+// candidate records that a name was checked for a directory, and whether it was yielded.
 type candidate struct {
 	name    string
 	yielded bool
 }
 
-// run steps through the keys in the server's order, one page after the other, until they end or the caller has enough.
-// It holds two pages of keys at the most, however large the directory.
+// run yields entries until the keys end or the caller stops.
 func (l *lister) run() error {
 	if len(l.prefix) > maxKeyBytes {
 		return l.checkExists()
@@ -71,8 +68,7 @@ func (l *lister) run() error {
 	}
 }
 
-// checkExists tells an empty directory from a missing one when no key was seen.
-// It costs requests only for a listing that came out empty.
+// checkExists distinguishes an empty directory from a missing one, if the listing saw no key.
 func (l *lister) checkExists() error {
 	if l.seen || l.dir == "" {
 		return nil
@@ -84,9 +80,7 @@ func (l *lister) checkExists() error {
 	return err
 }
 
-// fetch appends the next page to what is ahead.
-// After the first page the server's token says where to go on; after is only for the first. A page may be shorter than
-// was asked for, or empty, and have a successor all the same.
+// fetch appends the next page to l.ahead. A page may be short or empty without being the last.
 func (l *lister) fetch() error {
 	startAfter := ""
 	if l.token == "" && l.after != "" {
@@ -115,9 +109,9 @@ func (l *lister) fetch() error {
 	return nil
 }
 
-// step yields the candidates of one item and then the item. It returns false if the caller has
-// stopped. Where an object and a directory share a name, the directory gets the name and the object
-// is unmappable.
+// step yields any directories that must precede an item, and then the item. It returns false if the
+// caller has stopped. If an object and a directory share a name, the directory gets the name and
+// the object is unmappable.
 func (l *lister) step(it item) (bool, error) {
 	if it.key == "" { // the directory's own marker
 		if it.entry.Size == 0 || l.after != "" {
@@ -183,23 +177,25 @@ func (l *lister) emit(e ufs.Entry) (bool, error) {
 	return true, nil
 }
 
-// isKnown tells whether it was looked up whether the directory name exists; wasYielded, whether it was shown.
+// isKnown reports whether name has already been checked for a directory.
 func (l *lister) isKnown(name string) bool {
 	return slices.ContainsFunc(l.known, func(c candidate) bool { return c.name == name })
 }
 
 func (l *lister) wasYielded(name string) bool { return slices.Contains(l.known, candidate{name, true}) }
 
-// directoryAhead tells whether the server will list the directory name.
-// It looks through the keys that were read already, reads on while there is room for them, and asks otherwise: a
-// directory far behind costs one request, not the pages in between. The caller sees to it that l.ahead is not empty.
+// directoryAhead reports whether the directory name appears later in the listing. It searches the
+// buffered keys, fetching more up to lookAheadKeys, and otherwise queries the prefix directly.
+// l.ahead must not be empty.
 func (l *lister) directoryAhead(name string) (bool, error) {
 	if name <= l.after {
 		return false, nil // it would not be yielded anyway
 	}
 	key := name + "/"
 	for {
-		_, found := slices.BinarySearchFunc(l.ahead, key, func(it item, k string) int { return strings.Compare(it.key, k) })
+		_, found := slices.BinarySearchFunc(l.ahead, key, func(it item, k string) int {
+			return strings.Compare(it.key, k)
+		})
 		if found || !l.more || l.ahead[len(l.ahead)-1].key >= key {
 			return found, nil
 		}

@@ -46,10 +46,13 @@ func TestMinIO(t *testing.T) {
 		}
 		sizes := map[string]int{"small": 10, "multipart": 6 << 20}
 		for name, size := range sizes {
-			_, err := server.Client.PutObject(t.Context(), bucket, "from/"+name, bytes.NewReader(make([]byte, size)), int64(size),
+			_, err := server.Client.PutObject(t.Context(), bucket, "from/"+name,
+				bytes.NewReader(make([]byte, size)), int64(size),
 				minio.PutObjectOptions{
-					ContentType: "text/csv", CacheControl: "no-store", StorageClass: "REDUCED_REDUNDANCY", ServerSideEncryption: kms,
-					UserMetadata: map[string]string{"Origin": "camera"}, UserTags: map[string]string{"team": "vision"},
+					ContentType: "text/csv", CacheControl: "no-store", StorageClass: "REDUCED_REDUNDANCY",
+					ServerSideEncryption: kms,
+					UserMetadata:         map[string]string{"Origin": "camera"},
+					UserTags:             map[string]string{"team": "vision"},
 				})
 			if err != nil {
 				t.Fatal(err)

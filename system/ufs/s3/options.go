@@ -3,7 +3,9 @@ package s3
 import (
 	"net"
 	"net/http"
+	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -11,22 +13,21 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Options are a mount's options for this driver, all of them text.
-// Keys come from a mount's options, in the mount table, or from the process's surroundings; anonymous needs none.
+// Options are the under-store mount options of the S3 driver.
 type Options struct {
-	Endpoint     string // host[:port] or URL; "" is AWS
-	Region       string // "" asks AWS; us-east-1 elsewhere
-	AccessKey    string // "" takes the environment, ~/.aws/credentials or the machine's role
+	Endpoint     string // host[:port] or URL; empty means AWS
+	Region       string // if empty, discovered on AWS and us-east-1 elsewhere
+	AccessKey    string // if empty, taken from the environment, ~/.aws/credentials or the IAM role
 	SecretKey    string
 	SessionToken string
 	Anonymous    bool
-	PathStyle    bool // bucket in the path, not in the host name
-	Insecure     bool // http where the endpoint names no scheme
+	PathStyle    bool // put the bucket in the path instead of the host name
+	Insecure     bool // use HTTP if Endpoint has no scheme
 	PartBytes    int64
 }
 
-// ParseOptions reads a mount's options. An unknown one is refused, so that a typing error is not a silent default.
-// The values are checked for their form only; whether keys and endpoint are right, Open finds out.
+// ParseOptions parses under-store mount options. It returns InvalidArgument for an unknown or
+// malformed one. Open verifies the endpoint and the credentials.
 func ParseOptions(options map[string]string) (Options, error) {
 	o := Options{PartBytes: defaultPartBytes}
 	texts := map[string]*string{"endpoint": &o.Endpoint, "region": &o.Region, "access_key": &o.AccessKey,
@@ -41,24 +42,28 @@ func ParseOptions(options map[string]string) (Options, error) {
 		} else if name == "part_size" {
 			o.PartBytes, err = strconv.ParseInt(value, 10, 64)
 		} else {
-			return o, dfs.Errorf(dfs.InvalidArgument, "open under store", name, "no such option of s3: use endpoint, region, "+
-				"access_key, secret_key, session_token, anonymous, path_style, insecure or part_size")
+			return o, dfs.Errorf(dfs.InvalidArgument, "open under store", name,
+				"no such option of s3: use endpoint, region, "+
+					"access_key, secret_key, session_token, anonymous, path_style, insecure or part_size")
 		}
 		if err != nil {
-			return o, dfs.Errorf(dfs.InvalidArgument, "open under store", name, "option value %q: want true, false or a number of bytes", value)
+			return o, dfs.Errorf(dfs.InvalidArgument, "open under store", name,
+				"option value %q: want true, false or a number of bytes", value)
 		}
 	}
 	if o.PartBytes < minPartBytes {
-		return o, dfs.Errorf(dfs.InvalidArgument, "open under store", "part_size", "%d bytes: the protocol's least is %d", o.PartBytes, minPartBytes)
+		return o, dfs.Errorf(dfs.InvalidArgument, "open under store", "part_size",
+			"%d bytes: S3 requires at least %d", o.PartBytes, minPartBytes)
 	}
 	if (o.AccessKey == "") != (o.SecretKey == "") {
-		return o, dfs.Errorf(dfs.InvalidArgument, "open under store", "access_key", "give access_key and secret_key, or neither")
+		return o, dfs.Errorf(dfs.InvalidArgument, "open under store", "access_key",
+			"give access_key and secret_key, or neither")
 	}
 	return o, nil
 }
 
-// newTransport makes a client's own connections: two mounts of one server do not wait for each other's. Requests end
-// with their context; the timeouts here are for servers that are not there and for callers without a deadline.
+// newTransport returns a connection pool for one store. Its timeouts cover unreachable servers and
+// callers without a deadline.
 func newTransport() *http.Transport {
 	dialer := &net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}
 	return &http.Transport{
@@ -67,15 +72,15 @@ func newTransport() *http.Transport {
 		MaxIdleConnsPerHost:   256,
 		IdleConnTimeout:       time.Minute,
 		TLSHandshakeTimeout:   5 * time.Second,
-		ResponseHeaderTimeout: time.Minute, // requests without a deadline end as well
+		ResponseHeaderTimeout: time.Minute,
 		DisableCompression:    true,
 		WriteBufferSize:       64 << 10,
 		ReadBufferSize:        64 << 10,
 	}
 }
 
-// creds takes the keys that were given, or looks where the AWS tools look, in their order: environment, file, machine.
-// Nothing is asked of anybody here: keys that cannot be had show at the first request.
+// creds returns the configured credentials, or else the AWS default chain: environment, credentials
+// file, IAM role. Errors appear at the first request.
 func creds(o Options) *credentials.Credentials {
 	switch {
 	case o.Anonymous:
@@ -86,4 +91,21 @@ func creds(o Options) *credentials.Credentials {
 	return credentials.NewChainCredentials([]credentials.Provider{
 		&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
 	})
+}
+
+// parseEndpoint returns the endpoint's host:port and whether to use TLS. Without a scheme, TLS is
+// used unless o.Insecure is set.
+func parseEndpoint(o Options) (endpoint string, secure bool, err error) {
+	if o.Endpoint == "" {
+		return "s3.amazonaws.com", true, nil
+	}
+	if !strings.Contains(o.Endpoint, "://") {
+		return o.Endpoint, !o.Insecure, nil
+	}
+	u, err := url.Parse(o.Endpoint)
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
+		return "", false, dfs.Errorf(dfs.InvalidArgument, "open under store", o.Endpoint,
+			"want http://host:port or https://host:port")
+	}
+	return u.Host, u.Scheme == "https", nil
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
-// TestListsInTheOrderOfNames: the server sorts a directory "a/" behind "a!" and "a.txt", and names must ascend. For random names with
-// bytes on both sides of "/", pages of a few keys and any place to go on from, a listing is that of a sorted set.
-func TestListsInTheOrderOfNames(t *testing.T) {
+// TestListsInNameOrder checks that listings are sorted by name rather than by key, for random names
+// with bytes on both sides of "/", small pages and various start positions.
+func TestListsInNameOrder(t *testing.T) {
 	for seed := range uint64(12) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		server := s3fake.Start(t)
@@ -63,7 +63,8 @@ func TestListsInTheOrderOfNames(t *testing.T) {
 			}
 			from, _ := slices.BinarySearch(want, after+"\x00")
 			if !slices.Equal(got, want[from:]) {
-				t.Errorf("seed %d, %d keys a page: after %q there come\n%s\nwant\n%s", seed, server.MaxKeys, after, strings.Join(got, " "), strings.Join(want[from:], " "))
+				t.Errorf("seed %d, %d keys per page: after %q got\n%s\nwant\n%s",
+					seed, server.MaxKeys, after, strings.Join(got, " "), strings.Join(want[from:], " "))
 			}
 		}
 	}

@@ -29,7 +29,7 @@ const (
 	maxRenameObjects = 10_000_000
 )
 
-// phase is how far a directory rename has come.
+// phase is the progress of a directory rename.
 type phase int
 
 const (
@@ -175,10 +175,10 @@ type directoryRename struct {
 	from, to string
 	phase    phase
 
-	mu      sync.Mutex
-	copied  map[uint64]struct{} // versionOf each source object that the target has
-	left    int                 // source objects that could not be moved in the deleting phase
-	leftErr error               // the reason for the first of them
+	mu           sync.Mutex
+	copied       map[uint64]struct{} // the versionOf hash of each source object that has been copied
+	remaining    int                 // source objects that could not be moved in the deleting phase
+	remainingErr error               // the reason for the first of them
 }
 
 func versionOf(o minio.ObjectInfo) uint64 { return xxhash.Sum64String(o.Key + "\x00" + o.ETag) }
@@ -228,12 +228,13 @@ func (r *directoryRename) writeMark(ctx context.Context, p phase) error {
 	return r.s.convert(err, opRename, r.to)
 }
 
-// run takes the rename from r.phase to its end.
+// run continues the rename from r.phase.
 func (r *directoryRename) run(ctx context.Context) error {
 	resumed := r.phase != notStarted
 	if !resumed {
 		if len(r.markKey()) > maxKeyBytes {
-			return dfs.Errorf(dfs.NameTooLong, opRename, r.to, "S3 keys have at most %d bytes: shorten the path", maxKeyBytes)
+			return dfs.Errorf(dfs.NameTooLong, opRename, r.to, "S3 keys have at most %d bytes: shorten the path",
+				maxKeyBytes)
 		}
 		if err := r.writeMark(ctx, copying); err != nil {
 			return unfinishedIf(transient(err), err)
@@ -244,7 +245,8 @@ func (r *directoryRename) run(ctx context.Context) error {
 		if failed := r.rollBack(ctx); transient(failed) {
 			return unfinishedIf(true, failed)
 		} else if failed != nil {
-			return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "%v; the source is intact, but the copies at %q could not be removed: %v",
+			return dfs.Errorf(dfs.KindOf(err), opRename, r.from,
+				"%v; the source is intact, but the copies at %q could not be removed: %v",
 				err, r.to, failed)
 		}
 		return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "nothing was renamed: %v", err)
@@ -262,31 +264,34 @@ func (r *directoryRename) run(ctx context.Context) error {
 		})
 	}
 	if err == nil {
-		if err = r.s.delete(ctx, opRename, r.to, r.markKey()); !transient(err) && r.left > 0 {
+		if err = r.s.delete(ctx, opRename, r.to, r.markKey()); !transient(err) && r.remaining > 0 {
 			err = nil // the store allows no deletes; listings hide the mark
 		}
 	}
 	if err != nil {
 		return unfinishedIf(true, err)
 	}
-	if r.left > 0 {
+	if r.remaining > 0 {
 		return withCause(dfs.Errorf(dfs.UnderStore, opRename, r.from,
-			"the directory was copied to its new name, but %d objects remain at the old one: %v", r.left, r.leftErr), ufs.ErrSourceRemains)
+			"the directory was copied to its new name, but %d objects remain at the old one: %v",
+			r.remaining, r.remainingErr), ufs.ErrSourceRemains)
 	}
 	return nil
 }
 
-// leave records a source object that cannot be moved.
-func (r *directoryRename) leave(err error) {
+// recordRemaining records a source object that cannot be moved.
+func (r *directoryRename) recordRemaining(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.left++; r.leftErr == nil {
-		r.leftErr = err
+	if r.remaining++; r.remainingErr == nil {
+		r.remainingErr = err
 	}
 }
 
 // each calls do concurrently for the objects, and returns the first error.
-func (r *directoryRename) each(ctx context.Context, objects iter.Seq2[minio.ObjectInfo, error], do func(minio.ObjectInfo) error) error {
+func (r *directoryRename) each(
+	ctx context.Context, objects iter.Seq2[minio.ObjectInfo, error], do func(minio.ObjectInfo) error,
+) error {
 	// A failure stops new calls but does not cancel running ones: the server could complete a
 	// canceled copy after the rollback.
 	var mu sync.Mutex
@@ -319,7 +324,8 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.copied[versionOf(o)] = struct{}{}; len(r.copied) > maxRenameObjects {
-			return dfs.Errorf(dfs.InvalidArgument, opRename, r.from, "it has more than %d objects: use a move job", maxRenameObjects)
+			return dfs.Errorf(dfs.InvalidArgument, opRename, r.from, "it has more than %d objects: use a move job",
+				maxRenameObjects)
 		}
 		return nil
 	}
@@ -334,9 +340,12 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		case rest == "" && o.Size == 0 || rest == renameMark: // the directory's marker, or a stale mark
 		case len(target+rest) > maxKeyBytes:
 			err = dfs.Errorf(dfs.NameTooLong, "copy", path, "its new key would have more than %d bytes", maxKeyBytes)
-		case slices.ContainsFunc(strings.Split(rest, "/"), func(name string) bool { return name == "." || name == ".." }):
+		case slices.ContainsFunc(strings.Split(rest, "/"), func(name string) bool {
+			return name == "." || name == ".."
+		}):
 			// A proxy that normalizes URLs would redirect the request to another object.
-			err = dfs.Errorf(dfs.UnsupportedFeature, "copy", path, `the key has a "." or ".." component: rename it with an S3 tool first`)
+			err = dfs.Errorf(dfs.UnsupportedFeature, "copy", path,
+				`the key has a "." or ".." component: rename it with an S3 tool first`)
 		case isMarker(o):
 			err = r.s.putMarker(ctx, "copy", strings.TrimSuffix(strings.TrimPrefix(target+rest, r.s.prefix), "/"))
 		default:
@@ -348,16 +357,18 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		case dfs.IsKind(err, dfs.NotFound): // another program removed it
 			return nil
 		case r.phase == deleting && !transient(err):
-			r.leave(err)
+			r.recordRemaining(err)
 			return nil
 		}
 		return err
 	})
 }
 
-// notYetCopied filters sources by a merge with the target's listing. It passes the objects that the
-// target already has to remember.
-func (r *directoryRename) notYetCopied(ctx context.Context, sources iter.Seq2[minio.ObjectInfo, error], remember func(minio.ObjectInfo) error) iter.Seq2[minio.ObjectInfo, error] {
+// notYetCopied filters sources by merging them with the target's listing. It calls remember for
+// each object that the target already has, and yields the others.
+func (r *directoryRename) notYetCopied(
+	ctx context.Context, sources iter.Seq2[minio.ObjectInfo, error], remember func(minio.ObjectInfo) error,
+) iter.Seq2[minio.ObjectInfo, error] {
 	return func(yield func(minio.ObjectInfo, error) bool) {
 		next, stop := iter.Pull2(r.s.keys(ctx, r.s.dirKey(r.to), pageKeys))
 		defer stop()
@@ -387,11 +398,12 @@ func (r *directoryRename) notYetCopied(ctx context.Context, sources iter.Seq2[mi
 // multipart source, whose time is when its upload began.
 func isCopyOf(target, source minio.ObjectInfo) bool {
 	return target.Size == source.Size &&
-		(target.ETag == source.ETag || !strings.Contains(source.ETag, "-") && target.LastModified.After(source.LastModified))
+		(target.ETag == source.ETag ||
+			!strings.Contains(source.ETag, "-") && target.LastModified.After(source.LastModified))
 }
 
 // deleteAll deletes the objects below dir that match. Objects that the store refuses to delete are
-// passed to leave.
+// passed to recordRemaining.
 func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(minio.ObjectInfo) bool) error {
 	remove := func(o minio.ObjectInfo) error {
 		err := r.s.delete(ctx, "delete", strings.TrimPrefix(o.Key, r.s.prefix), o.Key)
@@ -399,7 +411,7 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(
 			return err
 		}
 		if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotEmpty) {
-			r.leave(err)
+			r.recordRemaining(err)
 		}
 		return nil
 	}
@@ -427,7 +439,8 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(
 	return nil
 }
 
-// rollBack deletes the objects at the target whose originals the source still has, and then the mark.
+// rollBack deletes the objects at the target whose originals the source still has, and then the
+// mark.
 func (r *directoryRename) rollBack(ctx context.Context) error {
 	originals := map[uint64]struct{}{}
 	for o, err := range r.s.keys(ctx, r.s.dirKey(r.from), pageKeys) {
@@ -446,7 +459,7 @@ func (r *directoryRename) rollBack(ctx context.Context) error {
 		return found
 	})
 	if err == nil {
-		err = r.leftErr
+		err = r.remainingErr
 	}
 	if err != nil {
 		return err

@@ -13,8 +13,9 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
-// TestRequestsOfEach holds each operation to the number of requests that the package promises, since requests are paid for.
-func TestRequestsOfEach(t *testing.T) {
+// TestRequestCounts checks that each operation sends the number of requests that the package
+// comment documents.
+func TestRequestCounts(t *testing.T) {
 	read := func(path string, offset int64) func(ctx context.Context, s ufs.Store) error {
 		return func(ctx context.Context, s ufs.Store) error {
 			r, err := s.Open(ctx, path, offset, 4)
@@ -29,21 +30,47 @@ func TestRequestsOfEach(t *testing.T) {
 		requests int
 		kind     dfs.Kind
 	}{
-		"stat of an object":   {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, "o"); return err }, 2, 0},
-		"stat of a directory": {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, "d"); return err }, 2, 0},
-		"stat of nothing":     {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, "n"); return err }, 2, dfs.NotFound},
-		"stat of the root":    {func(ctx context.Context, s ufs.Store) error { _, err := s.Stat(ctx, ""); return err }, 1, 0},
-		"open":                {read("o", 0), 1, 0},
-		"open past the end":   {read("o", 100), 3, 0},
-		"write":               {func(_ context.Context, s ufs.Store) error { return put(s, "new", "content") }, 1, 0},
-		"write in parts":      {func(_ context.Context, s ufs.Store) error { return put(s, "new", strings.Repeat("x", 11<<20)) }, 2 + 3, 0},
-		"exactly a part":      {func(_ context.Context, s ufs.Store) error { return put(s, "new", strings.Repeat("x", 5<<20)) }, 1, 0},
-		"remove":              {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }, 3, 0},
-		"remove a directory":  {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "empty") }, 5, 0},
-		"rename":              {func(ctx context.Context, s ufs.Store) error { return s.Rename(ctx, "o", "p", ufs.RenameOptions{}) }, 8, 0},
-		"outside of the root": {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "../o") }, 0, dfs.InvalidArgument},
-		"the root":            {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "") }, 0, dfs.InvalidArgument},
-		"a range below 0":     {read("o", -1), 0, dfs.InvalidArgument},
+		"stat of an object": {func(ctx context.Context, s ufs.Store) error {
+			_, err := s.Stat(ctx, "o")
+			return err
+		}, 2, 0},
+		"stat of a directory": {func(ctx context.Context, s ufs.Store) error {
+			_, err := s.Stat(ctx, "d")
+			return err
+		}, 2, 0},
+		"stat of a missing path": {func(ctx context.Context, s ufs.Store) error {
+			_, err := s.Stat(ctx, "n")
+			return err
+		}, 2, dfs.NotFound},
+		"stat of the root": {func(ctx context.Context, s ufs.Store) error {
+			_, err := s.Stat(ctx, "")
+			return err
+		}, 1, 0},
+		"open":              {read("o", 0), 1, 0},
+		"open past the end": {read("o", 100), 3, 0},
+		"write": {func(_ context.Context, s ufs.Store) error {
+			return put(s, "new", "content")
+		}, 1, 0},
+		"write in parts": {func(_ context.Context, s ufs.Store) error {
+			return put(s, "new", strings.Repeat("x", 11<<20))
+		}, 2 + 3, 0},
+		"exactly a part": {func(_ context.Context, s ufs.Store) error {
+			return put(s, "new", strings.Repeat("x", 5<<20))
+		}, 1, 0},
+		"remove": {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }, 3, 0},
+		"remove a directory": {func(ctx context.Context, s ufs.Store) error {
+			return s.Remove(ctx, "empty")
+		}, 5, 0},
+		"rename": {func(ctx context.Context, s ufs.Store) error {
+			return s.Rename(ctx, "o", "p", ufs.RenameOptions{})
+		}, 8, 0},
+		"outside of the root": {func(ctx context.Context, s ufs.Store) error {
+			return s.Remove(ctx, "../o")
+		}, 0, dfs.InvalidArgument},
+		"the root": {func(ctx context.Context, s ufs.Store) error {
+			return s.Remove(ctx, "")
+		}, 0, dfs.InvalidArgument},
+		"a range below 0": {read("o", -1), 0, dfs.InvalidArgument},
 		"a key that is too long": {func(ctx context.Context, s ufs.Store) error {
 			return s.Mkdir(ctx, strings.Repeat("d/", 511), ufs.Attributes{Mode: 0})
 		}, 0, dfs.InvalidArgument},
@@ -62,16 +89,18 @@ func TestRequestsOfEach(t *testing.T) {
 			if got := server.Requests(); len(got) != test.requests {
 				t.Errorf("%d requests, want %d: %v", len(got), test.requests, got)
 			}
-			gone, cancel := context.WithCancel(t.Context())
+			canceled, cancel := context.WithCancel(t.Context())
 			cancel()
-			if err := test.do(gone, s); err == nil && !strings.HasPrefix(name, "write") && name != "exactly a part" {
-				t.Error("it succeeded for a caller that gave up")
+			if err := test.do(canceled, s); err == nil && !strings.HasPrefix(name, "write") &&
+				name != "exactly a part" {
+				t.Error("it succeeded with a canceled context")
 			}
 		})
 	}
 }
 
-// TestKeyLimit: the protocol's limit counts the prefix, and is met without a request.
+// TestKeyLimit checks that the key length limit includes the prefix and is enforced without a
+// request.
 func TestKeyLimit(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket/pre")
@@ -82,7 +111,8 @@ func TestKeyLimit(t *testing.T) {
 		t.Errorf("at the limit: %v", err)
 	}
 	server.Requests()
-	if _, err := s.Stat(t.Context(), long[:len(at)+1]); !dfs.IsKind(err, dfs.NameTooLong) || len(server.Requests()) > 0 {
+	if _, err := s.Stat(t.Context(), long[:len(at)+1]); !dfs.IsKind(err, dfs.NameTooLong) ||
+		len(server.Requests()) > 0 {
 		t.Errorf("a byte over the limit: %v", err)
 	}
 	if got := ufstest.Get(t.Context(), t, s, at, 0, 10); string(got) != "x" {
@@ -90,8 +120,8 @@ func TestKeyLimit(t *testing.T) {
 	}
 }
 
-// TestMarkersHaveNoBody: a directory's marker is sent without any body, and signed as such: a server that answers before it has
-// read one, and closes, breaks the connection under the sender.
+// TestMarkersHaveNoBody checks that directory markers are sent without a chunked body; see
+// putMarker.
 func TestMarkersHaveNoBody(t *testing.T) {
 	const nothing = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 	server := s3fake.Start(t)

@@ -1,34 +1,32 @@
-// Package s3 is the under store on a bucket of Amazon S3 or a server that speaks its protocol, by way of minio-go. It owns
-// no data and keeps no state but connections.
+// Package s3 implements an under store on Amazon S3 or a compatible server, using minio-go.
 //
-// Directories are what keys imply: "a/b" makes the directory "a". An empty one is a marker object, "a/". If an object
-// "a" and keys below "a/" both exist, the directory gets the name and listings report the object as unmappable.
-// A key's etag is its fingerprint.
+// Directories are implied by keys: "a/b" implies the directory "a". An empty directory is a marker
+// object, "a/". If both an object "a" and keys under "a/" exist, the directory gets the name and
+// listings report the object as unmappable. An object's ETag is its fingerprint.
 //
-// Requests end with their context and are hardly retried: package ufs has the retries. A rename copies on the server and
-// deletes; see Rename for what a crash in the middle leaves. Uploads that a crash left unfinished cost money until they
-// are aborted: give the bucket a lifecycle rule (AbortIncompleteMultipartUpload).
+// Retries are left to ufs.Retry. A rename is a server-side copy followed by a delete; see
+// Store.Rename. A crash can leave incomplete multipart uploads, which are billed, so give the
+// bucket an AbortIncompleteMultipartUpload lifecycle rule.
 //
-// # What a request costs
+// # Requests per operation
 //
 //	Stat              2, sent concurrently
-//	Open              1, and a Stat for a range past the end
-//	List              1 per 1,000 keys, and 1 for a directory that the server's order hides (lister.go)
-//	Create to Commit  1 up to a part, else 2 and 1 per part; an exclusive write adds a Stat
-//	Remove            3, of a directory 5
-//	Rename            8 for an object; for a directory 3 per key below it, and about 12
+//	Open              1, plus a Stat for a range past the end
+//	List              1 per 1,000 keys, plus occasional lookups (see lister)
+//	Create to Commit  1 for up to one part, else 2 plus 1 per part; plus a Stat if exclusive
+//	Remove            3 for an object, 5 for a directory
+//	Rename            8 for an object; about 12 plus 3 per key for a directory
 //
-// # What is atomic
+// # Atomicity
 //
-// An object appears, and is replaced, whole: at the single PUT, or at the completion of an upload. Directories have no
-// such moment: a listing beside a rename sees some keys at the old and some at the new place. Two writers of one key
-// both succeed, and the later one stays.
+// An object is created or replaced atomically, and the last writer wins. Directory operations are
+// not atomic: a listing during a rename may see keys under both names.
 //
 // # Lost replies
 //
-// A request whose reply is lost may have taken effect. A PUT or a copy that is repeated does the same again; a DELETE
-// of what is gone succeeds by the protocol; a completion that is repeated finds no upload, and counts as
-// done only if the object has the ETag that the uploaded parts yield.
+// A request may take effect although its reply is lost. PUT, copy and DELETE are idempotent. A
+// repeated multipart completion finds no upload, and counts as successful only if the object has
+// the ETag computed from the uploaded parts.
 package s3
 
 import (
@@ -36,6 +34,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -46,23 +45,22 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Sizes of uploads. An object up to one part is a single PUT; a larger one is uploaded in parts, of which the writer
-// holds one in memory. Parts grow tenfold behind the first growAfterParts, so that the protocol's 10,000 parts are
-// enough for 880 GB at the default size.
+// An object of up to one part is uploaded with a single PUT, and a larger one in parts, one of
+// which is buffered in memory. The part size grows tenfold after growAfterParts parts, so that S3's
+// limit of 10,000 parts allows about 880 GB at the default size.
 const (
 	defaultPartBytes = 16 << 20
-	minPartBytes     = 5 << 20 // the protocol's
+	minPartBytes     = 5 << 20 // S3's limit
 	growAfterParts   = 5000
-	maxKeyBytes      = 1024    // the protocol's
-	maxCopyBytes     = 5 << 30 // the protocol's limit for a single request
+	maxKeyBytes      = 1024    // S3's limit
+	maxCopyBytes     = 5 << 30 // S3's limit for a single copy request
 
-	// attempts of one request in minio-go: two, since a connection that the server closed while it was idle shows only
-	// when it is used again. Everything else is for ufs.Retry.
+	// attempts is how often minio-go sends a request. The second attempt covers an idle connection
+	// that the server has closed; ufs.Retry handles everything else.
 	attempts = 2
 )
 
-// Store is a bucket, or what lies below a prefix of it.
-// It is safe for concurrent use. After Open, only the connections and the field versioned change.
+// Store is a bucket, or a prefix within one. It is safe for concurrent use.
 type Store struct {
 	h         host.Host
 	endpoint  string
@@ -74,13 +72,11 @@ type Store struct {
 	partBytes int64
 	// copyLimitBytes is the size above which an object is copied in parts. Tests lower it.
 	copyLimitBytes int64
-	versioned      atomic.Pointer[bool] // nil until isVersioned has an answer
+	versioned      atomic.Pointer[bool] // caches the result of isVersioned
 }
 
-// Open opens the store at s3://bucket/prefix. It asks the server once, so that wrong keys and a missing bucket are found
-// here.
-// The prefix need not exist. Connections are made as they are needed and shared by all calls; Close ends those that are
-// idle.
+// Open opens the store at s3://bucket/prefix. It lists the prefix once, to detect bad credentials
+// or a missing bucket. The prefix need not exist.
 func Open(ctx context.Context, h host.Host, bucket, prefix string, o Options) (*Store, error) {
 	if err := ufs.CheckPath("open under store", prefix); err != nil {
 		return nil, err
@@ -88,7 +84,10 @@ func Open(ctx context.Context, h host.Host, bucket, prefix string, o Options) (*
 	if prefix != "" {
 		prefix += "/"
 	}
-	s := &Store{h: h, bucket: bucket, prefix: prefix, partBytes: o.PartBytes, copyLimitBytes: maxCopyBytes, transport: newTransport()}
+	s := &Store{
+		h: h, bucket: bucket, prefix: prefix, partBytes: o.PartBytes, copyLimitBytes: maxCopyBytes,
+		transport: newTransport(),
+	}
 	if err := s.connect(ctx, o); err != nil {
 		return nil, err
 	}
@@ -101,15 +100,17 @@ func Open(ctx context.Context, h host.Host, bucket, prefix string, o Options) (*
 	return s, nil
 }
 
-// connect makes the client and settles the bucket's region, so that no request has to ask for it.
-// Where it cannot be known, as on AWS without the option, the server is asked once; other servers take the default.
+// connect creates the client and determines the bucket's region, so that later requests need not
+// look it up.
 func (s *Store) connect(ctx context.Context, o Options) error {
 	endpoint, secure, err := parseEndpoint(o)
 	if err != nil {
 		return err
 	}
 	s.endpoint = endpoint
-	s.options = minio.Options{Creds: creds(o), Secure: secure, Region: o.Region, Transport: s.transport, MaxRetries: attempts}
+	s.options = minio.Options{
+		Creds: creds(o), Secure: secure, Region: o.Region, Transport: s.transport, MaxRetries: attempts,
+	}
 	if o.PathStyle {
 		s.options.BucketLookup = minio.BucketLookupPath
 	}
@@ -130,14 +131,13 @@ func (s *Store) connect(ctx context.Context, o Options) error {
 	}
 }
 
-// Close implements ufs.Store.
-// Streams that are still open keep their connections until they are closed.
+// Close implements ufs.Store. It closes idle connections; open streams keep theirs.
 func (s *Store) Close() error {
 	s.transport.CloseIdleConnections()
 	return nil
 }
 
-// begin checks the path and the context before any request. The limit on keys includes the prefix.
+// begin validates path and ctx before an operation. The key length limit includes the prefix.
 func (s *Store) begin(ctx context.Context, op, path string) error {
 	if err := ufs.CheckPath(op, path); err != nil {
 		return err
@@ -148,10 +148,10 @@ func (s *Store) begin(ctx context.Context, op, path string) error {
 	return dfs.Wrap(ctx.Err(), op, path)
 }
 
-// key is the object that path names; dirKey the marker and common prefix of a directory.
+// key returns the object key for path.
 func (s *Store) key(path string) string { return s.prefix + path }
 
-// dirKey is the key of a directory's marker, and the prefix of all that lies below it.
+// dirKey returns the key of a directory's marker, which is also the prefix of its contents.
 func (s *Store) dirKey(path string) string {
 	if path == "" {
 		return s.prefix
@@ -159,7 +159,7 @@ func (s *Store) dirKey(path string) string {
 	return s.prefix + path + "/"
 }
 
-// Stat implements ufs.Store. It asks for the object and for keys below its name concurrently, and
+// Stat implements ufs.Store. It looks for an object and for keys under its name concurrently, and
 // prefers the directory. For the root it verifies that the bucket can be listed.
 func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	const op = "stat"
@@ -196,17 +196,18 @@ func entryOf(name string, info minio.ObjectInfo) ufs.Entry {
 	return ufs.Entry{Name: name, Size: info.Size, ModTime: info.LastModified, Fingerprint: fingerprint(info.ETag)}
 }
 
-// fingerprint is the etag without its quotes, which some answers have and others have not.
+// fingerprint returns etag without quotes, which only some responses include.
 func fingerprint(etag string) string { return strings.Trim(etag, `"`) }
 
-// Mkdir implements ufs.Store: the marker of path. Those of its parents are implied.
-// It is no error that the directory is there. The mode is not kept.
+// Mkdir implements ufs.Store. It writes a marker for path only, since parents are implied, and
+// ignores the attributes.
 func (s *Store) Mkdir(ctx context.Context, path string, _ ufs.Attributes) error {
 	if err := s.begin(ctx, "mkdir", path); err != nil || path == "" {
 		return err
 	}
 	if len(s.dirKey(path)) > maxKeyBytes {
-		return dfs.Errorf(dfs.NameTooLong, "mkdir", path, "S3 keys have at most %d bytes: shorten the path", maxKeyBytes)
+		return dfs.Errorf(dfs.NameTooLong, "mkdir", path, "S3 keys have at most %d bytes: shorten the path",
+			maxKeyBytes)
 	}
 	e, err := s.Stat(ctx, path)
 	switch {
@@ -220,15 +221,62 @@ func (s *Store) Mkdir(ctx context.Context, path string, _ ufs.Attributes) error 
 	return s.putMarker(ctx, "mkdir", path)
 }
 
-// emptySHA256 is the hash of no bytes.
+// emptySHA256 is the SHA-256 of an empty payload.
 const emptySHA256 = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 
-// putMarker writes an empty object under the directory's own key, with its slash. Doing it twice is doing it once.
-// It is signed with the hash of nothing. By default minio-go signs a body in chunks on plain HTTP, an empty one too: a server
-// that knows a directory by its key may answer and close without reading that, and then sending it fails (broken pipe, about
-// one marker in 750 on a busy machine), on the second attempt as on the first.
+// putMarker writes a directory's marker. It is idempotent.
+//
+// The request is signed with emptySHA256, because over plain HTTP minio-go otherwise sends even an
+// empty body in signed chunks. Some servers respond to a marker and close the connection without
+// reading the body, which failed about one request in 750 with a broken pipe.
 func (s *Store) putMarker(ctx context.Context, op, path string) error {
 	_, err := s.core.PutObject(ctx, s.bucket, s.dirKey(path), bytes.NewReader(nil), 0, "", emptySHA256,
 		minio.PutObjectOptions{DisableContentSha256: true})
 	return s.convert(err, op, path)
+}
+
+// Remove implements ufs.Store. Removing a directory is not atomic: an object created in it
+// concurrently survives, and so does the directory. A directory without a marker disappears with
+// its last object.
+func (s *Store) Remove(ctx context.Context, path string) error {
+	if err := s.begin(ctx, "remove", path); err != nil {
+		return err
+	}
+	if path == "" {
+		return dfs.Errorf(dfs.InvalidArgument, "remove", path,
+			"the root cannot be removed: unmount the under store instead")
+	}
+	e, err := s.Stat(ctx, path)
+	if err != nil {
+		return dfs.Wrap(err, "remove", path)
+	}
+	if !e.Dir {
+		return s.delete(ctx, "remove", path, s.key(path))
+	}
+	marker, staleMark := s.dirKey(path), s.dirKey(path)+renameMark
+	keys, err := s.firstKeys(ctx, marker, 3)
+	if err != nil {
+		return dfs.Wrap(err, "remove", path)
+	}
+	if slices.ContainsFunc(keys, func(key string) bool { return key != marker && key != staleMark }) {
+		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
+	}
+	for _, key := range slices.Backward(keys) {
+		if key == marker {
+			info, err := s.core.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
+			if err == nil && info.Size > 0 {
+				return dfs.Errorf(dfs.NotEmpty, "remove", path,
+					"the object %q has content: remove it with an S3 tool first", key)
+			}
+		}
+		if err := s.delete(ctx, "remove", path, key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// delete deletes a key. As in S3, a missing key is not an error.
+func (s *Store) delete(ctx context.Context, op, path, key string) error {
+	return s.convert(s.core.RemoveObject(ctx, s.bucket, key, minio.RemoveObjectOptions{}), op, path)
 }

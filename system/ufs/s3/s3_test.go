@@ -28,7 +28,8 @@ func open(t *testing.T, server *s3server.Server, uri string) ufs.Store {
 	return s
 }
 
-// TestConformance holds the driver to ufs.Store's contract on a real server, at a bucket's root and below a prefix.
+// TestConformance runs the conformance suite against a real server, at a bucket's root and under a
+// prefix.
 func TestConformance(t *testing.T) {
 	server := s3server.Start(t)
 	o := ufstest.Options{BigObjectBytes: 13 << 20, NoAttributes: true, NoFileAsDirectory: true}
@@ -36,11 +37,13 @@ func TestConformance(t *testing.T) {
 		ufstest.Run(t, func(t *testing.T) ufs.Store { return open(t, server, "s3://"+server.Bucket(t)) }, o)
 	})
 	t.Run("Prefix", func(t *testing.T) {
-		ufstest.Run(t, func(t *testing.T) ufs.Store { return open(t, server, "s3://"+server.Bucket(t)+"/some/pre fix") }, o)
+		ufstest.Run(t, func(t *testing.T) ufs.Store {
+			return open(t, server, "s3://"+server.Bucket(t)+"/some/pre fix")
+		}, o)
 	})
 }
 
-// TestOpenErrors checks that what is wrong with a mount is found when it is opened, with a remedy.
+// TestOpenErrors checks that Open detects a misconfigured under-store mount and suggests a remedy.
 func TestOpenErrors(t *testing.T) {
 	server := s3server.Start(t)
 	bucket := server.Bucket(t)
@@ -48,17 +51,18 @@ func TestOpenErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	nobody := closed.Addr().String()
+	closedAddress := closed.Addr().String()
 	_ = closed.Close()
 	for _, test := range []struct {
 		name, uri, option, value string
 		kind                     dfs.Kind
 		word                     string
 	}{
-		{"missing bucket", "s3://no-such-bucket", "", "", dfs.NotFound, "make the bucket"},
+		{"missing bucket", "s3://no-such-bucket", "", "", dfs.NotFound, "create the bucket"},
 		{"wrong key", "s3://" + bucket, "access_key", "wrong", dfs.PermissionDenied, "access_key"},
 		{"wrong secret", "s3://" + bucket, "secret_key", "wrong", dfs.PermissionDenied, "secret_key"},
-		{"nobody listens", "s3://" + bucket, "endpoint", "http://" + nobody, dfs.Unavailable, "is it running"},
+		{"connection refused", "s3://" + bucket, "endpoint", "http://" + closedAddress,
+			dfs.Unavailable, "is it running"},
 		{"bad endpoint", "s3://" + bucket, "endpoint", "http://", dfs.InvalidArgument, "host:port"},
 		{"unknown option", "s3://" + bucket, "acess_key", "x", dfs.InvalidArgument, "no such option"},
 		{"small parts", "s3://" + bucket, "part_size", "1000", dfs.InvalidArgument, "least"},
@@ -75,13 +79,14 @@ func TestOpenErrors(t *testing.T) {
 				t.Errorf("got %v, want %v with %q", err, test.kind, test.word)
 			}
 			if s != nil {
-				t.Error("a store besides the error")
+				t.Error("Open returned both a store and an error")
 			}
 		})
 	}
 }
 
-// TestDeadline checks that a server which accepts and never answers does not hold a caller past its deadline.
+// TestDeadline checks that a server that accepts connections but never responds does not block a
+// caller past its deadline.
 func TestDeadline(t *testing.T) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -98,7 +103,7 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
-// TestRenameResumes cuts a rename of a directory off in the middle and calls it again.
+// TestRenameResumes checks that a directory rename completes after repeated timeouts.
 func TestRenameResumes(t *testing.T) {
 	server := s3server.Start(t)
 	s := open(t, server, "s3://"+server.Bucket(t))
@@ -116,15 +121,15 @@ func TestRenameResumes(t *testing.T) {
 			ok = true
 		case dfs.IsKind(err, dfs.DeadlineExceeded):
 			cut++
-		case dfs.IsKind(err, dfs.NotFound): // cut off behind its last step
+		case dfs.IsKind(err, dfs.NotFound): // The previous attempt timed out after its last step.
 			_, err = s.Stat(t.Context(), "to")
 			ok = err == nil
 		default:
-			t.Fatalf("after %d cuts: %v", cut, err)
+			t.Fatalf("after %d timeouts: %v", cut, err)
 		}
 	}
 	if cut == 0 {
-		t.Error("nothing was cut off")
+		t.Error("no attempt timed out")
 	}
 	names := 0
 	for e, err := range s.List(t.Context(), "to", "") {
@@ -141,7 +146,8 @@ func TestRenameResumes(t *testing.T) {
 	}
 }
 
-// TestListBeyondLookAhead has a directory whose place in the server's order is pages behind its place among the names.
+// TestListBeyondLookAhead checks a listing in which a directory's key sorts several pages after its
+// name.
 func TestListBeyondLookAhead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 3,100 objects")

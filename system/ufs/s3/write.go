@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// abortTimeout bounds the request that drops an unfinished upload; it runs after its caller has gone.
+// abortTimeout bounds the background request that aborts a multipart upload.
 const abortTimeout = 15 * time.Second
 
 // Create implements ufs.Store. The store keeps no modes or owners.
@@ -30,7 +30,7 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 		return nil, err
 	}
 	if path == "" {
-		return nil, dfs.Errorf(dfs.IsDirectory, op, path, "give a name below the root")
+		return nil, dfs.Errorf(dfs.IsDirectory, op, path, "the root is a directory: give a path below it")
 	}
 	if o.Exclusive {
 		if _, err := s.Stat(ctx, path); err == nil {
@@ -42,18 +42,14 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 	return &writer{s: s, ctx: ctx, path: path, exclusive: o.Exclusive}, nil
 }
 
-// writer holds at most one part in memory.
-//
-// INV-1: buffer is what was taken and not uploaded; a part that failed to upload stays in it, so that the next call
-// tries it again.
-// One task uses it. ctx is Create's, for the uploads of Write; Commit has its own. After done nothing but Abort
-// may be called.
+// writer uploads an object, buffering at most one part. A part that fails to upload stays in the
+// buffer, and the next call retries it. ctx applies to Write; Commit has its own.
 type writer struct {
 	s      *Store
 	ctx    context.Context
 	path   string
 	buffer []byte
-	upload string // the multipart upload, "" before the first full part
+	upload string // the multipart upload ID, or "" before the first part
 	parts  []minio.CompletePart
 	size   int64
 	done   bool
@@ -62,8 +58,7 @@ type writer struct {
 	puts      atomic.Int32 // single-request uploads sent so far
 }
 
-// partBytes is the size of the part that is being filled.
-// It depends on the number of parts alone, so every part but the last has the size that the protocol wants.
+// partBytes returns the size of the part that is being filled.
 func (w *writer) partBytes() int64 {
 	if len(w.parts) >= growAfterParts {
 		return 10 * w.s.partBytes
@@ -71,21 +66,22 @@ func (w *writer) partBytes() int64 {
 	return w.s.partBytes
 }
 
-// Write uploads a full part only when more follows: an object of exactly one part is a single PUT.
+// Write implements io.Writer. It uploads a full part only when more data follows, so an object of
+// exactly one part takes a single PUT.
 func (w *writer) Write(p []byte) (int, error) {
 	if w.done {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer was committed or aborted before")
+		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer is already committed or aborted")
 	}
 	taken := 0
 	for len(p) > 0 {
-		room := w.partBytes() - int64(len(w.buffer))
-		if room <= 0 {
+		free := w.partBytes() - int64(len(w.buffer))
+		if free <= 0 {
 			if err := w.flush(w.ctx); err != nil {
 				return taken, err
 			}
 			continue
 		}
-		n := int(min(room, int64(len(p))))
+		n := int(min(free, int64(len(p))))
 		w.grow(n)
 		w.buffer = append(w.buffer, p[:n]...)
 		w.size += int64(n)
@@ -94,8 +90,8 @@ func (w *writer) Write(p []byte) (int, error) {
 	return taken, nil
 }
 
-// grow doubles the buffer up to one part, never past it.
-// Growing by doubling copies each byte twice at most, and small objects, which are most, do not take a part's memory.
+// grow makes space for n more bytes by doubling the buffer, up to the part size. Small objects
+// therefore do not allocate a whole part.
 func (w *writer) grow(n int) {
 	need := int64(len(w.buffer) + n)
 	if need <= int64(cap(w.buffer)) {
@@ -106,8 +102,8 @@ func (w *writer) grow(n int) {
 	w.buffer = bigger
 }
 
-// flush uploads the buffer as the next part.
-// An error leaves everything as it was, except that the upload may have begun: the next call goes on from there.
+// flush uploads the buffer as the next part, starting the multipart upload if necessary. It can be
+// repeated after an error.
 func (w *writer) flush(ctx context.Context) error {
 	if w.upload == "" {
 		id, err := w.s.core.NewMultipartUpload(ctx, w.s.bucket, w.s.key(w.path), minio.PutObjectOptions{})
@@ -127,13 +123,13 @@ func (w *writer) flush(ctx context.Context) error {
 	return nil
 }
 
-// Commit implements ufs.Writer. If the server refuses a request that may be a repetition, Commit
-// succeeds only if the object has the ETag that this writer's content yields.
-// ModTime is this host's clock and not the server's: another request would be needed to learn that one, and the
-// fingerprint is what versions are told apart by.
+// Commit implements ufs.Writer. If the server rejects a request that may be a retry, Commit
+// succeeds only if the object has the ETag of this writer's content. The entry's ModTime comes from
+// the local clock, to save a request.
 func (w *writer) Commit(ctx context.Context) (ufs.Entry, error) {
 	if w.done {
-		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path, "the writer was committed or aborted before")
+		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path,
+			"the writer is already committed or aborted")
 	}
 	etag, err := w.publish(ctx)
 	if err != nil {
@@ -185,7 +181,9 @@ func countRequests(ctx context.Context, n *atomic.Int32) context.Context {
 }
 
 // completeUpload completes a multipart upload and returns the object's ETag.
-func (s *Store) completeUpload(ctx context.Context, key, upload string, parts []minio.CompletePart, exclusive bool) (etag string, err error) {
+func (s *Store) completeUpload(
+	ctx context.Context, key, upload string, parts []minio.CompletePart, exclusive bool,
+) (etag string, err error) {
 	err = conditionally(exclusive, func(exclusive bool) error {
 		info, err := s.core.CompleteMultipartUpload(ctx, s.bucket, key, upload, parts, putOptions(exclusive))
 		etag = info.ETag
@@ -242,9 +240,7 @@ func isPreconditionFailed(err error) bool {
 	return minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed
 }
 
-// Abort implements ufs.Writer. The server is told in the background.
-// It returns at once, and nobody hears whether the server took it: an upload that stays costs money and shows
-// nowhere.
+// Abort implements ufs.Writer. It aborts a multipart upload in the background, and ignores errors.
 func (w *writer) Abort() {
 	if w.done {
 		return

@@ -33,8 +33,11 @@ func testExclusive(t *testing.T, f *fixture) {
 	for name, size := range map[string]int64{"small": 4, "big": max(f.o.BigObjectBytes, 1<<20)} {
 		ours := bytes.Repeat([]byte{'o'}, int(size))
 		f.ok("exclusive write to a free path", f.write("free/"+name, exclusive, ours, nil))
-		f.want(dfs.AlreadyExists, "second exclusive write of the same content", f.write("free/"+name, exclusive, ours, nil))
-		f.want(dfs.AlreadyExists, "exclusive write that loses a race", f.write(name, exclusive, ours, func() { f.put(name, "theirs") }))
+		f.want(dfs.AlreadyExists, "second exclusive write of the same content",
+			f.write("free/"+name, exclusive, ours, nil))
+		f.want(dfs.AlreadyExists, "exclusive write that loses a race", f.write(name, exclusive, ours, func() {
+			f.put(name, "theirs")
+		}))
 		if got := f.get(name); got != "theirs" {
 			t.Errorf("%s: the other writer's object has %d bytes", name, len(got))
 		}
@@ -51,7 +54,8 @@ func testNoReplace(t *testing.T, f *fixture) {
 	f.put("dir/x", "x")
 	f.ok("mkdir", f.s.Mkdir(f.ctx, "empty", ufs.Attributes{Mode: 0o755}))
 	f.want(dfs.AlreadyExists, "file onto file", f.s.Rename(f.ctx, "a", "b", noReplace))
-	f.want(dfs.AlreadyExists, "resumed, onto another content", f.s.Rename(f.ctx, "a", "b", ufs.RenameOptions{NoReplace: true, Resume: true}))
+	f.want(dfs.AlreadyExists, "resumed, onto another content",
+		f.s.Rename(f.ctx, "a", "b", ufs.RenameOptions{NoReplace: true, Resume: true}))
 	f.want(dfs.AlreadyExists, "directory onto empty directory", f.s.Rename(f.ctx, "dir", "empty", noReplace))
 	if a, b := f.get("a"), f.get("b"); a != "ours" || b != "theirs" {
 		t.Errorf("after refused renames: %q, %q", a, b)
@@ -71,7 +75,8 @@ func testSymlinks(t *testing.T, f *fixture) {
 	f.put("other", "x")
 	for path, target := range map[string]string{"dirlink": "dir", "filelink": "dir/file", "new/dangling": "/nowhere"} {
 		f.ok("symlink", linker.Symlink(f.ctx, path, target, ufs.Attributes{}))
-		if e, err := f.s.Stat(f.ctx, path); err != nil || e.Symlink != target || e.Dir || e.Size != 0 || e.Fingerprint != "" {
+		if e, err := f.s.Stat(f.ctx, path); err != nil || e.Symlink != target || e.Dir || e.Size != 0 ||
+			e.Fingerprint != "" {
 			t.Errorf("stat %s: %+v, %v", path, e, err)
 		}
 	}
@@ -89,8 +94,10 @@ func testSymlinks(t *testing.T, f *fixture) {
 	}
 	f.want(dfs.NotDirectory, "list of a link", err)
 	f.want(dfs.NotDirectory, "remove through a link", f.s.Remove(f.ctx, "dirlink/file"))
-	f.want(dfs.NotDirectory, "rename out through a link", f.s.Rename(f.ctx, "dirlink/file", "stolen", ufs.RenameOptions{}))
-	f.want(dfs.NotDirectory, "rename in through a link", f.s.Rename(f.ctx, "other", "dirlink/file", ufs.RenameOptions{}))
+	f.want(dfs.NotDirectory, "rename out through a link",
+		f.s.Rename(f.ctx, "dirlink/file", "stolen", ufs.RenameOptions{}))
+	f.want(dfs.NotDirectory, "rename in through a link",
+		f.s.Rename(f.ctx, "other", "dirlink/file", ufs.RenameOptions{}))
 	f.want(dfs.NotDirectory, "mkdir through a link", f.s.Mkdir(f.ctx, "dirlink/sub", ufs.Attributes{Mode: 0o755}))
 	f.want(dfs.NotDirectory, "write through a link", f.write("dirlink/file", ufs.CreateOptions{Mode: 0o644}, nil, nil))
 	f.want(dfs.Conflict, "write over a link", f.write("filelink", ufs.CreateOptions{Mode: 0o644}, nil, nil))
@@ -106,7 +113,9 @@ func testSymlinks(t *testing.T, f *fixture) {
 // testCompare checks that ufs.Compare accepts exactly the content that the object has.
 func testCompare(t *testing.T, f *fixture) {
 	stored := f.put("o", "content")
-	for content, same := range map[string]bool{"content": true, "conten": false, "contents": false, "CONTENT": false, "": false} {
+	for content, same := range map[string]bool{
+		"content": true, "conten": false, "contents": false, "CONTENT": false, "": false,
+	} {
 		w, err := ufs.Compare(f.ctx, f.s, "o")
 		f.ok("compare", err)
 		var e ufs.Entry

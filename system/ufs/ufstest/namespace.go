@@ -10,9 +10,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// testList: entries come in the byte order of their names, each once, directories without what lies below them. The
-// consumer may stop at any entry; the driver must then end its request. A missing directory yields NotFound, also when
-// a listing is taken up in its middle: an empty answer would tell a sync that everything in it was deleted.
+// testList checks that List yields only direct children, in order, and can be stopped early. A
+// missing directory must yield NotFound even when resuming, because metadata sync would treat an
+// empty result as deletions.
 func testList(t *testing.T, f *fixture) {
 	f.wantList("", "")
 	f.put("b", "12345")
@@ -28,7 +28,7 @@ func testList(t *testing.T, f *fixture) {
 		if e.Name == "b" && (e.Size != 5 || e.Dir || e.ModTime.IsZero()) {
 			t.Errorf("listed %+v", e)
 		}
-		break // leaving early is allowed
+		break // Stopping early is allowed.
 	}
 	for what, dir := range map[string]string{"missing": "missing", "missing below": "a/missing"} {
 		var err error
@@ -54,16 +54,15 @@ func testList(t *testing.T, f *fixture) {
 	f.want(dfs.NotDirectory, "list of an object", err)
 }
 
-// orderNames are files and directories ("/" at the end) whose keys in an object store sort otherwise than their names:
-// the directory "a" comes after "a.txt" there, since "a/" does.
+// orderNames are files and directories (with a trailing "/") whose key order in an object store
+// differs from their name order. For example, "a/" sorts after "a.txt".
 var orderNames = []string{
 	"a/", "a!x", "a!x.y/", "a-b", "a-b-c/", "a-b.c", "a.1", "a.2/", "a.3", "a.3.4", "a0", "a0b/", "aa", "ab.txt",
 	"b", "b.", "b.c/", "b/x"[:1] + "0", "c c/", "c c c", "c c.d", "z", "é", "日本/", "日本.x", "Z", "_", "~",
 }
 
-// populate makes the names below dir and returns them as a listing must have them. Directories are made in turn by
-// Mkdir and by an object below: in an object store the first has a marker and the second is a mere prefix, and both
-// must list alike.
+// populate creates names under dir and returns them in listing order. It alternates between
+// explicit directories and ones implied by an object, which must list alike.
 func (f *fixture) populate(dir string, names []string) []string {
 	f.Helper()
 	var want []string
@@ -85,8 +84,8 @@ func (f *fixture) populate(dir string, names []string) []string {
 	return want
 }
 
-// testListOrder: the order is that of names, not of keys. The master merges a listing with its own children, which are
-// sorted by name; one entry out of order reads as a deletion and a creation.
+// testListOrder checks that listings are sorted by name rather than by key. The master merges them
+// with its own sorted children, so an entry out of order looks like a deletion and a creation.
 func testListOrder(t *testing.T, f *fixture) {
 	f.wantList("", "")
 	want := f.populate("dir", orderNames)
@@ -99,9 +98,8 @@ func testListOrder(t *testing.T, f *fixture) {
 	f.wantList("", "", want...)
 }
 
-// testListAfter takes a listing up behind every name, and behind names that do not exist.
-// A listing that was cut off goes on at the last name that it gave, and that entry may be gone by then. "a/" and
-// "\xff" are no names, but a place in the order all the same.
+// testListAfter checks resuming a listing after every name, and after strings that are not existing
+// names.
 func testListAfter(t *testing.T, f *fixture) {
 	all := f.populate("dir", orderNames)
 	for i, name := range all {
@@ -118,11 +116,11 @@ func testListAfter(t *testing.T, f *fixture) {
 	}
 }
 
-// testRemove: Remove never takes what lies below with it, and says NotFound for what is not there, by which a caller
-// that repeats a removal knows that it is done. The root is refused even when the store is empty: it is the mount.
+// testRemove checks that Remove is not recursive, returns NotFound for a missing path, and refuses
+// the root.
 func testRemove(t *testing.T, f *fixture) {
 	f.put("a/b", "x")
-	f.want(dfs.NotEmpty, "remove a full directory", f.s.Remove(f.ctx, "a"))
+	f.want(dfs.NotEmpty, "remove a non-empty directory", f.s.Remove(f.ctx, "a"))
 	f.ok("remove", f.s.Remove(f.ctx, "a/b"))
 	f.want(dfs.NotFound, "remove again", f.s.Remove(f.ctx, "a/b"))
 	f.ok("mkdir", f.s.Mkdir(f.ctx, "d", ufs.Attributes{Mode: 0o755}))
@@ -130,12 +128,12 @@ func testRemove(t *testing.T, f *fixture) {
 	if k := f.statKind("d"); k != dfs.NotFound {
 		t.Errorf("stat after remove: %v", k)
 	}
-	f.want(dfs.NotFound, "remove what never was", f.s.Remove(f.ctx, "never/was"))
+	f.want(dfs.NotFound, "remove a missing path", f.s.Remove(f.ctx, "never/was"))
 	f.want(dfs.InvalidArgument, "remove the root", f.s.Remove(f.ctx, ""))
 }
 
-// testRenameObject: a rename makes the target's parents and replaces an object there. One onto itself changes nothing:
-// a driver that copies and then deletes the source would lose the object.
+// testRenameObject checks that a rename creates the target's parents and replaces an existing
+// object, and that renaming an object onto itself keeps it.
 func testRenameObject(t *testing.T, f *fixture) {
 	f.put("a", "content")
 	f.ok("rename", f.s.Rename(f.ctx, "a", "new/dir/b", ufs.RenameOptions{}))
@@ -154,8 +152,8 @@ func testRenameObject(t *testing.T, f *fixture) {
 	f.want(dfs.NotFound, "rename a missing object", f.s.Rename(f.ctx, "missing", "x", ufs.RenameOptions{}))
 }
 
-// testRenameDirectory: all that is below moves, empty directories included, and nothing else does: "from.txt" has the
-// directory's name for a prefix, and a driver that moves by prefix without the slash takes it along.
+// testRenameDirectory checks that a rename moves the whole subtree, including empty directories,
+// but not a sibling that shares its name as a prefix.
 func testRenameDirectory(t *testing.T, f *fixture) {
 	for i := range 25 {
 		f.put(fmt.Sprintf("from/%02d/x", i), fmt.Sprint(i))
@@ -177,15 +175,15 @@ func testRenameDirectory(t *testing.T, f *fixture) {
 	f.wantList("", "", "from.txt", "up/")
 }
 
-// testRenameErrors: the kinds are rename(2)'s, which the master passes on to applications. They are found before
-// anything moves: a store that renames in steps cannot take the first ones back.
+// testRenameErrors checks that invalid renames return the same errors as rename(2), and change
+// nothing.
 func testRenameErrors(t *testing.T, f *fixture) {
 	f.put("d/x", "x")
 	f.put("e/y", "y")
 	f.put("o", "o")
 	f.want(dfs.InvalidArgument, "a directory into itself", f.s.Rename(f.ctx, "d", "d/below", ufs.RenameOptions{}))
 	f.want(dfs.InvalidArgument, "the root", f.s.Rename(f.ctx, "", "x", ufs.RenameOptions{}))
-	f.want(dfs.NotEmpty, "onto a full directory", f.s.Rename(f.ctx, "d", "e", ufs.RenameOptions{}))
+	f.want(dfs.NotEmpty, "onto a non-empty directory", f.s.Rename(f.ctx, "d", "e", ufs.RenameOptions{}))
 	f.want(dfs.IsDirectory, "an object onto a directory", f.s.Rename(f.ctx, "o", "d", ufs.RenameOptions{}))
 	f.want(dfs.NotDirectory, "a directory onto an object", f.s.Rename(f.ctx, "d", "o", ufs.RenameOptions{}))
 	if f.get("d/x") != "x" || f.get("e/y") != "y" || f.get("o") != "o" {
@@ -196,8 +194,8 @@ func testRenameErrors(t *testing.T, f *fixture) {
 	f.wantList("empty", "", "x")
 }
 
-// testMkdir: a directory that exists is no error, the root included, so that Mkdir can be repeated after a lost
-// answer. It stays while it is empty, also in a store without directories.
+// testMkdir checks that Mkdir is idempotent, and that an empty directory persists even in an object
+// store.
 func testMkdir(t *testing.T, f *fixture) {
 	f.ok("mkdir", f.s.Mkdir(f.ctx, "a/b/c", ufs.Attributes{Mode: 0o750}))
 	f.ok("mkdir again", f.s.Mkdir(f.ctx, "a/b/c", ufs.Attributes{Mode: 0o750}))
@@ -213,10 +211,8 @@ func testMkdir(t *testing.T, f *fixture) {
 	f.want(dfs.NotDirectory, "mkdir over an object", f.s.Mkdir(f.ctx, "o", ufs.Attributes{Mode: 0o755}))
 }
 
-// testConfinement: no path leads out of the store's root, whichever method it comes by. Paths come from users and from
-// other clients' object names; a driver calls ufs.CheckPath first in each method, and one forgotten call is a hole.
-// Names that a driver uses for its unfinished files cannot be reached at all: they do not exist for readers, and
-// nobody can make one that a cleaning would remove.
+// testConfinement checks that every method rejects paths that could escape the root, and that
+// temporary names cannot be read or created.
 func testConfinement(t *testing.T, f *fixture) {
 	bad := []string{"..", "../x", "a/../../x", "/etc/passwd", "a//b", "a/", "/", ".", "a/./b", "nul\x00", "bad\xff"}
 	for _, path := range bad {
@@ -228,8 +224,10 @@ func testConfinement(t *testing.T, f *fixture) {
 		f.want(dfs.InvalidArgument, fmt.Sprintf("create %q", path), err)
 		f.want(dfs.InvalidArgument, fmt.Sprintf("mkdir %q", path), f.s.Mkdir(f.ctx, path, ufs.Attributes{Mode: 0o755}))
 		f.want(dfs.InvalidArgument, fmt.Sprintf("remove %q", path), f.s.Remove(f.ctx, path))
-		f.want(dfs.InvalidArgument, fmt.Sprintf("rename from %q", path), f.s.Rename(f.ctx, path, "x", ufs.RenameOptions{}))
-		f.want(dfs.InvalidArgument, fmt.Sprintf("rename to %q", path), f.s.Rename(f.ctx, "x", path, ufs.RenameOptions{}))
+		f.want(dfs.InvalidArgument, fmt.Sprintf("rename from %q", path),
+			f.s.Rename(f.ctx, path, "x", ufs.RenameOptions{}))
+		f.want(dfs.InvalidArgument, fmt.Sprintf("rename to %q", path),
+			f.s.Rename(f.ctx, "x", path, ufs.RenameOptions{}))
 	}
 	if k := f.statKind(ufs.TempPrefix + "x"); k != dfs.NotFound {
 		t.Errorf("stat of a temporary name: %v", k)
@@ -238,9 +236,8 @@ func testConfinement(t *testing.T, f *fixture) {
 	f.want(dfs.NotFound, "create of a temporary name", err)
 }
 
-// testStaged writes an object that no listing shows and gives it its name, or takes it away.
-// Files are persisted so: the data first, under a staged name, and then one rename to where the file is by then.
-// Staged names are flat and lie in the root; anything else that looks like one is refused.
+// testStaged checks that a staged object is hidden from listings and can be renamed or removed, and
+// that malformed staged paths are rejected.
 func testStaged(t *testing.T, f *fixture) {
 	f.put("d/kept", "old")
 	f.put(ufs.Staged("1"), "new")
@@ -258,7 +255,8 @@ func testStaged(t *testing.T, f *fixture) {
 			t.Errorf("staged object %s afterwards: %v", n, k)
 		}
 	}
-	f.want(dfs.NotFound, "publish of nothing", f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
+	f.want(dfs.NotFound, "publish of a missing object",
+		f.s.Rename(f.ctx, ufs.Staged("1"), "d/kept", ufs.RenameOptions{}))
 	for _, path := range []string{ufs.Staged("1/2"), ufs.Staged("../d")} {
 		_, err := f.s.Create(f.ctx, path, ufs.CreateOptions{Mode: 0o644})
 		if err == nil || ufs.IsStaged(path) {
@@ -267,10 +265,8 @@ func testStaged(t *testing.T, f *fixture) {
 	}
 }
 
-// testNames writes names that quoting gets wrong.
-// Names go through URLs, XML, headers and shells of other tools, each with a quoting of its own: "+" and "%20" are
-// decoded once too often, a newline is lost in XML. The copy source of a rename is quoted apart from the key, so each
-// name is renamed, too.
+// testNames checks names that need escaping in URLs, XML or headers. Each is also renamed, because
+// a copy source is escaped separately from the key.
 func testNames(t *testing.T, f *fixture) {
 	names := []string{"with space", "a+b", "a%20b", "a&b=c?d", "#hash", "quote\"'", "new\nline", "back\\slash", "日本語",
 		"<xml>&amp;", "..dots", "trailing.", "~tilde", "*star", strings.Repeat("n", 200)}
@@ -293,8 +289,8 @@ func testNames(t *testing.T, f *fixture) {
 	}
 }
 
-// testSetAttr: nil leaves an attribute as it is, and what was set is what Stat tells. A store without attributes must
-// not offer AttrSetter: callers take it for a promise, and would believe a mode that nobody keeps.
+// testSetAttr checks that Stat reflects SetAttr, and that a store without attributes does not
+// implement AttrSetter.
 func testSetAttr(t *testing.T, f *fixture) {
 	setter, ok := ufs.As[ufs.AttrSetter](f.s)
 	if f.o.NoAttributes {

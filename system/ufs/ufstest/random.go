@@ -11,11 +11,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// testRandom does random operations on the store and on the model, which is the one in memory, and compares what both answer: the kind of each
-// error, and now and then the whole tree. Names are few, so that operations meet each other's results; some are such that
-// the order of keys and of names differ ("a." sorts before "a/").
-// Each seed has a directory and a model of its own, since the store under test is one for all. Every error's kind is
-// compared: a driver that answers NotFound where others say NotDirectory may pass the tables and fails here.
+// testRandom applies random operations to the store and to an in-memory model, and compares every
+// error kind and, periodically, the whole tree. It uses few names, so that operations collide,
+// including some whose key order differs from their name order.
 func testRandom(t *testing.T, f *fixture) {
 	if f.o.Model == nil {
 		return
@@ -38,19 +36,19 @@ func testRandom(t *testing.T, f *fixture) {
 			from, to, operation := path(), path(), r.IntN(9)
 			content := strings.Repeat(fmt.Sprint(step, " "), r.IntN(50))
 			what, do := randomStep(f, operation, from, to, content)
-			if f.o.NoFileAsDirectory && crossesAnObject(f, model, operation, from, to) {
-				continue // there an object and a directory of one name live side by side, which the model has not
+			if f.o.NoFileAsDirectory && differsOnObjectStore(f, model, operation, from, to) {
+				continue // An object store legitimately differs from the model here.
 			}
 			want, got := do(model), do(f.s)
-			// A removal or rename (5 to 7) of what is not there: the wrapper cannot tell it from its own first
-			// attempt, whose reply was lost.
+			// Retry cannot distinguish removing or renaming (operations 5 to 7) a missing path from
+			// a first attempt whose reply was lost.
 			if f.o.Retried && got == nil && dfs.IsKind(want, dfs.NotFound) && operation >= 5 && operation <= 7 {
 				continue
 			}
 			if kindOf(want) != kindOf(got) {
 				t.Fatalf("seed %d, step %d, %s: %v, in memory %v", seed, step, what, got, want)
 			}
-			// Now and then, as it costs more than the steps between, and at the last step.
+			// Comparing trees is expensive, so do it every 20 steps, which includes the last.
 			if step%20 == 19 {
 				if got, want := tree(f, f.s, top), tree(f, model, top); !slices.Equal(got, want) {
 					t.Fatalf("seed %d, step %d, %s:\n%q, in memory\n%q", seed, step, what, got, want)
@@ -60,7 +58,7 @@ func testRandom(t *testing.T, f *fixture) {
 	}
 }
 
-// kindOf is an error's kind; 0 for none.
+// kindOf returns the kind of err, or 0 for nil.
 func kindOf(err error) dfs.Kind {
 	if err == nil {
 		return 0
@@ -68,9 +66,8 @@ func kindOf(err error) dfs.Kind {
 	return dfs.KindOf(err)
 }
 
-// randomStep is one operation, for either store.
-// Writes are the most frequent, since without objects the others have nothing to meet. It must not depend on the
-// store's state: both stores get the same call.
+// randomStep returns a description of an operation and a function that applies it to a store.
+// Writes are the most frequent, so that the other operations have objects to act on.
 func randomStep(f *fixture, operation int, from, to, content string) (what string, do func(s ufs.Store) error) {
 	switch operation {
 	case 0, 1, 2, 3:
@@ -90,16 +87,17 @@ func randomStep(f *fixture, operation int, from, to, content string) (what strin
 	case 5, 6:
 		return "remove " + from, func(s ufs.Store) error { return s.Remove(f.ctx, from) }
 	case 7:
-		return "rename " + from + " to " + to, func(s ufs.Store) error { return s.Rename(f.ctx, from, to, ufs.RenameOptions{}) }
+		return "rename " + from + " to " + to, func(s ufs.Store) error {
+			return s.Rename(f.ctx, from, to, ufs.RenameOptions{})
+		}
 	}
 	return "stat " + from, func(s ufs.Store) error { _, err := s.Stat(f.ctx, from); return err }
 }
 
-// crossesAnObject tells whether an operation would put a directory where an object is, or the other way round, or depends on
-// directories that are there without an object below them.
-// It errs on the side of skipping: there all removals and renames are left out, and what remains are writes,
-// directories and statuses.
-func crossesAnObject(f *fixture, model ufs.Store, operation int, from, to string) bool {
+// differsOnObjectStore reports whether an operation may behave differently on an object store,
+// where an object and a directory can share a name and directories are implicit. It conservatively
+// includes all removals and renames.
+func differsOnObjectStore(f *fixture, model ufs.Store, operation int, from, to string) bool {
 	paths := []string{from}
 	if operation == 7 {
 		paths = append(paths, to)
@@ -114,15 +112,14 @@ func crossesAnObject(f *fixture, model ufs.Store, operation int, from, to string
 		if operation < 5 && err == nil && e.Dir != (operation == 4) || operation == 7 {
 			return true
 		}
-		if operation == 5 || operation == 6 { // the last object of a directory takes the directory with it
+		if operation == 5 || operation == 6 { // Removing the last object also removes an implicit directory.
 			return true
 		}
 	}
 	return false
 }
 
-// tree lists everything below dir with its content.
-// Content is read, too: two trees of the same names can have come about by different renames.
+// tree describes every entry under dir, including the objects' contents.
 func tree(f *fixture, s ufs.Store, dir string) (all []string) {
 	f.Helper()
 	for e, err := range s.List(f.ctx, dir, "") {

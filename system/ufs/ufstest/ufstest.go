@@ -1,5 +1,5 @@
-// Package ufstest is the conformance suite of under stores: what ufs.Store promises, as tests that every driver and
-// every wrapper runs. It is imported by tests only.
+// Package ufstest provides the conformance suite for ufs.Store drivers and wrappers. Only tests
+// import it.
 package ufstest
 
 import (
@@ -18,25 +18,25 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Options tell the suite what a store does not have.
+// Options describe the store under test.
 type Options struct {
-	// BigObjectBytes is the size of the object that must go through the driver's path for large ones.
+	// BigObjectBytes is an object size that exercises the driver's path for large objects, such as
+	// multipart uploads. The default is 3 MiB.
 	BigObjectBytes int64
 	// NoAttributes is set for stores without mode and owner.
 	NoAttributes bool
-	// NoFileAsDirectory is set for stores which let an object and a directory below it coexist (S3): a path through an
-	// object is NotFound or works there, not NotDirectory.
+	// NoFileAsDirectory is set for stores, like S3, in which an object and a directory can share a
+	// name. A path through an object then does not return NotDirectory.
 	NoFileAsDirectory bool
-	// Retried is set for stores that take a second attempt's NotFound for the first one's success.
+	// Retried is set for stores that treat NotFound on a retry as success.
 	Retried bool
-	// Model makes the store to compare random operations with, package mem's; without it there are none.
+	// Model returns an empty reference store from package mem. If it is nil, the randomized test is
+	// skipped.
 	Model func() ufs.Store
 }
 
-// Run runs the suite. open makes a fresh, empty store for each test.
-// Every test has its own store, so that what one leaves behind, or fails to remove, explains no other's failure. It
-// has a minute: a driver that waits for ever fails with a deadline, and not with the whole run. Run closes the store,
-// which must succeed after anything that a test did.
+// Run runs the suite. open must return a new, empty store for each test. Run gives each test one
+// minute and then closes its store.
 func Run(t *testing.T, open func(t *testing.T) ufs.Store, options Options) {
 	tests := []struct {
 		name string
@@ -46,9 +46,11 @@ func Run(t *testing.T, open func(t *testing.T) ufs.Store, options Options) {
 		{"Big", testBig}, {"Stat", testStat}, {"List", testList}, {"ListOrder", testListOrder},
 		{"ListAfter", testListAfter}, {"Remove", testRemove}, {"RenameObject", testRenameObject},
 		{"RenameDirectory", testRenameDirectory}, {"RenameErrors", testRenameErrors}, {"Mkdir", testMkdir},
-		{"Confinement", testConfinement}, {"Staged", testStaged}, {"Names", testNames}, {"SetAttr", testSetAttr}, {"Canceled", testCanceled},
+		{"Confinement", testConfinement}, {"Staged", testStaged}, {"Names", testNames}, {"SetAttr", testSetAttr},
+		{"Canceled", testCanceled},
 		{"Fingerprint", testFingerprint}, {"Concurrent", testConcurrent}, {"Random", testRandom},
-		{"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks}, {"Compare", testCompare},
+		{"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
+		{"Compare", testCompare},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -66,8 +68,8 @@ func Run(t *testing.T, open func(t *testing.T) ufs.Store, options Options) {
 	}
 }
 
-// fixture is one test's store with what the options say of it. Its methods end the test where going on would only
-// repeat the failure (ok, put, get, list), and let it go on where the next check says something new (want, wantList).
+// fixture is one test's store and options. Its ok, put, get and list methods stop the test on
+// failure, while want and wantList let it continue.
 type fixture struct {
 	testing.TB
 	ctx context.Context
@@ -75,8 +77,8 @@ type fixture struct {
 	o   Options
 }
 
-// Put writes one object, failing the test on any error.
-// It calls Abort after Commit, as every caller does by defer: a driver whose Abort undoes a commit fails everywhere.
+// Put writes one object, failing the test on any error. Like production callers, it calls Abort
+// after Commit.
 func Put(ctx context.Context, t testing.TB, s ufs.Store, path string, content []byte) ufs.Entry {
 	t.Helper()
 	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
@@ -114,13 +116,13 @@ func (f *fixture) put(path, content string) ufs.Entry {
 	return Put(f.ctx, f, f.s, path, []byte(content))
 }
 
-// get reads far past the end: ranges are cut short, so no size is needed first.
+// get returns the whole content of an object.
 func (f *fixture) get(path string) string {
 	f.Helper()
 	return string(Get(f.ctx, f, f.s, path, 0, 1<<40))
 }
 
-// list describes the entries: "name" or "name/".
+// list returns the names in dir, with a trailing "/" for directories.
 func (f *fixture) list(dir, after string) []string {
 	f.Helper()
 	names := []string{}
@@ -143,8 +145,7 @@ func (f *fixture) wantList(dir, after string, want ...string) {
 	}
 }
 
-// want compares kinds and never texts. The kind is the contract: the master and the Retry wrapper act on it, and a
-// driver is free in its words.
+// want checks that err has the given kind. Error messages are not part of the contract.
 func (f *fixture) want(kind dfs.Kind, what string, err error) {
 	f.Helper()
 	if !dfs.IsKind(err, kind) {
@@ -159,7 +160,7 @@ func (f *fixture) ok(what string, err error) {
 	}
 }
 
-// statKind is Unknown for a path that is there.
+// statKind returns the kind of Stat's error, or Unknown if path exists.
 func (f *fixture) statKind(path string) dfs.Kind {
 	_, err := f.s.Stat(f.ctx, path)
 	if err == nil {
@@ -168,10 +169,8 @@ func (f *fixture) statKind(path string) dfs.Kind {
 	return dfs.KindOf(err)
 }
 
-// testCreateOpen: Create makes the parents, an empty object is an object, and Commit tells the whole entry: its
-// fingerprint goes into the metadata without another request, which could already meet someone else's content. A
-// directory can be neither opened nor replaced by an object, and IsDirectory says so: NotFound would invite callers to
-// create it.
+// testCreateOpen checks that Create makes parents, that Commit returns a complete entry, even for
+// an empty object, and that a directory can be neither opened nor overwritten.
 func testCreateOpen(t *testing.T, f *fixture) {
 	for _, content := range []string{"", "x", string(make([]byte, 100_000))} {
 		e := f.put("d1/d2/object", content)
@@ -196,16 +195,17 @@ func testCreateOpen(t *testing.T, f *fixture) {
 	}
 }
 
-// testRanges: a range past the end is cut short and is no error, since readers ask for whole pages and the last page
-// of an object seldom is one. Lengths near the largest integer are here because offset+length overflows: an HTTP range
-// computed from it is refused, or is another range. An empty range still says NotFound, so that a reader of nothing
-// does not take a missing object for an empty one.
+// testRanges checks that a range past the end is truncated, even if offset+length overflows, and
+// that an empty range of a missing object returns NotFound.
 func testRanges(t *testing.T, f *fixture) {
 	content := "0123456789"
 	f.put("o", content)
 	f.put("empty", "")
-	for _, r := range []struct{ offset, length int64 }{{0, 10}, {0, 0}, {0, 1}, {3, 4}, {9, 1}, {9, 100}, {10, 5}, {50, 5}, {5, 0},
-		{0, math.MaxInt64}, {3, math.MaxInt64}, {1 << 62, 5}, {1<<62 + 1, 5}, {math.MaxInt64, math.MaxInt64}, {math.MaxInt64 - 1, 0}} {
+	for _, r := range []struct{ offset, length int64 }{
+		{0, 10}, {0, 0}, {0, 1}, {3, 4}, {9, 1}, {9, 100}, {10, 5}, {50, 5}, {5, 0},
+		{0, math.MaxInt64}, {3, math.MaxInt64}, {1 << 62, 5}, {1<<62 + 1, 5}, {math.MaxInt64, math.MaxInt64},
+		{math.MaxInt64 - 1, 0},
+	} {
 		from := min(r.offset, 10)
 		want := content[from : from+min(r.length, 10-from)]
 		if got := string(Get(f.ctx, f, f.s, "o", r.offset, r.length)); got != want {
@@ -221,8 +221,7 @@ func testRanges(t *testing.T, f *fixture) {
 	f.want(dfs.NotFound, "empty range of a missing object", err)
 }
 
-// testReplace: until Commit readers have the old content, whole, and after it the new one. A driver that truncates the
-// target at Create loses the object when the writer dies.
+// testReplace checks that readers see the old content until Commit, and the new content afterwards.
 func testReplace(t *testing.T, f *fixture) {
 	f.put("o", "first content")
 	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
@@ -240,8 +239,7 @@ func testReplace(t *testing.T, f *fixture) {
 	}
 }
 
-// testAbort: what is being written is in no listing either, or the master would take the temporary file into the
-// namespace. Abort may be called twice, as callers abort on an error and by defer.
+// testAbort checks that an uncommitted object is never listed, and that Abort is idempotent.
 func testAbort(t *testing.T, f *fixture) {
 	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
 	f.ok("create", err)
@@ -256,10 +254,8 @@ func testAbort(t *testing.T, f *fixture) {
 	}
 }
 
-// testBig writes and reads through the path for large objects, in odd pieces, and checks content and ranges.
-// The pieces are of odd sizes up to 1 MiB, so that they end nowhere near the driver's parts: bytes at the seam of two
-// parts are what gets lost. The default of 3 MiB suits drivers without such a path; one with multipart uploads sets
-// more than a part.
+// testBig checks a large object that is written in pieces of random size, which do not align with
+// the driver's part boundaries.
 func testBig(t *testing.T, f *fixture) {
 	size := f.o.BigObjectBytes
 	if size == 0 {
@@ -292,10 +288,8 @@ func testBig(t *testing.T, f *fixture) {
 	}
 }
 
-// testStat: the root is always there, also in a store without objects. Directories have no size and no fingerprint, or
-// what is made below them would show as a change of their own. Stat's fingerprint is Commit's: by comparing the two
-// the master tells its own write from someone else's. "a/b/cc" shares a prefix with an object, and "a/x" with a
-// directory: a store that finds paths by prefix must not take them for one another.
+// testStat checks that the root always exists, that directories have no size or fingerprint, that
+// Stat and Commit agree, and that a mere prefix match is NotFound.
 func testStat(t *testing.T, f *fixture) {
 	root, err := f.s.Stat(f.ctx, "")
 	f.ok("stat root", err)
@@ -323,10 +317,8 @@ func testStat(t *testing.T, f *fixture) {
 	}
 }
 
-// testFingerprint: all ways to learn a fingerprint agree, since they are compared with each other: the listing's by a
-// sync, the reader's by a worker that fills pages. One form with quotes and another without would make every page
-// stale. The second content is as long as the first and follows at once, so that size and a coarse time do not
-// suffice.
+// testFingerprint checks that Commit, List and readers report the same fingerprint, and that it
+// changes after an immediate overwrite with the same length.
 func testFingerprint(t *testing.T, f *fixture) {
 	first := f.put("o", "aaaa")
 	r, err := f.s.Open(f.ctx, "o", 0, 4)
@@ -346,8 +338,8 @@ func testFingerprint(t *testing.T, f *fixture) {
 	}
 }
 
-// testCanceled: a canceled listing says Canceled and does not end as if the directory were over, which a sync would
-// take for deletions. Stat may answer all the same: a driver that needs no waiting need not ask its context.
+// testCanceled checks that a canceled listing returns Canceled rather than ending early, which
+// metadata sync would treat as deletions. Stat may still succeed.
 func testCanceled(t *testing.T, f *fixture) {
 	f.put("o", "x")
 	ctx, cancel := context.WithCancel(f.ctx)
@@ -364,9 +356,7 @@ func testCanceled(t *testing.T, f *fixture) {
 	f.want(dfs.Canceled, "list", err)
 }
 
-// testConcurrent checks that concurrent writers of one path leave one whole content, and others do not disturb it.
-// Last writer wins is all that a store promises. A temporary file or an upload that is named after its target alone
-// would be shared by the eight, and their bytes mixed.
+// testConcurrent checks that concurrent writers of one path leave exactly one writer's content.
 func testConcurrent(t *testing.T, f *fixture) {
 	var wg sync.WaitGroup
 	for i := range 8 {

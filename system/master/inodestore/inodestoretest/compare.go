@@ -10,9 +10,8 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Compare runs the same random operations on two drivers and compares every answer. A failure names its seed.
-// Each driver is the other's oracle: what both get wrong alike is for Run to find. Sizes are small on purpose, with
-// few directories, names and keys, so that most operations meet something that is there.
+// Compare runs the same random operations on two drivers and compares every result. It uses few
+// directories, names and keys, so that most operations hit existing entries.
 func Compare(t *testing.T, a, b Driver, seed uint64, operations int) {
 	t.Helper()
 	c := &comparison{t: t, rng: rand.New(rand.NewPCG(seed, 0)), drivers: [2]Driver{a, b}, seed: seed}
@@ -21,16 +20,16 @@ func Compare(t *testing.T, a, b Driver, seed uint64, operations int) {
 		c.stores[i] = open(t, c.drivers[i], c.hosts[i])
 	}
 	for c.step = range operations {
-		c.one()
+		c.randomOperation()
 	}
-	c.all()
+	c.compareAll()
 	for _, s := range c.stores {
 		must(t, s.Close())
 	}
 }
 
-// comparison is one run. step and seed are for messages; index is the last one applied, which both stores must know;
-// copies numbers the checkpoints, whose directories must be new.
+// comparison is one run of Compare. index is the last applied index, and copies counts the
+// checkpoints.
 type comparison struct {
 	t       *testing.T
 	rng     *rand.Rand
@@ -56,9 +55,9 @@ func (c *comparison) table() inodestore.Table {
 	return []inodestore.Table{inodestore.TableMeta, inodestore.TableTTL}[c.rng.IntN(2)]
 }
 
-// one does the next operation: about half change something, the rest reads. Restarts are rare, as they flush, and
-// would hide what goes wrong between memory and disk.
-func (c *comparison) one() {
+// randomOperation performs one random operation. Flushes and restarts are rare, so that much of the
+// state stays in memory.
+func (c *comparison) randomOperation() {
 	switch p := c.rng.IntN(100); {
 	case p < 45:
 		c.apply()
@@ -81,8 +80,7 @@ func (c *comparison) one() {
 	}
 }
 
-// apply gives both stores the same batch. It is drawn beforehand: the random stream must not depend on how often a
-// driver calls its filler. Indexes skip now and then.
+// apply applies the same random batch to both stores, sometimes skipping indexes.
 func (c *comparison) apply() {
 	c.index += 1 + uint64(c.rng.IntN(3))
 	var effects []func(inodestore.Batch)
@@ -98,7 +96,7 @@ func (c *comparison) apply() {
 	}
 }
 
-// effect draws one effect of a batch. Two may be about one name, whose order then counts.
+// effect returns one random write.
 func (c *comparison) effect() func(inodestore.Batch) {
 	parent, name, table, key := c.parent(), c.name(), c.table(), c.key()
 	switch c.rng.IntN(5) {
@@ -130,13 +128,13 @@ func (c *comparison) child(parent dfs.InodeID, name string) {
 	}
 }
 
-// list stops both listings after most entries, and compares those that were given until then.
-func (c *comparison) list(parent dfs.InodeID, after string, most int) {
+// list compares up to limit entries of a directory.
+func (c *comparison) list(parent dfs.InodeID, after string, limit int) {
 	var got [2][]*inodestore.Inode
 	for i, s := range c.stores {
 		must(c.t, s.List(parent, after, func(n *inodestore.Inode) bool {
 			got[i] = append(got[i], n)
-			return len(got[i]) < most
+			return len(got[i]) < limit
 		}))
 	}
 	if len(got[0]) != len(got[1]) {
@@ -156,7 +154,7 @@ func (c *comparison) record(table inodestore.Table, key []byte) {
 		must(c.t, err)
 		got[i] = v
 	}
-	// An empty value and none are equal as text, and not to the master.
+	// An empty value differs from a missing one.
 	if string(got[0]) != string(got[1]) || (got[0] == nil) != (got[1] == nil) {
 		c.fatalf("record %c %q: %q and %q", table, key, got[0], got[1])
 	}
@@ -180,11 +178,11 @@ func (c *comparison) reopen() {
 		must(c.t, c.stores[i].Close())
 		c.stores[i] = open(c.t, c.drivers[i], c.hosts[i])
 	}
-	c.indexes()
+	c.checkIndexes()
 }
 
-// indexes is checked after restarts: a clean Close loses nothing.
-func (c *comparison) indexes() {
+// checkIndexes checks that both stores are at the last applied index.
+func (c *comparison) checkIndexes() {
 	for i, s := range c.stores {
 		if s.AppliedIndex() != c.index {
 			c.fatalf("store %d applied %d, want %d", i, s.AppliedIndex(), c.index)
@@ -192,9 +190,9 @@ func (c *comparison) indexes() {
 	}
 }
 
-// checkpoint takes one, applies more, and goes back to it.
+// checkpoint takes a checkpoint, applies more entries, and restores it.
 func (c *comparison) checkpoint() {
-	// Replace consumes the directory, and a checkpoint goes over none that is there.
+	// Each checkpoint needs a new directory.
 	c.copies++
 	dir := fmt.Sprintf("/master/checkpoint%d", c.copies)
 	for _, s := range c.stores {
@@ -208,17 +206,17 @@ func (c *comparison) checkpoint() {
 	for range c.rng.IntN(10) {
 		c.apply()
 	}
-	c.all()
+	c.compareAll()
 	for _, s := range c.stores {
 		must(c.t, s.Replace(dir))
 	}
 	c.index = kept
-	c.indexes()
-	c.all()
+	c.checkIndexes()
+	c.compareAll()
 }
 
-// all compares everything, directories that were never used included.
-func (c *comparison) all() {
+// compareAll compares all directories and tables, including unused directories.
+func (c *comparison) compareAll() {
 	for parent := range dfs.InodeID(7) {
 		c.list(parent, "", 1000)
 	}
@@ -227,9 +225,8 @@ func (c *comparison) all() {
 	}
 }
 
-// RandomInode makes an inode whose every field is now usual, now odd.
-// Numbers are shifted by a random width, so that short and long encodings are equally likely. Combinations need not
-// make sense to the master: a store keeps what it is given.
+// RandomInode returns an inode with a random mix of default and unusual fields. Numbers have random
+// widths, to cover short and long encodings. The combination need not be meaningful.
 func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inode {
 	n := File(parent, dfs.InodeID(r.Uint64()>>r.IntN(64)), name)
 	sometimes := func(set func()) {

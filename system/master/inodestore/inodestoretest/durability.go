@@ -15,8 +15,8 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// testReopen: FlushedIndex tells the truth. It moves with a flush and not with Apply, since the master trims its
-// journal up to it: one entry too many would be lost for good in a crash.
+// testReopen checks that FlushedIndex advances on Flush and Close but not on Apply, and that the
+// state survives a restart.
 func testReopen(t *testing.T, d Driver) {
 	h, _ := newDisk(t)
 	s := open(t, d, h)
@@ -34,10 +34,8 @@ func testReopen(t *testing.T, d Driver) {
 	wantChild(t, s, 1, "b", b)
 }
 
-// testCrash: after a crash the state is the one at AppliedIndex, as a whole, and that is at least what FlushedIndex had
-// promised. Every index writes its number in several places, so that half an index would show.
-// What was not synced is lost in part, from nothing to everything, as a disk does it; the share and the dice follow
-// from the index, so a failure repeats.
+// testCrash checks that a crash leaves exactly the state of some applied index at or after
+// FlushedIndex. Each entry writes its index to several keys, so that a partial entry is detectable.
 func testCrash(t *testing.T, d Driver) {
 	h, fs := newDisk(t)
 	s := open(t, d, h)
@@ -54,25 +52,27 @@ func testCrash(t *testing.T, d Driver) {
 		if index%20 == 0 {
 			must(t, s.Flush())
 		}
-		// The store goes on: the clone is what its disk would have had after a crash at this moment.
+		// The clone is the disk as a crash would leave it; the store itself keeps running.
 		if index%7 == 0 {
-			promised := s.FlushedIndex()
-			clone := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: int(index % 101), RNG: rand.New(rand.NewPCG(1, index))})
-			wantCrashed(t, d, NewDisk(clone), promised, index)
+			flushed := s.FlushedIndex()
+			clone := fs.CrashClone(vfs.CrashCloneCfg{
+				UnsyncedDataPercent: int(index % 101), RNG: rand.New(rand.NewPCG(1, index)),
+			})
+			wantCrashed(t, d, NewDisk(clone), flushed, index)
 		}
 	}
 	must(t, s.Close())
 }
 
-// wantCrashed opens what a crash left. Of the inodes called "own" there are exactly the last three: a fourth is a
-// deletion that was lost, a missing one a creation.
-func wantCrashed(t *testing.T, d Driver, h Disk, promised, applied uint64) {
+// wantCrashed opens a store after a crash and checks its state. Exactly the last three inodes named
+// "own" must exist.
+func wantCrashed(t *testing.T, d Driver, h Disk, flushed, applied uint64) {
 	t.Helper()
 	s := open(t, d, h)
 	defer func() { must(t, s.Close()) }()
 	index := s.AppliedIndex()
-	if index < promised || index > applied {
-		t.Fatalf("after a crash at %d with %d promised: applied %d", applied, promised, index)
+	if index < flushed || index > applied {
+		t.Fatalf("after a crash at %d with %d flushed: applied %d", applied, flushed, index)
 	}
 	wantIndexes(t, s, index, index)
 	if index == 0 {
@@ -90,16 +90,15 @@ func wantCrashed(t *testing.T, d Driver, h Disk, promised, applied uint64) {
 	}
 }
 
-// testCheckpoint: a checkpoint has all that was applied, stays as it was while the store goes on, and comes back
-// whole. Changes made after it are gone, also those that were flushed and those in caches. It never goes over an older
-// one, whose reader would get a mixture.
+// testCheckpoint checks that a checkpoint includes unflushed entries and never overwrites another,
+// and that Replace discards all later changes, including flushed and cached ones.
 func testCheckpoint(t *testing.T, d Driver) {
 	h, _ := newDisk(t)
 	s := open(t, d, h)
 	a, b := File(1, 2, "a"), File(1, 3, "b")
 	put(t, s, 1, a)
 	must(t, s.Flush())
-	put(t, s, 2, b) // in memory only: a checkpoint has to flush it
+	put(t, s, 2, b) // not flushed yet
 	index, err := s.Checkpoint("/master/checkpoint")
 	must(t, err)
 	if index != 2 {
@@ -109,7 +108,7 @@ func testCheckpoint(t *testing.T, d Driver) {
 		t.Fatalf("flushed %d after a checkpoint at %d", flushed, index)
 	}
 	if _, err := s.Checkpoint("/master/checkpoint"); err == nil {
-		t.Fatal("a checkpoint went over another one")
+		t.Fatal("a checkpoint overwrote another")
 	}
 	put(t, s, 3, File(1, 4, "c"))
 	apply(t, s, 4, func(batch inodestore.Batch) { batch.DeleteInode(1, "a") })
@@ -134,9 +133,8 @@ func testCheckpoint(t *testing.T, d Driver) {
 	must(t, s.Close())
 }
 
-// testCrashAfterReplace: once Replace has returned, the new state survives a crash.
-// The old state may be ahead of the new one, as here: if it came back, entries of the log would be skipped as applied.
-// The crash keeps nothing that was not synced.
+// testCrashAfterReplace checks that Replace is durable when it returns. If a newer old state came
+// back, the journal would skip entries as already applied.
 func testCrashAfterReplace(t *testing.T, d Driver) {
 	h, fs := newDisk(t)
 	s := open(t, d, h)
@@ -155,8 +153,8 @@ func testCrashAfterReplace(t *testing.T, d Driver) {
 	must(t, s.Close())
 }
 
-// testReplaceRefuses: a Replace that fails leaves the present state.
-// A follower that was sent a damaged snapshot asks for another, and must be able to go on until then.
+// testReplaceRefuses checks that a missing or damaged checkpoint fails Replace and leaves the state
+// unchanged.
 func testReplaceRefuses(t *testing.T, d Driver) {
 	h, fs := newDisk(t)
 	s := open(t, d, h)
@@ -176,14 +174,12 @@ func testReplaceRefuses(t *testing.T, d Driver) {
 	wantChild(t, s, 1, "a", File(1, 2, "a"))
 }
 
-// testConcurrent: a reader that starts after Apply has returned sees its effects or later ones, whatever fills of caches
-// were under way (run it with -race, too).
-// The trap is the cache of inodes. A reader that misses reads the store, is overtaken by a change, and then puts the
-// old inode into the cache, where it would stay. The fillers keep the cache turning over, so that misses go on.
+// testConcurrent checks that a read that starts after Apply returns sees that entry or a later one.
+// It targets the race in which a reader misses, is overtaken by a write, and caches the old inode.
 func testConcurrent(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	const keys, rounds, readers = 8, 3000, 4
-	var done [keys]atomic.Int64 // the length that key has at least
+	var done [keys]atomic.Int64 // the minimum length of each key's inode
 	name := func(i int) string { return fmt.Sprintf("k%d", i) }
 	var stop atomic.Bool
 	var wg sync.WaitGroup
@@ -192,18 +188,18 @@ func testConcurrent(t *testing.T, d Driver) {
 			rng := rand.New(rand.NewPCG(7, uint64(r)))
 			for !stop.Load() {
 				k := rng.IntN(keys)
-				// Read before the inode: what was applied by now has to be seen, and more may be.
-				least := done[k].Load()
+				// Load the bound before reading the inode.
+				minLength := done[k].Load()
 				n, err := s.Child(1, name(k))
 				switch {
 				case err != nil:
 					t.Error(err)
 					return
-				case n == nil && least > 0, n != nil && n.Length < least:
-					t.Errorf("stale: key %d is %+v, at least %d was applied", k, n, least)
+				case n == nil && minLength > 0, n != nil && n.Length < minLength:
+					t.Errorf("stale: key %d is %+v, at least %d was applied", k, n, minLength)
 					return
 				}
-				_, _ = s.Child(dfs.InodeID(2+rng.IntN(2000)), "filler") // evicts
+				_, _ = s.Child(dfs.InodeID(2+rng.IntN(2000)), "filler") // Force evictions.
 			}
 		})
 	}
@@ -219,10 +215,8 @@ func testConcurrent(t *testing.T, d Driver) {
 	wg.Wait()
 }
 
-// testReplaceUnderReaders: readers go on while checkpoints replace the state under them, and see one state or the other,
-// never an error.
-// Callers may read within a listing: with a plain RWMutex held over it, the inner one waits for Replace, which waits
-// for the outer one.
+// testReplaceUnderReaders checks that readers never fail during Replace, and that a read nested in
+// a listing does not deadlock with it.
 func testReplaceUnderReaders(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	var stop atomic.Bool
@@ -237,7 +231,7 @@ func testReplaceUnderReaders(t *testing.T, d Driver) {
 				}
 				entries := 0
 				err := s.List(1, "", func(*inodestore.Inode) bool {
-					n, err := s.Child(1, "o") // a reader within a reader
+					n, err := s.Child(1, "o") // a nested read
 					entries++
 					return n != nil && err == nil
 				})
@@ -264,10 +258,8 @@ func testReplaceUnderReaders(t *testing.T, d Driver) {
 	wg.Wait()
 }
 
-// testDamage: a store whose files are damaged is refused with a kind and a remedy, or opens and says so in the read that
-// meets the damage; it never panics.
-// The message names the directory, since that is what a person has to remove to have the member rebuilt. A wrong
-// answer without an error is what the test is there for: it would spread to clients.
+// testDamage checks that a damaged store yields a Corrupted error that names its directory, on open
+// or on the first read, rather than a panic or a wrong result.
 func testDamage(t *testing.T, d Driver) {
 	h, fs := newDisk(t)
 	s := open(t, d, h)
@@ -286,9 +278,7 @@ func testDamage(t *testing.T, d Driver) {
 	}
 }
 
-// damage overwrites the middle of every file of data below name.
-// The first and last quarter stay, so that a file is still recognized as what it is. Locks, options and markers have
-// no data in them.
+// damage corrupts the middle half of every data file under name.
 func damage(t *testing.T, fs vfs.FS, name string) {
 	t.Helper()
 	files, err := fs.List(name)

@@ -10,9 +10,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Run tests a driver.
-// Each test begins with an empty disk in memory. What the tests demand is what the master relies on without checking:
-// a driver that is faster for doing less fails here first.
+// Run runs the conformance suite. Each test starts with an empty in-memory disk.
 func Run(t *testing.T, d Driver) {
 	tests := []struct {
 		name string
@@ -29,7 +27,7 @@ func Run(t *testing.T, d Driver) {
 		{"checkpoint and replace", testCheckpoint},
 		{"crash after replace", testCrashAfterReplace},
 		{"replace under readers", testReplaceUnderReaders},
-		{"replace refuses what is no checkpoint", testReplaceRefuses},
+		{"replace refuses an invalid checkpoint", testReplaceRefuses},
 		{"concurrent readers", testConcurrent},
 		{"damaged files", testDamage},
 		{"in use", testInUse},
@@ -39,8 +37,8 @@ func Run(t *testing.T, d Driver) {
 	}
 }
 
-// testChild: absence is nil without an error, before and after. Names are found in their directory alone. Indexes may
-// skip, as the journal has entries that are not the state machine's.
+// testChild checks lookups before and after a put, an update and a delete, and that applied indexes
+// may skip.
 func testChild(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	wantChild(t, s, 1, "a", nil)
@@ -61,14 +59,13 @@ func testChild(t *testing.T, d Driver) {
 	}
 }
 
-// testList: a listing is taken up behind a name, which need not exist any more, and deletions of what is already on
-// disk hide it from listings at once. The master lists large directories page by page and lets changes happen in
-// between.
+// testList checks that a listing can resume after any name, existing or not, and that deletions of
+// flushed entries are visible at once.
 func testList(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	var want []string
 	apply(t, s, 1, func(b inodestore.Batch) {
-		for i := range 1000 { // several chunks of any driver
+		for i := range 1000 { // several chunks for any driver
 			name := fmt.Sprintf("f%04d", i)
 			want = append(want, name)
 			b.PutInode(File(5, dfs.InodeID(100+i), name))
@@ -93,9 +90,8 @@ func testList(t *testing.T, d Driver) {
 	}
 }
 
-// testListBounds: a listing ends with its directory. The ids are those at which a key's bytes carry over, and the
-// largest, behind which there is no next one to serve as an upper bound. The names are the lowest and the highest that
-// there can be, and names that begin with others.
+// testListBounds checks that a listing stays within its directory, for IDs at byte boundaries and
+// for extreme names.
 func testListBounds(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	parents := []dfs.InodeID{0, 1, 2, 255, 256, 1<<16 - 1, 1<<63 - 1, 1<<64 - 2, 1<<64 - 1}
@@ -121,23 +117,22 @@ func testListBounds(t *testing.T, d Driver) {
 	}
 }
 
-// testRecords: tables do not see each other, a key may be empty and so may a value, which is not the same as none:
-// some tables are sets, whose records have nothing in them. A prefix that ends with 0xff has no successor of its
-// length: a driver that computes its upper bound by adding one to the last byte finds nothing.
+// testRecords checks that tables are isolated, that keys and values may be empty, and that prefix
+// scans work, including for prefixes that end in 0xff.
 func testRecords(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	apply(t, s, 1, func(b inodestore.Batch) {
 		for _, k := range []string{"", "a", "a\xff", "a\xff\xff", "b", "ba", "bb", "c"} {
 			b.PutRecord(inodestore.TableSession, []byte(k), []byte("v"+k))
 		}
-		// The same keys in other tables, and an inode of that name: none of them may show in the session table.
+		// These must not appear in the session table.
 		b.PutRecord(inodestore.TableMount, []byte("b"), nil)
 		b.PutRecord(inodestore.TableMeta, []byte("x"), []byte("y"))
 		b.PutInode(File(1, 2, "b"))
 	})
 	wantRecord(t, s, inodestore.TableSession, "ba", "vba")
 	wantRecord(t, s, inodestore.TableSession, "", "v")
-	wantRecord(t, s, inodestore.TableMount, "b", "") // empty, but there
+	wantRecord(t, s, inodestore.TableMount, "b", "") // empty but present
 	wantRecord(t, s, inodestore.TableMount, "ba", nil)
 	tests := []struct{ prefix, from, want string }{
 		{"", "", "[ a a\xff a\xff\xff b ba bb c]"},
@@ -162,9 +157,8 @@ func testRecords(t *testing.T, d Driver) {
 	wantRecord(t, s, inodestore.TableMount, "b", "")
 }
 
-// keys lists the session table and checks each value on the way. It copies the key, which is only good during the
-// call.
-func keys(t *testing.T, s inodestore.Reader, prefix, from string, most int) []string {
+// keys returns up to limit keys of the session table, checking each value.
+func keys(t *testing.T, s inodestore.Reader, prefix, from string, limit int) []string {
 	t.Helper()
 	found := []string{}
 	must(t, s.Records(inodestore.TableSession, []byte(prefix), []byte(from), func(key, value []byte) bool {
@@ -172,13 +166,12 @@ func keys(t *testing.T, s inodestore.Reader, prefix, from string, most int) []st
 			t.Fatalf("key %q has value %q", key, value)
 		}
 		found = append(found, string(key))
-		return len(found) < most
+		return len(found) < limit
 	}))
 	return found
 }
 
-// testBatchOrder: effects of one batch take place in their order. A create and a removal of one name do meet in a
-// batch, since one entry of the journal holds operations of many clients.
+// testBatchOrder checks that the writes of one batch take effect in order.
 func testBatchOrder(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	first, second := File(1, 2, "a"), File(1, 3, "a")
@@ -195,11 +188,11 @@ func testBatchOrder(t *testing.T, d Driver) {
 	wantChild(t, s, 1, "b", nil)
 	wantRecord(t, s, inodestore.TableMeta, "k", nil)
 	apply(t, s, 2, func(b inodestore.Batch) { b.PutInodeRecord(1, "a", inodestore.AppendInode(nil, first)) })
-	wantChild(t, s, 1, "a", first) // and not what a cache has of the name
+	wantChild(t, s, 1, "a", first) // The cached inode must be invalidated.
 }
 
-// testBatchReads: a filler may read the store, and sees nothing of its own batch; keys and values that it passes may be
-// reused at once.
+// testBatchReads checks that the fill function may read the store, does not see its own writes, and
+// may reuse its key and value buffers.
 func testBatchReads(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	a := File(1, 2, "a")
@@ -209,7 +202,7 @@ func testBatchReads(t *testing.T, d Driver) {
 		wantChild(t, s, 1, "a", a)
 		key, value := []byte("key"), []byte("value")
 		b.PutRecord(inodestore.TableMeta, key, value)
-		// The namespace builds keys in one buffer: a driver that keeps the slice stores the last key several times.
+		// The driver must have copied both slices.
 		copy(key, "xxx")
 		copy(value, "xxxxx")
 	})
@@ -217,11 +210,10 @@ func testBatchReads(t *testing.T, d Driver) {
 	wantRecord(t, s, inodestore.TableMeta, "key", "value")
 }
 
-// testInUse: two processes on one directory would destroy it. Unavailable, since the other one may be a master that is
-// just ending: a supervisor tries again.
+// testInUse checks that a second Open of a directory returns Unavailable.
 func testInUse(t *testing.T, d Driver) {
 	if !d.Exclusive {
-		return // a driver without a directory of its own has nobody to keep out
+		return
 	}
 	h, _ := newDisk(t)
 	s := open(t, d, h)

@@ -1,5 +1,5 @@
-// Package inodestoretest holds the tests that every driver of inodestore passes. It owns no data; the drivers' tests
-// call Run, and Compare for two drivers at once.
+// Package inodestoretest provides the conformance suite for inodestore drivers, and a differential
+// test of two drivers.
 package inodestoretest
 
 import (
@@ -15,33 +15,30 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Driver is what is tested.
+// Driver describes the implementation under test.
 type Driver struct {
-	// Open opens the store in dir on h's disk.
+	// Open opens the store in dir on h's file system.
 	Open func(h host.Host, dir string) (inodestore.Store, error)
-	// Exclusive tells that a second Open of the same directory is refused.
+	// Exclusive reports whether a second Open of the same directory fails.
 	Exclusive bool
 }
 
-// Disk is the real host with another disk.
-// Time and tasks are the machine's, since readers and background work of a driver do run at the same time; only the
-// disk is one that can lose power.
+// Disk is the real host with a replaced file system.
 type Disk struct {
 	host.Host
 	fs vfs.FS
 }
 
-// NewDisk makes a host on fs.
+// NewDisk returns a host that uses fs.
 func NewDisk(fs vfs.FS) Disk { return Disk{host.NewReal(), fs} }
 
 // FS implements host.Host.
 func (d Disk) FS() vfs.FS { return d.fs }
 
-// dir is where the stores of the suite live on their disks.
+// dir is the directory of the suite's stores.
 const dir = "/master/inodes"
 
-// newDisk makes an in-memory disk that can crash, with the parent of dir on it.
-// The folders are synced: a crash would else lose them with everything inside, and no driver can help that.
+// newDisk returns a crashable in-memory disk on which the parent of dir is durable.
 func newDisk(t testing.TB) (Disk, *vfs.MemFS) {
 	t.Helper()
 	fs := vfs.NewCrashableMem()
@@ -50,7 +47,7 @@ func newDisk(t testing.TB) (Disk, *vfs.MemFS) {
 	return NewDisk(fs), fs
 }
 
-// syncDirs makes the names in some folders durable, as a running system has them long since.
+// syncDirs makes the entries of dirs durable.
 func syncDirs(t testing.TB, fs vfs.FS, dirs ...string) {
 	t.Helper()
 	for _, name := range dirs {
@@ -60,7 +57,7 @@ func syncDirs(t testing.TB, fs vfs.FS, dirs ...string) {
 	}
 }
 
-// open opens the suite's store, which must succeed: after every crash there is a state to open.
+// open opens the suite's store, failing the test on error.
 func open(t testing.TB, d Driver, h host.Host) inodestore.Store {
 	t.Helper()
 	s, err := d.Open(h, dir)
@@ -68,7 +65,7 @@ func open(t testing.TB, d Driver, h host.Host) inodestore.Store {
 	return s
 }
 
-// fresh is a new store on a new disk, closed at the end of the test.
+// fresh returns a new store on a new disk, and closes it when the test ends.
 func fresh(t testing.TB, d Driver) inodestore.Store {
 	t.Helper()
 	h, _ := newDisk(t)
@@ -84,22 +81,21 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// File is an inode as most files have it.
-// Its length follows from its id, so that an answer with another inode's fields shows. The parent need not exist: a
-// store does not look.
+// File returns a typical file inode. Its length is derived from its ID, so that mixed-up inodes are
+// detectable.
 func File(parent, id dfs.InodeID, name string) *inodestore.Inode {
 	return &inodestore.Inode{ID: id, Parent: parent, Name: name, Mode: 0o644, Owner: "alice", Group: "staff",
 		Length: int64(id) * 10, BlockSize: dfs.DefaultBlockSizeBytes, ModTime: time.Unix(1_700_000_000, 0).UTC(),
 		Version: 1, LastVersion: 1, Persist: dfs.Persisted}
 }
 
-// apply applies one index, which must succeed: a store has no reason to refuse what the journal has committed.
+// apply applies one entry, failing the test on error.
 func apply(t testing.TB, s inodestore.Store, index uint64, fill func(inodestore.Batch)) {
 	t.Helper()
 	must(t, s.Apply(index, fill))
 }
 
-// put applies an index that puts some inodes, each at its own parent and name.
+// put applies one entry that stores inodes.
 func put(t testing.TB, s inodestore.Store, index uint64, inodes ...*inodestore.Inode) {
 	t.Helper()
 	apply(t, s, index, func(b inodestore.Batch) {
@@ -111,7 +107,7 @@ func put(t testing.TB, s inodestore.Store, index uint64, inodes ...*inodestore.I
 
 func wantChild(t testing.TB, s inodestore.Reader, parent dfs.InodeID, name string, want *inodestore.Inode) {
 	t.Helper()
-	for range 2 { // the second answer may come from a cache
+	for range 2 { // The second lookup may hit a cache.
 		got, err := s.Child(parent, name)
 		must(t, err)
 		if why := Difference(got, want); why != "" {
@@ -120,20 +116,20 @@ func wantChild(t testing.TB, s inodestore.Reader, parent dfs.InodeID, name strin
 	}
 }
 
-// names lists up to most entries; that yield returns false at the last one is the usual way for a listing to end.
-func names(t testing.TB, s inodestore.Reader, parent dfs.InodeID, after string, most int) (found []string) {
+// names returns up to limit names of a directory.
+func names(t testing.TB, s inodestore.Reader, parent dfs.InodeID, after string, limit int) (found []string) {
 	t.Helper()
 	must(t, s.List(parent, after, func(n *inodestore.Inode) bool {
 		if n.Parent != parent {
 			t.Fatalf("listing %d gave an entry of %d", parent, n.Parent)
 		}
 		found = append(found, n.Name)
-		return len(found) < most
+		return len(found) < limit
 	}))
 	return found
 }
 
-// wantRecord compares a record with want: nil is none, and "" one that is empty.
+// wantRecord checks a record's value. want is nil for a missing record, or a string.
 func wantRecord(t testing.TB, s inodestore.Reader, table inodestore.Table, key string, want any) {
 	t.Helper()
 	got, err := s.Record(table, []byte(key))
@@ -149,8 +145,7 @@ func wantRecord(t testing.TB, s inodestore.Reader, table inodestore.Table, key s
 	}
 }
 
-// wantIndexes compares both indexes exactly. FlushedIndex may not be lower than true either, though it would be safe:
-// the journal keeps its log for it.
+// wantIndexes checks the applied and flushed indexes.
 func wantIndexes(t testing.TB, s inodestore.Store, applied, flushed uint64) {
 	t.Helper()
 	if a, f := s.AppliedIndex(), s.FlushedIndex(); a != applied || f != flushed {
@@ -158,8 +153,8 @@ func wantIndexes(t testing.TB, s inodestore.Store, applied, flushed uint64) {
 	}
 }
 
-// Difference says how two inodes differ; "" when they are the same.
-// It compares what is stored: a nil map and an empty one are the same, and so is one moment in two time zones.
+// Difference describes how two inodes differ, or returns "" if they are equal. It ignores time
+// zones, and treats nil and empty maps alike.
 func Difference(got, want *inodestore.Inode) string {
 	if got == nil || want == nil {
 		if got == want {

@@ -1,6 +1,6 @@
-// Package s3fake is a small S3 server in this process, for tests of what a real one (s3server) does not do on demand: answer
-// with a given error, lose a reply, give short pages. It keeps objects in memory and checks no signatures. It is imported by
-// tests only.
+// Package s3fake is an in-process S3 server for tests that need injected errors, lost replies or
+// short pages. It keeps objects in memory and does not check signatures. See package s3server for
+// real servers.
 package s3fake
 
 import (
@@ -22,41 +22,38 @@ import (
 	"time"
 )
 
-// Failure is an answer instead of the true one.
-// The kinds of loss differ in what the client may conclude. After a status without After nothing happened. With After,
-// or when the connection ends, it cannot know, and a repetition must be harmless: that is what most tests with this
-// server are about.
+// Failure describes a fault to inject into a request.
 type Failure struct {
 	Status  int
-	Code    string // of the protocol; "" sends no body
-	After   bool   // the request takes effect first: only its reply is lost
-	HangUp  bool   // the connection ends instead of an answer
-	Partial int64  // of a GET: the body ends after as many bytes, the connection with it
+	Code    string // the S3 error code; "" sends no body
+	After   bool   // execute the request first, so that only the reply is lost
+	HangUp  bool   // close the connection without responding
+	Partial int64  // for a GET: close the connection after this many bytes of the body
 }
 
-// Server is one server with one bucket, "bucket".
-// Its handlers run at the same time; mu guards all below it. MaxKeys is set before the first request.
+// Server is a fake S3 server with a single bucket, named "bucket". Its methods are safe for
+// concurrent use.
 type Server struct {
 	*httptest.Server
-	// MaxKeys bounds a page of a listing below what is asked for; 0: no bound.
+	// MaxKeys, if not 0, limits the page size of listings. Set it before the first request.
 	MaxKeys int
 
-	mu       sync.Mutex
-	objects  map[string]object
-	uploads  map[string]map[int][]byte
-	made     int
-	fail     func(r *http.Request) *Failure
-	requests []string
+	mu           sync.Mutex
+	objects      map[string]object
+	uploads      map[string]map[int][]byte
+	lastUploadID int
+	fail         func(r *http.Request) *Failure
+	requests     []string
 }
 
-// object is one content. Its data is never changed in place, since copies share it.
+// object is a stored object. Its data is immutable, because copies share it.
 type object struct {
 	data []byte
 	etag string
 	at   time.Time
 }
 
-// Start starts a server that ends with the test.
+// Start starts a server that stops when the test ends.
 func Start(t testing.TB) *Server {
 	s := &Server{objects: map[string]object{}, uploads: map[string]map[int][]byte{}}
 	s.Server = httptest.NewServer(http.HandlerFunc(s.serve))
@@ -64,21 +61,24 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// Options are the mount options that lead to the server; the URI is s3://bucket.
+// Options returns the under-store mount options for the server. The URI is s3://bucket.
 func (s *Server) Options() map[string]string {
-	return map[string]string{"endpoint": s.URL, "access_key": "key", "secret_key": "secret", "path_style": "true", "part_size": fmt.Sprint(5 << 20)}
+	return map[string]string{
+		"endpoint": s.URL, "access_key": "key", "secret_key": "secret", "path_style": "true",
+		"part_size": fmt.Sprint(5 << 20),
+	}
 }
 
-// Fail makes requests fail from now on as fail says; nil from it, or for it, lets them work.
-// fail is called without the lock, by several requests at a time, and may call the server's other methods.
+// Fail sets a function that chooses the fault for each request, or returns nil for none. A nil
+// function disables faults. It is called concurrently and may call the server's methods.
 func (s *Server) Fail(fail func(r *http.Request) *Failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fail = fail
 }
 
-// Requests gives the requests since it was last called, as "METHOD key?query".
-// It is how tests bound what an operation costs: requests are what a store bills. Failed ones are among them.
+// Requests returns the requests since the previous call, including failed ones, as "METHOD
+// key?query".
 func (s *Server) Requests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +87,7 @@ func (s *Server) Requests() []string {
 	return all
 }
 
-// Keys are the keys there are.
+// Keys returns all keys in sorted order.
 func (s *Server) Keys() (keys []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,30 +98,28 @@ func (s *Server) Keys() (keys []string) {
 	return keys
 }
 
-// Put puts an object, as another client would.
+// Put stores an object, as another client would.
 func (s *Server) Put(key, content string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.put(key, []byte(content), "")
 }
 
-// Uploads is how many multipart uploads are under way.
-// What is left after a test was forgotten by the driver: a real store keeps its parts, unseen by listings, and bills
-// them.
+// Uploads returns the number of incomplete multipart uploads.
 func (s *Server) Uploads() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.uploads)
 }
 
-// ForgetUploads aborts the uploads that are under way, as a lifecycle rule would.
+// ForgetUploads aborts all incomplete uploads, as a lifecycle rule would.
 func (s *Server) ForgetUploads() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.uploads)
 }
 
-// put stores an object. An empty etag stands for the MD5 of data. The caller holds s.mu.
+// put stores an object. An empty etag defaults to the MD5 of data. s.mu must be held.
 func (s *Server) put(key string, data []byte, etag string) object {
 	if etag == "" {
 		etag = fmt.Sprintf("%x", md5.Sum(data))
@@ -139,9 +137,8 @@ func (s *Server) Get(key string) (content string, found bool) {
 	return string(o.data), found
 }
 
-// serve reads the body before it decides, so that a client is never refused in the middle of sending: that would be a
-// broken connection, another failure than the one asked for. ErrAbortHandler is net/http's way to end a connection
-// without an answer.
+// serve handles a request and injects faults. It reads the whole body first, because responding
+// early would break the connection instead of causing the requested fault.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/bucket"), "/")
 	body := readBody(r)
@@ -155,17 +152,17 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	if f != nil && f.Partial == 0 {
 		if f.After {
-			s.answer(httptest.NewRecorder(), r, key, body)
+			s.execute(httptest.NewRecorder(), r, key, body)
 		}
 		if f.HangUp {
 			panic(http.ErrAbortHandler)
 		}
-		refuse(w, f.Status, f.Code)
+		writeError(w, f.Status, f.Code)
 		return
 	}
 	if f != nil {
 		recorder := httptest.NewRecorder()
-		s.answer(recorder, r, key, body)
+		s.execute(recorder, r, key, body)
 		for name, values := range recorder.Header() {
 			w.Header()[name] = values
 		}
@@ -173,12 +170,12 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write(recorder.Body.Bytes()[:min(f.Partial, int64(recorder.Body.Len()))])
 		panic(http.ErrAbortHandler)
 	}
-	s.answer(w, r, key, body)
+	s.execute(w, r, key, body)
 }
 
-// refuse answers as S3 does. Without a code there is no body, as from a proxy in between: the driver then has the
-// status alone.
-func refuse(w http.ResponseWriter, status int, code string) {
+// writeError writes an S3 error response. Without a code it has no body, like an error from a
+// proxy.
+func writeError(w http.ResponseWriter, status int, code string) {
 	w.Header().Set("Content-Type", "application/xml")
 	w.WriteHeader(status)
 	if code != "" {
@@ -186,7 +183,7 @@ func refuse(w http.ResponseWriter, status int, code string) {
 	}
 }
 
-// readBody reads a body, also one in signed chunks: a line with the size in hexadecimal, then as many bytes, to size 0.
+// readBody returns the request body, decoding the aws-chunked encoding if it is used.
 func readBody(r *http.Request) []byte {
 	if !strings.HasPrefix(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING-") {
 		data, _ := io.ReadAll(r.Body)
@@ -209,20 +206,18 @@ func readBody(r *http.Request) []byte {
 	}
 }
 
-// answer does what is asked. s.mu is held throughout, so requests take effect one after the other, and a client that
-// does not take a large body holds up all others. A DELETE of what is not there succeeds, as in S3: drivers that owe a
-// NotFound must look first.
-func (s *Server) answer(w http.ResponseWriter, r *http.Request, key string, body []byte) {
+// execute runs a request under s.mu. As in S3, deleting a missing key succeeds.
+func (s *Server) execute(w http.ResponseWriter, r *http.Request, key string, body []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := r.URL.Query()
 	switch {
 	case !strings.HasPrefix(r.URL.Path, "/bucket"):
-		refuse(w, http.StatusNotFound, "NoSuchBucket")
+		writeError(w, http.StatusNotFound, "NoSuchBucket")
 	case key == "" && r.Method == http.MethodGet:
 		s.list(w, q)
 	case r.Header.Get("If-None-Match") == "*" && s.objects[key].etag != "":
-		refuse(w, http.StatusPreconditionFailed, "PreconditionFailed")
+		writeError(w, http.StatusPreconditionFailed, "PreconditionFailed")
 	case q.Has("uploads") || q.Has("uploadId"):
 		s.multipart(w, r, key, q, body)
 	case r.Method == http.MethodPut && r.Header.Get("X-Amz-Copy-Source") != "":
@@ -237,44 +232,47 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, key string, body
 	}
 }
 
-// get also answers HEAD. ServeContent knows ranges, and answers 416 to one that begins past the end, as S3 does.
+// get handles GET and HEAD. Like S3, http.ServeContent responds with 416 to a range that starts
+// past the end.
 func (s *Server) get(w http.ResponseWriter, r *http.Request, key string) {
 	o, ok := s.objects[key]
 	if !ok {
-		refuse(w, http.StatusNotFound, "NoSuchKey")
+		writeError(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
 	w.Header().Set("ETag", `"`+o.etag+`"`)
 	http.ServeContent(w, r, "", o.at, bytes.NewReader(o.data))
 }
 
-// copyObject copies within the bucket. Its source is a path-escaped header, apart from the key's own escaping in the
-// URL.
+// copyObject handles CopyObject.
 func (s *Server) copyObject(w http.ResponseWriter, r *http.Request, key string) {
 	source, _ := url.PathUnescape(r.Header.Get("X-Amz-Copy-Source"))
 	from, ok := s.objects[strings.TrimPrefix(strings.TrimPrefix(source, "/"), "bucket/")]
 	if !ok {
-		refuse(w, http.StatusNotFound, "NoSuchKey")
+		writeError(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
 	o := s.put(key, from.data, "")
-	fmt.Fprintf(w, "<CopyObjectResult><ETag>%q</ETag><LastModified>%s</LastModified></CopyObjectResult>", o.etag, o.at.UTC().Format(time.RFC3339))
+	fmt.Fprintf(w, "<CopyObjectResult><ETag>%q</ETag><LastModified>%s</LastModified></CopyObjectResult>",
+		o.etag, o.at.UTC().Format(time.RFC3339))
 }
 
-// multipart keeps parts by their numbers, so that one sent twice replaces itself. Completion takes all parts that
-// there are and forgets the upload: a second one gets NoSuchUpload, as when the reply to the first was lost, and the
-// driver has to find out that its object is there.
+// multipart handles the multipart upload requests. A resent part replaces the earlier one, and a
+// repeated completion fails with NoSuchUpload.
 func (s *Server) multipart(w http.ResponseWriter, r *http.Request, key string, q url.Values, body []byte) {
 	id := q.Get("uploadId")
 	parts, ok := s.uploads[id]
 	switch {
 	case q.Has("uploads"):
-		s.made++
-		id = fmt.Sprint("upload", s.made)
+		s.lastUploadID++
+		id = fmt.Sprint("upload", s.lastUploadID)
 		s.uploads[id] = map[int][]byte{}
-		fmt.Fprintf(w, "<InitiateMultipartUploadResult><Bucket>bucket</Bucket><Key>%s</Key><UploadId>%s</UploadId></InitiateMultipartUploadResult>", key, id)
+		fmt.Fprintf(w,
+			"<InitiateMultipartUploadResult><Bucket>bucket</Bucket>"+
+				"<Key>%s</Key><UploadId>%s</UploadId></InitiateMultipartUploadResult>",
+			key, id)
 	case !ok:
-		refuse(w, http.StatusNotFound, "NoSuchUpload")
+		writeError(w, http.StatusNotFound, "NoSuchUpload")
 	case r.Method == http.MethodDelete:
 		delete(s.uploads, id)
 		w.WriteHeader(http.StatusNoContent)
@@ -291,11 +289,14 @@ func (s *Server) multipart(w http.ResponseWriter, r *http.Request, key string, q
 		}
 		o := s.put(key, whole, fmt.Sprintf("%x-%d", md5.Sum(sums), len(parts)))
 		delete(s.uploads, id)
-		fmt.Fprintf(w, "<CompleteMultipartUploadResult><Bucket>bucket</Bucket><Key>%s</Key><ETag>%q</ETag></CompleteMultipartUploadResult>", key, o.etag)
+		fmt.Fprintf(w,
+			"<CompleteMultipartUploadResult><Bucket>bucket</Bucket>"+
+				"<Key>%s</Key><ETag>%q</ETag></CompleteMultipartUploadResult>",
+			key, o.etag)
 	}
 }
 
-// listResult and the types below are the answer to ListObjectsV2, as far as the driver reads it.
+// listResult is the part of a ListObjectsV2 response that the driver reads.
 type listResult struct {
 	XMLName               xml.Name `xml:"ListBucketResult"`
 	Name                  string
@@ -315,16 +316,15 @@ type listObject struct {
 
 type listPrefix struct{ Prefix string }
 
-// list gives a page of keys and common prefixes; its token is the last one that was given.
-// Keys and prefixes count together towards the page's bound. Whatever lies below one prefix is one item, also across
-// pages: a token inside of it would give the prefix twice.
+// list handles ListObjectsV2. Keys and common prefixes both count toward the page size, and the
+// continuation token is the last item returned.
 func (s *Server) list(w http.ResponseWriter, q url.Values) {
-	most, err := strconv.Atoi(q.Get("max-keys"))
-	if err != nil || most > 1000 {
-		most = 1000
+	limit, err := strconv.Atoi(q.Get("max-keys"))
+	if err != nil || limit > 1000 {
+		limit = 1000
 	}
 	if s.MaxKeys > 0 {
-		most = min(most, s.MaxKeys)
+		limit = min(limit, s.MaxKeys)
 	}
 	after := max(q.Get("start-after"), q.Get("continuation-token"))
 	prefix, delimiter := q.Get("prefix"), q.Get("delimiter")
@@ -351,7 +351,7 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 		if item <= after || item == last {
 			continue
 		}
-		if len(result.Contents)+len(result.CommonPrefixes) == most {
+		if len(result.Contents)+len(result.CommonPrefixes) == limit {
 			result.IsTruncated, result.NextContinuationToken = true, last
 			break
 		}
@@ -361,7 +361,8 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 			continue
 		}
 		o := s.objects[key]
-		result.Contents = append(result.Contents, listObject{escape(key), o.at.UTC().Format(time.RFC3339), `"` + o.etag + `"`, int64(len(o.data))})
+		result.Contents = append(result.Contents,
+			listObject{escape(key), o.at.UTC().Format(time.RFC3339), `"` + o.etag + `"`, int64(len(o.data))})
 	}
 	w.Header().Set("Content-Type", "application/xml")
 	_ = xml.NewEncoder(w).Encode(result)

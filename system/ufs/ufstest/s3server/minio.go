@@ -39,8 +39,10 @@ func StartMinIO(t testing.TB) *MinIO {
 		t.Fatal(err)
 	}
 	defer func() { _ = log.Close() }()
-	cmd := exec.Command(binary, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "data"))
-	cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off",
+	cmd := exec.Command(binary, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(dir, "certs"),
+		filepath.Join(dir, "data"))
+	cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey,
+		"MINIO_BROWSER=off", "MINIO_UPDATE=off",
 		"MINIO_CI_CD=1", "MINIO_KMS_SECRET_KEY=test-key:Zm9yZWJheS10ZXN0LWtleS0zMi1ieXRlcy1sb25nISE=")
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -58,7 +60,8 @@ func StartMinIO(t testing.TB) *MinIO {
 		}
 	}
 	m := &MinIO{server: Server{Address: address}}
-	if m.Client, err = minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")}); err != nil {
+	if m.Client, err = minio.New(address,
+		&minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")}); err != nil {
 		t.Fatal(err)
 	}
 	return m

@@ -1,4 +1,4 @@
-// Package s3server runs a real S3 server, versitygw on a directory, for tests and benchmarks. No server of ours imports it.
+// Package s3server runs real S3 servers, versitygw or MinIO, for tests and benchmarks.
 package s3server
 
 import (
@@ -16,13 +16,13 @@ import (
 	"time"
 )
 
-// The server's keys.
+// The server's credentials.
 const (
 	AccessKey = "forebay-test"
 	SecretKey = "forebay-test-secret"
 )
 
-// Server is one running server. Each bucket is a directory below Dir.
+// Server is a running versitygw server. Each bucket is a subdirectory of Dir.
 type Server struct {
 	Address string // host:port
 	Dir     string
@@ -30,13 +30,14 @@ type Server struct {
 	buckets atomic.Int64
 }
 
-// Start starts a server that ends with the test. Without the binary the test is skipped, or fails when CI or
-// FOREBAY_REQUIRE_S3 says that it must not be missing.
+// Start starts a server that stops when the test ends. If the binary is missing, it skips the test,
+// or fails it if CI is "true" or FOREBAY_REQUIRE_S3 is "1".
 func Start(t testing.TB) *Server {
 	t.Helper()
 	binary := Find()
 	if binary == "" {
-		const reason = "versitygw was not found: run `make test`, which installs it in .bin, or set FOREBAY_VERSITYGW to its path"
+		const reason = "versitygw was not found: run `make test`, which installs it in .bin, or set " +
+			"FOREBAY_VERSITYGW to its path"
 		if os.Getenv("CI") == "true" || os.Getenv("FOREBAY_REQUIRE_S3") == "1" {
 			t.Fatal(reason)
 		}
@@ -50,11 +51,12 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// KeepAlive has the server leave connections open between requests, as S3 does: for measurements that read. It takes what an empty object's
-// request has behind its body for the next request, which it refuses.
+// KeepAlive is a flag for Run that keeps connections open between requests, as S3 does. Use it only
+// for read benchmarks: versitygw then misparses the bytes that follow an empty object's body as the
+// next request.
 const KeepAlive = "--keep-alive"
 
-// Run starts the server binary over a directory, and waits until it answers. stop ends it.
+// Run starts the server binary on dir and waits until it accepts connections. Call stop to kill it.
 func Run(binary, dir string, flags ...string) (s *Server, stop func(), err error) {
 	s = &Server{Dir: filepath.Join(dir, "buckets")}
 	if s.Address, err = freeAddress(); err != nil {
@@ -67,9 +69,11 @@ func Run(binary, dir string, flags ...string) (s *Server, stop func(), err error
 	if err != nil {
 		return nil, nil, err
 	}
-	cmd := exec.Command(binary, slices.Concat([]string{"--port", s.Address, "--access", AccessKey, "--secret", SecretKey, "--quiet"}, flags, []string{"posix", s.Dir})...)
+	cmd := exec.Command(binary,
+		slices.Concat([]string{"--port", s.Address, "--access", AccessKey, "--secret", SecretKey, "--quiet"}, flags,
+			[]string{"posix", s.Dir})...)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, dir
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // it must not outlive this process, however that ends
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // Do not outlive this process.
 	if err := cmd.Start(); err != nil {
 		return nil, nil, errors.Join(err, log.Close())
 	}
@@ -98,7 +102,7 @@ func (s *Server) waitReady(log string) error {
 	return fmt.Errorf("versitygw does not answer at %s after 10 s:\n%s", s.Address, text)
 }
 
-// Bucket makes a fresh bucket.
+// Bucket creates a new bucket and returns its name.
 func (s *Server) Bucket(t testing.TB) string {
 	t.Helper()
 	name := fmt.Sprintf("bucket-%d", s.buckets.Add(1))
@@ -108,12 +112,15 @@ func (s *Server) Bucket(t testing.TB) string {
 	return name
 }
 
-// Options are the mount options that lead to the server.
+// Options returns the under-store mount options for the server.
 func (s *Server) Options() map[string]string {
-	return map[string]string{"endpoint": "http://" + s.Address, "access_key": AccessKey, "secret_key": SecretKey, "path_style": "true"}
+	return map[string]string{
+		"endpoint": "http://" + s.Address, "access_key": AccessKey, "secret_key": SecretKey, "path_style": "true",
+	}
 }
 
-// Find looks for the binary in FOREBAY_VERSITYGW, the PATH, and .bin of this or a directory above; "": it is in none of them.
+// Find returns the path of the versitygw binary, or "". It searches FOREBAY_VERSITYGW, PATH, and
+// .bin in the current directory and its parents.
 func Find() string {
 	if path := os.Getenv("FOREBAY_VERSITYGW"); path != "" {
 		return path

@@ -23,7 +23,7 @@ func newMeta(t *testing.T, fs vfs.FS) *metaFile {
 	return m
 }
 
-// INV-1 of metaFile: whatever part of an unsynced write survives a crash, one of the two states is read.
+// TestMetaFileCrash checks that the previous state is loaded after a torn slot write.
 func TestMetaFileCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	m := newMeta(t, fs)
@@ -35,7 +35,7 @@ func TestMetaFileCrash(t *testing.T) {
 		if err := m.CommitState(types.PersistentState{NextSegmentID: uint64(i)}); err != nil {
 			t.Fatal(err)
 		}
-		// A write that tears anywhere.
+		// Tear the next write at a random offset.
 		slot, err := makeSlot(metaState{Stable: map[string][]byte{"term": []byte("torn")}}, m.sequence+1)
 		if err != nil {
 			t.Fatal(err)
@@ -49,7 +49,8 @@ func TestMetaFileCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		again := newMeta(t, clone)
-		if got, _ := again.GetStable([]byte("term")); string(got) != fmt.Sprint(i) || again.state.Log.NextSegmentID != uint64(i) {
+		if got, _ := again.GetStable([]byte("term")); string(got) != fmt.Sprint(i) ||
+			again.state.Log.NextSegmentID != uint64(i) {
 			t.Fatalf("after write %d: term %q, %+v", i, got, again.state.Log)
 		}
 		if err := again.SetStable([]byte("term"), []byte("x")); err != nil {
@@ -58,12 +59,12 @@ func TestMetaFileCrash(t *testing.T) {
 	}
 }
 
-// TestTermAfterClose: a heartbeat that is still being answered when the journal has closed may bring a new term. Its task ends there, and the
-// process goes on.
+// TestTermAfterClose checks that saving a term after the journal has closed exits the goroutine
+// instead of panicking.
 func TestTermAfterClose(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	meta := newMeta(t, vfs.NewMem())
-	s := &stableStore{host: host.NewReal(), ctx: ctx, meta: meta, logger: raftLogger(testLoggerNone())}
+	s := &stableStore{host: host.NewReal(), ctx: ctx, meta: meta, logger: raftLogger(discardLogger())}
 	cancel()
 	if err := meta.Close(); err != nil {
 		t.Fatal(err)
@@ -88,7 +89,7 @@ func FuzzReadSlot(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, data []byte) { readSlot(data) })
 }
 
-// makeTree makes a directory of files like a checkpoint's.
+// makeTree creates the given files under dir.
 func makeTree(t testing.TB, fs fileSystem, dir string, files map[string][]byte) {
 	t.Helper()
 	for name, data := range files {
@@ -96,7 +97,7 @@ func makeTree(t testing.TB, fs fileSystem, dir string, files map[string][]byte) 
 		if err := fs.MkdirAll(fs.PathDir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := fs.writeFile(path, bytes.Clone(data)); err != nil { // a vfs.File may change what it is given
+		if err := fs.writeFile(path, bytes.Clone(data)); err != nil { // A vfs.File may modify the buffer.
 			t.Fatal(err)
 		}
 	}
@@ -104,7 +105,9 @@ func makeTree(t testing.TB, fs fileSystem, dir string, files map[string][]byte) 
 
 func someFiles() map[string][]byte {
 	rng := rand.New(rand.NewPCG(2, 2))
-	files := map[string][]byte{"empty": {}, "MANIFEST-000001": []byte("m"), "sub/deep/x": bytes.Repeat([]byte("x"), 512)}
+	files := map[string][]byte{
+		"empty": {}, "MANIFEST-000001": []byte("m"), "sub/deep/x": bytes.Repeat([]byte("x"), 512),
+	}
 	for i := range 5 {
 		data := make([]byte, rng.IntN(3000))
 		for k := range data {
@@ -141,7 +144,7 @@ func TestStream(t *testing.T) {
 	}
 	size, err := streamSize(fs, "/from", 42)
 	if err != nil || size != int64(stream.Len()) {
-		t.Fatalf("%d bytes, %d were promised (%v)", stream.Len(), size, err)
+		t.Fatalf("the stream has %d bytes, but streamSize is %d (%v)", stream.Len(), size, err)
 	}
 	index, err := readStream(bytes.NewReader(stream.Bytes()), fs, "/to", "/broken")
 	if err != nil || index != 42 {
@@ -149,7 +152,7 @@ func TestStream(t *testing.T) {
 	}
 	wantTree(t, fs, "/to", files)
 
-	// Damage anywhere is found, or harmed nothing; a stream that ends early is refused.
+	// Damage at any offset must be detected or harmless, and truncation must be detected.
 	for at := 0; at < stream.Len(); at += 97 {
 		bad := bytes.Clone(stream.Bytes())
 		bad[at] ^= 0x10
@@ -160,7 +163,8 @@ func TestStream(t *testing.T) {
 			}
 			wantTree(t, fs, dir, files)
 		}
-		if _, err := readStream(bytes.NewReader(stream.Bytes()[:at]), fs, dir+"cut", "/broken"); err == nil && at < stream.Len()-3*tarBlockBytes {
+		if _, err := readStream(bytes.NewReader(stream.Bytes()[:at]), fs, dir+"cut", "/broken"); err == nil &&
+			at < stream.Len()-3*tarBlockBytes {
 			t.Fatalf("accepted the first %d of %d bytes", at, stream.Len())
 		}
 	}
@@ -199,19 +203,20 @@ func TestLogCacheBound(t *testing.T) {
 	}
 	var l raft.Log
 	if !c.get(999, &l) || l.Index != 999 || c.get(1, &l) || c.get(1000, &l) {
-		t.Fatal("the newest is not there, or something else is")
+		t.Fatal("the cache does not hold exactly the newest entries")
 	}
-	c.add([]*raft.Log{command(2000, 1)}) // behind a gap
+	c.add([]*raft.Log{command(2000, 1)}) // after a gap
 	if c.get(999, &l) || !c.get(2000, &l) {
 		t.Fatal("a gap within the cache")
 	}
-	c.cut(1990, 2000)
+	c.invalidate(1990, 2000)
 	if c.get(2000, &l) {
 		t.Fatal("a removed entry is there")
 	}
 }
 
-// TestLastCommand follows a log through what happens to one: elections, truncation, a snapshot from the leader, a restart.
+// TestLastCommand checks lastCommand across elections, truncation, a restart and snapshot
+// installation.
 func TestLastCommand(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	open := func() *logStore {
@@ -242,7 +247,7 @@ func TestLastCommand(t *testing.T) {
 	want(2, 0, 0)
 	want(5, 0, 3)
 	want(5, 3, 3)
-	if err := s.DeleteRange(3, 5); err != nil { // another leader has overruled them
+	if err := s.DeleteRange(3, 5); err != nil { // A new leader overwrites these entries.
 		t.Fatal(err)
 	}
 	store(own(3), command(4, 1), own(5))
@@ -255,7 +260,7 @@ func TestLastCommand(t *testing.T) {
 	want(5, 0, 4)
 	want(3, 0, 0)
 	store(command(6, 1))
-	if err := s.DeleteRange(1, 6); err != nil { // a snapshot at 90 has come, whose last command is 88
+	if err := s.DeleteRange(1, 6); err != nil { // Install a snapshot at index 90 whose last command is 88.
 		t.Fatal(err)
 	}
 	store(own(91), own(92))
@@ -263,12 +268,12 @@ func TestLastCommand(t *testing.T) {
 	want(90, 88, 88)
 	store(command(93, 1))
 	want(93, 88, 93)
-	for i := uint64(94); i < 94+2*ownEntriesKept; i++ {
+	for i := uint64(94); i < 94+2*maxInternalEntries; i++ {
 		store(own(i))
 	}
-	want(93+2*ownEntriesKept, 93, 93)
-	if n := s.own.count(); n > 2*ownEntriesKept {
-		t.Errorf("%d are remembered", n)
+	want(93+2*maxInternalEntries, 93, 93)
+	if n := s.internal.count(); n > 2*maxInternalEntries {
+		t.Errorf("%d internal entries are still tracked", n)
 	}
 	if err := s.close(); err != nil {
 		t.Fatal(err)

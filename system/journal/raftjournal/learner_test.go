@@ -16,18 +16,18 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// ears counts what is logged with some words in it.
-type ears struct {
+// logCounter is a slog.Handler that counts messages containing a substring.
+type logCounter struct {
 	slog.Handler
-	words string
-	heard *atomic.Int64
+	text  string
+	count *atomic.Int64
 }
 
-func (e ears) Enabled(context.Context, slog.Level) bool { return true }
+func (e logCounter) Enabled(context.Context, slog.Level) bool { return true }
 
-func (e ears) Handle(ctx context.Context, r slog.Record) error {
-	if strings.Contains(r.Message, e.words) {
-		e.heard.Add(1)
+func (e logCounter) Handle(ctx context.Context, r slog.Record) error {
+	if strings.Contains(r.Message, e.text) {
+		e.count.Add(1)
 	}
 	if e.Handler.Enabled(ctx, r.Level) {
 		return e.Handler.Handle(ctx, r)
@@ -35,11 +35,11 @@ func (e ears) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
-func (e ears) WithAttrs(a []slog.Attr) slog.Handler {
-	return ears{e.Handler.WithAttrs(a), e.words, e.heard}
+func (e logCounter) WithAttrs(a []slog.Attr) slog.Handler {
+	return logCounter{e.Handler.WithAttrs(a), e.text, e.count}
 }
 
-// until polls for what other members bring about.
+// until polls until done returns true, and fails the test after 30 seconds.
 func until(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(5 * time.Millisecond) {
@@ -49,12 +49,12 @@ func until(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// TestWipedMemberGivesNoVote: of three members one is behind, and one lost its disk. These two are a majority, and must not go on
-// without what only the third has.
+// TestWipedMemberGivesNoVote checks that a lagging member and a wiped one do not elect a leader
+// while only the third has the acknowledged entries.
 func TestWipedMemberGivesNoVote(t *testing.T) {
 	var refusals atomic.Int64
 	c := newCluster(t, 3, func(config *Config) {
-		config.Logger = slog.New(ears{config.Logger.Handler(), refusal, &refusals})
+		config.Logger = slog.New(logCounter{config.Logger.Handler(), learnerRefusalMessage, &refusals})
 	})
 	sms := make([]*journaltest.Recorder, 3)
 	open := func(i int) {
@@ -67,11 +67,11 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 		sms[i] = journaltest.NewRecorder(host.NewReal())
 		open(i)
 	}
-	leader := leading(t, c.running[:3])
+	leader := awaitLeader(t, c.running[:3])
 	behind, wiped := (leader+1)%3, (leader+2)%3
-	for i := range sms { // else they are new themselves, and nobody would elect them for that reason
-		until(t, "member is no newcomer", func() bool {
-			mark, err := c.running[i].log.meta.GetStable(newcomerKey)
+	for i := range sms { // Wait until no member is a learner, so that only the wipe can prevent an election.
+		until(t, "the member is no longer a learner", func() bool {
+			mark, err := c.running[i].log.meta.GetStable(learnerKey)
 			return err == nil && string(mark) == string(make([]byte, 8))
 		})
 	}
@@ -85,35 +85,35 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 	c.Kill(leader)
 	c.Wipe(wiped)
 	sms[wiped] = journaltest.NewRecorder(host.NewReal())
-	refusals.Store(0) // of the beginning
+	refusals.Store(0) // Ignore refusals from the bootstrap.
 	open(behind)
 	open(wiped)
-	until(t, "the one that is behind asks for votes", func() bool { return refusals.Load() > 0 })
+	until(t, "the lagging member requests votes", func() bool { return refusals.Load() > 0 })
 	for _, i := range []int{behind, wiped} {
 		if c.running[i].raft.State() == raft.Leader {
-			t.Fatal("a majority without what was acknowledged has a leader")
+			t.Fatal("a majority without the acknowledged entries elected a leader")
 		}
 	}
 	open(leader)
 	for i := range sms {
-		until(t, "everybody has all", func() bool { return len(sms[i].Entries()) == 20 })
+		until(t, "all members have all entries", func() bool { return len(sms[i].Entries()) == 20 })
 	}
 	for i := range sms {
 		c.Kill(i)
 	}
 }
 
-// TestLostLog: a member whose log is gone, and nothing else, does not start as if it were new.
+// TestLostLog checks that a member that lost only its log refuses to start.
 func TestLostLog(t *testing.T) {
-	c := lone(vfs.NewMem())
+	c := singleMemberConfig(vfs.NewMem())
 	fs, sm := c.Host.FS(), journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
-	lead(t, j)
+	awaitLeadership(t, j)
 	if err := j.stop(nil); err != nil {
 		t.Fatal(err)
 	}
 	dir := fs.PathJoin(c.Dir, logDirName)
-	for range 2 { // the second time the folder is there, and empty
+	for range 2 { // The second time, the log directory exists but is empty.
 		if err := fs.RemoveAll(dir); err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +125,8 @@ func TestLostLog(t *testing.T) {
 	}
 }
 
-// TestAddWaits: a member that is not there gets no vote, and the quorum goes on; it gets one when it has come and caught up.
+// TestAddWaits checks that an unreachable new member gets no vote and does not block commits, and
+// becomes a voter once it has caught up.
 func TestAddWaits(t *testing.T) {
 	c, leader := startMembers(t, 1, nil)
 	j := c.running[leader]
@@ -134,16 +135,17 @@ func TestAddWaits(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if err := j.Add(short, c.members[1]); !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "does not answer") {
+	if err := j.Add(short, c.members[1]); !dfs.IsKind(err, dfs.Unavailable) ||
+		!strings.Contains(err.Error(), "does not answer") {
 		t.Fatalf("a member that does not run was added: %v", err)
 	}
 	if err := propose(t, j, "y"); err != nil {
-		t.Fatalf("the quorum waits for a member that never came: %v", err)
+		t.Fatalf("the absent member blocks commits: %v", err)
 	}
 	if _, err := c.Open(1, &nullMachine{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := j.Add(patient(t), c.members[1]); err != nil {
+	if err := j.Add(testContext(t), c.members[1]); err != nil {
 		t.Fatal(err)
 	}
 	members, err := j.Members(t.Context())

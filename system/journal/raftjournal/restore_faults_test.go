@@ -15,16 +15,17 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// writes numbers the operations that change a disk, from 0, and gives each to at before it is done; an error is the operation's.
-type writes struct {
-	next int // a restore is one task, so that counting needs no lock
+// writeHook calls at before each mutating file system operation, numbering them from 0. An error
+// from at fails the operation.
+type writeHook struct {
+	next int // not synchronized; see lockedWriteHook
 	at   func(step int, op errorfs.Op) error
 }
 
-func (w *writes) String() string { return "writes" }
+func (w *writeHook) String() string { return "writes" }
 
 // MaybeError implements errorfs.Injector.
-func (w *writes) MaybeError(op errorfs.Op) error {
+func (w *writeHook) MaybeError(op errorfs.Op) error {
 	if op.Kind.ReadOrWrite() != errorfs.OpIsWrite {
 		return nil
 	}
@@ -32,36 +33,35 @@ func (w *writes) MaybeError(op errorfs.Op) error {
 	return w.at(w.next-1, op)
 }
 
-// TestRestoreOnFullDisk: whichever write the disk refuses, the restore says that the disk did, which is no damaged backup;
-// what it leaves neither starts as an empty journal nor hinders the next restore. Every other write is enough: each is of a file that
-// several go to, and the race detector makes a restore slow.
+// TestRestoreOnFullDisk checks that a failed write makes Restore return NoSpace, and that the
+// restore can be repeated. To save time, it fails only every other write.
 func TestRestoreOnFullDisk(t *testing.T) {
 	backup, index := takeBackup(t, 5)
 	for step, failed := 0, true; failed; step += 2 {
 		failed = false
 		disk, what := vfs.NewMem(), ""
-		full := errorfs.Wrap(disk, &writes{at: func(n int, op errorfs.Op) error {
+		full := errorfs.Wrap(disk, &writeHook{at: func(n int, op errorfs.Op) error {
 			if n != step {
 				return nil
 			}
 			failed, what = true, fmt.Sprintf("step %d, %v %s", n, op.Kind, op.Path)
 			return syscall.ENOSPC
 		}})
-		_, err := Restore(lone(full), bytes.NewReader(backup))
+		_, err := Restore(singleMemberConfig(full), bytes.NewReader(backup))
 		if !failed {
 			if err != nil || step < 10 {
 				t.Fatalf("a restore of %d steps: %v", step, err)
 			}
 			break
 		}
-		if err == nil { // removing and closing may fail without a loss
+		if err == nil { // Some removals and closes may fail harmlessly.
 			wantRestored(t, disk, 5, what)
 			continue
 		}
 		if !dfs.IsKind(err, dfs.NoSpace) || !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("%s: %v", what, err)
 		}
-		if got, err := Restore(lone(disk), bytes.NewReader(backup)); err != nil || got != index {
+		if got, err := Restore(singleMemberConfig(disk), bytes.NewReader(backup)); err != nil || got != index {
 			t.Errorf("%s, and again: index %d, want %d, %v", what, got, index, err)
 			continue
 		}
@@ -71,10 +71,10 @@ func TestRestoreOnFullDisk(t *testing.T) {
 	}
 }
 
-// wantRestored opens the journal on a disk, which must have so many entries of takeBackup's.
+// wantRestored checks that the journal on disk opens with the given number of entries.
 func wantRestored(t *testing.T, disk vfs.FS, entries int, when string) {
 	t.Helper()
-	c := lone(disk)
+	c := singleMemberConfig(disk)
 	sm := journaltest.NewRecorder(c.Host)
 	j, err := Open(c, sm)
 	if err != nil {
@@ -87,8 +87,8 @@ func wantRestored(t *testing.T, disk vfs.FS, entries int, when string) {
 	}
 }
 
-// TestCrashWhileRestoring: a machine that crashes at any moment of a restore comes back with the whole backup, or with what cannot
-// be opened and can be restored anew. An empty journal that starts would be a lost file system.
+// TestCrashWhileRestoring checks that a crash at any point in a restore leaves either the complete
+// backup or a directory that can be restored again.
 func TestCrashWhileRestoring(t *testing.T) {
 	backup, index := takeBackup(t, 5)
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -98,28 +98,29 @@ func TestCrashWhileRestoring(t *testing.T) {
 		disk *vfs.MemFS
 	}
 	var crashes []crash
-	watched := errorfs.Wrap(disk, &writes{at: func(n int, op errorfs.Op) error {
-		if n%2 == 0 { // those are failed by the test above
+	watched := errorfs.Wrap(disk, &writeHook{at: func(n int, op errorfs.Op) error {
+		if n%2 == 0 { // TestRestoreOnFullDisk covers the even steps.
 			return nil
 		}
 		percent := 50 * (n % 3)
-		crashes = append(crashes, crash{fmt.Sprintf("step %d (%v %s), %d%% of what was not synced", n, op.Kind, op.Path, percent),
-			disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})})
+		crashes = append(crashes,
+			crash{fmt.Sprintf("step %d (%v %s), %d%% of what was not synced", n, op.Kind, op.Path, percent),
+				disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})})
 		return nil
 	}})
-	if _, err := Restore(lone(watched), bytes.NewReader(backup)); err != nil {
+	if _, err := Restore(singleMemberConfig(watched), bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}
 	after := disk.CrashClone(vfs.CrashCloneCfg{RNG: rng})
 	wantRestored(t, after, 5, "after the restore")
 	whole := 0
 	for _, c := range crashes {
-		got, err := Restore(lone(c.disk), bytes.NewReader(backup))
+		got, err := Restore(singleMemberConfig(c.disk), bytes.NewReader(backup))
 		switch {
 		case dfs.IsKind(err, dfs.AlreadyExists):
-			whole++ // its last step had been done
+			whole++ // The restore had finished.
 		case err != nil || got != index:
-			t.Errorf("%s: restored anew: index %d, want %d, %v", c.when, got, index, err)
+			t.Errorf("%s: second restore: index %d, want %d, %v", c.when, got, index, err)
 			continue
 		}
 		wantRestored(t, c.disk, 5, c.when)
@@ -129,19 +130,19 @@ func TestCrashWhileRestoring(t *testing.T) {
 	}
 }
 
-// TestHalfARestoreDoesNotStart: a member that is started after a crash in a restore, without restoring again, says that its journal
-// is not whole, or has all of the backup.
-func TestHalfARestoreDoesNotStart(t *testing.T) {
+// TestInterruptedRestoreDoesNotStart checks that after a crash during a restore, Open either fails
+// or recovers the complete backup.
+func TestInterruptedRestoreDoesNotStart(t *testing.T) {
 	backup, _ := takeBackup(t, 5)
 	disk := vfs.NewCrashableMem()
 	rng := rand.New(rand.NewPCG(5, 6))
 	refused := 0
-	watched := errorfs.Wrap(disk, &writes{at: func(n int, op errorfs.Op) error {
+	watched := errorfs.Wrap(disk, &writeHook{at: func(n int, op errorfs.Op) error {
 		clone := disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100 * (n % 2), RNG: rng})
 		if names, _ := clone.List("/journal"); len(names) == 0 {
-			return nil // nothing says that there ever was a restore
+			return nil // The restore has not written anything yet.
 		}
-		c := lone(clone)
+		c := singleMemberConfig(clone)
 		sm := journaltest.NewRecorder(c.Host)
 		j, err := Open(c, sm)
 		if err != nil {
@@ -159,10 +160,10 @@ func TestHalfARestoreDoesNotStart(t *testing.T) {
 		}
 		return nil
 	}})
-	if _, err := Restore(lone(watched), bytes.NewReader(backup)); err != nil {
+	if _, err := Restore(singleMemberConfig(watched), bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}
 	if refused == 0 {
-		t.Error("no half restore was met")
+		t.Error("no crash left an incomplete restore")
 	}
 }

@@ -17,21 +17,21 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// locked is writes for a journal that runs, whose tasks write at the same time.
-type locked struct {
+// lockedWriteHook is a writeHook that is safe for concurrent use.
+type lockedWriteHook struct {
 	mu sync.Mutex
-	writes
+	writeHook
 }
 
 // MaybeError implements errorfs.Injector.
-func (l *locked) MaybeError(op errorfs.Op) error {
+func (l *lockedWriteHook) MaybeError(op errorfs.Op) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.writes.MaybeError(op)
+	return l.writeHook.MaybeError(op)
 }
 
-// TestCrashInFirstStart: a member whose machine crashes at any moment of its first start, and of its first entries, starts again: what
-// is half made in its folder is neither a lost log nor a damaged one, and entries that were acknowledged are there.
+// TestCrashInFirstStart checks that a member restarts with all acknowledged entries after a crash
+// at any write during its first start and first proposals.
 func TestCrashInFirstStart(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	disk := vfs.NewCrashableMem()
@@ -42,16 +42,16 @@ func TestCrashInFirstStart(t *testing.T) {
 	}
 	var crashes []crash
 	acknowledged := 0
-	watch := &locked{}
+	watch := &lockedWriteHook{}
 	watch.at = func(n int, op errorfs.Op) error {
 		percent := 50 * (n % 3)
 		crashes = append(crashes, crash{fmt.Sprintf("step %d (%v %s), %d%% unsynced", n, op.Kind, op.Path, percent),
 			disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), acknowledged})
 		return nil
 	}
-	c := lone(errorfs.Wrap(disk, watch))
+	c := singleMemberConfig(errorfs.Wrap(disk, watch))
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
-	lead(t, j)
+	awaitLeadership(t, j)
 	for i := range 3 {
 		if err := propose(t, j, fmt.Sprint("e", i)); err != nil {
 			t.Fatal(err)
@@ -64,17 +64,17 @@ func TestCrashInFirstStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(crashes) < 30 {
-		t.Errorf("only %d moments were seen", len(crashes))
+		t.Errorf("only %d crash points were tested", len(crashes))
 	}
 	for i, crash := range crashes {
-		after := lone(crash.disk)
+		after := singleMemberConfig(crash.disk)
 		sm := journaltest.NewRecorder(after.Host)
 		k, err := Open(after, sm)
 		if err != nil {
 			t.Errorf("%s: %v", crash.when, err)
 			continue
 		}
-		if i%3 == 0 { // an election takes a tenth of a second
+		if i%3 == 0 { // Check a sample, because an election takes 100 ms.
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			if term, err := k.Leadership(ctx); err != nil || term == 0 || k.Barrier(ctx) != nil {
 				t.Errorf("%s: no leader: %v; %+v", crash.when, err, k.Status())
@@ -88,13 +88,13 @@ func TestCrashInFirstStart(t *testing.T) {
 	}
 }
 
-// TestFirstStartOnFullDisk: whichever write of a first start fails, Open says so or starts all the same; once there is room the same
-// folder starts, and nothing has to be removed from it by hand.
+// TestFirstStartOnFullDisk checks that after any write of a first start fails, the same directory
+// can be opened without manual cleanup.
 func TestFirstStartOnFullDisk(t *testing.T) {
 	for step, failed := 0, true; failed; step++ {
 		failed = false
 		disk, what := vfs.NewMem(), ""
-		full := &locked{}
+		full := &lockedWriteHook{}
 		opened := false
 		full.at = func(n int, op errorfs.Op) error {
 			if opened || n != step {
@@ -103,7 +103,7 @@ func TestFirstStartOnFullDisk(t *testing.T) {
 			failed, what = true, fmt.Sprintf("step %d (%v %s)", n, op.Kind, op.Path)
 			return syscall.ENOSPC
 		}
-		c := lone(errorfs.Wrap(disk, full))
+		c := singleMemberConfig(errorfs.Wrap(disk, full))
 		j, err := Open(c, journaltest.NewRecorder(c.Host))
 		full.mu.Lock()
 		opened = true
@@ -111,27 +111,27 @@ func TestFirstStartOnFullDisk(t *testing.T) {
 		if err == nil {
 			_ = j.stop(nil)
 		}
-		again := lone(disk)
+		again := singleMemberConfig(disk)
 		k, err := Open(again, journaltest.NewRecorder(again.Host))
 		if err != nil {
 			t.Errorf("%s, and started again: %v", what, err)
 			continue
 		}
 		if step%5 == 0 {
-			lead(t, k)
+			awaitLeadership(t, k)
 		}
 		if err := k.Close(); err != nil {
 			t.Errorf("%s, and closed again: %v", what, err)
 		}
 		if !failed && step < 10 {
-			t.Errorf("a start of %d steps", step)
+			t.Errorf("the start took only %d steps", step)
 		}
 	}
 }
 
-// TestQuorumCrashesInFirstStart: the power of a rack fails when its members have saved their first term, and not yet the entry that
-// lists them. They elect a leader all the same.
-func TestQuorumCrashesInFirstStart(t *testing.T) {
+// TestAllMembersCrashInFirstStart checks that a leader is elected after all members crash between
+// saving term 1 and appending the initial configuration.
+func TestAllMembersCrashInFirstStart(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	for i := range 3 {
 		config := c.config(i)
@@ -148,7 +148,8 @@ func TestQuorumCrashesInFirstStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		stable := &stableStore{host: config.Host, ctx: t.Context(), meta: log.meta, logger: raftLogger(config.Logger)}
-		if err := errors.Join(log.firstOpen(3, 1), stable.SetUint64([]byte("CurrentTerm"), 1), log.close()); err != nil {
+		if err := errors.Join(log.markLearner(3, 1), stable.SetUint64([]byte("CurrentTerm"), 1),
+			log.close()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -159,7 +160,7 @@ func TestQuorumCrashesInFirstStart(t *testing.T) {
 		defer c.Kill(i)
 	}
 	leader := waitLeader(t, c)
-	if _, err := c.running[leader].Propose(patient(t), []byte("x")).Wait(patient(t)); err != nil {
+	if _, err := c.running[leader].Propose(testContext(t), []byte("x")).Wait(testContext(t)); err != nil {
 		t.Error(err)
 	}
 }

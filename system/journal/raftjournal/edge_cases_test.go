@@ -21,16 +21,24 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestSlotsComeBack (INV-2 of the package): a proposal gives its slot back once, whichever comes first of its answer, the journal's end and the
-// moment in which it gets the slot; only the first answer counts.
-func TestSlotsComeBack(t *testing.T) {
+// TestSlotReleasedOnce checks that a proposal releases its slot exactly once and keeps its first
+// result, in any order of resolution and shutdown.
+func TestSlotReleasedOnce(t *testing.T) {
 	h := host.NewReal()
 	first, second := errors.New("first"), errors.New("second")
 	for name, steps := range map[string]func(j *Journal, p *pending){
-		"answered":       func(_ *Journal, p *pending) { p.holdSlot(); p.resolve(7, first) },
-		"answered twice": func(_ *Journal, p *pending) { p.holdSlot(); p.resolve(7, first); p.resolve(8, second) },
-		"the end before": func(j *Journal, p *pending) { j.resolveAll(first); p.holdSlot(); p.resolve(8, second) },
-		"the end after the slot": func(j *Journal, p *pending) {
+		"answered": func(_ *Journal, p *pending) { p.holdSlot(); p.resolve(7, first) },
+		"resolved twice": func(_ *Journal, p *pending) {
+			p.holdSlot()
+			p.resolve(7, first)
+			p.resolve(8, second)
+		},
+		"stopped before the slot": func(j *Journal, p *pending) {
+			j.resolveAll(first)
+			p.holdSlot()
+			p.resolve(8, second)
+		},
+		"stopped after the slot": func(j *Journal, p *pending) {
 			p.holdSlot()
 			j.resolveAll(first)
 			j.resolveAll(second)
@@ -47,25 +55,25 @@ func TestSlotsComeBack(t *testing.T) {
 			t.Errorf("%s: %d, %v; %d still wait", name, index, err, len(j.waiting))
 		}
 		all, cancel := context.WithCancel(t.Context())
-		cancel() // what is free is given, and nothing is waited for
+		cancel() // A canceled context makes Acquire non-blocking.
 		if err := j.slots.Acquire(all, MaxInFlight); err != nil {
-			t.Errorf("%s: the slot is not given back: %v", name, err)
+			t.Errorf("%s: the slot was not released: %v", name, err)
 		} else if j.slots.Acquire(all, 1) == nil {
-			t.Errorf("%s: the slot is given back twice", name)
+			t.Errorf("%s: the slot was released twice", name)
 		}
 	}
 	j := &Journal{host: h, waiting: map[*pending]struct{}{}, closing: true}
 	if _, err := j.newPending().Wait(t.Context()); !dfs.IsKind(err, dfs.Unavailable) || len(j.waiting) != 0 {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("after Close: %v", err)
 	}
 	j.failure = first
 	if _, err := j.newPending().Wait(t.Context()); err != first {
-		t.Errorf("after a failure its reason is %v", err)
+		t.Errorf("after a failure: %v", err)
 	}
 }
 
-// TestReceiver: what a transfer leaves that ends in its middle is worth keeping when the stream broke, and not when the disk refused; who writes
-// hears of a failure.
+// TestReceiver checks that the files of an incomplete transfer are kept if the stream failed but
+// not if the disk did, and that Write reports disk errors.
 func TestReceiver(t *testing.T) {
 	source := fileSystem{vfs.NewMem()}
 	makeTree(t, source, "/from", map[string][]byte{"a": []byte("aa"), "b": bytes.Repeat([]byte("b"), 5000)})
@@ -87,32 +95,34 @@ func TestReceiver(t *testing.T) {
 	}
 	r, fs, err := receive(stream.Bytes())
 	if index, end := r.finish(); err != nil || end != nil || index != 42 {
-		t.Errorf("a whole one: index %d, %v, %v", index, err, end)
+		t.Errorf("complete stream: index %d, %v, %v", index, err, end)
 	}
 	wantTree(t, fs, "/in", map[string][]byte{"a": []byte("aa"), "b": bytes.Repeat([]byte("b"), 5000)})
 
-	half := stream.Bytes()[:5*tarBlockBytes+100] // within b
+	half := stream.Bytes()[:5*tarBlockBytes+100] // ends inside file b
 	r, fs, err = receive(half)
 	if !r.abort() || err != nil {
-		t.Errorf("a stream that broke is not worth keeping: %v, %v", err, r.err)
+		t.Errorf("the files of an interrupted stream were not kept: %v, %v", err, r.err)
 	}
 	wantTree(t, fs, "/in", map[string][]byte{"a": []byte("aa")})
 	r, _, _ = receive(half)
-	if _, err := r.finish(); err == nil { // a leader that ends too early
-		t.Error("half a stream is a snapshot")
+	if _, err := r.finish(); err == nil { // The leader ends the stream early.
+		t.Error("a truncated stream was accepted")
 	}
 
 	broken.Store(true)
 	if r, _, err = receive(stream.Bytes()); !errors.Is(err, syscall.ENOSPC) || r.abort() {
-		t.Errorf("on a full disk the writer hears %v, and what came is kept", err)
+		t.Errorf("on a full disk: Write returned %v; want ENOSPC and no files kept", err)
 	}
 }
 
-// TestNewestSnapshotWins: a crash between a snapshot's naming and the removal of the one before leaves both. The newer one is the state, by the
-// entry and the term that it stands for; nothing else is left on the disk.
+// TestNewestSnapshotWins checks that when a crash leaves several snapshots, the one with the
+// highest index and term is kept and the rest are removed.
 func TestNewestSnapshotWins(t *testing.T) {
 	type at struct{ index, term uint64 }
-	for _, order := range [][]at{{{9, 1}, {10, 1}}, {{10, 1}, {9, 1}}, {{100, 2}, {99, 7}, {9, 9}}, {{7, 3}, {7, 12}, {7, 4}}} {
+	for _, order := range [][]at{
+		{{9, 1}, {10, 1}}, {{10, 1}, {9, 1}}, {{100, 2}, {99, 7}, {9, 9}}, {{7, 3}, {7, 12}, {7, 4}},
+	} {
 		all := fileSystem{vfs.NewMem()}
 		for _, a := range order {
 			one := openStore(t, vfs.NewMem())
@@ -124,7 +134,8 @@ func TestNewestSnapshotWins(t *testing.T) {
 			if err := sink.Close(); err != nil {
 				t.Fatal(err)
 			}
-			if err := one.fs.walk("/", "", func(rel string, _ int64) error { // as if all of them lay on one disk
+			if err := one.fs.walk("/", "", func(rel string, _ int64) error {
+				// Copy all snapshots to one disk.
 				data, err := one.fs.readFile("/" + rel)
 				makeTree(t, all, "/", map[string][]byte{rel: data})
 				return err
@@ -133,40 +144,46 @@ func TestNewestSnapshotWins(t *testing.T) {
 			}
 		}
 		makeTree(t, all, "/journal/snapshots", map[string][]byte{"99999999999999999999-9.tmp/state/x": nil})
-		want := slices.MaxFunc(order, func(a, b at) int { return int(a.index)*100 + int(a.term) - int(b.index)*100 - int(b.term) })
+		want := slices.MaxFunc(order, func(a, b at) int {
+			return int(a.index)*100 + int(a.term) - int(b.index)*100 - int(b.term)
+		})
 		s := openStore(t, all.FS)
-		if got := s.newest().description.Raft; got.Index != want.index || got.Term != want.term {
-			t.Errorf("of %v the newest is %d of term %d", order, got.Index, got.Term)
+		if got := s.newest().manifest.Raft; got.Index != want.index || got.Term != want.term {
+			t.Errorf("%v: the newest has index %d, term %d", order, got.Index, got.Term)
 		}
-		if names := list(t, all.FS); len(names) != 1 || names[0] != s.newest().description.Raft.ID {
-			t.Errorf("of %v are left %q", order, names)
+		if names := list(t, all.FS); len(names) != 1 || names[0] != s.newest().manifest.Raft.ID {
+			t.Errorf("%v: remaining snapshots: %q", order, names)
 		}
 	}
 }
 
-// TestMetaFileIsFull: a state that does not fit its slot is refused with what to do, and the one before stays, in memory and on the disk.
+// TestMetaFileIsFull checks that a state too large for a slot is rejected and leaves the previous
+// state intact.
 func TestMetaFileIsFull(t *testing.T) {
 	fs := vfs.NewMem()
 	m := newMeta(t, fs)
 	if err := m.SetStable([]byte("term"), []byte("7")); err != nil {
 		t.Fatal(err)
 	}
-	for _, size := range []int{metaSlotBytes / 2, 2 * metaSlotBytes} { // the first grows by its encoding, and still fits
+	// The first size still fits after encoding.
+	for _, size := range []int{metaSlotBytes / 2, 2 * metaSlotBytes} {
 		err := m.SetStable([]byte("large"), make([]byte, size))
-		if fits := size < metaSlotBytes; (err == nil) != fits || !fits && (!dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "trimmed")) {
+		if fits := size < metaSlotBytes; (err == nil) != fits ||
+			!fits && (!dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "trimmed")) {
 			t.Errorf("%d bytes: %v", size, err)
 		}
 	}
 	for what, one := range map[string]*metaFile{"in memory": m, "after a restart": newMeta(t, fs)} {
-		if keys := slices.Sorted(maps.Keys(one.state.Stable)); !slices.Equal(keys, []string{"large", "term"}) || len(one.state.Stable["large"]) != metaSlotBytes/2 {
+		if keys := slices.Sorted(maps.Keys(one.state.Stable)); !slices.Equal(keys, []string{"large", "term"}) ||
+			len(one.state.Stable["large"]) != metaSlotBytes/2 {
 			t.Errorf("%s: %q, the large one of %d bytes", what, keys, len(one.state.Stable["large"]))
 		}
 	}
 }
 
-// TestSegmentsNames: a new segment whose name is not safe takes no entry, however often it is tried; one that is there is not written over, and
-// one that is not there is not made by a look.
-func TestSegmentsNames(t *testing.T) {
+// TestSegmentFS checks that a failed directory sync is sticky, that Create does not overwrite a
+// segment, and that OpenWriter does not create one.
+func TestSegmentFS(t *testing.T) {
 	var broken atomic.Bool
 	memory := vfs.NewMem()
 	seg := segmentFS{fileSystem{errorfs.Wrap(memory, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -184,20 +201,20 @@ func TestSegmentsNames(t *testing.T) {
 	}
 	broken.Store(true)
 	if err := w.Sync(); !errors.Is(err, syscall.EIO) {
-		t.Errorf("its name is not safe: %v", err)
+		t.Errorf("Sync with a failing directory sync: %v", err)
 	}
 	broken.Store(false)
 	if err := w.Sync(); !errors.Is(err, syscall.EIO) {
-		t.Errorf("tried again, an entry is acknowledged that a crash may take: %v", err)
+		t.Errorf("second Sync after a failed directory sync: %v", err)
 	}
-	if again, err := seg.OpenWriter("/log", "1.wal"); err != nil || again.Sync() != nil { // what a repair does
-		t.Errorf("opened anew: %v", err)
+	if again, err := seg.OpenWriter("/log", "1.wal"); err != nil || again.Sync() != nil { // as in a repair
+		t.Errorf("after reopening: %v", err)
 	}
 	if _, err := seg.Create("/log", "1.wal", 4096); !oserror.IsExist(err) {
-		t.Errorf("made twice: %v", err)
+		t.Errorf("second Create: %v", err)
 	}
 	if _, err := seg.OpenWriter("/log", "2.wal"); !oserror.IsNotExist(err) {
-		t.Errorf("opened for writing, and not there: %v", err)
+		t.Errorf("OpenWriter of a missing segment: %v", err)
 	}
 	if names, err := seg.ListDir("/log"); err != nil || fmt.Sprint(names) != "[1.wal]" {
 		t.Errorf("%q, %v", names, err)

@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
-// TestRanges: a read gives the bytes of its range that there are, wherever it begins and ends, and the fingerprint of the object that they
-// are of. One byte at the beginning is a case of its own: the client library takes it for the whole object.
+// TestRanges checks the bytes and the fingerprint of ranged reads, including the range 0-0, which
+// minio-go treats as the whole object.
 func TestRanges(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket/p")
@@ -28,8 +28,10 @@ func TestRanges(t *testing.T) {
 		offset, length int64
 		want           string
 	}{
-		{"o", 0, 10, text}, {"o", 0, 1, "0"}, {"o", 0, 2, "01"}, {"o", 9, 1, "9"}, {"o", 3, 4, "3456"}, {"o", 3, 0, ""}, {"o", 8, 100, "89"},
-		{"o", 10, 5, ""}, {"o", 1000, 5, ""}, {"o", 0, 1<<63 - 1, text}, {"o", 5, 1<<63 - 1, "56789"}, {"o", 1<<63 - 1, 1<<63 - 1, ""},
+		{"o", 0, 10, text}, {"o", 0, 1, "0"}, {"o", 0, 2, "01"}, {"o", 9, 1, "9"}, {"o", 3, 4, "3456"},
+		{"o", 3, 0, ""}, {"o", 8, 100, "89"},
+		{"o", 10, 5, ""}, {"o", 1000, 5, ""}, {"o", 0, 1<<63 - 1, text}, {"o", 5, 1<<63 - 1, "56789"},
+		{"o", 1<<63 - 1, 1<<63 - 1, ""},
 		{"empty", 0, 10, ""}, {"empty", 0, 1, ""}, {"empty", 5, 1, ""},
 	} {
 		r, err := s.Open(t.Context(), tt.path, tt.offset, tt.length)
@@ -47,9 +49,9 @@ func TestRanges(t *testing.T) {
 	}
 }
 
-// TestWritersEnd: nothing is seen of an object before its commit, nor after an abort; a writer that has ended takes nothing more, and may be
-// aborted again.
-func TestWritersEnd(t *testing.T) {
+// TestWriterLifecycle checks that an object is invisible before Commit and after Abort, and that a
+// finished writer rejects Write and Commit.
+func TestWriterLifecycle(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	for name, size := range map[string]int{"small": 10, "in parts": 6 << 20} {
@@ -62,19 +64,20 @@ func TestWritersEnd(t *testing.T) {
 				t.Fatalf("%s: %d bytes, %v", name, n, err)
 			}
 			if _, err := s.Stat(t.Context(), name); !dfs.IsKind(err, dfs.NotFound) {
-				t.Errorf("%s is seen before its commit: %v", name, err)
+				t.Errorf("%s is visible before its commit: %v", name, err)
 			}
 			if commit {
 				e, err := w.Commit(t.Context())
 				now, statErr := s.Stat(t.Context(), name)
-				if err != nil || statErr != nil || e.Size != int64(size) || e.Name != name || now.Fingerprint != e.Fingerprint || now.Size != e.Size {
+				if err != nil || statErr != nil || e.Size != int64(size) || e.Name != name ||
+					now.Fingerprint != e.Fingerprint || now.Size != e.Size {
 					t.Errorf("%s: committed %+v, %v; there is %+v, %v", name, e, err, now, statErr)
 				}
 			}
 			w.Abort()
 			w.Abort()
 			if _, err := w.Write([]byte("y")); !dfs.IsKind(err, dfs.InvalidArgument) {
-				t.Errorf("%s, committed %v: a write behind the end: %v", name, commit, err)
+				t.Errorf("%s, committed %v: write after the end: %v", name, commit, err)
 			}
 			if _, err := w.Commit(t.Context()); !dfs.IsKind(err, dfs.InvalidArgument) {
 				t.Errorf("%s, committed %v: a second commit: %v", name, commit, err)
@@ -86,7 +89,7 @@ func TestWritersEnd(t *testing.T) {
 	}
 }
 
-// names lists a directory.
+// names returns a directory's entries, separated by spaces.
 func names(t *testing.T, s ufs.Store, dir string) string {
 	t.Helper()
 	var all []string
@@ -103,11 +106,13 @@ func names(t *testing.T, s ufs.Store, dir string) string {
 	return strings.Join(all, " ")
 }
 
-// TestForeignKeys checks that every key is either reachable or reported as unmappable, at every page
-// size, and that a directory wins over an object of the same name.
+// TestForeignKeys checks that every key is either reachable or reported as unmappable, at every
+// page size, and that a directory wins over an object of the same name.
 func TestForeignKeys(t *testing.T) {
 	long := strings.Repeat("n", 300)
-	unmappable := []string{"../x", "./x", ufs.TempPrefix + "1", "/lead", "/lead2/x", "a", "d//e", "m/", long, long + "2/x"}
+	unmappable := []string{
+		"../x", "./x", ufs.TempPrefix + "1", "/lead", "/lead2/x", "a", "d//e", "m/", long, long + "2/x",
+	}
 	for pageKeys := range 4 {
 		server := s3fake.Start(t)
 		server.MaxKeys = pageKeys
@@ -155,9 +160,9 @@ func TestForeignKeys(t *testing.T) {
 	}
 }
 
-// TestListsOfWhat: an empty directory has no entries, an object is no directory, and what is not there is not found; a consumer that stops
-// early is not called again.
-func TestListsOfWhat(t *testing.T) {
+// TestListEdgeCases checks listings of an empty directory, an object and a missing path, and a
+// caller that stops early.
+func TestListEdgeCases(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	if err := s.Mkdir(t.Context(), "empty", ufs.Attributes{Mode: 0}); err != nil {
@@ -170,7 +175,9 @@ func TestListsOfWhat(t *testing.T) {
 	if got := names(t, s, "empty"); got != "" {
 		t.Errorf("an empty directory has %q", got)
 	}
-	for path, kind := range map[string]dfs.Kind{"o": dfs.NotDirectory, "none": dfs.NotFound, "empty/none": dfs.NotFound, "../x": dfs.InvalidArgument} {
+	for path, kind := range map[string]dfs.Kind{
+		"o": dfs.NotDirectory, "none": dfs.NotFound, "empty/none": dfs.NotFound, "../x": dfs.InvalidArgument,
+	} {
 		calls := 0
 		for e, err := range s.List(t.Context(), path, "") {
 			if calls++; !dfs.IsKind(err, kind) {
@@ -189,17 +196,21 @@ func TestListsOfWhat(t *testing.T) {
 	}
 }
 
-// TestRenames: what a rename may replace follows POSIX; whatever it refuses is as it was.
+// TestRenames checks that renames follow the POSIX replacement rules, and that a rejected rename
+// changes nothing.
 func TestRenames(t *testing.T) {
 	for _, tt := range []struct {
 		from, to string
-		kind     dfs.Kind // 0: it is done
-		keys     string   // afterwards, when it is done
+		kind     dfs.Kind // 0 for success
+		keys     string   // the keys after a successful rename
 	}{
-		{"o", "new", 0, "d/x e/ new p"}, {"o", "p", 0, "d/x e/ p"}, {"o", "d/x", 0, "d/x e/ p"}, {"o", "o", 0, "d/x e/ o p"},
+		{"o", "new", 0, "d/x e/ new p"}, {"o", "p", 0, "d/x e/ p"}, {"o", "d/x", 0, "d/x e/ p"},
+		{"o", "o", 0, "d/x e/ o p"},
 		{"d", "new", 0, "e/ new/ new/x o p"}, {"d", "e", 0, "e/ e/x o p"}, {"e", "new", 0, "d/x new/ o p"},
-		{"o", "e", dfs.IsDirectory, ""}, {"d", "o", dfs.NotDirectory, ""}, {"e", "d", dfs.NotEmpty, ""}, {"none", "new", dfs.NotFound, ""},
-		{"d", "d/below", dfs.InvalidArgument, ""}, {"", "new", dfs.InvalidArgument, ""}, {"o", "", dfs.InvalidArgument, ""},
+		{"o", "e", dfs.IsDirectory, ""}, {"d", "o", dfs.NotDirectory, ""}, {"e", "d", dfs.NotEmpty, ""},
+		{"none", "new", dfs.NotFound, ""},
+		{"d", "d/below", dfs.InvalidArgument, ""}, {"", "new", dfs.InvalidArgument, ""},
+		{"o", "", dfs.InvalidArgument, ""},
 	} {
 		server := s3fake.Start(t)
 		s := openFake(t, server, "s3://bucket")

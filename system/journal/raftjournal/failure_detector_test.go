@@ -1,0 +1,92 @@
+package raftjournal
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// oneSecondTimeouts makes Raft's own failure detection much slower than the failure detector.
+func oneSecondTimeouts(c *Config) {
+	c.SegmentBytes = 64 << 10
+	c.Timing = Timing{Heartbeat: time.Second, Election: time.Second, Lease: time.Second}
+}
+
+// TestFailureDetector checks that one member's suspicion does not depose the leader, and that an
+// exited leader is replaced within the heartbeat timeout by a single election.
+func TestFailureDetector(t *testing.T) {
+	c, leader := startMembers(t, 3, oneSecondTimeouts)
+	old := c.running[leader]
+	term := old.raft.CurrentTerm()
+	other := c.running[(leader+1)%3]
+	waitUntil(t, func() bool { _, id := other.raft.LeaderWithID(); return id == raft.ServerID(old.config.ID) })
+	other.detector.mu.Lock()
+	other.detector.exit = leaderExit{raft.ServerID(old.config.ID), term, time.Now().Add(time.Hour)}
+	other.detector.mu.Unlock()
+	other.detector.maybeCampaign(raft.ServerID(old.config.ID), term)
+	if old.raft.State() != raft.Leader || other.raft.CurrentTerm() != term {
+		t.Fatalf("one member's suspicion caused an election: term %d after %d", other.raft.CurrentTerm(), term)
+	}
+	other.detector.mu.Lock()
+	other.detector.exit = leaderExit{}
+	other.detector.mu.Unlock()
+
+	c.running[leader] = nil
+	begin := time.Now()
+	if err := old.stop(nil); err != nil { // without a leadership transfer
+		t.Fatal(err)
+	}
+	next := waitLeader(t, c)
+	if took := time.Since(begin); took > old.config.Timing.Heartbeat*9/10 {
+		t.Errorf("failover took %v", took)
+	}
+	if now := c.running[next].raft.CurrentTerm(); now != term+1 {
+		t.Errorf("term %d after %d: votes were split", now, term)
+	}
+}
+
+func waitUntil(t *testing.T, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("timed out")
+		}
+	}
+}
+
+// TestGrantsPreVote checks that a member grants a pre-vote only if it suspects the leader and the
+// candidate is a voter with an up-to-date log.
+func TestGrantsPreVote(t *testing.T) {
+	c, leader := startMembers(t, 3, oneSecondTimeouts)
+	j, candidate := c.running[(leader+1)%3], c.members[(leader+2)%3].ID
+	id := raft.ServerID(c.members[leader].ID)
+	waitUntil(t, func() bool { _, known := j.raft.LeaderWithID(); return known == id })
+	index, last, ok := j.detector.lastEntry()
+	term := j.raft.CurrentTerm()
+	if !ok {
+		t.Fatal("cannot read the last entry")
+	}
+	ask := func(id string, term, index, last uint64) bool {
+		return j.detector.grantsPreVote(&raft.RequestPreVoteRequest{
+			RPCHeader: raft.RPCHeader{ID: []byte(id)}, Term: term, LastLogIndex: index, LastLogTerm: last,
+		})
+	}
+	if ask(candidate, term+1, index+9, last) {
+		t.Error("granted although the leader is alive")
+	}
+	j.detector.mu.Lock()
+	j.detector.exit = leaderExit{id, term, time.Now().Add(time.Hour)}
+	j.detector.mu.Unlock()
+	for name, got := range map[string]bool{
+		"an old term": ask(candidate, term, index+9, last), "an older log": ask(candidate, term+1, index+9, last-1),
+		"a shorter log": ask(candidate, term+1, index-1, last), "a stranger": ask("m9", term+1, index+9, last),
+	} {
+		if got {
+			t.Errorf("granted to %s", name)
+		}
+	}
+	if !ask(candidate, term+1, index+9, last) || !ask(candidate, term+1, 1, last+1) {
+		t.Error("refused to a newer log")
+	}
+}
