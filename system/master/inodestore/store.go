@@ -113,19 +113,20 @@ const (
 	// TableIntent maps session ID ‖ sequence -> optional plan, for each mutation that may have
 	// changed an under store.
 	TableIntent Table = 'I'
-	// TableGarbage is the purge queue. It maps a removed directory's ID -> its remaining contents.
-	TableGarbage  Table = 'g'
-	TableReplicas Table = 'r' // TableReplicas is the set of IDs of files with a minimum replication.
+	// TablePurgeQueue is the purge queue. It maps a removed directory's ID -> its remaining
+	// contents.
+	TablePurgeQueue Table = 'g'
+	TableReplicas   Table = 'r' // TableReplicas is the set of IDs of files with a minimum replication.
 	// TableJob maps job ID -> job, job ID ‖ task ID -> unfinished task, and 0 -> last job ID.
 	TableJob      Table = 'j'
 	TableDirs     Table = 'd' // TableDirs maps directory ID -> number of subdirectories.
 	TableDirTimes Table = 'T' // TableDirTimes maps directory ID -> when its entries last changed.
-	// TableAlias is the set of file ID ‖ inode ID of each hard link other than the primary link.
-	TableAlias Table = 'h'
-	// TableSwap maps the ID of a file that is moving to another of its hard links in the under
-	// store -> that link's inode ID.
-	TableSwap Table = 'x'
-	TableLock Table = 'k' // TableLock maps inode ID -> the file's locks and their owners.
+	// TableHardLink is the set of file ID ‖ inode ID of each hard link other than the primary link.
+	TableHardLink Table = 'h'
+	// TablePrimarySwap maps the ID of a file that is moving to another of its hard links in the
+	// under store -> that link's inode ID.
+	TablePrimarySwap Table = 'x'
+	TableLock        Table = 'k' // TableLock maps inode ID -> the file's locks and their owners.
 	// TableAccess maps an inode ID, a mount ID or 0 -> the latest time, in hours since 1970, at
 	// which that file, any file of that mount, or any file may have been read.
 	TableAccess Table = 'a'

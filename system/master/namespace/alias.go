@@ -81,7 +81,7 @@ func withoutAliases(all map[string][]byte) map[string][]byte {
 	return rest
 }
 
-// aliasKey is an alias's key in TableAlias, behind those of its file's earlier ones.
+// aliasKey is an alias's key in TableHardLink, behind those of its file's earlier ones.
 func aliasKey(file, alias dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(file)), uint64(alias))
 }
@@ -106,7 +106,7 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 		t.touch(parent.ID)
 		t.putInode(alias)
 		t.reindex(&inodestore.Inode{ID: alias.ID}, alias)
-		t.putRecord(inodestore.TableAlias, aliasKey(file.ID, alias.ID), []byte{})
+		t.putRecord(inodestore.TableHardLink, aliasKey(file.ID, alias.ID), []byte{})
 		e.m.linked.Store(true) // who is evaluated next must look for names, also before this is applied
 		out.Inode = t.count(file, aliases(file)+1)
 		t.answer.inode, t.answer.version = file.ID, file.Version
@@ -208,7 +208,7 @@ func (t *txn) counted(id dfs.InodeID, n *inodestore.Inode) {
 // dropAlias takes an alias that goes from its file.
 func (t *txn) dropAlias(n *inodestore.Inode) {
 	id := aliasOf(n)
-	t.deleteRecord(inodestore.TableAlias, aliasKey(id, n.ID))
+	t.deleteRecord(inodestore.TableHardLink, aliasKey(id, n.ID))
 	file, known := t.files[id]
 	if !known {
 		var err error
@@ -223,7 +223,7 @@ func (t *txn) dropAlias(n *inodestore.Inode) {
 
 // forgetAlias deletes the records of an alias whose entry goes.
 func (t *txn) forgetAlias(file, alias dfs.InodeID) {
-	t.deleteRecord(inodestore.TableAlias, aliasKey(file, alias))
+	t.deleteRecord(inodestore.TableHardLink, aliasKey(file, alias))
 	t.deleteRecord(inodestore.TableLocation, idKey(uint64(alias)))
 }
 
@@ -259,12 +259,12 @@ func (t *txn) collectAlias(file, id dfs.InodeID) error {
 func (e *Evaluator) aliasesOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 	prefix := idKey(uint64(file))
 	found := map[dfs.InodeID]bool{}
-	err := e.m.store.Records(inodestore.TableAlias, prefix, nil, func(key, _ []byte) bool {
+	err := e.m.store.Records(inodestore.TableHardLink, prefix, nil, func(key, _ []byte) bool {
 		found[dfs.InodeID(keyID(key[len(prefix):]))] = true
 		return true
 	})
 	for k, p := range e.view.records {
-		if k.table == inodestore.TableAlias && k.key[:len(prefix)] == string(prefix) {
+		if k.table == inodestore.TableHardLink && k.key[:len(prefix)] == string(prefix) {
 			found[dfs.InodeID(keyID([]byte(k.key[len(prefix):])))] = p.value != nil
 		}
 	}
@@ -338,7 +338,7 @@ func (e *Evaluator) PlanSwap(p, leaving dfs.Path) (Swap, bool, error) {
 // BeginSwap logs that the under store is about to have the file at its new place, and returns when that is applied.
 func (e *Evaluator) BeginSwap(ctx context.Context, claim *Claim, s Swap) error {
 	return e.ofSwap(ctx, claim, s, func(t *txn) error {
-		t.putRecord(inodestore.TableSwap, idKey(uint64(s.File)), idKey(uint64(s.Alias)))
+		t.putRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)), idKey(uint64(s.Alias)))
 		return nil
 	})
 }
@@ -378,7 +378,7 @@ func (e *Evaluator) EndSwap(ctx context.Context, claim *Claim, s Swap) error {
 // ofSwap evaluates a step of a swap under its claim, and waits for it. Only BeginSwap's leaves the record.
 func (e *Evaluator) ofSwap(ctx context.Context, claim *Claim, s Swap, step func(*txn) error) error {
 	t, err := e.do(ctx, Request{Claim: claim, Identity: dfs.Identity{User: "root"}}, []dfs.Path{s.From, s.To}, func(t *txn) error {
-		t.deleteRecord(inodestore.TableSwap, idKey(uint64(s.File)))
+		t.deleteRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)))
 		return step(t)
 	})
 	if err != nil {
@@ -391,7 +391,7 @@ func (e *Evaluator) ofSwap(ctx context.Context, claim *Claim, s Swap, step func(
 func (m *Machine) Swaps() (begun []Swap, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
-		err := r.Records(inodestore.TableSwap, nil, nil, func(key, value []byte) bool {
+		err := r.Records(inodestore.TablePrimarySwap, nil, nil, func(key, value []byte) bool {
 			s := Swap{File: dfs.InodeID(keyID(key)), Alias: dfs.InodeID(keyID(value))}
 			if s.From, fault = pathByID(r, s.File); fault == nil {
 				s.To, fault = pathByID(r, s.Alias)

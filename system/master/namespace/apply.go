@@ -125,7 +125,7 @@ func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChan
 			m.observeVersion(e)
 			m.observeIdentity(e)
 			b.PutRecord(e.table, e.key, e.value)
-			if e.table == inodestore.TableAlias {
+			if e.table == inodestore.TableHardLink {
 				m.linked.Store(true)
 			}
 		case effectDeleteRecord:

@@ -61,7 +61,7 @@ func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Rem
 			err = fault
 		}
 		if err == nil && !more {
-			t.deleteRecord(inodestore.TableGarbage, idKey(uint64(dir)))
+			t.deleteRecord(inodestore.TablePurgeQueue, idKey(uint64(dir)))
 			removed++
 		}
 		return err
@@ -76,8 +76,8 @@ func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Rem
 // its entries can be listed.
 func (e *Evaluator) firstGarbage() (dfs.InodeID, bool) {
 	var dir dfs.InodeID
-	err := e.m.store.Records(inodestore.TableGarbage, nil, nil, func(key, _ []byte) bool {
-		if _, pending := e.view.records[recordKey{inodestore.TableGarbage, string(key)}]; pending {
+	err := e.m.store.Records(inodestore.TablePurgeQueue, nil, nil, func(key, _ []byte) bool {
+		if _, pending := e.view.records[recordKey{inodestore.TablePurgeQueue, string(key)}]; pending {
 			return true
 		}
 		dir = dfs.InodeID(keyID(key))

@@ -81,7 +81,7 @@ func (m *Machine) reload() error {
 		m.epoch, m.sequence = 0, 0
 	}
 	m.sessions = sessions
-	err = m.store.Records(inodestore.TableAlias, nil, nil, func(_, _ []byte) bool { m.linked.Store(true); return false })
+	err = m.store.Records(inodestore.TableHardLink, nil, nil, func(_, _ []byte) bool { m.linked.Store(true); return false })
 	if err != nil {
 		return err
 	}

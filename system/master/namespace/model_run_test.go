@@ -563,7 +563,7 @@ func checkRecords(t *testing.T, m *Machine) {
 	for _, n := range located {
 		if id := aliasOf(n); id != 0 {
 			names[id]++
-			if value, _ := m.store.Record(inodestore.TableAlias, aliasKey(id, n.ID)); value == nil || located[id] == nil {
+			if value, _ := m.store.Record(inodestore.TableHardLink, aliasKey(id, n.ID)); value == nil || located[id] == nil {
 				t.Errorf("alias %d %q: its record is %v, its file %+v", n.ID, n.Name, value, located[id])
 			}
 		}
@@ -594,13 +594,13 @@ func checkRecords(t *testing.T, m *Machine) {
 			return err == nil && found && n.Writing && open.version == n.LastVersion && open.location == location{n.Parent, n.Name}
 		},
 		inodestore.TableDirs: func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
-		inodestore.TableAlias: func(n *inodestore.Inode, key []byte) bool {
+		inodestore.TableHardLink: func(n *inodestore.Inode, key []byte) bool {
 			alias := located[dfs.InodeID(keyID(key[8:]))]
 			return alias != nil && aliasOf(alias) == n.ID
 		},
-		inodestore.TableLock:    func(n *inodestore.Inode, _ []byte) bool { return !n.IsDir() },
-		inodestore.TableGarbage: func(*inodestore.Inode, []byte) bool { return false },
-		inodestore.TableSwap:    func(*inodestore.Inode, []byte) bool { return false },
+		inodestore.TableLock:        func(n *inodestore.Inode, _ []byte) bool { return !n.IsDir() },
+		inodestore.TablePurgeQueue:  func(*inodestore.Inode, []byte) bool { return false },
+		inodestore.TablePrimarySwap: func(*inodestore.Inode, []byte) bool { return false },
 	} {
 		_ = m.store.Records(table, nil, nil, func(key, _ []byte) bool {
 			if n := located[dfs.InodeID(keyID(key))]; n == nil || !fits(n, key) {

@@ -145,9 +145,9 @@ func (t *txn) drop(n *inodestore.Inode) {
 		t.dropAlias(n)
 	case everLinked(n):
 		t.counted(n.ID, nil)
-		t.deleteRecord(inodestore.TableSwap, key)
+		t.deleteRecord(inodestore.TablePrimarySwap, key)
 		if aliases(n) > 0 { // they are collected as what lies below a directory is
-			t.putRecord(inodestore.TableGarbage, key, []byte{})
+			t.putRecord(inodestore.TablePurgeQueue, key, []byte{})
 		}
 	}
 	if needsLocation(n) {
@@ -160,7 +160,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 		t.deleteRecord(inodestore.TableReplicas, key)
 	}
 	if n.IsDir() {
-		t.putRecord(inodestore.TableGarbage, key, []byte{})
+		t.putRecord(inodestore.TablePurgeQueue, key, []byte{})
 		t.deleteRecord(inodestore.TableDirs, key)
 		t.deleteRecord(inodestore.TableDirTimes, key)
 		t.deleteRecord(inodestore.TableUnmappable, key)

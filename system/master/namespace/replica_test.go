@@ -93,9 +93,9 @@ func dump(t testing.TB, m *Machine) string {
 	}
 	walk(dfs.RootID, "")
 	for _, table := range []inodestore.Table{inodestore.TableMeta, inodestore.TableLocation, inodestore.TableSession, inodestore.TableTTL,
-		inodestore.TablePersist, inodestore.TableOpenWrite, inodestore.TableGarbage, inodestore.TableIntent,
+		inodestore.TablePersist, inodestore.TableOpenWrite, inodestore.TablePurgeQueue, inodestore.TableIntent,
 		inodestore.TableReplicas, inodestore.TableJob, inodestore.TableLock, inodestore.TableAccess,
-		inodestore.TableAlias, inodestore.TableSwap, inodestore.TableDirs} {
+		inodestore.TableHardLink, inodestore.TablePrimarySwap, inodestore.TableDirs} {
 		if err := m.store.Records(table, nil, nil, func(k, v []byte) bool { fmt.Fprintf(&b, "%c %x=%x\n", table, k, v); return true }); err != nil {
 			t.Fatal(err)
 		}

@@ -44,7 +44,7 @@ func TestScripts(t *testing.T) {
 func (s *script) checkClean(t *testing.T) {
 	t.Helper()
 	garbage := 0
-	if err := s.store.Records(inodestore.TableGarbage, nil, nil, func(_, _ []byte) bool { garbage++; return true }); err != nil {
+	if err := s.store.Records(inodestore.TablePurgeQueue, nil, nil, func(_, _ []byte) bool { garbage++; return true }); err != nil {
 		t.Fatal(err)
 	}
 	if garbage == 0 {
@@ -478,7 +478,7 @@ func (s *script) tables(dfs.Path, []string, map[string]string) (string, error) {
 		table inodestore.Table
 		name  string
 	}{{inodestore.TableLocation, "locations"}, {inodestore.TableTTL, "ttls"}, {inodestore.TablePersist, "persist"},
-		{inodestore.TableOpenWrite, "writes"}, {inodestore.TableGarbage, "garbage"}, {inodestore.TableMount, "mounts"}, {inodestore.TableSession, "sessions"}} {
+		{inodestore.TableOpenWrite, "writes"}, {inodestore.TablePurgeQueue, "garbage"}, {inodestore.TableMount, "mounts"}, {inodestore.TableSession, "sessions"}} {
 		n := 0
 		if err := s.store.Records(t.table, nil, nil, func(_, _ []byte) bool { n++; return true }); err != nil {
 			return "", err
