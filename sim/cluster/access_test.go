@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// day has all clocks jump to a day of the run: what lies between costs nothing, and tells nobody anything.
+// jumpToDay sets all clocks to day n of the run, without simulating the time in between.
 func (b *bed) day(n int) {
 	for _, nodes := range [][]*world.Node{b.c.Masters, b.c.Workers, {b.n}} {
 		for _, node := range nodes {
@@ -22,8 +22,9 @@ func (b *bed) day(n int) {
 	b.pass(5 * time.Second)
 }
 
-// TestUnreadFilesMove: a policy moves files that were not read for three days, and only these; also when a leader dies. On the first days nothing is
-// known of any file, and nothing moves.
+// TestUnreadFilesMove checks that a policy moves exactly the files that were not read for three
+// days, even across leader failovers. Nothing moves in the first days, before enough access history
+// exists.
 func TestUnreadFilesMove(t *testing.T) {
 	const files, days = 40, 8
 	b := newBed(t, 17, Config{Masters: 3, Workers: 3, Jobs: true})
@@ -61,7 +62,7 @@ func TestUnreadFilesMove(t *testing.T) {
 			return err
 		})
 		if j := b.ended(id); j.State != proto.JobState_JOB_DONE {
-			t.Fatalf("day %d: the round ended as %v", today, j)
+			t.Fatalf("day %d: policy job = %v, want it done", today, j)
 		}
 		b.step("look", func(ctx context.Context) error {
 			for i := range files {
@@ -69,9 +70,10 @@ func TestUnreadFilesMove(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				// It counts as read until the mount was made, and for a day longer: so exactly is known what is read.
+				// A file counts as read at mount time, and access times have a resolution of one
+				// day.
 				if moved, want := s.Symlink() != "", i%2 == 1 && today >= 4; moved != want {
-					t.Errorf("day %d: %s has moved: %v, want %v; last access %v", today, s.Path, moved, want, s.AccessTime)
+					t.Errorf("day %d: %s moved = %v, want %v; last access %v", today, s.Path, moved, want, s.AccessTime)
 				}
 			}
 			return nil

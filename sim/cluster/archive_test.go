@@ -15,8 +15,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestArchiveWhileRead: a policy moves a tree to another place while it is read, a leader and a worker die, and the under store fails one
-// request in ten. No reader ever finds a file missing, empty or with other bytes, and in the end all of it has moved.
+// TestArchiveWhileRead checks that readers never see a missing, empty or corrupted file while a
+// policy archives a tree, and that all files end up archived. Meanwhile the leader and a worker
+// crash, and the under store fails 10% of requests.
 func TestArchiveWhileRead(t *testing.T) {
 	const files = 400
 	b := newBed(t, 11, Config{Masters: 3, Workers: 4, Jobs: true})
@@ -28,7 +29,7 @@ func TestArchiveWhileRead(t *testing.T) {
 		p := dfs.Path("/" + set.Path(i))
 		got, err := c.ReadFile(ctx, p)
 		if err == nil && !bytes.Equal(got, set.Content(i).Make(int(set.Size))) {
-			err = dfs.Errorf(dfs.Corrupted, "compare", string(p), "it has %d other bytes", len(got))
+			err = dfs.Errorf(dfs.Corrupted, "compare", string(p), "read %d bytes with the wrong content", len(got))
 		}
 		return err
 	}
@@ -96,31 +97,31 @@ func TestArchiveWhileRead(t *testing.T) {
 				return err
 			}
 			if _, err := b.c.Store.Look(set.Path(i)); err == nil {
-				return fmt.Errorf("%s is still in its old place", set.Path(i))
+				return fmt.Errorf("%s still exists at its old path", set.Path(i))
 			}
 		}
 		return nil
 	})
-	b.step("look for copies that were made twice", func(ctx context.Context) error {
+	b.step("check for duplicate copies", func(ctx context.Context) error {
 		return b.k.WalkDir(ctx, "/cold/archive", func(p dfs.Path, _ *dfs.FileStatus, err error) error {
 			if strings.Contains(p.Name(), "~") {
-				t.Errorf("%s was made", p)
+				t.Errorf("found duplicate %s", p)
 			}
 			return err
 		})
 	})
 	if moved != files || reads < 100 {
-		t.Errorf("%d of %d files have moved at %v, and there were %d reads", moved, files, b.w.Sched.Elapsed(), reads)
+		t.Errorf("%d of %d files moved after %v, with %d reads", moved, files, b.w.Sched.Elapsed(), reads)
 	}
 }
 
-// TestReadOnInTheArchive: who is in the middle of a file that a policy moves reads on where its content is now. One that changed there is
-// another content, and is not mixed with what was read before.
+// TestReadContinuesAfterArchive checks that an open file stays readable after a policy moves it,
+// and that the read fails with Stale if the archived copy has changed.
 func TestReadOnInTheArchive(t *testing.T) {
 	b := newBed(t, 12, Config{Masters: 1, Workers: 2, Jobs: true})
 	content := bytes.Repeat([]byte("0123456789abcdef"), 3<<16) // 3 MiB
 	files := map[dfs.Path]*client.File{"/data/kept": nil, "/data/changed": nil}
-	b.step("begin to read", func(ctx context.Context) error {
+	b.step("start reading", func(ctx context.Context) error {
 		if err := b.k.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}); err != nil {
 			return err
 		}
@@ -147,13 +148,13 @@ func TestReadOnInTheArchive(t *testing.T) {
 		}
 		rest := make([]byte, len(content)-10)
 		if n, err := files["/data/kept"].ReadAt(rest, 10); err != nil || !bytes.Equal(rest[:n], content[10:]) {
-			return fmt.Errorf("the rest has %d bytes, %w", n, err)
+			return fmt.Errorf("read of the remainder returned %d bytes, %w", n, err)
 		}
 		if s := files["/data/kept"].Status(); s.Path != "/cold/archive/data/kept" {
-			return fmt.Errorf("it was read from %s", s.Path)
+			return fmt.Errorf("read from %s, want the archive", s.Path)
 		}
 		if n, err := files["/data/changed"].ReadAt(rest, 10); !dfs.IsKind(err, dfs.Stale) {
-			return fmt.Errorf("of the changed one came %d bytes, %w", n, err)
+			return fmt.Errorf("read of the changed file returned %d bytes, %w; want Stale", n, err)
 		}
 		return nil
 	})

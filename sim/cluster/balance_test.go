@@ -13,8 +13,10 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestBalance: after workers were added, cached blocks go to where readers ask for them, over the deaths of the leader and of a worker and
-// with a store that fails. No old copy goes while the new one cannot be made. What is not cached, or only cached, stays so.
+// TestBalance checks that, after workers are added, a balance job moves cached blocks to the
+// workers that readers choose, despite leader and worker crashes and under-store errors. It must
+// keep the old replica while the new one cannot be created, and must not change the number of
+// replicas.
 func TestBalance(t *testing.T) {
 	const files = 20
 	b := newBed(t, 8, Config{Masters: 3, Workers: 4, Jobs: true})
@@ -44,23 +46,23 @@ func TestBalance(t *testing.T) {
 	}
 	b.trouble(store.Trouble{Down: true})
 	for range 2 {
-		b.step("balance without the store", func(ctx context.Context) error {
+		b.step("balance during an under-store outage", func(ctx context.Context) error {
 			s, err := b.k.Stat(ctx, "/f-large", client.WithoutSync())
 			if err != nil {
 				return err
 			}
 			if _, _, err := b.k.As(dfs.Identity{User: "ann"}).Balance(ctx, s, 0, nil); !dfs.IsKind(err, dfs.PermissionDenied) {
-				t.Errorf("somebody who may not write it: %v", err)
+				t.Errorf("Balance without write permission = %v, want PermissionDenied", err)
 			}
 			if _, settled, _ := b.k.Balance(ctx, s, 0, nil); settled {
-				t.Error("it has settled")
+				t.Error("Balance reported completion during the outage")
 			}
 			return nil
 		})
 		b.pass(3 * time.Second)
 	}
 	b.trouble(store.Trouble{})
-	asMany("without the store")
+	asMany("after the outage")
 
 	b.trouble(store.Trouble{Errors: 0.2})
 	spec := &proto.JobSpec{Kind: job.Balance, Paths: []string{"/"}}
@@ -72,20 +74,21 @@ func TestBalance(t *testing.T) {
 	b.pass(time.Second)
 	b.restart(leader, 3)
 	if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files+4 {
-		t.Fatalf("the job ended as %v", j)
+		t.Fatalf("job = %v, want it done", j)
 	}
 	b.trouble(store.Trouble{})
 	asMany("balanced")
 	if n := b.do(&proto.JobSpec{Kind: job.Load, Paths: []string{"/f*"}}) + b.do(spec); n != 0 {
-		t.Errorf("%d bytes were not where readers ask for them", n)
+		t.Errorf("%d bytes were still on the wrong workers", n)
 	}
 	if n := b.c.Master(b.c.Leader()).Gauges()["jobs_done_total"](); n < 3 {
-		t.Errorf("the leader has counted %v jobs", n)
+		t.Errorf("jobs_done_total = %v, want at least 3", n)
 	}
 	b.read(files)
 }
 
-// TestBalanceKeepsWhatIsAskedFor: of copies that are everywhere, as many stay as the job or the file asks for, and nothing is fetched.
+// TestBalanceKeepsRequestedReplicas checks that balancing a file that is cached everywhere keeps as
+// many replicas as the job or the file requires, and fetches nothing.
 func TestBalanceKeepsWhatIsAskedFor(t *testing.T) {
 	b := newBed(t, 8, Config{Masters: 1, Workers: 4, Jobs: true})
 	b.step("write", func(ctx context.Context) error {

@@ -14,7 +14,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// unbalanced is a cluster in which /d/f is all on the first worker, and three others have just come.
+// newUnbalancedCluster returns a cluster in which all of /d/f is on the first worker and three more
+// workers have just joined.
 func unbalanced(t *testing.T) *bed {
 	b := newBed(t, 8, Config{Masters: 1, Workers: 4, Jobs: true})
 	for _, w := range b.c.Workers[1:] {
@@ -30,7 +31,8 @@ func unbalanced(t *testing.T) *bed {
 	return b
 }
 
-// blocksOnWorkers counts what the workers have, whatever the master believes.
+// blocksOnWorkers counts the blocks in the workers' stores, independently of the master's block
+// map.
 func (b *bed) blocksOnWorkers() (n int) {
 	for i := range b.c.Workers {
 		n += b.c.Worker(i).Store().Blocks()
@@ -38,13 +40,13 @@ func (b *bed) blocksOnWorkers() (n int) {
 	return n
 }
 
-// halfBalanced submits a job, and returns when new copies are made and the old ones are still there.
+// startBalance submits a balance job and returns while both the new and the old replicas exist.
 func (b *bed) halfBalanced() (id uint64) {
 	b.t.Helper()
 	before := b.blocksOnWorkers()
 	id = b.submit(b.k, &proto.JobSpec{Kind: job.Balance, Paths: []string{"/d"}})
 	if b.pass(time.Second); b.blocksOnWorkers() <= before {
-		b.t.Fatal("no block has two copies")
+		b.t.Fatal("no block has two replicas")
 	}
 	return id
 }
@@ -54,14 +56,15 @@ func (b *bed) wantContent(p dfs.Path, want []byte) {
 	b.step("read", func(ctx context.Context) error {
 		got, err := b.k.ReadFile(ctx, p)
 		if err == nil && !bytes.Equal(got, want) {
-			return fmt.Errorf("%s has %d bytes that are not the %d written", p, len(got), len(want))
+			return fmt.Errorf("%s has %d bytes that differ from the %d written", p, len(got), len(want))
 		}
 		return err
 	})
 }
 
-// TestBalanceOfAFileThatChanges: whatever users do to a file between its new copies and the end of the old ones, the job ends well,
-// no block is left over, and none is lost.
+// TestBalanceConcurrentChange checks that a balance job succeeds, and neither leaks nor loses a
+// block, when the file changes after the new replicas are created and before the old ones are
+// dropped.
 func TestBalanceOfAFileThatChanges(t *testing.T) {
 	type change = func(context.Context, *client.Client) error
 	overwrite := func(as dfs.WriteType) change {
@@ -71,7 +74,7 @@ func TestBalanceOfAFileThatChanges(t *testing.T) {
 	}
 	for what, test := range map[string]struct {
 		change  change
-		blocks  int // of all versions; -1: any, since one that is overwritten stays until it is evicted
+		blocks  int // over all versions; -1 if an overwritten version may remain cached
 		content []byte
 	}{
 		"overwritten":              {overwrite(dfs.WriteCacheThrough), -1, data(1)},
@@ -79,14 +82,14 @@ func TestBalanceOfAFileThatChanges(t *testing.T) {
 		"removed": {change: func(ctx context.Context, c *client.Client) error {
 			return c.Remove(ctx, "/d/f", client.RemoveOptions{})
 		}},
-		"a directory in its place": {change: func(ctx context.Context, c *client.Client) error {
+		"replaced by a directory": {change: func(ctx context.Context, c *client.Client) error {
 			return errors.Join(c.Remove(ctx, "/d/f", client.RemoveOptions{}), c.Mkdir(ctx, "/d/f"))
 		}},
 		"freed": {content: large(), change: func(ctx context.Context, c *client.Client) error {
 			_, err := c.Free(ctx, "/d/f", false, false)
 			return err
 		}},
-		"given more copies": {blocks: 18, content: large(), change: func(ctx context.Context, c *client.Client) error {
+		"replication increased": {blocks: 18, content: large(), change: func(ctx context.Context, c *client.Client) error {
 			return c.SetAttr(ctx, "/d/f", client.Attributes{ReplicationMin: new(int32(3))})
 		}},
 	} {
@@ -95,7 +98,7 @@ func TestBalanceOfAFileThatChanges(t *testing.T) {
 			id := b.halfBalanced()
 			b.step("change", func(ctx context.Context) error { return test.change(ctx, b.k) })
 			if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != 1 {
-				t.Fatalf("the job ended as %v", j)
+				t.Fatalf("job = %v, want it done", j)
 			}
 			if b.pass(time.Minute); test.blocks < 0 {
 				b.wantCopies("the new content", "/d/f", 1)
@@ -109,18 +112,20 @@ func TestBalanceOfAFileThatChanges(t *testing.T) {
 	}
 }
 
-// TestBalanceWithoutTheOldHolder: a worker that dies for good before it has dropped its copies does not keep the job from ending.
+// TestBalanceSourceWorkerDies checks that the job finishes even if a worker dies permanently before
+// dropping its replicas.
 func TestBalanceWithoutTheOldHolder(t *testing.T) {
 	b := unbalanced(t)
 	id := b.halfBalanced()
 	b.c.Workers[0].Crash()
 	if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != 1 {
-		t.Fatalf("the job ended as %v", j)
+		t.Fatalf("job = %v, want it done", j)
 	}
 	b.wantContent("/d/f", large())
 }
 
-// TestBalanceByAFormerStatus: the master names blocks of the present content, which a caller who knows a shorter one must not fetch.
+// TestBalanceStaleStatus checks that Balance fails with Stale, and fetches nothing, if the caller's
+// status is shorter than the current file.
 func TestBalanceByAFormerStatus(t *testing.T) {
 	b := unbalanced(t)
 	b.step("balance", func(ctx context.Context) error {
@@ -136,8 +141,8 @@ func TestBalanceByAFormerStatus(t *testing.T) {
 	})
 }
 
-// TestSurplusOfAWorkerThatComesBack: copies that were made in a worker's absence are too many when it is back, though nobody has
-// touched the file.
+// TestExcessReplicasAfterWorkerReturns checks that replicas created while a worker was unreachable
+// are dropped when it returns, even though no client accesses the file.
 func TestSurplusOfAWorkerThatComesBack(t *testing.T) {
 	b := newBed(t, 6, Config{Masters: 1, Workers: 3, Jobs: true})
 	b.step("write", func(ctx context.Context) error {
@@ -146,11 +151,11 @@ func TestSurplusOfAWorkerThatComesBack(t *testing.T) {
 	b.pass(30 * time.Second)
 	b.c.Workers[0].Pause()
 	if b.pass(90 * time.Second); b.blocksOnWorkers() <= 12 {
-		t.Fatal("no copies were made")
+		t.Fatal("no blocks were re-replicated")
 	}
 	b.c.Workers[0].Resume()
 	if b.pass(time.Minute); b.blocksOnWorkers() != 12 {
-		t.Errorf("workers have %d blocks, want two copies of six", b.blocksOnWorkers())
+		t.Errorf("workers have %d blocks, want two replicas of each of six", b.blocksOnWorkers())
 	}
 	b.wantCopies("in the end", "/f", 2)
 }

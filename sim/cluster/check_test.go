@@ -17,7 +17,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// checks runs a check, over the death of the leader, and compares what it says.
+// runCheckJob runs a consistency job across a leader failover and verifies its state, counts and
+// problem messages.
 func (b *bed) checks(spec *proto.JobSpec, state proto.JobState, done, failed, mended int64, texts ...string) {
 	b.t.Helper()
 	if spec.Kind = job.Consistency; len(spec.Paths) == 0 {
@@ -35,7 +36,7 @@ func (b *bed) checks(spec *proto.JobSpec, state proto.JobState, done, failed, me
 	slices.Sort(j.Problems)
 	for i, text := range texts {
 		if i < len(j.Problems) && !strings.Contains(j.Problems[i], text) {
-			b.t.Errorf("%v says %q, want %q", spec, j.Problems[i], text)
+			b.t.Errorf("%v reported %q, want %q", spec, j.Problems[i], text)
 		}
 	}
 }
@@ -50,8 +51,9 @@ func (b *bed) submitted(spec *proto.JobSpec) (id uint64) {
 	return id
 }
 
-// TestCheckJob: what has changed in the under store behind the cluster's back is found, once, and nothing else, although the leader dies and the
-// store fails one request in five. A repair mends it, but for a file of which only workers have something.
+// TestCheckJob checks that a consistency job reports each external change to the under store
+// exactly once, despite a leader crash and a 20% under-store error rate. Repair must fix every
+// difference except for a file whose only remaining copy is on a worker.
 func TestCheckJob(t *testing.T) {
 	b := newBed(t, 11, Config{Masters: 3, Workers: 3, Jobs: true})
 	if err := b.c.Store.Declare(jobData); err != nil {
@@ -64,7 +66,7 @@ func TestCheckJob(t *testing.T) {
 		return b.k.Symlink(ctx, "own/f", "/data/link")
 	})
 	b.ended(b.submitted(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}))
-	b.pass(2 * time.Second) // until workers have told
+	b.pass(2 * time.Second) // wait for block reports
 	if err := b.c.Store.Set(store.Trouble{Errors: 0.2}); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +100,7 @@ func TestCheckJob(t *testing.T) {
 		return b.k.Remove(ctx, dfs.Path("/"+lost), client.RemoveOptions{})
 	})
 	b.checks(&proto.JobSpec{Repair: true, Data: true}, proto.JobState_JOB_DONE, all-1, 0, 0)
-	b.step("read what only workers have", func(ctx context.Context) error {
+	b.step("read the unpersisted file", func(ctx context.Context) error {
 		if got, err := b.k.ReadFile(ctx, "/data/own/f"); err != nil || !bytes.Equal(got, data(1)) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
@@ -106,7 +108,8 @@ func TestCheckJob(t *testing.T) {
 	})
 }
 
-// TestCheckBesideChanges: what changes through Forebay while it is compared is no difference.
+// TestCheckConcurrentChanges checks that a consistency job does not report changes that clients
+// make through Forebay while it runs.
 func TestCheckBesideChanges(t *testing.T) {
 	b := newBed(t, 12, Config{Masters: 1, Workers: 3, Jobs: true, Store: store.Model{Latency: store.Latencies{
 		store.List: {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond}, store.Commit: {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond}}}})
@@ -133,7 +136,7 @@ func TestCheckBesideChanges(t *testing.T) {
 	b.pass(time.Second)
 	for i := range 10 {
 		if j := b.ended(b.submitted(&proto.JobSpec{Kind: job.Consistency, Paths: []string{"/"}, Data: true, Repair: i%2 == 1})); j.State != proto.JobState_JOB_DONE || j.Counts.Repaired != 0 {
-			t.Errorf("beside changes the job ended as %v", j)
+			t.Errorf("job = %v, want it done with no repairs", j)
 		}
 	}
 	if stop = true; changes < 100 {

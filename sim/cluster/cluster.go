@@ -1,20 +1,24 @@
-// Package cluster builds production masters, workers and clients on the nodes of a simulated world, as package node builds
-// them on machines. It owns how they are wired and which of them lives; what they do is the production code's.
+// Package cluster runs production masters, workers and clients on the nodes of a simulated world.
+// It wires them together as package node does on real machines, and starts and crashes them on
+// request.
 //
-// # What is production code
+// # Production code
 //
-// Masters with their namespace, block map and metadata sync; workers with their tiers and fetchers; the client, its sessions,
-// retries and streams. They run on a world's nodes through the same host seam as on a machine, and do not know the difference.
+// The masters (namespace, block map, metadata sync), the workers (tiers, fetchers) and the client
+// (sessions, retries, streams) are unmodified production code. They reach the simulated world
+// through the host.Host interface.
 //
-// # What is not
+// # Simulated components
 //
-// The journal is package simjournal's, which keeps the same contract without the sockets and threads of the real one; the inode
-// store is the heap driver unless Config.Pebble is set (see pebble.go); the under store is package store's. Each of them passes the conformance suite of what it stands for.
+// The journal comes from package simjournal and the under store from package store. The inode store
+// is the in-memory driver unless Config.Pebble is set (see pebble.go). Each substitute passes the
+// conformance suite of the component that it replaces.
 //
-// # Lives
+// # Crashes and restarts
 //
-// A node outlives its processes: a crash takes tasks and memory, and leaves the disk as far as it was synced. StartMaster and
-// StartWorker make the next life from that, as a supervisor on a machine would. One that cannot start ends the run.
+// A node outlives its processes. A crash discards the node's goroutines, memory and unsynced disk
+// writes. StartMaster and StartWorker start a new process on the remaining disk contents, as a
+// supervisor would. A process that fails to start ends the run.
 package cluster
 
 import (
@@ -44,7 +48,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// The ports of a cluster's services, and who runs it.
+// Ports, paths and identities shared by all simulated clusters.
 const (
 	masterPort  = "19998"
 	journalPort = "19997"
@@ -55,35 +59,36 @@ const (
 	storeURI    = "sim://" + storeNode
 )
 
-// Config is the size and make of a cluster. Zero values mean the defaults.
-// The cluster does not model TLS, authentication (every client is the superuser), or reads between
-// workers.
+// Config describes a cluster. Zero values select the defaults. The cluster does not model TLS,
+// authentication (every client is the superuser), or reads between workers.
 type Config struct {
 	Masters     int
 	Workers     int
-	WorkerBytes int64 // cache of each worker
-	Listed      int   // blocks that each worker reports besides those that it holds (listing)
-	Racks       int   // over which nodes are spread
+	WorkerBytes int64 // cache capacity of each worker
+	Listed      int   // blocks that each worker reports without holding them
+	Racks       int   // number of racks that nodes are distributed over
 	Store       store.Model
-	Jobs        bool // workers do jobs, too
+	Jobs        bool // run a job executor on each worker
 	Pebble      bool // masters use the Pebble inode store; the caller must call Close
 	Log         *slog.Logger
 
-	SyncInterval time.Duration // of the root mount; 0: never
+	SyncInterval time.Duration // metadata sync interval of the root mount; 0 disables sync
 
-	// What a master and its journal have by themselves at 0.
+	// Zero values select the defaults of the master and the journal.
 	SessionTimeout, WorkerLostAfter time.Duration
 	SnapshotEntries                 int
-	// Model is what a calibration found; nil: the defaults of the world. With it the under store is a file system of the machine,
-	// unless Store says otherwise.
+	// Model holds calibrated costs; nil selects the world's defaults. If it is set and Store is
+	// zero, the under store is modeled as a local file system.
 	Model *model.Model
-	// OneMachine has all nodes share the cores and the disk of one machine, as the processes of an experiment do. It wants a Model.
+	// OneMachine makes all nodes share the cores and the disk of one machine, like the processes of
+	// a local benchmark. It requires Model.
 	OneMachine bool
 }
 
 var discard = slog.New(slog.DiscardHandler)
 
-// withDefaults makes one of each at least. Workers have a gigabyte, which costs nothing until it is written.
+// withDefaults returns c with at least one master, worker and rack. The default cache of 1 GiB uses
+// no memory until it is written.
 func (c Config) withDefaults() Config {
 	c.Masters, c.Workers = max(c.Masters, 1), max(c.Workers, 1)
 	c.Racks = max(c.Racks, 1)
@@ -96,9 +101,11 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Cluster is a set of nodes with Forebay on them.
-// INV-1: masters[i] is nil from CrashMaster until the service has started again; what asks for the leader never
-// sees a dead life's. It is used by tasks and timers of the world, one at a time, and needs no lock.
+// Cluster is a set of simulated nodes that run Forebay. The world runs one goroutine or timer at a
+// time, so Cluster needs no lock.
+//
+// masters[i] is nil from CrashMaster until the master has restarted, so Leader never reports a
+// crashed process.
 type Cluster struct {
 	World      *world.World
 	Store      *store.Store // the under store, mounted at /
@@ -109,17 +116,18 @@ type Cluster struct {
 	stores     inodestore.Heaps
 	pebbles    pebbles
 	recoveries uint64
-	pin        rpc.ClusterPin // of all clients, unless ClientOn changes it
+	pin        rpc.ClusterPin // shared by all clients, unless ClientOn overrides it
 	// Misconfigured makes workers that refuse to start retry, instead of ending the run.
 	Misconfigured bool
 	Workers       []*world.Node
 	workers       []*worker.Worker
-	machine       *world.Machine // of all nodes; nil: each has its own
+	machine       *world.Machine // shared by all nodes; nil if each node has its own
 }
 
-// New makes the nodes and starts the services on them, as tasks of theirs: they are up when the world has run for a while.
-// The under store takes no time unless Config.Store says so: then every delay in a run is Forebay's. A model that cannot
-// be is a fault of the caller's, who checks it first.
+// New creates the nodes and schedules their services to start. The services come up once the world
+// runs. The under store has no latency unless Config.Store sets one.
+//
+// New panics if Config.Store is invalid; the caller must validate it first.
 func New(w *world.World, cfg Config) *Cluster {
 	c := &Cluster{World: w, cfg: cfg.withDefaults()}
 	c.calibrate()
@@ -147,38 +155,36 @@ func New(w *world.World, cfg Config) *Cluster {
 	return c
 }
 
-// Place is where the i-th node of a kind stands: nodes are spread over the racks, and racks over three zones.
-// Clients are spread the same way, so that a cut of a zone takes some of each kind.
+// NodeConfig returns the configuration of the i-th master, worker or client. Nodes are assigned to
+// racks, and racks to three zones, in round-robin order, so that every zone has nodes of each kind.
 func (c *Cluster) Place(i int) world.NodeConfig {
 	rack := i % c.cfg.Racks
 	cfg := world.NodeConfig{Rack: fmt.Sprintf("r%d", rack), Zone: fmt.Sprintf("z%d", rack%3)}
 	return c.modelled(cfg)
 }
 
-// mustStart ends the run when a service does not start: nothing that follows would mean anything.
-// The panic is a fault of the run with the task's name and the time (sched.Fault), which a report can be made of.
+// mustStart panics if a service failed to start. The scheduler turns the panic into a sched.Fault,
+// which ends the run.
 func (c *Cluster) mustStart(name string, err error) {
 	if err != nil {
 		panic(fmt.Sprintf("start %s: %v", name, err))
 	}
 }
 
-// openStore is the under store as a process on n has it, within the wrappers of production.
+// openStore returns the under store as seen from n, with the production wrappers applied.
 func (c *Cluster) openStore(n *world.Node) ufs.Store {
 	return node.WrapStore(n, c.charged(n, c.Store.On(n)), &ufs.Counters{})
 }
 
-// StartMaster starts the service on a master's node, on the disk and the log that are there.
-// The node must live and not run the service already. It returns at once; the service is up when its task has run,
-// and an error there ends the run.
+// StartMaster starts the i-th master on its existing disk and journal. The node must be alive and
+// must not be running a master. StartMaster returns immediately; a startup error ends the run.
 func (c *Cluster) StartMaster(i int) {
 	n := c.Masters[i]
 	n.Go("start", func() { c.mustStart(n.Name(), c.startMaster(i)) })
 }
 
-// CrashMaster ends a master's process.
-// Node first, then the journal, whose store goes back to what was synced. It is called between tasks, as
-// Node.Crash is.
+// CrashMaster crashes the i-th master and discards its unsynced journal and inode store writes.
+// Like Node.Crash, it must not be called from a simulated goroutine.
 func (c *Cluster) CrashMaster(i int) {
 	c.Masters[i].Crash()
 	c.quorum.Crashed(c.Masters[i].Name())
@@ -186,14 +192,14 @@ func (c *Cluster) CrashMaster(i int) {
 	c.masters[i] = nil
 }
 
-// Leader is the index of the master that serves; -1 when none does.
-// More than one may believe to serve for a moment, after a cut: the first in order is told then.
+// Leader returns the index of the serving master, or -1 if there is none. After a partition,
+// several masters may briefly consider themselves the leader; Leader returns the first.
 func (c *Cluster) Leader() int {
 	return slices.IndexFunc(c.masters, func(m *master.Master) bool { return m != nil && m.Serving() })
 }
 
-// startMaster wires a master as package node does, in the same order: it listens before it opens anything, and serves only when
-// everything is there. After an error nothing is closed, since the run ends with it.
+// startMaster wires up a master in the same order as package node: it listens first and serves
+// last. It does not clean up after an error, because the error ends the run.
 func (c *Cluster) startMaster(i int) error {
 	n := c.Masters[i]
 	server, err := n.Listen(n.Name() + ":" + masterPort)
@@ -223,7 +229,7 @@ func (c *Cluster) startMaster(i int) error {
 	return nil
 }
 
-// Addresses are the masters' addresses for clients and workers.
+// Addresses returns the RPC addresses of the masters.
 func (c *Cluster) Addresses() []string {
 	var all []string
 	for _, n := range c.Masters {
@@ -232,8 +238,8 @@ func (c *Cluster) Addresses() []string {
 	return all
 }
 
-// StartWorker starts the service on a worker's node, on the disk that is there. One that does not start because its disk has
-// faults is started again every second, as by a supervisor.
+// StartWorker starts the i-th worker on its existing disk. If startup fails because of an injected
+// disk fault, it retries every second, as a supervisor would.
 func (c *Cluster) StartWorker(i int) {
 	n := c.Workers[i]
 	c.workers[i] = nil
@@ -250,8 +256,8 @@ func (c *Cluster) StartWorker(i int) {
 	})
 }
 
-// startWorker wires a worker. Its client for other workers' data reads without caching: what it persists for them is not its own
-// to keep.
+// startWorker wires up a worker. Its client for reading from other workers uses ReadNoCache, so
+// that data it persists on their behalf is not cached locally.
 func (c *Cluster) startWorker(i int, server host.Server) error {
 	n := c.Workers[i]
 	peers, err := client.New(client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
@@ -274,28 +280,28 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 	server.Serve()
 	w.Start()
 	if c.cfg.Jobs {
-		executor.Start(executor.Config{Host: n, Client: peers, Name: n.Name(), Logger: c.log(n)}) // it ends with the node's life
+		// Stops when the node crashes.
+		executor.Start(executor.Config{Host: n, Client: peers, Name: n.Name(), Logger: c.log(n)})
 	}
 	c.workers[i] = w
 	return nil
 }
 
-// log is the logger of a node's services, which names the node.
+// log returns a logger that adds the node's name to each record.
 func (c *Cluster) log(n *world.Node) *slog.Logger { return c.cfg.Log.With("node", n.Name()) }
 
 func (c *Cluster) root() dfs.Identity {
 	return dfs.Identity{User: superuser, Groups: []string{superuser}}
 }
 
-// Client makes a client on a node.
-// It does no call yet, and belongs to the present life of the node. Whoever made it need not close it: a node's
-// end takes its connections with it.
+// Client creates a client on n without sending any RPC. The client need not be closed: its
+// connections end when the node crashes.
 func (c *Cluster) Client(n *world.Node) (*client.Client, error) { return c.ClientOn(n, nil) }
 
-// ClientOn is Client with a configuration that change changes, unless it is nil.
+// ClientOn is like Client, but first calls change, if it is not nil, to adjust the configuration.
 func (c *Cluster) ClientOn(n *world.Node, change func(*client.Config)) (*client.Client, error) {
 	cfg := client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Timeout: 30 * time.Second, Pin: &c.pin}
-	cfg.KeepAlive = c.cfg.SessionTimeout / 2 // 0: the client's own, which is far below the master's own timeout
+	cfg.KeepAlive = c.cfg.SessionTimeout / 2 // 0 selects the client's default
 	if change != nil {
 		change(&cfg)
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestProductionCodeRuns: a cluster of production code writes and reads in virtual time, and does it alike each time.
+// TestProductionCodeRuns checks that a simulated cluster can write and read files, and that its
+// history depends only on the seed.
 func TestProductionCodeRuns(t *testing.T) {
 	history := func(seed uint64) uint64 {
 		w := world.New(seed)

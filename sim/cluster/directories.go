@@ -15,7 +15,7 @@ type MasterDirs struct {
 	journal simjournal.Disk
 }
 
-// SwapMasterDirs gives a crashed master other directories, and returns the former ones.
+// SwapMasterDirs replaces the directories of a crashed master and returns the previous ones.
 func (c *Cluster) SwapMasterDirs(i int, dirs MasterDirs) (former MasterDirs) {
 	n := c.Masters[i]
 	if dirs.disk == nil {
@@ -36,11 +36,11 @@ func (c *Cluster) SwapTiers(i, j int) {
 	c.Workers[j].SwapDisk(b)
 }
 
-// HasLearner reports whether a master has not caught up since it started on empty directories.
+// HasLearner reports whether a master that started on empty directories is still catching up.
 func (c *Cluster) HasLearner() bool { return c.quorum.HasLearner() }
 
-// Identity returns the cluster that the clients are bound to, or the zero value if none of them has
-// had an answer yet.
+// Identity returns the cluster that the clients are bound to, or the zero value if no client has
+// received a response yet.
 func (c *Cluster) Identity() dfs.Cluster { return c.pin.Cluster() }
 
 // Recover crashes all masters, empties the directories of all but the most advanced one, and starts

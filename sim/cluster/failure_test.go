@@ -13,7 +13,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// bed is a cluster with a client, driven in steps: each step is a task of the client's, between which nodes die.
+// testCluster is a cluster with one client. Tests run client code with step and crash nodes between
+// steps.
 type bed struct {
 	t *testing.T
 	w *world.World
@@ -35,7 +36,7 @@ func newBed(t *testing.T, seed uint64, cfg Config) *bed {
 	return b
 }
 
-// pass lets time pass.
+// advance runs the simulation for d.
 func (b *bed) pass(d time.Duration) {
 	b.t.Helper()
 	if err := b.w.Sched.Run(b.w.Sched.Elapsed() + d); err != nil {
@@ -43,7 +44,7 @@ func (b *bed) pass(d time.Duration) {
 	}
 }
 
-// step runs do to its end, which must be within a minute and without an error.
+// step runs do on the client's node and fails the test unless it succeeds within a minute.
 func (b *bed) step(what string, do func(ctx context.Context) error) {
 	b.t.Helper()
 	err, ended := error(nil), false
@@ -60,7 +61,7 @@ func (b *bed) step(what string, do func(ctx context.Context) error) {
 		b.pass(100 * time.Millisecond)
 	}
 	if !ended || err != nil {
-		b.t.Fatalf("%s at %v: ended %v, %v", what, b.w.Sched.Elapsed(), ended, err)
+		b.t.Fatalf("%s at %v: finished = %v, error = %v", what, b.w.Sched.Elapsed(), ended, err)
 	}
 }
 
@@ -80,7 +81,7 @@ func (b *bed) write(from, to int) {
 	})
 }
 
-// read reads all files below to and checks every byte.
+// read reads files 0 to to-1 and verifies their contents.
 func (b *bed) read(to int) {
 	b.t.Helper()
 	b.step("read", func(ctx context.Context) error {
@@ -93,14 +94,14 @@ func (b *bed) read(to int) {
 	})
 }
 
-// TestMasterComesBack: one master alone dies and comes back with all files, again and again.
+// TestSingleMasterRestart checks that a single master keeps all files across repeated crashes.
 func TestMasterComesBack(t *testing.T) {
 	b := newBed(t, 1, Config{Workers: 2})
 	for round := range 4 {
 		b.write(round*3, round*3+3)
 		b.c.CrashMaster(0)
 		if b.c.Leader() != -1 {
-			t.Errorf("master %d serves after its death", b.c.Leader())
+			t.Errorf("master %d is serving after it crashed", b.c.Leader())
 		}
 		b.pass(time.Second)
 		b.c.Masters[0].Restart()
@@ -109,8 +110,8 @@ func TestMasterComesBack(t *testing.T) {
 	}
 }
 
-// TestThreeMastersFailOver: each leader's death is survived, the dead come back as followers, and nothing that was
-// acknowledged is lost, also when all three die at once.
+// TestThreeMastersFailOver checks that no acknowledged write is lost when each leader crashes and
+// rejoins as a follower, or when all three masters crash at once.
 func TestThreeMastersFailOver(t *testing.T) {
 	for seed := range uint64(5) {
 		b := newBed(t, seed, Config{Masters: 3, Workers: 2, Racks: 3})
@@ -119,20 +120,20 @@ func TestThreeMastersFailOver(t *testing.T) {
 			b.write(round*2, round*2+2)
 			l := b.c.Leader()
 			if l < 0 {
-				t.Fatalf("seed %d: nobody leads", seed)
+				t.Fatalf("seed %d: no leader", seed)
 			}
 			led[l] = true
 			b.c.CrashMaster(l)
 			b.read(round*2 + 2)
 			if now := b.c.Leader(); now < 0 || now == l {
-				t.Errorf("seed %d: master %d leads after the death of %d", seed, now, l)
+				t.Errorf("seed %d: leader is %d after master %d crashed", seed, now, l)
 			}
 			b.c.Masters[l].Restart()
 			b.c.StartMaster(l)
 			b.pass(2 * time.Second)
 		}
 		if len(led) < 2 {
-			t.Errorf("seed %d: only %v ever led", seed, led)
+			t.Errorf("seed %d: only %v were ever the leader", seed, led)
 		}
 		for i := range b.c.Masters {
 			b.c.CrashMaster(i)
@@ -146,8 +147,8 @@ func TestThreeMastersFailOver(t *testing.T) {
 	}
 }
 
-// TestWorkerDies: reads go on from the under store and other workers while one worker after the other is dead, and each
-// comes back on its disk.
+// TestWorkerDies checks that reads succeed while each worker in turn is down, and after it restarts
+// on its disk.
 func TestWorkerDies(t *testing.T) {
 	b := newBed(t, 2, Config{Workers: 3, Racks: 3})
 	b.write(0, 12)
@@ -163,8 +164,8 @@ func TestWorkerDies(t *testing.T) {
 	b.read(14)
 }
 
-// TestAllWorkersDie: without any worker a read of what was never cached fails or is answered by the under store, but does
-// not answer wrong; when they are back it succeeds.
+// TestAllWorkersDie checks that a read never returns wrong data while all workers are down, and
+// succeeds once they restart.
 func TestAllWorkersDie(t *testing.T) {
 	b := newBed(t, 3, Config{Workers: 2})
 	b.write(0, 3)
@@ -187,7 +188,8 @@ func TestAllWorkersDie(t *testing.T) {
 	b.read(3)
 }
 
-// TestPlaces: nodes are spread over the racks, racks over three zones, and defaults fill what a configuration leaves open.
+// TestNodePlacement checks the assignment of nodes to racks and zones, and the configuration
+// defaults.
 func TestPlaces(t *testing.T) {
 	w := world.New(1)
 	defer w.Close()

@@ -10,7 +10,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestFarewellIsRepeated: a writer that gives up while no master answers leaves no unfinished file, though its client lives on.
+// TestAbortIsRetried checks that a write that is aborted while no master is reachable leaves no
+// incomplete file, even though the client's session stays alive.
 func TestFarewellIsRepeated(t *testing.T) {
 	b := newBed(t, 1, Config{Masters: 1, Workers: 1})
 	var w *client.Writer
@@ -23,12 +24,12 @@ func TestFarewellIsRepeated(t *testing.T) {
 		w.Abort()
 		return nil
 	})
-	b.pass(time.Minute) // longer than one try in the background
+	b.pass(time.Minute) // longer than one background attempt
 	b.restart(0)
 	b.pass(15 * time.Second)
 	b.step("look", func(ctx context.Context) error {
 		if s, err := b.k.Stat(ctx, "/f"); !dfs.IsKind(err, dfs.NotFound) {
-			return fmt.Errorf("it is left: %+v, %v", s, err)
+			return fmt.Errorf("the aborted file still exists: %+v, %v", s, err)
 		}
 		return nil
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// followerReads is how many reads masters have answered while they followed.
+// followerReads returns the total number of reads served by followers.
 func (b *bed) followerReads() (n int) {
 	for _, m := range b.c.masters {
 		if m != nil {
@@ -22,11 +22,11 @@ func (b *bed) followerReads() (n int) {
 	return n
 }
 
-// changeAndLook changes a file's mode n times, and has a client that reads at followers see each change.
+// chmodAndStat changes a file's mode n times and checks that a follower read sees each change.
 func (b *bed) changeAndLook(n uint32) {
 	b.t.Helper()
 	reader := b.k.Reading(client.Followers)
-	b.step("change and look", func(ctx context.Context) error {
+	b.step("chmod and stat", func(ctx context.Context) error {
 		for mode := range n {
 			if err := b.k.SetAttr(ctx, name(0), client.Attributes{Mode: &mode}); err != nil {
 				return err
@@ -39,10 +39,11 @@ func (b *bed) changeAndLook(n uint32) {
 	})
 }
 
-// TestFollowerReads: followers answer, with all that was acknowledged; one that is cut off, paused or dead costs a moment and no wrong answer.
+// TestFollowerReads checks that follower reads see all acknowledged changes, and that a
+// partitioned, paused or crashed master causes only a short delay.
 func TestFollowerReads(t *testing.T) {
 	for fault, inflict := range map[string]func(b *bed, leader, follower int){
-		"cut off": func(b *bed, leader, follower int) {
+		"partitioned": func(b *bed, leader, follower int) {
 			b.w.Net.Partition([]string{b.c.Masters[leader].Name()}, []string{b.c.Masters[follower].Name()})
 		},
 		"paused":      func(b *bed, _, follower int) { b.c.Masters[follower].Pause() },
@@ -53,7 +54,7 @@ func TestFollowerReads(t *testing.T) {
 			b := newBed(t, 1, Config{Masters: 3, Workers: 1})
 			b.write(0, 1)
 			if b.changeAndLook(20); b.followerReads() != 20 {
-				t.Fatalf("followers answered %d of 20 reads", b.followerReads())
+				t.Fatalf("followers served %d of 20 reads", b.followerReads())
 			}
 			for i, m := range b.c.masters {
 				if m.Gauges()["follower_reads_total"]() > 0 {
@@ -68,13 +69,14 @@ func TestFollowerReads(t *testing.T) {
 			b.pass(3 * time.Second)
 			before := b.followerReads()
 			if b.changeAndLook(20); b.followerReads() == before {
-				t.Error("the client did not go on to the follower that is left")
+				t.Error("the client did not switch to the remaining follower")
 			}
 		})
 	}
 }
 
-// TestWhatFollowersLeaveToTheLeader: what needs the block map or the under store is answered all the same, and not by them.
+// TestLeaderOnlyReads checks that the leader serves the reads that need the block map or the under
+// store, even for a client that prefers followers.
 func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
 	b := newBed(t, 1, Config{Masters: 3, Workers: 1})
 	b.write(0, 1)
@@ -84,9 +86,9 @@ func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
 			return fmt.Errorf("with locations: %+v, %v", s, err)
 		}
 		if _, err := reader.Stat(ctx, name(0), client.WithSyncInterval(0)); err != nil || b.followerReads() != 0 {
-			return fmt.Errorf("with a look at the store: %v; followers answered %d", err, b.followerReads())
+			return fmt.Errorf("with a metadata sync: %v; followers served %d", err, b.followerReads())
 		}
-		for range b.k.List(ctx, "/") { // from here on the directory is known wholly
+		for range b.k.List(ctx, "/") { // loads the complete directory
 		}
 		for s, err := range reader.List(ctx, "/") {
 			if err != nil || s.Path != name(0) {
@@ -94,13 +96,14 @@ func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
 			}
 		}
 		if _, err := reader.Stat(ctx, "/absent"); !dfs.IsKind(err, dfs.NotFound) || b.followerReads() != 2 {
-			return fmt.Errorf("an absent name: %v; followers answered %d of 2", err, b.followerReads())
+			return fmt.Errorf("missing file: %v; followers served %d of 2", err, b.followerReads())
 		}
 		return nil
 	})
 }
 
-// TestFollowersAnswerAsTheLeader: statuses, listings and errors are the same at both, for the owner and for a user with few rights.
+// TestFollowersMatchLeader checks that followers and the leader return the same statuses, listings
+// and errors, for both the owner and an unprivileged user.
 func TestFollowersAnswerAsTheLeader(t *testing.T) {
 	b := newBed(t, 1, Config{Masters: 3, Workers: 1})
 	b.step("make a tree", func(ctx context.Context) error {
@@ -132,11 +135,12 @@ func TestFollowersAnswerAsTheLeader(t *testing.T) {
 		return nil
 	})
 	if got, want := b.followerReads(), 4*len(paths); got != want {
-		t.Errorf("followers answered %d of %d reads", got, want)
+		t.Errorf("followers served %d of %d reads", got, want)
 	}
 }
 
-// TestClientsSpreadOverFollowers: every follower gets some clients; with one master there is none, and the leader answers.
+// TestClientsSpreadOverFollowers checks that every follower serves some clients, and that a single
+// master serves follower reads as the leader.
 func TestClientsSpreadOverFollowers(t *testing.T) {
 	for _, masters := range []int{1, 5} {
 		b := newBed(t, 1, Config{Masters: masters, Workers: 1})
@@ -156,7 +160,7 @@ func TestClientsSpreadOverFollowers(t *testing.T) {
 		})
 		for i, m := range b.c.masters {
 			if reads := m.Gauges()["follower_reads_total"](); (reads == 0) != m.Serving() {
-				t.Errorf("master %d of %d, which leads: %v, answered %v reads as a follower", i, masters, m.Serving(), reads)
+				t.Errorf("master %d of %d (leader: %v) served %v follower reads", i, masters, m.Serving(), reads)
 			}
 		}
 	}

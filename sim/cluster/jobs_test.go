@@ -20,11 +20,12 @@ import (
 
 const jobFiles = 1300
 
-// jobCases are jobs over the same tree, each with what must be true of every file in the end.
+// jobCases lists jobs over the same tree, each with a postcondition for every file.
 var jobCases = []struct {
 	spec *proto.JobSpec
-	name string // where the kind is not enough
-	// brief jobs would be over before anything dies, and have few executors: listings are slow for them, and all workers die.
+	name string // defaults to the job kind
+	// brief marks jobs that use few executors and would finish before any crash. For them, the test
+	// slows down listings and crashes all workers.
 	brief  bool
 	before func(b *bed)
 	check  func(ctx context.Context, b *bed, i int, source dfs.Path) error
@@ -50,7 +51,7 @@ var jobCases = []struct {
 		return b.same(ctx, i, "/cold/copy"+p[len("/data"):])
 	}},
 	{spec: &proto.JobSpec{Kind: job.Consistency, Paths: []string{"/data"}, Data: true}, check: func(context.Context, *bed, int, dfs.Path) error {
-		return nil // it ends well because nothing is wrong
+		return nil // the job succeeds only if it finds no difference
 	}},
 	{spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy"}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
 		if _, err := b.k.Stat(ctx, p); err != nil {
@@ -60,7 +61,7 @@ var jobCases = []struct {
 	}},
 	{spec: &proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/cold/moved"}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
 		if there, err := b.k.Exists(ctx, p); there || err != nil {
-			return fmt.Errorf("%s is still there, %v", p, err)
+			return fmt.Errorf("%s still exists, %v", p, err)
 		}
 		return b.same(ctx, i, "/cold/moved"+p[len("/data"):])
 	}},
@@ -68,7 +69,8 @@ var jobCases = []struct {
 		return b.twice(ctx, p)
 	}},
 	{spec: &proto.JobSpec{Kind: job.Free, Paths: []string{"/data"}}, brief: true, before: func(b *bed) {
-		// Written and not loaded, since only that is sure to outlive a worker's crash.
+		// Write the files instead of loading them: only written data is guaranteed to survive a
+		// worker crash.
 		b.step("write", func(ctx context.Context) (err error) {
 			for i := checkEvery; i < jobFiles && err == nil; i += checkEvery {
 				err = b.k.WriteFile(ctx, dfs.Path("/"+jobData.Path(i)), data(i), client.WithWriteType(dfs.WriteAsyncThrough))
@@ -77,7 +79,7 @@ var jobCases = []struct {
 		})
 		b.pass(20 * time.Second)
 	}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
-		if p == marked { // it gets its copies back
+		if p == marked { // its minimum replication restores the replicas
 			return nil
 		}
 		return b.heldBy(ctx, p, 0)
@@ -87,7 +89,7 @@ var jobCases = []struct {
 			return b.heldBy(ctx, p, 0)
 		}
 		if known := b.c.Master(b.c.Leader()).Gauges()["inodes"](); known < jobFiles {
-			return fmt.Errorf("the leader knows %v inodes", known)
+			return fmt.Errorf("the leader has %v inodes", known)
 		}
 		return nil
 	}},
@@ -98,19 +100,20 @@ var jobCases = []struct {
 	}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
 		extra := extraneous.Path(i / checkEvery)
 		if _, err := b.c.Store.Look(extra); err == nil {
-			return fmt.Errorf("%s is still there", extra)
+			return fmt.Errorf("%s still exists", extra)
 		}
 		return b.same(ctx, i, "/cold/copy"+p[len("/data"):])
 	}},
 }
 
-// twice wants a file on two workers.
+// checkTwoReplicas returns an error unless p has two replicas.
 func (b *bed) twice(ctx context.Context, p dfs.Path) error {
 	blocks, err := b.k.Locate(ctx, p)
 	if err != nil || len(blocks[0].Workers) >= 2 {
 		return err
 	}
-	// Caches are not synced: the worker that died may have lost what it had fetched. No other copy may be missing.
+	// Cached data is not fsynced, so the crashed worker may have lost its replica. No other replica
+	// may be missing.
 	s, err := b.k.Stat(ctx, p)
 	if err != nil {
 		return err
@@ -123,18 +126,19 @@ func (b *bed) twice(ctx context.Context, p dfs.Path) error {
 	return err
 }
 
-// checkEvery says of how many files one is prepared in some way.
+// Every checkEvery-th file gets special setup in some test cases.
 const checkEvery = 37
 
-// extraneous lies in the target of a sync, in directories that the source has and in others.
+// extraneous is a set of files that exist only in the target of a sync. Some of their directories
+// also exist in the source.
 var extraneous = store.Dataset{Dir: "copy/%04d", File: "old%06d", Files: 36, PerDir: 4, Size: 10}
 
 var jobData = store.Dataset{Dir: "data/%04d", File: "f%06d", Files: jobFiles, PerDir: 200, Size: 1000}
 
-// marked is the first file of the data, which has attributes of its own.
+// fileWithAttrs is the first file of jobData. Tests give it non-default attributes.
 var marked = dfs.Path("/" + jobData.Path(0))
 
-// same compares what lies at p with the i-th file of the data.
+// checkCopy returns an error unless p is a persisted copy of the i-th file of jobData.
 func (b *bed) same(ctx context.Context, i int, p dfs.Path) error {
 	have, err := b.c.Store.Look(string(p[len("/cold/"):]))
 	if err != nil {
@@ -153,16 +157,16 @@ func (b *bed) same(ctx context.Context, i int, p dfs.Path) error {
 	}
 	got, err := b.k.ReadFile(ctx, p, client.WithReadType(dfs.ReadNoCache))
 	if err == nil && !bytes.Equal(got, jobData.Content(i).Make(int(jobData.Size))) {
-		return fmt.Errorf("%s has other bytes than its source", p)
+		return fmt.Errorf("%s differs from its source", p)
 	}
 	return err
 }
 
-// ended waits for a job's end, over failovers.
+// waitForJob waits for a job to finish, across failovers, and returns it.
 func (b *bed) ended(id uint64) (j *proto.Job) {
 	b.t.Helper()
 	for range 60 {
-		b.step("ask for the job", func(ctx context.Context) (err error) {
+		b.step("get job", func(ctx context.Context) (err error) {
 			j, err = b.k.Job(ctx, id)
 			return err
 		})
@@ -171,11 +175,11 @@ func (b *bed) ended(id uint64) (j *proto.Job) {
 		}
 		b.pass(5 * time.Second)
 	}
-	b.t.Fatalf("the job has not ended at %v: %v", b.w.Sched.Elapsed(), j)
+	b.t.Fatalf("job not finished at %v: %v", b.w.Sched.Elapsed(), j)
 	return nil
 }
 
-// restart brings nodes back that have crashed; a master of -1 is none.
+// restart restarts a crashed master and workers. Pass -1 to restart no master.
 func (b *bed) restart(master int, workers ...int) {
 	if master >= 0 {
 		b.c.Masters[master].Restart()
@@ -187,8 +191,8 @@ func (b *bed) restart(master int, workers ...int) {
 	}
 }
 
-// TestJobsSurvive: a leader dies, then a worker, while the under store fails requests. The job ends right for every file, and the same
-// job finds nothing left to do.
+// TestJobsSurvive checks that each kind of job processes every file correctly despite a leader
+// crash, a worker crash and under-store errors, and that running it again does no work.
 func TestJobsSurvive(t *testing.T) {
 	for _, test := range jobCases {
 		t.Run(cmp.Or(test.name, test.spec.Kind), func(t *testing.T) {
@@ -238,11 +242,11 @@ func TestJobsSurvive(t *testing.T) {
 			b.restart(leader, dying...)
 			j := b.ended(id)
 			if j.Finished < died.UnixNano() {
-				t.Errorf("the job was over before the worker died: %v", j)
+				t.Errorf("the job finished before the worker crashed: %v", j)
 			}
-			b.pass(3 * time.Second) // until the workers have told
+			b.pass(3 * time.Second) // wait for block reports
 			if j.State != proto.JobState_JOB_DONE || j.Counts.Done != jobFiles || j.Counts.Found != jobFiles || j.Counts.Failed != 0 {
-				t.Fatalf("the job ended as %v", j)
+				t.Fatalf("job = %v, want it done", j)
 			}
 			if err := b.c.Store.Set(store.Trouble{}); err != nil {
 				t.Fatal(err)
@@ -253,25 +257,28 @@ func TestJobsSurvive(t *testing.T) {
 				}
 				return err
 			})
-			if test.spec.Kind != job.Move && !test.spec.Verify && !test.spec.Data { // the source is gone, or it is all read again
+			if test.spec.Kind != job.Move && !test.spec.Verify && !test.spec.Data {
+				// A move has no source left, and verification rereads everything.
 				b.nothingLeft(test.spec)
 			}
 		})
 	}
 }
 
-// nothingLeft runs a job again, which must find nothing to move. What is written at its submission is the probe.
+// wantNoWorkOnRerun runs a job again and checks that it transfers nothing. It ignores the probe
+// that is written when the job is submitted.
 func (b *bed) nothingLeft(spec *proto.JobSpec) {
 	b.t.Helper()
 	id := b.submitted(spec)
 	before := b.c.Store.Counts()
 	j := b.ended(id)
 	if now := b.c.Store.Counts(); j.State != proto.JobState_JOB_DONE || j.Counts.Bytes != 0 || j.Counts.Removed != 0 || now.WrittenBytes != before.WrittenBytes {
-		b.t.Errorf("the same job again ended as %v, and wrote %d bytes", j, now.WrittenBytes-before.WrittenBytes)
+		b.t.Errorf("rerun job = %v, and it wrote %d bytes; want no work", j, now.WrittenBytes-before.WrittenBytes)
 	}
 }
 
-// TestPoliciesSurvive: rounds of policies meet the faults of TestJobsSurvive. In the end each file is what its policy wants, and no other is touched.
+// TestPoliciesSurvive checks that, under the faults of TestJobsSurvive, policies are eventually
+// applied to all matching files and to no others.
 func TestPoliciesSurvive(t *testing.T) {
 	slow := store.Latency{Median: 300 * time.Millisecond, P99: time.Second}
 	b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: store.Latencies{store.List: slow, store.Remove: slow}}})
@@ -290,7 +297,7 @@ func TestPoliciesSurvive(t *testing.T) {
 		w.Crash()
 	}
 	if _, err := b.c.Store.Look(jobData.Path(jobData.PerDir - 1)); err != nil {
-		t.Errorf("all had expired before the workers died: %v", err)
+		t.Errorf("all files expired before the workers crashed: %v", err)
 	}
 	b.restart(leader, 0, 1, 2, 3)
 	b.pass(3 * time.Minute)
@@ -309,7 +316,7 @@ func TestPoliciesSurvive(t *testing.T) {
 				return nil
 			case err != nil || dir == 0 || s.Pinned != (dir == 1) || (s.ReplicationMin == 2) != (dir == 2):
 				return fmt.Errorf("%s is %+v, %v", p, s, err)
-			case dir == 2: // by jobs that repair
+			case dir == 2: // created by repair jobs
 				return b.heldBy(ctx, p, 2)
 			}
 			return nil
@@ -317,7 +324,8 @@ func TestPoliciesSurvive(t *testing.T) {
 	}
 }
 
-// copies is on how many workers the file with the fewest copies is, as the master knows it.
+// minReplicas returns the lowest replica count of any block of the first files, according to the
+// master.
 func (b *bed) copies(files int) int {
 	b.t.Helper()
 	least := len(b.c.Workers)
@@ -336,8 +344,9 @@ func (b *bed) copies(files int) int {
 	return least
 }
 
-// TestCopiesAreRepaired: files get the copies that they are to have at least, and get them back when a worker dies, by jobs that
-// nobody has submitted, while the under store fails one request in five. With too few workers they get as many as there are.
+// TestReplicasAreRepaired checks that system jobs bring files up to their minimum replication, and
+// restore it after a worker dies, despite a 20% under-store error rate. With too few workers, each
+// worker gets one replica.
 func TestCopiesAreRepaired(t *testing.T) {
 	const files = 30
 	b := newBed(t, 5, Config{Masters: 3, Workers: 4, Jobs: true})
@@ -360,11 +369,11 @@ func TestCopiesAreRepaired(t *testing.T) {
 			}
 			b.pass(5 * time.Second)
 		}
-		t.Fatalf("%s: at %v there are %d copies of some file", what, b.w.Sched.Elapsed(), b.copies(files))
+		t.Fatalf("%s: at %v some file has only %d replicas", what, b.w.Sched.Elapsed(), b.copies(files))
 	}
 	converge("after the write", 2)
 	b.c.Workers[0].Crash()
-	b.pass(35 * time.Second) // until it counts as lost
+	b.pass(35 * time.Second) // until the leader declares it lost
 	converge("after a worker's death", 2)
 	b.c.CrashMaster(b.c.Leader())
 	b.c.Workers[1].Crash()
@@ -380,7 +389,7 @@ func TestCopiesAreRepaired(t *testing.T) {
 				return err
 			}
 			if j.Spec.Kind != job.Repair || j.State != proto.JobState_JOB_DONE {
-				t.Errorf("a job nobody submitted: %v", j)
+				t.Errorf("unexpected system job: %v", j)
 			}
 			repairs++
 		}
@@ -391,8 +400,8 @@ func TestCopiesAreRepaired(t *testing.T) {
 	})
 }
 
-// TestPersistSurvives: files that only workers have reach the under store by a job, over the deaths of the leader and of the workers
-// that have them, while the store fails one request in five. None is lost.
+// TestPersistSurvives checks that a persist job writes all unpersisted files to the under store,
+// despite crashes of the leader and all workers and a 20% under-store error rate.
 func TestPersistSurvives(t *testing.T) {
 	const files = 60
 	b := newBed(t, 9, Config{Masters: 3, Workers: 3, Jobs: true})
@@ -423,7 +432,7 @@ func TestPersistSurvives(t *testing.T) {
 	}
 	b.restart(leader)
 	if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
-		t.Fatalf("the job ended as %v", j)
+		t.Fatalf("persist job = %v, want it done", j)
 	}
 	if err := b.c.Store.Set(store.Trouble{}); err != nil {
 		t.Fatal(err)
@@ -439,15 +448,15 @@ func TestPersistSurvives(t *testing.T) {
 		return err
 	})
 	if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
-		t.Fatalf("the job that frees ended as %v", j)
+		t.Fatalf("free job = %v, want it done", j)
 	}
 	b.pass(3 * time.Second)
 	if n := b.copies(files); n != 0 {
-		t.Errorf("%d copies are left", n)
+		t.Errorf("%d replicas are left", n)
 	}
 }
 
-// held is on how many workers a file is, as the master knows it.
+// replicaCount returns the number of replicas of the first block of p, according to the master.
 func (b *bed) held(p dfs.Path) (n int) {
 	b.t.Helper()
 	b.step("locate", func(ctx context.Context) error {
@@ -460,8 +469,8 @@ func (b *bed) held(p dfs.Path) (n int) {
 	return n
 }
 
-// TestHotFile: a file that is read much gets as many copies as a policy allows, without anyone asking, and loses them when it is read no
-// more; another one that is read as much has no policy, and keeps its one. Equal seeds do the same at the same time.
+// TestHotFile checks that a frequently read file gains replicas up to its policy's limit and loses
+// them when the reads stop, while an equally hot file without a policy keeps one replica.
 func TestHotFile(t *testing.T) {
 	history := func(seed uint64) (out string) {
 		b := newBed(t, seed, Config{Masters: 3, Workers: 5, Jobs: true})
@@ -493,7 +502,7 @@ func TestHotFile(t *testing.T) {
 				}
 				return nil
 			})
-			b.pass(2 * time.Second) // until the workers have told
+			b.pass(2 * time.Second) // wait for block reports
 		}
 		note("written")
 		read(15)
@@ -513,7 +522,8 @@ func TestHotFile(t *testing.T) {
 	}
 }
 
-// TestBudgetIsTheJobs: the limits hold for all workers together, at any time, over the leader's death; and nearly all of them is used.
+// TestJobRateLimitIsGlobal checks that a job's rate limits apply to all workers together, even
+// across a failover, and that the job comes close to them.
 func TestBudgetIsTheJobs(t *testing.T) {
 	const files, size, rate = 400, 1 << 17, 5 << 17
 	for _, test := range []struct {
@@ -559,15 +569,16 @@ func TestBudgetIsTheJobs(t *testing.T) {
 		}
 		took := b.w.Sched.Elapsed() - began
 		if most > 13*limit || took > time.Duration(test.seconds*3/2+20)*time.Second {
-			t.Errorf("%v: up to %d bytes in ten seconds, %v in all; want %d, %d s", test.spec, most, took, 10*limit, test.seconds)
+			t.Errorf("%v: peak of %d bytes per 10 s, total time %v; want %d bytes, %d s", test.spec, most, took, 10*limit, test.seconds)
 		}
 		if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
-			t.Errorf("the job ended as %v", j)
+			t.Errorf("job = %v, want it done", j)
 		}
 	}
 }
 
-// TestListingsGoAhead: directories of a slow store are listed beside each other, and hardly one of them twice.
+// TestJobListsConcurrently checks that a job lists the directories of a slow under store
+// concurrently, and lists few of them twice.
 func TestListingsGoAhead(t *testing.T) {
 	const dirs, latency = 200, 300 * time.Millisecond
 	b := newBed(t, 3, Config{Workers: 2, Jobs: true, Store: store.Model{Latency: store.Latencies{store.List: {Median: latency, P99: latency}}}})

@@ -15,11 +15,12 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// leaves waits until a worker that leaves is as want says, over failovers.
-func (b *bed) leaves(id string, want func(*proto.DecommissioningWorker) bool) (last *proto.DecommissioningWorker) {
+// waitForDecommission polls a decommissioning worker's status, across failovers, until want returns
+// true.
+func (b *bed) leaves(id string, want func(*proto.DecommissioningWorker) bool) (last *proto.LeavingWorker) {
 	b.t.Helper()
 	for range 120 {
-		b.step("ask how far it is", func(ctx context.Context) error {
+		b.step("get decommission status", func(ctx context.Context) error {
 			all, err := b.k.Decommission(ctx)
 			for _, w := range all {
 				if w.Id == id {
@@ -33,7 +34,7 @@ func (b *bed) leaves(id string, want func(*proto.DecommissioningWorker) bool) (l
 		}
 		b.pass(time.Second)
 	}
-	b.t.Fatalf("in vain: at %v the worker is %v", b.w.Sched.Elapsed(), last)
+	b.t.Fatalf("timed out at %v; worker status: %v", b.w.Sched.Elapsed(), last)
 	return nil
 }
 
@@ -45,7 +46,7 @@ func (b *bed) decommission(workers ...string) {
 	})
 }
 
-// writeUnpersisted writes files that the under store does not get: every second one on two workers.
+// writeUnpersisted writes ASYNC_THROUGH files. Every second file has two replicas.
 func (b *bed) writeUnpersisted(from, to int) {
 	b.t.Helper()
 	b.step("write", func(ctx context.Context) error {
@@ -58,7 +59,8 @@ func (b *bed) writeUnpersisted(from, to int) {
 	})
 }
 
-// lateStore takes a second for a new file, and late makes it a quarter of an hour: until then only workers have the data.
+// slowCommitStore takes a second to commit a file, and verySlow stretches that to about 15 minutes,
+// during which only workers have the data.
 var (
 	lateStore = store.Model{Latency: store.Latencies{store.Commit: {Median: time.Second, P99: time.Second}}}
 	late      = store.Trouble{Slow: 1000}
@@ -66,8 +68,9 @@ var (
 
 func canStop(w *proto.DecommissioningWorker) bool { return w.Ready }
 
-// TestDecommission: a worker leaves while files are written, no under store answers, the leader dies, and so does another worker for a while.
-// Its machine is thrown away as soon as it may be stopped. Nothing that was acknowledged is lost, and all have their number of copies.
+// TestDecommission checks that decommissioning a worker, and wiping it as soon as it is ready,
+// loses no acknowledged data and preserves replica counts. Meanwhile clients write, the under store
+// stalls, and the leader and another worker crash.
 func TestDecommission(t *testing.T) {
 	for seed := range uint64(3) {
 		b := newBed(t, seed, Config{Masters: 3, Workers: 4, Jobs: true, Store: lateStore})
@@ -82,16 +85,16 @@ func TestDecommission(t *testing.T) {
 		b.c.CrashMaster(leader)
 		b.writeUnpersisted(60, 80)
 		b.c.Workers[2].Crash()
-		b.pass(time.Duration(seed) * 15 * time.Second) // with seed 2 it is lost for a while
+		b.pass(time.Duration(seed) * 15 * time.Second) // long enough with seed 2 to be declared lost
 		b.restart(leader, 2)
-		b.c.Workers[0].Crash() // it does not forget that it leaves
+		b.c.Workers[0].Crash() // decommissioning must survive the restart
 		b.restart(-1, 0)
 		b.writeUnpersisted(80, 90)
 		b.leaves(id, canStop)
 		b.c.Workers[0].Crash()
 		b.c.Workers[0].Wipe()
 		b.read(90)
-		b.pass(40 * time.Second) // until the master has dropped what it held
+		b.pass(40 * time.Second) // until the master drops the worker's blocks
 		for i := range 90 {
 			if n := b.held(name(i)); n < 1+i%2 {
 				t.Errorf("seed %d: %s is on %d workers", seed, name(i), n)
@@ -100,7 +103,7 @@ func TestDecommission(t *testing.T) {
 		if err := b.c.Store.Set(store.Trouble{}); err != nil {
 			t.Fatal(err)
 		}
-		b.pass(12 * time.Minute) // writes that began before are given up after five
+		b.pass(12 * time.Minute) // stalled uploads time out after five minutes
 		for i := range 90 {
 			if e, err := b.c.Store.Look(string(name(i)[1:])); err != nil || e.Size != int64(len(data(i))) {
 				t.Errorf("seed %d: %s in the under store: %v, %v", seed, name(i), e, err)
@@ -109,14 +112,15 @@ func TestDecommission(t *testing.T) {
 	}
 }
 
-// TestNobodyTakesOver: when the other workers are too few or full the data stays where it is, and the reason is told. With room again the worker
-// goes on to leave by itself; one that is to stay after all takes writes as before.
+// TestDecommissionTooFewWorkers checks that decommissioning keeps the data and reports the reason
+// when too few workers remain, and resumes automatically once it can. A recommissioned worker must
+// accept writes again.
 func TestNobodyTakesOver(t *testing.T) {
 	b := newBed(t, 7, Config{Workers: 2, Jobs: true, WorkerBytes: 8 << 20, Store: lateStore})
 	if err := b.c.Store.Set(late); err != nil {
 		t.Fatal(err)
 	}
-	b.writeUnpersisted(0, 40) // every second one is on both
+	b.writeUnpersisted(0, 40) // every second file is on both workers
 	id, other := string(b.c.Worker(0).ID()), string(b.c.Worker(1).ID())
 	problem := func(w *proto.DecommissioningWorker) bool { return w.Problem != "" }
 	b.decommission(id)
@@ -124,7 +128,7 @@ func TestNobodyTakesOver(t *testing.T) {
 		t.Errorf("too few workers: %v", w)
 	}
 	b.pass(10 * time.Second)
-	for i := range 40 { // what needs one copy has one that stays, whatever the others wait for
+	for i := range 40 { // single-replica files must move even though the others are blocked
 		blocks := []client.BlockLocation(nil)
 		b.step("locate", func(ctx context.Context) (err error) {
 			blocks, err = b.k.Locate(ctx, name(i))
@@ -136,8 +140,8 @@ func TestNobodyTakesOver(t *testing.T) {
 	}
 	b.decommission(other)
 	b.pass(15 * time.Second)
-	b.read(40) // by workers that both leave
-	b.step("have one stay", func(ctx context.Context) error {
+	b.read(40) // both workers are decommissioning
+	b.step("recommission one", func(ctx context.Context) error {
 		_, err := b.k.Recommission(ctx, other)
 		return err
 	})
@@ -150,18 +154,19 @@ func TestNobodyTakesOver(t *testing.T) {
 		return nil
 	})
 	b.leaves(id, canStop)
-	b.step("have both stay", func(ctx context.Context) error {
+	b.step("recommission both", func(ctx context.Context) error {
 		left, err := b.k.Recommission(ctx, id)
 		if len(left) != 0 {
-			t.Errorf("%v still leave", left)
+			t.Errorf("%v are still decommissioning", left)
 		}
 		return err
 	})
 	b.pass(2 * time.Second)
-	b.writeUnpersisted(1, 2) // on two again
+	b.writeUnpersisted(1, 2) // needs two replicas
 }
 
-// TestNoRoomElsewhere: data that the others have no room for stays, and the reason is told; with room again it goes.
+// TestDecommissionNoFreeSpace checks that decommissioning keeps the data and reports the reason
+// when the other workers are full, and finishes once space is freed.
 func TestNoRoomElsewhere(t *testing.T) {
 	b := newBed(t, 3, Config{Workers: 2, Jobs: true, WorkerBytes: 16 << 20})
 	written := 0
@@ -183,7 +188,7 @@ func TestNoRoomElsewhere(t *testing.T) {
 	if w := b.leaves(id, func(w *proto.DecommissioningWorker) bool { return w.Problem != "" }); w.Ready || !strings.Contains(w.Problem, "no other worker has room") {
 		t.Errorf("the others are full: %v", w)
 	}
-	b.step("make room", func(ctx context.Context) error {
+	b.step("free space", func(ctx context.Context) error {
 		for i := range written / 2 {
 			if err := b.k.Remove(ctx, name(i), client.RemoveOptions{}); err != nil {
 				return err
@@ -204,7 +209,8 @@ func TestNoRoomElsewhere(t *testing.T) {
 	})
 }
 
-// TestLargeFilesLeave: files of many blocks leave while others rename, remove and replace them. Each block of what is there in the end is whole.
+// TestDecommissionLargeFiles checks that multi-block files stay intact when a worker is
+// decommissioned while clients rename, remove and overwrite them.
 func TestLargeFilesLeave(t *testing.T) {
 	const files = 24
 	b := newBed(t, 21, Config{Masters: 1, Workers: 3, Jobs: true})

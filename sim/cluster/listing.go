@@ -6,10 +6,12 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// listed is what a worker reports: its store's blocks, then others that it does not hold, of files that nobody reads. So a
-// cluster's block lists can be as long as those of 3,000 full workers, which take 36 GB of the block stores' memory at 100
-// million blocks, and here nothing. Each of these files has one block, which makes the longest messages; neighbouring files
-// lie on neighbouring workers, and never change.
+// syntheticInventory reports the blocks of a worker's store, followed by synthetic blocks that the
+// worker does not hold and no client reads. This simulates the block reports of 3,000 full workers
+// without the 36 GB that 100 million real blocks would need.
+//
+// Each synthetic file has one block, which maximizes the report size. Consecutive files belong to
+// consecutive workers and never change.
 type listed struct {
 	*blockstore.Store
 	blocks  int
@@ -17,10 +19,11 @@ type listed struct {
 	workers int
 }
 
-// firstListed is above every id that a run's namespace gives out.
+// firstSyntheticInode is larger than any inode ID that a run allocates.
 const firstListed = dfs.InodeID(1) << 40
 
-// inventory is nil for a worker that lists what it holds.
+// inventory returns the inventory constructor for the i-th worker, or nil if there are no synthetic
+// blocks.
 func (c *Cluster) inventory(i int) func(*blockstore.Store) worker.Inventory {
 	if c.cfg.Listed == 0 {
 		return nil
@@ -49,10 +52,10 @@ func (l *listed) HeldBatch(from blockstore.Cursor, most int) (batch []blockstore
 	return batch, blockstore.Cursor{File: l.file(end)}, end < l.blocks
 }
 
-// firstBlock is shared: nobody changes a list of blocks.
+// firstBlock is the block list of every synthetic file. It must not be modified.
 var firstBlock = []uint32{0}
 
-// file is the at-th of this worker's.
+// file returns this worker's synthetic file with index at.
 func (l *listed) file(at int) dfs.FileVersion {
 	return dfs.FileVersion{Inode: firstListed + dfs.InodeID(at*l.workers+l.worker), Version: 1}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestListing: whatever a message holds at most, every listed block is told once, and no two workers list the same.
+// TestSyntheticInventory checks that, for any batch size, each synthetic block is reported exactly
+// once and by exactly one worker.
 func TestListing(t *testing.T) {
 	for _, most := range []int{1, 7, 99, 100, 101, 1000} {
 		told := map[dfs.BlockID]int{}
@@ -27,22 +28,22 @@ func TestListing(t *testing.T) {
 					}
 				}
 				if n > most {
-					t.Fatalf("%d blocks in a message of %d", n, most)
+					t.Fatalf("%d blocks in a batch limited to %d", n, most)
 				}
 			}
 		}
 		for b, n := range told {
 			if n != 1 {
-				t.Fatalf("%v is told %d times", b, n)
+				t.Fatalf("%v reported %d times", b, n)
 			}
 		}
 		if len(told) != 300 {
-			t.Errorf("in messages of %d, %d blocks are told, want 300", most, len(told))
+			t.Errorf("batch size %d: %d blocks reported, want 300", most, len(told))
 		}
 	}
 }
 
-// emptyStore is a worker's, of a cluster that has run for a moment.
+// emptyStore returns the block store of a newly started worker.
 func emptyStore(t *testing.T) *blockstore.Store {
 	w := world.New(1)
 	t.Cleanup(w.Close)
@@ -53,8 +54,8 @@ func emptyStore(t *testing.T) *blockstore.Store {
 	return c.Worker(0).Store()
 }
 
-// TestStorm: when the leader dies, the next one serves while it learns of the workers' blocks; who waits for its turn to tell
-// them is live meanwhile; and in the end the map is whole again. That takes the CPU time that the model charges.
+// TestRegistrationStorm checks that a new leader serves requests while it rebuilds the block map,
+// that workers waiting to register count as live, and that the rebuild uses the modeled CPU time.
 func TestStorm(t *testing.T) {
 	const workers, blocks, slow = 100, 4000, 20
 	w := world.New(3)
@@ -76,12 +77,12 @@ func TestStorm(t *testing.T) {
 	}
 	gauge := func(leader int, name string) int { return int(c.Master(leader).Gauges()[name]()) }
 	whole := func(l int) bool { return gauge(l, "blocks") == workers*blocks }
-	until("the first map", 20*time.Second, whole)
+	until("initial block map", 20*time.Second, whole)
 	old := c.Leader()
 	c.CrashMaster(old)
 	used := c.Masters[(old+1)%3].Used() + c.Masters[(old+2)%3].Used()
 	partial, waiting := 0, false
-	took := until("the next map", 20*time.Second, func(l int) bool {
+	took := until("block map after failover", 20*time.Second, func(l int) bool {
 		if n := gauge(l, "blocks"); n > 0 && n < workers*blocks {
 			partial++
 			waiting = waiting || gauge(l, "workers") > c.Master(l).RegisteredWorkers()+16
@@ -93,7 +94,7 @@ func TestStorm(t *testing.T) {
 		t.Errorf("the new leader used %v of CPU, want about %v", used, least)
 	}
 	if partial == 0 || !waiting || c.Master(c.Leader()).RegisteredWorkers() != workers {
-		t.Errorf("after %v %d workers are registered; the map was seen half full %d times; more live workers than admitted ones: %v",
+		t.Errorf("after %v: %d workers registered; partial block map seen %d times; workers were waiting to register: %v",
 			took, c.Master(c.Leader()).RegisteredWorkers(), partial, waiting)
 	}
 }

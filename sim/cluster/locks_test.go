@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// claim is a program that has got the lock.
+// lockHolder is a simulated program that has acquired a lock.
 type claim struct {
 	name string
 	cl   *client.Client
@@ -21,8 +21,9 @@ type claim struct {
 
 func (c *claim) lost() bool { return c.cl.LocksLost(c.by) }
 
-// TestOneHolderWhateverFails: programs of several clients lock one file exclusively, while leaders die and clients are cut off or stand still. Never do two of them believe
-// that they have it, each gets it again and again, and the one who holds it when its client dies does not keep it.
+// TestExclusiveLockUnderFaults checks that two programs never consider themselves holders of the
+// same exclusive lock while leaders crash and clients pause. Every program must acquire the lock
+// repeatedly, and a crashed client must lose it.
 func TestOneHolderWhateverFails(t *testing.T) {
 	for seed := range uint64(3) {
 		b := newBed(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
@@ -47,7 +48,7 @@ func TestOneHolderWhateverFails(t *testing.T) {
 						}
 						me := &claim{fmt.Sprint(n.Name(), "/", program), cl, by}
 						if holder != nil && !holder.lost() && !me.lost() {
-							t.Errorf("seed %d, %v: %s has the lock, and %s got it", seed, b.w.Sched.Elapsed(), holder.name, me.name)
+							t.Errorf("seed %d, %v: %s holds the lock, but %s acquired it", seed, b.w.Sched.Elapsed(), holder.name, me.name)
 						}
 						holder = me
 						got[me.name]++
@@ -58,7 +59,7 @@ func TestOneHolderWhateverFails(t *testing.T) {
 								break
 							}
 							if holder != me {
-								t.Errorf("seed %d, %v: %s got the lock of %s", seed, b.w.Sched.Elapsed(), holder.name, me.name)
+								t.Errorf("seed %d, %v: %s acquired the lock held by %s", seed, b.w.Sched.Elapsed(), holder.name, me.name)
 							}
 						}
 						if holder == me {
@@ -82,7 +83,7 @@ func TestOneHolderWhateverFails(t *testing.T) {
 		t.Logf("seed %d: %v", seed, got)
 		for me, n := range got {
 			if n < 10 {
-				t.Errorf("seed %d: %s got the lock %d times", seed, me, n)
+				t.Errorf("seed %d: %s acquired the lock only %d times", seed, me, n)
 			}
 		}
 		nodes[1].Pause()
@@ -92,21 +93,22 @@ func TestOneHolderWhateverFails(t *testing.T) {
 		clear(got)
 		b.pass(2 * time.Minute)
 		if len(got) != 4 {
-			t.Errorf("seed %d: after a client has died the lock is got by %v", seed, got)
+			t.Errorf("seed %d: acquisitions after a client crashed: %v", seed, got)
 		}
-		t.Logf("seed %d: %d times a lock was lost; in the end %v", seed, lost, got)
+		t.Logf("seed %d: %d locks lost; final acquisitions: %v", seed, lost, got)
 	}
 }
 
-// part is a range that a program believes to have locked.
+// heldRange is a byte range that a program considers locked.
 type part struct {
 	claim
 	dfs.Lock
 	file int
 }
 
-// TestRangesWhateverFails: programs of several clients lock ranges of two files, shared and exclusively, wait for them or do not, change their minds and give up
-// waiting, while leaders die and a client stands still. What a program has at a moment never excludes what another one has.
+// TestRangeLocksUnderFaults checks that programs never hold conflicting byte-range locks at the
+// same time. They acquire, upgrade, downgrade and time out on shared and exclusive locks while
+// leaders crash and a client pauses.
 func TestRangesWhateverFails(t *testing.T) {
 	for seed := range uint64(4) {
 		b := newBed(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
@@ -124,10 +126,10 @@ func TestRangesWhateverFails(t *testing.T) {
 		})
 		var believed []*part
 		got, refused, gaveUp := 0, 0, 0
-		has := func(p *part) { // what another one has is checked first
+		has := func(p *part) { // checks p against the locks of other programs, then records it
 			for _, o := range believed {
 				if o.file == p.file && o.name != p.name && (o.Excludes(p.Lock) || o.cl != p.cl && o.ExcludesAbroad(p.Lock)) && !o.lost() && !p.lost() {
-					t.Errorf("seed %d, %v: %s has %+v, and %s got %+v", seed, b.w.Sched.Elapsed(), o.name, o.Lock, p.name, p.Lock)
+					t.Errorf("seed %d, %v: %s holds %+v, but %s acquired %+v", seed, b.w.Sched.Elapsed(), o.name, o.Lock, p.name, p.Lock)
 				}
 			}
 			believed = append(believed, p)
@@ -166,10 +168,10 @@ func TestRangesWhateverFails(t *testing.T) {
 						if ask(p.Exclusive) == nil {
 							has(p)
 							_ = n.Sleep(context.Background(), time.Duration(rng.IntN(100))*time.Millisecond)
-							if p.Exclusive { // others may share it before this one hears of that
+							if p.Exclusive { // others may acquire it before the downgrade returns
 								p.Exclusive = false
 								_ = ask(false)
-							} else if ask(true) == nil { // else it keeps what it has
+							} else if ask(true) == nil { // a failed upgrade keeps the shared lock
 								forget(p)
 								p.Exclusive = true
 								has(p)
@@ -197,8 +199,8 @@ func TestRangesWhateverFails(t *testing.T) {
 		nodes[1].Resume()
 		b.pass(10 * time.Second)
 		if got < 1000 || refused < 100 || gaveUp < 10 {
-			t.Errorf("seed %d: %d locks, %d refusals and %d that gave up are too few to tell anything", seed, got, refused, gaveUp)
+			t.Errorf("seed %d: %d locks, %d conflicts and %d timeouts are too few for a meaningful test", seed, got, refused, gaveUp)
 		}
-		t.Logf("seed %d: %d locks, %d refused, %d given up", seed, got, refused, gaveUp)
+		t.Logf("seed %d: %d locks, %d conflicts, %d timeouts", seed, got, refused, gaveUp)
 	}
 }

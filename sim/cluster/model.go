@@ -12,9 +12,10 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// This file builds a cluster by a calibrated model. Without one nothing of it has an effect.
+// This file applies a calibrated cost model to a cluster. It has no effect if Config.Model is nil.
 
-// calibrate has the world charge by the model, before the first node is made.
+// installModel makes the world charge the model's costs. It must run before the first node is
+// created.
 func (c *Cluster) calibrate() {
 	m := c.cfg.Model
 	if m == nil {
@@ -27,7 +28,8 @@ func (c *Cluster) calibrate() {
 	}
 }
 
-// modelled is a node's machine by the model. Processes of one machine have no network card between them.
+// withModel returns cfg with the model's cores and disk. Nodes that share a machine communicate
+// without a NIC.
 func (c *Cluster) modelled(cfg world.NodeConfig) world.NodeConfig {
 	m := c.cfg.Model
 	if m == nil {
@@ -42,7 +44,7 @@ func (c *Cluster) modelled(cfg world.NodeConfig) world.NodeConfig {
 	return cfg
 }
 
-// timing is the journal's.
+// timing returns the journal's timing parameters.
 func (c *Cluster) timing() simjournal.Timing {
 	t := simjournal.DefaultTiming
 	t.Snapshot = c.cfg.SnapshotEntries
@@ -52,10 +54,10 @@ func (c *Cluster) timing() simjournal.Timing {
 	return t
 }
 
-// Committed is how many entries the masters' journal has, of its own too.
+// Committed returns the number of committed journal entries, including the journal's internal ones.
 func (c *Cluster) Committed() uint64 { return c.quorum.Committed() }
 
-// charged is an under store whose driver works on the node's own cores and disk, as that of a file system does.
+// withLocalCosts wraps s so that it consumes the CPU and disk time of n, like a local file system.
 func (c *Cluster) charged(n *world.Node, s ufs.Store) ufs.Store {
 	if c.cfg.Model == nil || c.cfg.Store != (store.Model{}) {
 		return s
@@ -63,8 +65,8 @@ func (c *Cluster) charged(n *world.Node, s ufs.Store) ufs.Store {
 	return &localStore{s, n, &c.cfg.Model.Store, &c.cfg.Model.Disk}
 }
 
-// localStore charges a node for the requests that carry data. Others are rare on the way of data, and part of what their
-// operations cost.
+// localStore charges a node for under-store requests that transfer data. The cost of other requests
+// is included in the cost of their operations.
 type localStore struct {
 	ufs.Store
 	n    *world.Node
@@ -72,7 +74,7 @@ type localStore struct {
 	disk *model.Disk
 }
 
-// Unwrap makes the store's extras be found (ufs.As).
+// Unwrap lets ufs.As find the optional interfaces of the wrapped store.
 func (s *localStore) Unwrap() ufs.Store { return s.Store }
 
 // Open implements ufs.Store.
@@ -101,7 +103,7 @@ func (s *localStore) Create(ctx context.Context, path string, o ufs.CreateOption
 
 func perKiB(ns float64, bytes int) time.Duration { return time.Duration(ns * float64(bytes) / 1024) }
 
-// localReader charges the node for the bytes that its own processor copies out of the file system.
+// localReader charges CPU time for the bytes read.
 type localReader struct {
 	io.ReadCloser
 	s   *localStore
@@ -120,7 +122,7 @@ func (r *localReader) Read(p []byte) (int, error) {
 // Fingerprint implements ufs.Fingerprinted.
 func (r *localReader) Fingerprint() string { return ufs.FingerprintOf(r.ReadCloser) }
 
-// localWriter charges for bytes as they come, and for the wait for the disk at the commit.
+// localWriter charges CPU time for the bytes written, and disk time at Commit.
 type localWriter struct {
 	ufs.Writer
 	s       *localStore
@@ -138,7 +140,8 @@ func (w *localWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Commit implements ufs.Writer: its bytes queue at the disk, and what else it takes is shared (world.DiskConfig.Together).
+// Commit implements ufs.Writer. The bytes queue at the disk, and concurrent commits share the fixed
+// cost (see world.DiskConfig.GroupCommit).
 func (w *localWriter) Commit(ctx context.Context) (ufs.Entry, error) {
 	if err := w.s.n.Flush(ctx, perKiB(w.s.m.FlushKiBNs, w.written)); err != nil {
 		return ufs.Entry{}, err

@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// dear is a model in which everything takes a time of its own.
+// expensiveModel returns a model in which everything has a significant cost.
 func dear() *model.Model {
 	end := model.End{CallNs: 1e4, MessageNs: 1e4, KiBNs: 100}
 	return &model.Model{Version: model.Version, Cores: 2, LatencyNs: 2e4, TurnNs: 1e3, StartNs: 1e3,
@@ -23,8 +23,8 @@ func dear() *model.Model {
 	}
 }
 
-// TestClusterOfAModel: a cluster by a model works as one without, and its requests take at least the times that the model has for
-// what they do; without the model the same load takes less.
+// TestCalibratedCluster checks that requests take at least the time that the model charges for
+// them, and much less without a model.
 func TestClusterOfAModel(t *testing.T) {
 	const size = 64 << 10
 	took := func(cfg Config) (through, cold time.Duration, used time.Duration) {
@@ -65,7 +65,8 @@ func TestClusterOfAModel(t *testing.T) {
 	m := dear()
 	through, cold, used := took(Config{Model: m, OneMachine: true})
 	freeThrough, freeCold, _ := took(Config{})
-	// Two entries of the journal, a file begun, its bytes and its commit; and a file opened and its bytes read.
+	// A write takes two journal entries plus the under store's create, write and commit. A read
+	// takes an open and a read.
 	if least := 2*2*time.Millisecond + (5+20)*time.Millisecond + size/1024*100*time.Microsecond; through < least || through > 3*least {
 		t.Errorf("a write through took %v, want at least %v", through, least)
 	}
@@ -79,6 +80,6 @@ func TestClusterOfAModel(t *testing.T) {
 		t.Errorf("all nodes used %v of cores, want at least %v", used, least)
 	}
 	if apart, _, _ := took(Config{Model: m}); apart < through/2 {
-		t.Errorf("on machines of their own a write takes %v", apart)
+		t.Errorf("a write on separate machines took %v", apart)
 	}
 }

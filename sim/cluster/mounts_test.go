@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestMountTableIsAskedForBySpreadWorkers: workers that were started together ask the master for the mount table each in its
-// own moment.
+// TestMountTablePollsAreStaggered checks that workers that start together poll the mount table at
+// different times.
 func TestMountTableIsAskedForBySpreadWorkers(t *testing.T) {
 	const workers = 40
 	w := world.New(5)
@@ -27,7 +27,7 @@ func TestMountTableIsAskedForBySpreadWorkers(t *testing.T) {
 	}
 	c := New(w, Config{Workers: workers})
 	n := w.NewNode("c1", world.NodeConfig{})
-	n.Go("writer", func() { // so that all have the store open
+	n.Go("writer", func() { // makes every worker open the under store
 		_ = n.Sleep(context.Background(), 3*time.Second)
 		cl, err := c.Client(n)
 		if err != nil {
@@ -46,12 +46,12 @@ func TestMountTableIsAskedForBySpreadWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(asked) < workers*8/10 {
-		t.Fatalf("%d questions in ten seconds by %d workers", len(asked), workers)
+		t.Fatalf("%d requests in ten seconds from %d workers", len(asked), workers)
 	}
 	slices.Sort(asked)
 	for i := range len(asked) - workers/4 {
 		if d := asked[i+workers/4] - asked[i]; d < time.Second {
-			t.Errorf("%d workers asked within %v", workers/4+1, d)
+			t.Errorf("%d workers polled within %v", workers/4+1, d)
 		}
 	}
 }

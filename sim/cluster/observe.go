@@ -9,9 +9,9 @@ import (
 	"github.com/forebay/forebay/system/worker"
 )
 
-// What observers of a run look at. They change nothing: what is read here must not be called by what is under test.
+// This file has read-only accessors for checkers and reports. Code under test must not call them.
 
-// Master is the service on the i-th master's node; nil while it is down.
+// Master returns the i-th master, or nil while it is down.
 func (c *Cluster) Master(i int) *master.Master { return c.masters[i] }
 
 // Worker returns the service on the i-th worker's node, or nil while it is down or starting. Each
@@ -26,8 +26,8 @@ func (c *Cluster) Worker(i int) *worker.Worker {
 // WorkerAddress returns the address under which the i-th worker registers.
 func (c *Cluster) WorkerAddress(i int) string { return c.Workers[i].Name() + ":" + workerPort }
 
-// ParseBackingFile returns the file version that a path on a worker's disk belongs to, and whether
-// the path is its data file, in which bytes lie at their offsets in the file.
+// ParseBackingFile returns the file version that a path on a worker's disk belongs to. data reports
+// whether the path is the data file, which stores each byte at its file offset.
 func ParseBackingFile(name string) (f dfs.FileVersion, data, ok bool) {
 	var suffix string
 	if _, err := fmt.Sscanf(path.Base(name), "%16x-%8x.%s", &f.Inode, &f.Version, &suffix); err != nil {

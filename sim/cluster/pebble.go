@@ -20,11 +20,11 @@ import (
 // To keep the history a function of the seed, the bytes never enter the simulation: a checkpoint is
 // kept here, and the journal gets a file with its number.
 
-// pebbles holds the Pebble stores of a cluster's masters.
+// pebbleStores holds the Pebble stores of a cluster's masters.
 type pebbles struct {
 	disks       map[*world.Node]*vfs.MemFS
 	open        map[*world.Node]*pebbleStore
-	checkpoints []*vfs.MemFS // each holds one, in checkpointDir
+	checkpoints []*vfs.MemFS // each has one checkpoint, in checkpointDir
 }
 
 const (
@@ -41,7 +41,7 @@ type pebbleStore struct {
 	fs   *vfs.MemFS
 }
 
-// pebbleHost is a node with another file system.
+// pebbleHost is a node whose file system is replaced by fs.
 type pebbleHost struct {
 	*world.Node
 	fs vfs.FS
@@ -73,7 +73,7 @@ func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {
 	return p.open[n], nil
 }
 
-// crash reverts the store of a node, whose tasks have ended, to what was synced.
+// crash reverts the store of a crashed node to its last synced state.
 func (p *pebbles) crash(n *world.Node) {
 	if s := p.open[n]; s != nil {
 		p.disks[n] = s.fs.CrashClone(vfs.CrashCloneCfg{})
@@ -82,7 +82,7 @@ func (p *pebbles) crash(n *world.Node) {
 	}
 }
 
-// Close ends the world's tasks and releases the Pebble stores.
+// Close stops all simulated goroutines and releases the Pebble stores.
 func (c *Cluster) Close() {
 	c.World.Close()
 	for _, n := range c.Masters {

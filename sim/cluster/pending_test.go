@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// pending checks how many files below a path wait, fail and are lost, as a client is told.
+// wantPersistStatus checks the numbers of waiting, failing and lost files that PersistStatus
+// reports under a path.
 func (b *bed) pending(what string, c *client.Client, below dfs.Path, want [3]int) {
 	b.t.Helper()
 	b.step(what, func(ctx context.Context) error {
@@ -26,7 +27,7 @@ func (b *bed) pending(what string, c *client.Client, below dfs.Path, want [3]int
 			}
 		}
 		if got != want {
-			return fmt.Errorf("%v wait, fail and are lost, want %v", got, want)
+			return fmt.Errorf("waiting, failing and lost files = %v, want %v", got, want)
 		}
 		return nil
 	})
@@ -39,8 +40,9 @@ func (b *bed) trouble(t store.Trouble) {
 	}
 }
 
-// TestPersistStatus: files wait, fail while the store is down, are lost while their worker is, and leave the list when both are back.
-// They are more than a page, and nobody is told of those in a directory that they may not list.
+// TestPersistStatus checks that files are reported as waiting, as failing during an under-store
+// outage, and as lost while their worker is down, and disappear once persisted. It also covers
+// pagination and directories that the caller may not list.
 func TestPersistStatus(t *testing.T) {
 	const open, closed = 2, 520
 	b := newBed(t, 2, Config{Masters: 1, Workers: 1})
@@ -62,7 +64,7 @@ func TestPersistStatus(t *testing.T) {
 			return err
 		})
 	}
-	b.pending("before anybody asks", b.k, "/", [3]int{})
+	b.pending("before Persist", b.k, "/", [3]int{})
 	b.trouble(store.Trouble{Down: true})
 	persist("/open")
 	b.pending("at once", b.k, "/", [3]int{open, 0, 0})
@@ -80,13 +82,15 @@ func TestPersistStatus(t *testing.T) {
 	b.pending("in the end", b.k, "/", [3]int{})
 }
 
-// TestFailoverLosesNothing: a new leader, to which no worker has told its blocks yet, does not call their files lost.
+// TestFailoverReportsNoLostFiles checks that a new leader does not report files as lost before
+// workers have had time to register.
 func TestFailoverLosesNothing(t *testing.T) {
 	b := newBed(t, 2, Config{Masters: 3, Workers: 2})
 	b.step("write", func(ctx context.Context) error {
 		return b.k.WriteFile(ctx, "/f", data(0), client.WithWriteType(dfs.WriteAsyncThrough))
 	})
-	for i, w := range b.c.Workers { // the other one stays: a leader that knows no worker at all goes on waiting
+	// One worker stays up, because a leader with no workers waits indefinitely.
+	for i, w := range b.c.Workers {
 		if b.c.Worker(i).Store().Blocks() > 0 {
 			w.Crash()
 		}
@@ -96,5 +100,5 @@ func TestFailoverLosesNothing(t *testing.T) {
 	b.restart(leader)
 	b.pending("under a new leader", b.k, "/", [3]int{1, 0, 0})
 	b.pass(time.Minute)
-	b.pending("when the worker has had its time", b.k, "/", [3]int{0, 0, 1})
+	b.pending("after the registration timeout", b.k, "/", [3]int{0, 0, 1})
 }

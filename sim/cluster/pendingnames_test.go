@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestPersistStatusFollowsNames: a file that waits is found where it is now, by each of its names, and no longer once it is removed.
-// An empty answer tells people that they may switch off.
+// TestPersistStatusFollowsNames checks that PersistStatus finds a waiting file after a rename and
+// through each hard link, and not after its removal. Operators rely on an empty result before
+// shutting down.
 func TestPersistStatusFollowsNames(t *testing.T) {
 	b := newBed(t, 2, Config{Masters: 1, Workers: 2})
 	b.step("write", func(ctx context.Context) (err error) {
@@ -19,20 +20,20 @@ func TestPersistStatusFollowsNames(t *testing.T) {
 		}
 		return err
 	})
-	for _, w := range b.c.Workers { // so that nothing leaves the queue by itself
+	for _, w := range b.c.Workers { // keeps the files in the queue
 		w.Pause()
 	}
 	b.step("persist", func(ctx context.Context) error {
 		_, err := b.k.Persist(ctx, "/", true)
 		return err
 	})
-	b.pending("beside a name that begins alike", b.k, "/a", [3]int{3})
+	b.pending("sibling with the same prefix", b.k, "/a", [3]int{3})
 	b.step("change", func(ctx context.Context) error {
 		_, err := b.k.Link(ctx, "/a/linked", "/second")
 		return errors.Join(err, b.k.Rename(ctx, "/a/moved", "/ab/moved"), b.k.Remove(ctx, "/a/removed", client.RemoveOptions{}))
 	})
-	b.pending("where they were", b.k, "/a", [3]int{1})
-	b.pending("where one went", b.k, "/ab", [3]int{2})
-	b.pending("by a second name", b.k, "/second", [3]int{1})
+	b.pending("old directory", b.k, "/a", [3]int{1})
+	b.pending("new directory", b.k, "/ab", [3]int{2})
+	b.pending("through a hard link", b.k, "/second", [3]int{1})
 	b.pending("each once", b.k, "/", [3]int{3})
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestPositionsOverFailovers: each sort of change tells its client a position, which grows from leader to leader. A refusal leaves none,
-// and not that of the change before it.
+// TestPositionsOverFailovers checks that every kind of mutation returns a journal position, that
+// positions increase across failovers, and that a rejected mutation resets the position to zero.
 func TestPositionsOverFailovers(t *testing.T) {
 	b := newBed(t, 1, Config{Masters: 3, Workers: 1})
 	var told atomic.Uint64
 	var last uint64
 	grown := func(what string, err error) {
 		if err != nil || told.Load() <= last {
-			t.Errorf("%s is at %#x, after %#x: %v", what, told.Load(), last, err)
+			t.Errorf("%s returned position %#x after %#x: %v", what, told.Load(), last, err)
 		}
 		last = told.Load()
 	}
@@ -31,7 +31,7 @@ func TestPositionsOverFailovers(t *testing.T) {
 			grown("rename", b.k.Rename(ctx, "/a", "/b"))
 			grown("remove", b.k.Remove(ctx, "/b", client.RemoveOptions{}))
 			if err := b.k.Rename(ctx, "/a", "/b"); !dfs.IsKind(err, dfs.NotFound) || told.Load() != 0 {
-				t.Errorf("a refusal is at %#x: %v", told.Load(), err)
+				t.Errorf("a rejected mutation returned position %#x: %v", told.Load(), err)
 			}
 			return nil
 		})

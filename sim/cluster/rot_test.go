@@ -15,16 +15,17 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// rotten is a cluster whose workers' disks rot, with files of each write type and what must be in them.
+// bitRotCluster is a cluster whose workers' disks flip bits, together with the expected file
+// contents.
 type rotten struct {
 	*bed
 	rng   *rand.Rand
 	types map[dfs.Path]dfs.WriteType
 	want  map[dfs.Path][]byte
 	paths []dfs.Path
-	lost  int // reads of what only a worker had that told so
+	lost  int // reads that reported the loss of unpersisted data
 	right int
-	bad   int64 // pages whose checksum failed, of workers that died since
+	bad   int64 // checksum failures counted by workers that have since restarted
 }
 
 func newRotten(t *testing.T, seed uint64, faults world.DiskFaults) *rotten {
@@ -38,7 +39,7 @@ func newRotten(t *testing.T, seed uint64, faults world.DiskFaults) *rotten {
 	return r
 }
 
-// writeAll writes files of up to 3 pages, which a worker's disk holds many of and its cache not all.
+// writeAll writes n files of up to 3 pages, so that not all of them fit in a worker's cache.
 func (r *rotten) writeAll(prefix string, n int, as dfs.WriteType) {
 	r.t.Helper()
 	r.step("write", func(ctx context.Context) error {
@@ -57,7 +58,8 @@ func (r *rotten) writeAll(prefix string, n int, as dfs.WriteType) {
 	})
 }
 
-// check judges one read: right, or an error that is told, which only data may have that no under store had.
+// check verifies one read. It must return the right bytes; only a read of unpersisted data may
+// instead report corruption or loss.
 func (r *rotten) check(p dfs.Path, got, want []byte, err error) error {
 	switch {
 	case err == nil && bytes.Equal(got, want):
@@ -72,7 +74,7 @@ func (r *rotten) check(p dfs.Path, got, want []byte, err error) error {
 	return nil
 }
 
-// readAll reads every file, as a whole or a range of it.
+// readAll reads every file, either completely or a random range.
 func (r *rotten) readAll() {
 	r.t.Helper()
 	r.step("read", func(ctx context.Context) error {
@@ -108,7 +110,7 @@ func (r *rotten) readRange(ctx context.Context, p dfs.Path, want []byte) error {
 	return r.check(p, got[:n], want[from:from+len(got)], err)
 }
 
-// badPages counts checksums that failed, also of workers that died since.
+// badPages returns the number of checksum failures, including those before worker restarts.
 func (r *rotten) badPages() int64 {
 	n := r.bad
 	for _, w := range r.c.workers {
@@ -134,9 +136,9 @@ func (r *rotten) bits() (n uint64) {
 	return n
 }
 
-// TestRot: with bits rotting on workers' disks no read ever gives a wrong byte. What the under store has is read right all
-// the same; what only a worker had is right, or its loss is told, and it is lost only when its bits are stored wrong: a
-// wrong read is followed by a right one. Workers die and come back in between.
+// TestBitRot checks that bit flips on workers' disks never cause a read to return wrong data, even
+// across restarts. Persisted files must stay readable. Unpersisted files may be reported as lost,
+// but only if the stored bits are wrong, not after a transient read error.
 func TestRot(t *testing.T) {
 	for _, kind := range []struct {
 		name   string
@@ -164,10 +166,10 @@ func TestRot(t *testing.T) {
 				r.readAll()
 				bits, bad, right, lost = bits+r.bits(), bad+r.badPages(), right+r.right, lost+r.lost
 			}
-			t.Logf("%d bits rotted, %d checksums failed, %d reads were right and %d told a loss", bits, bad, right, lost)
-			// Checksums fail without rot, too: a crash tears pages that were cached and not synced.
+			t.Logf("%d bits flipped, %d checksum failures, %d correct reads, %d reported losses", bits, bad, right, lost)
+			// Checksums also fail without bit rot, because a crash tears unsynced cached pages.
 			if bits == 0 || right == 0 || bad == 0 && kind.loses || (lost > 0) != kind.loses {
-				t.Error("that is not what such a disk does to these reads")
+				t.Error("the counts do not match the injected faults")
 			}
 		})
 	}

@@ -23,18 +23,19 @@ func (b *bed) submit(c *client.Client, spec *proto.JobSpec) (id uint64) {
 	return id
 }
 
-// do has a job done, waits until the workers have told of it, and answers how many bytes it has moved.
+// runJob runs a job to completion, waits for block reports, and returns the number of bytes
+// transferred.
 func (b *bed) do(spec *proto.JobSpec) int64 {
 	b.t.Helper()
 	j := b.ended(b.submit(b.k, spec))
 	if j.State != proto.JobState_JOB_DONE {
-		b.t.Fatalf("the job ended as %v", j)
+		b.t.Fatalf("job = %v, want it done", j)
 	}
 	b.pass(3 * time.Second)
 	return j.Counts.Bytes
 }
 
-// heldBy tells whether each block of a file is on exactly so many workers.
+// checkReplicas returns an error unless every block of p has exactly want replicas.
 func (b *bed) heldBy(ctx context.Context, p dfs.Path, want int) error {
 	blocks, err := b.k.Locate(ctx, p)
 	for i, l := range blocks {
@@ -50,12 +51,14 @@ func (b *bed) wantCopies(what string, p dfs.Path, want int) {
 	b.step(what, func(ctx context.Context) error { return b.heldBy(ctx, p, want) })
 }
 
-// large is a content of six blocks, written with inBlocks, so that workers have to keep some of it and drop the rest.
+// large returns data that fills six blocks when written with inBlocks, so that each worker keeps
+// some blocks and drops others.
 func large() []byte { return bytes.Repeat([]byte("0123456"), 6<<20/7) }
 
 var inBlocks = client.WithBlockSize(1 << 20)
 
-// TestSurplusIsDropped: each block comes down to the file's most number, on the workers that readers ask. Neither a job nor a policy makes more.
+// TestExcessReplicasAreDropped checks that each block is reduced to the file's maximum replication,
+// on the workers that readers choose, and that neither a job nor a policy exceeds the maximum.
 func TestSurplusIsDropped(t *testing.T) {
 	b := newBed(t, 6, Config{Masters: 1, Workers: 4, Jobs: true})
 	b.step("write", func(ctx context.Context) error { return b.k.WriteFile(ctx, "/f", large(), inBlocks) })
@@ -66,9 +69,9 @@ func TestSurplusIsDropped(t *testing.T) {
 		return b.k.SetAttr(ctx, "/f", client.Attributes{ReplicationMax: new(int32(2)), Pinned: new(true)})
 	})
 	b.pass(20 * time.Second)
-	b.wantCopies("with one", "/f", 2)
+	b.wantCopies("with a limit", "/f", 2)
 	if n := b.do(load); n != 0 {
-		t.Errorf("a load has fetched %d bytes", n)
+		t.Errorf("the load job fetched %d bytes, want 0", n)
 	}
 	b.step("add policy", func(ctx context.Context) error {
 		_, err := b.k.PutPolicy(ctx, &proto.Policy{Name: "many", Pattern: "/f", Replicas: new(int32(3))}, "")
@@ -77,7 +80,7 @@ func TestSurplusIsDropped(t *testing.T) {
 	b.pass(10 * time.Second)
 	b.step("read", func(ctx context.Context) error {
 		if s, err := b.k.Stat(ctx, "/f"); err != nil || s.ReplicationMin != 2 {
-			return fmt.Errorf("under the policy it is %+v, %w", s, err)
+			return fmt.Errorf("status under the policy: %+v, %w", s, err)
 		}
 		if got, err := b.k.ReadFile(ctx, "/f"); err != nil || !bytes.Equal(got, large()) {
 			return fmt.Errorf("%d bytes, %w", len(got), err)
@@ -86,7 +89,8 @@ func TestSurplusIsDropped(t *testing.T) {
 	})
 }
 
-// TestUnpersistedIsNoSurplus: what only workers have keeps its copies until it is persisted, even if a worker is told otherwise.
+// TestUnpersistedReplicasAreKept checks that an unpersisted block keeps all replicas until it is
+// persisted, even if a worker is instructed to drop it.
 func TestUnpersistedIsNoSurplus(t *testing.T) {
 	b := newBed(t, 6, Config{Masters: 1, Workers: 3, Jobs: true})
 	b.step("write", func(ctx context.Context) error {

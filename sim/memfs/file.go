@@ -11,15 +11,15 @@ import (
 
 // file is an open file or directory.
 type file struct {
-	n        *node // nil once it is closed, so that a later use panics
+	n        *node // nil after Close, so that later use panics
 	at       int64
 	writable bool
 }
 
-// Close implements vfs.File. A second one panics: it is a bug that a run should find.
+// Close implements vfs.File. It panics if called twice, so that the simulator finds the bug.
 func (f *file) Close() error {
 	if f.n == nil {
-		panic("memfs: a file is closed twice")
+		panic("memfs: file closed twice")
 	}
 	f.n = nil
 	return nil
@@ -66,7 +66,7 @@ func (f *file) WriteAt(p []byte, offset int64) (int, error) {
 	return len(p), nil
 }
 
-// Stat implements vfs.File. It tells no name, which millions of open files would have to keep.
+// Stat implements vfs.File. The name is empty, to save memory with millions of open files.
 func (f *file) Stat() (vfs.FileInfo, error) { return info{"", f.n.size(), f.n.isDir()}, nil }
 
 // Sync implements vfs.File.
@@ -78,7 +78,7 @@ func (f *file) Sync() error {
 // SyncData implements vfs.File.
 func (f *file) SyncData() error { return f.Sync() }
 
-// SyncTo implements vfs.File. It promises nothing, and does nothing.
+// SyncTo implements vfs.File. It guarantees nothing and is a no-op.
 func (*file) SyncTo(int64) (fullSync bool, err error) { return false, nil }
 
 // Prefetch implements vfs.File.
@@ -90,7 +90,7 @@ func (*file) Preallocate(_, _ int64) error { return nil }
 // Fd implements vfs.File.
 func (*file) Fd() uintptr { return vfs.InvalidFd }
 
-// info is a node as it was when somebody asked.
+// info is a snapshot of a node's metadata.
 type info struct {
 	name string
 	size int

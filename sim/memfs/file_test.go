@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/sim/store/content"
 )
 
-// create makes a file with some bytes, and leaves it open.
+// create creates a file with the given data and returns it open.
 func create(t *testing.T, fs *FS, name string, data []byte) vfs.File {
 	t.Helper()
 	f, err := fs.Create(name, vfs.WriteCategoryUnspecified)
@@ -24,7 +24,7 @@ func create(t *testing.T, fs *FS, name string, data []byte) vfs.File {
 	return f
 }
 
-// readAll is the bytes of a file that must be there.
+// readAll returns the contents of an existing file.
 func readAll(t *testing.T, fs *FS, name string) []byte {
 	t.Helper()
 	f, err := fs.Open(name)
@@ -39,8 +39,8 @@ func readAll(t *testing.T, fs *FS, name string) []byte {
 	return data
 }
 
-// TestPackingRepairsNothing: a wrong bit at any place of generated content is read back. Else rotten disks would heal, and
-// bugs that write wrong bytes would not be found.
+// TestPackingPreservesCorruption checks that a flipped bit anywhere in generated content is read
+// back. Otherwise packing would hide bit rot and bugs that write wrong bytes.
 func TestPackingRepairsNothing(t *testing.T) {
 	fs := New()
 	for _, size := range []int{7, 8, 9, maxSparseBytes, maxSparseBytes + 1} {
@@ -55,7 +55,8 @@ func TestPackingRepairsNothing(t *testing.T) {
 	}
 }
 
-// FuzzWrites: two writes to a node give what they give in a slice, whichever forms it goes through.
+// FuzzWrites checks that two writes to a node have the same result as on a byte slice, in every
+// encoding.
 func FuzzWrites(f *testing.F) {
 	generated := content.Of("/f", 0).Make(100)
 	f.Add(generated, uint16(0), generated[:50], uint16(0))
@@ -77,7 +78,8 @@ func FuzzWrites(f *testing.F) {
 	})
 }
 
-// TestOpenFileOutlivesItsName: a reader goes on with what it has opened, as workers' readers do beside an eviction.
+// TestOpenFileOutlivesItsName checks that an open file stays readable after it is replaced and
+// removed, as workers require during eviction.
 func TestOpenFileOutlivesItsName(t *testing.T) {
 	fs := New()
 	old := create(t, fs, "f", []byte("former"))
@@ -95,7 +97,8 @@ func TestOpenFileOutlivesItsName(t *testing.T) {
 	}
 }
 
-// TestReuseForWrite: the file has the new name alone, and keeps the bytes that are not written over.
+// TestReuseForWrite checks that ReuseForWrite renames the file and keeps the bytes that are not
+// overwritten.
 func TestReuseForWrite(t *testing.T) {
 	fs := New()
 	create(t, fs, "old", []byte("abcdef"))
@@ -110,11 +113,11 @@ func TestReuseForWrite(t *testing.T) {
 		t.Errorf("it has %q", got)
 	}
 	if _, err := fs.ReuseForWrite("old", "other", vfs.WriteCategoryUnspecified); err == nil {
-		t.Error("the old name is still there")
+		t.Error("the old name still exists")
 	}
 }
 
-// TestListIsSorted: histories depend on it.
+// TestListIsSorted checks that List returns sorted names, which determinism depends on.
 func TestListIsSorted(t *testing.T) {
 	fs := New()
 	for _, name := range "qwertzuiopasdfghjkl" {
@@ -125,7 +128,7 @@ func TestListIsSorted(t *testing.T) {
 	}
 }
 
-// TestClosedFilePanics: production code that uses a closed file ends the run.
+// TestClosedFilePanics checks that using a closed file panics.
 func TestClosedFilePanics(t *testing.T) {
 	for name, use := range map[string]func(vfs.File){
 		"close": func(f vfs.File) { _ = f.Close() },

@@ -14,12 +14,13 @@ type process struct {
 	open []vfs.File
 }
 
-// keptOpen is a file that useFile does not close.
+// keptOpen wraps a file so that useFile cannot close it.
 type keptOpen struct{ vfs.File }
 
 func (keptOpen) Close() error { return nil }
 
-// step does one random thing. Whole directories are moved and removed, within their level: Pebble's syncs could else make a cycle.
+// step performs one random operation. Directories are renamed only within their parent, because
+// Pebble's MemFS could otherwise sync a cycle.
 func (p *process) step() (seen string, err error) {
 	dir := func() string { return []string{"/d", "/e"}[p.rng.IntN(2)] }
 	name := func() string { return dir() + []string{"/a", "/b"}[p.rng.IntN(2)] }
@@ -52,8 +53,9 @@ func (p *process) step() (seen string, err error) {
 	return seen, err
 }
 
-// TestHandlesAsPebble: writes and syncs reach what was opened, wherever it is by now and whoever else has it open. After each step a
-// crash would leave what it leaves of Pebble's, and copies that were taken before do not change.
+// TestHandlesMatchPebble checks that writes and syncs through open handles behave as in Pebble's
+// MemFS while names change. After each step it compares the crash state and verifies that earlier
+// copies are unchanged.
 func TestHandlesAsPebble(t *testing.T) {
 	for seed := range uint64(12) {
 		ours, theirs := New(), vfs.NewCrashableMem()
@@ -64,14 +66,14 @@ func TestHandlesAsPebble(t *testing.T) {
 			got, err := a.step()
 			want, wantErr := b.step()
 			if got != want || (err == nil) != (wantErr == nil) || dump(t, ours, "/") != dump(t, theirs, "/") {
-				t.Fatalf("seed %d, step %d: answers or trees differ: %v, want %v", seed, i, err, wantErr)
+				t.Fatalf("seed %d, step %d: results or trees differ: %v, want %v", seed, i, err, wantErr)
 			}
 			if dump(t, copied, "/") != was {
-				t.Fatalf("seed %d, step %d has changed a copy", seed, i)
+				t.Fatalf("seed %d, step %d modified an earlier copy", seed, i)
 			}
 			copied = ours.Synced()
 			if was = dump(t, copied, "/"); was != dump(t, theirs.CrashClone(vfs.CrashCloneCfg{}), "/") {
-				t.Fatalf("seed %d, step %d: a crash leaves something else", seed, i)
+				t.Fatalf("seed %d, step %d: crash states differ", seed, i)
 			}
 		}
 	}

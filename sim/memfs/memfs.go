@@ -1,16 +1,20 @@
-// Package memfs is the file system in memory under a simulated disk. It owns names, bytes and which of them are synced; time,
-// faults and the luck of a crash belong to package world, its caller.
+// Package memfs is the in-memory file system behind a simulated disk. It stores names and bytes and
+// tracks which of them are synced. Package world adds latency, faults and randomized crash
+// outcomes.
 //
-// It behaves as Pebble's crashable vfs.MemFS does, and a test compares the two. It exists because a run may have twenty million
-// small files, which it packs (packed.go). It has no locks, since one task runs at a moment, and files have no times.
+// It behaves like Pebble's crashable vfs.MemFS, and a test compares the two. Unlike MemFS, it
+// stores small files compactly (see packed.go), because a run may have twenty million of them. It
+// is not safe for concurrent use.
 //
-// # What lasts
+// # Durability
 //
-//	INV-1  A sync of a file makes its bytes last, under whatever name it has, and not its name.
-//	INV-2  A sync of a directory makes its entries last, and neither their bytes nor the entries of directories in it.
-//	INV-3  Nothing else lasts. What a real disk may have written by itself, package world adds.
+//   - Syncing a file makes its contents durable, but not its directory entry.
+//   - Syncing a directory makes its entries durable, but not the contents of its files and
+//     subdirectories.
+//   - Nothing else is durable. Package world models what a real disk may write back on its own.
 //
-// Left out: permissions, symbolic links, "..", and holes in large files, which take memory as zeros.
+// Timestamps, permissions, symbolic links and ".." are not supported. Holes in large files are
+// stored as zeros.
 package memfs
 
 import (
@@ -26,21 +30,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS is one tree of files. Paths begin at its root, with or without a slash.
+// FS is an in-memory file system. Paths are relative to its root, with or without a leading slash.
 type FS struct {
 	root   *node
 	locked map[string]bool
 }
 
-// New makes an empty file system.
+// New returns an empty file system.
 func New() *FS { return &FS{root: newDirectory()} }
 
-// Synced is a copy that has what was synced and nothing else. Two names of one file become two files.
+// Synced returns a copy that contains only the synced state. Hard links become separate files.
 func (fs *FS) Synced() *FS { return &FS{root: fs.root.syncedCopy()} }
 
 func pathError(name string, err error) error { return &os.PathError{Op: "open", Path: name, Err: err} }
 
-// parent finds the directory that holds a path's last component. That is "" for the root, and after a slash at the end.
+// parent returns the directory that contains the last component of name, and that component. The
+// component is "" for the root and after a trailing slash.
 func (fs *FS) parent(name string) (dir *node, base string, err error) {
 	if name == "." {
 		return fs.root, "", nil
@@ -63,7 +68,7 @@ func (fs *FS) parent(name string) (dir *node, base string, err error) {
 	}
 }
 
-// place is parent for those who change an entry, which must have a name.
+// entryParent is like parent, but fails if the last component is empty.
 func (fs *FS) place(name string) (dir *node, base string, err error) {
 	if dir, base, err = fs.parent(name); err == nil && base == "" {
 		err = pathError(name, os.ErrInvalid)
@@ -71,7 +76,7 @@ func (fs *FS) place(name string) (dir *node, base string, err error) {
 	return dir, base, err
 }
 
-// find is the node at a path. Errors are as package os has them, so that os.IsNotExist understands them.
+// find returns the node at a path. Its errors work with os.IsNotExist.
 func (fs *FS) find(name string) (*node, error) {
 	n, base, err := fs.parent(name)
 	if err != nil || base == "" {
@@ -83,7 +88,8 @@ func (fs *FS) find(name string) (*node, error) {
 	return n, nil
 }
 
-// Create implements vfs.FS. The file is a new one: who has the former one open keeps that.
+// Create implements vfs.FS. It always creates a new file; open handles keep referring to the old
+// one.
 func (fs *FS) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
 	dir, base, err := fs.place(name)
 	if err != nil {
@@ -103,7 +109,7 @@ func (fs *FS) Open(name string, _ ...vfs.OpenOption) (vfs.File, error) {
 	return &file{n: n}, nil
 }
 
-// OpenReadWrite implements vfs.FS. It makes a file that is missing.
+// OpenReadWrite implements vfs.FS. It creates the file if necessary.
 func (fs *FS) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.OpenOption) (vfs.File, error) {
 	dir, base, err := fs.place(name)
 	if err != nil {
@@ -149,7 +155,7 @@ func (fs *FS) Remove(name string) error {
 	return fs.RemoveAll(name)
 }
 
-// RemoveAll implements vfs.FS. What is not there is no error.
+// RemoveAll implements vfs.FS. A missing path is not an error.
 func (fs *FS) RemoveAll(name string) error {
 	dir, base, err := fs.place(name)
 	if err == nil {
@@ -160,7 +166,8 @@ func (fs *FS) RemoveAll(name string) error {
 	return nil
 }
 
-// Rename implements vfs.FS. It replaces whatever has the new name. Unlike Pebble's, one that fails keeps the old name.
+// Rename implements vfs.FS. It replaces any existing target. Unlike in Pebble's MemFS, a failed
+// rename keeps the old name.
 func (fs *FS) Rename(oldname, newname string) error {
 	from, oldBase, err := fs.place(oldname)
 	if err != nil {
@@ -170,7 +177,7 @@ func (fs *FS) Rename(oldname, newname string) error {
 	if n == nil {
 		return pathError(oldname, os.ErrNotExist)
 	}
-	from.set(oldBase, nil) // first, so that no way leads from a directory into itself
+	from.set(oldBase, nil) // unlink first, so that a directory cannot move into itself
 	to, newBase, err := fs.place(newname)
 	if err != nil {
 		to, newBase = from, oldBase
@@ -204,7 +211,8 @@ func (fs *FS) MkdirAll(name string, _ os.FileMode) error {
 	return nil
 }
 
-// Lock implements vfs.FS: EAGAIN while somebody has the lock. A copy made by Synced has no locks.
+// Lock implements vfs.FS. It returns EAGAIN if the lock is held. A copy made by Synced has no
+// locks.
 func (fs *FS) Lock(name string) (io.Closer, error) {
 	if fs.locked[name] {
 		return nil, syscall.EAGAIN
@@ -219,20 +227,20 @@ func (fs *FS) Lock(name string) (io.Closer, error) {
 	return &lock{fs.locked, name}, nil
 }
 
-// lock is a name that is held in FS.locked.
+// lock is a held entry of FS.locked.
 type lock struct {
-	among map[string]bool // nil once it is closed
+	among map[string]bool // nil after Close
 	name  string
 }
 
-// Close gives the lock up. A second call does nothing.
+// Close releases the lock. It is idempotent.
 func (l *lock) Close() error {
 	delete(l.among, l.name)
 	l.among = nil
 	return nil
 }
 
-// List implements vfs.FS: in the order of the names, since a map's would not follow from the seed.
+// List implements vfs.FS. The names are sorted, to keep runs deterministic.
 func (fs *FS) List(name string) ([]string, error) {
 	dir, _, err := fs.parent(name + "/")
 	if err != nil {
@@ -259,7 +267,7 @@ func (*FS) PathJoin(elem ...string) string { return path.Join(elem...) }
 // PathDir implements vfs.FS.
 func (*FS) PathDir(p string) string { return path.Dir(p) }
 
-// GetDiskUsage implements vfs.FS. This disk has no size.
+// GetDiskUsage implements vfs.FS. It is not supported.
 func (*FS) GetDiskUsage(string) (vfs.DiskUsage, error) { return vfs.DiskUsage{}, vfs.ErrUnsupported }
 
 // Unwrap implements vfs.FS.

@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/sim/store/content"
 )
 
-// dump is all names and bytes from a path down.
+// dump returns the names and contents of the tree at name as text.
 func dump(t *testing.T, fs vfs.FS, name string) string {
 	info, err := fs.Stat(name)
 	if err != nil {
@@ -38,7 +38,7 @@ func dump(t *testing.T, fs vfs.FS, name string) string {
 	return out + "end\n"
 }
 
-// useFile does a few random things with a file that was opened, and tells what they gave.
+// useFile performs a few random operations on f, closes it, and returns their results as text.
 func useFile(rng *rand.Rand, f vfs.File) (seen string) {
 	defer f.Close()
 	for range rng.IntN(4) {
@@ -64,7 +64,7 @@ func useFile(rng *rand.Rand, f vfs.File) (seen string) {
 	return seen
 }
 
-// step does one random operation.
+// step performs one random operation.
 func step(rng *rand.Rand, fs vfs.FS) (seen string, err error) {
 	dirs := []string{"/", "d", "/d/e", "a"}
 	dir := dirs[rng.IntN(len(dirs))]
@@ -96,7 +96,8 @@ func step(rng *rand.Rand, fs vfs.FS) (seen string, err error) {
 	return useFile(rng, f), nil
 }
 
-// TestAsPebble: random operations and crashes give what they give on Pebble's file system in memory.
+// TestMatchesPebble checks that random operations and crashes give the same results as on Pebble's
+// MemFS.
 func TestAsPebble(t *testing.T) {
 	for seed := range uint64(100) {
 		ours, theirs := New(), vfs.NewCrashableMem()
@@ -117,7 +118,8 @@ func TestAsPebble(t *testing.T) {
 	}
 }
 
-// TestPackedIsSmall: what a worker writes of a small file takes a few words.
+// TestPackedIsSmall checks that the data and meta files of a small cached file take only a few
+// words.
 func TestPackedIsSmall(t *testing.T) {
 	var data, meta node
 	data.write(content.Of("/f", 0).Make(4096), 0)
@@ -128,7 +130,7 @@ func TestPackedIsSmall(t *testing.T) {
 	}
 }
 
-// TestLock: a lock has one holder, until it is closed or the disk crashes.
+// TestLock checks that a lock is exclusive until it is closed or the disk crashes.
 func TestLock(t *testing.T) {
 	fs := New()
 	first, err := fs.Lock("l")
@@ -148,7 +150,7 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// TestFailedRename: a directory that cannot be moved into itself stays where it was.
+// TestFailedRename checks that renaming a directory into itself fails and leaves it in place.
 func TestFailedRename(t *testing.T) {
 	fs := New()
 	_ = fs.MkdirAll("kept", 0o755)

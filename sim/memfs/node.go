@@ -6,20 +6,22 @@ import (
 	"strings"
 )
 
-// node is a file or a directory. The zero value is an empty file. A file stays packed until it is synced or gets bytes that
-// cannot be packed: what a worker caches of small files stays so for ever.
+// node is a file or a directory. The zero value is an empty file. A file stays packed until it is
+// synced or receives bytes that cannot be packed, so small files in a worker's cache usually stay
+// packed.
 type node struct {
 	packed packed
-	*body  // nil while it is packed
+	*body  // nil while the file is packed
 }
 
-// body is a directory, or a file that is not packed.
+// body holds a directory or an unpacked file.
 type body struct {
 	data, synced []byte
 
-	entries map[string]*node // nil: a file
-	// undo leads back from entries to those of the last sync: a nil node says that the name was not there. A directory that was
-	// never synced has no map, and nothing of it lasts.
+	entries map[string]*node // nil for a file
+	// undo maps each name that changed since the last sync to its synced node, or to nil if the
+	// name did not exist. It is nil for a directory that was never synced, which has no durable
+	// entries.
 	undo map[string]*node
 }
 
@@ -27,10 +29,10 @@ func newDirectory() *node { return &node{body: &body{entries: map[string]*node{}
 
 func (n *node) isDir() bool { return n.body != nil && n.entries != nil }
 
-// set changes an entry of a directory; nil removes it.
-// Only the first change of a name since the last sync is noted, which has what a crash brings back.
+// set sets a directory entry, or removes it if child is nil. The first change to a name after a
+// sync is recorded in undo.
 func (n *node) set(name string, child *node) {
-	name = strings.Clone(name) // else it would keep the whole path in memory
+	name = strings.Clone(name) // avoid retaining the whole path
 	if _, noted := n.undo[name]; !noted && n.undo != nil {
 		n.undo[name] = n.entries[name]
 	}
@@ -48,7 +50,7 @@ func (n *node) size() int {
 	return len(n.data)
 }
 
-// read fills p, which lies within the file.
+// read fills p from offset. The range must be within the file.
 func (n *node) read(p []byte, offset int) {
 	if n.body == nil {
 		n.packed.read(p, offset)
@@ -57,7 +59,7 @@ func (n *node) read(p []byte, offset int) {
 	}
 }
 
-// write leaves zeros between the file's end and offset.
+// write writes p at offset and fills any gap with zeros.
 func (n *node) write(p []byte, offset int) {
 	if n.body == nil {
 		if next, ok := n.packed.with(p, offset); ok {
@@ -71,14 +73,14 @@ func (n *node) write(p []byte, offset int) {
 	n.data = append(n.data, p[over:]...)
 }
 
-// unpack gives a packed file a body, for good. Nothing of it is synced yet.
+// unpack permanently converts a packed file to the unpacked form. The contents are unsynced.
 func (n *node) unpack() {
 	data := make([]byte, n.size())
 	n.read(data, 0)
 	*n = node{body: &body{data: data}}
 }
 
-// sync makes a file's bytes or a directory's entries last, and nothing below those (INV-1, INV-2).
+// sync makes a file's contents or a directory's entries durable. It is not recursive.
 func (n *node) sync() {
 	if n.isDir() {
 		n.undo = map[string]*node{}
@@ -90,8 +92,8 @@ func (n *node) sync() {
 	n.synced = append(n.synced[:0], n.data...)
 }
 
-// syncedCopy is what lasts of the node and all below it. All of the copy is synced.
-// A packed file was never synced, and is empty (INV-3). The order in which maps are walked here shows nowhere.
+// syncedCopy returns a fully synced copy of the durable state of n and its descendants. A packed
+// file was never synced, so its copy is empty. Map iteration order does not affect the result.
 func (n *node) syncedCopy() *node {
 	if n.body == nil {
 		return &node{}

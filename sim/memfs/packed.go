@@ -7,11 +7,11 @@ import (
 	"github.com/forebay/forebay/sim/store/content"
 )
 
-// packed is a file's bytes in little room, without loss: a wrong byte that is written is read back. "" is an empty file.
-// Others begin with their form (1 byte) and size (4 bytes). Then comes, by form:
+// packed is a compact, lossless encoding of a file's contents. The empty string is an empty file.
+// Any other value starts with a format byte and a 4-byte size, followed by:
 //
-//	generated  the content.ID from which all bytes follow: a worker's copy of a simulated file
-//	sparse     for each word that is not zero its number (1 byte) and value (uvarint): a worker's meta file
+//	generated  the content.ID that determines all bytes (a cached copy of a simulated file)
+//	sparse     index (1 byte) and value (uvarint) of each nonzero word (a worker's meta file)
 type packed string
 
 const (
@@ -20,7 +20,7 @@ const (
 
 	headBytes      = 5
 	wordBytes      = 8
-	maxSparseBytes = 256 * wordBytes // as many words as one byte can number
+	maxSparseBytes = 256 * wordBytes // the word index must fit in one byte
 )
 
 func (k packed) size() int {
@@ -30,7 +30,7 @@ func (k packed) size() int {
 	return int(binary.LittleEndian.Uint32([]byte(k[1:headBytes])))
 }
 
-// read fills p, which lies within the file.
+// read fills p from offset. The range must be within the file.
 func (k packed) read(p []byte, offset int) {
 	if k == "" {
 		return
@@ -52,9 +52,9 @@ func (k packed) read(p []byte, offset int) {
 	}
 }
 
-// with is the file after p was written at offset; false when that has neither form.
-// Only a write of the whole file can make it generated, and each of its bytes is compared. A sparse file is packed anew with
-// every write, which its bound keeps cheap.
+// with returns the file that results from writing p at offset, or false if neither format can
+// represent it. The generated format requires a write of the whole file and verifies every byte. A
+// sparse file is re-encoded on each write, which is cheap because its size is bounded.
 func (k packed) with(p []byte, offset int) (packed, bool) {
 	size := max(k.size(), offset+len(p))
 	out := binary.LittleEndian.AppendUint32(make([]byte, 1, 128), uint32(size))

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// figures calls do for every number of a model that is no integer, with its name as the file has it. Those in tables are changed in
-// the table.
+// forEachFloat calls do with the JSON key and the settable value of every floating-point field in
+// v, including those in maps.
 func figures(at string, v reflect.Value, do func(name string, figure reflect.Value)) {
 	switch v.Kind() {
 	case reflect.Float64:
@@ -32,13 +32,13 @@ func figures(at string, v reflect.Value, do func(name string, figure reflect.Val
 	}
 }
 
-// TestEveryFigureIsChecked: no figure of a model may be negative, endless or no number at all, and the error names it. Figures that
-// are added later are found by themselves.
+// TestEveryParameterIsValidated checks that Check rejects negative, infinite, NaN and huge values
+// for every parameter, and names the parameter. It finds new parameters by reflection.
 func TestEveryFigureIsChecked(t *testing.T) {
 	names := map[string]bool{}
 	figures("", reflect.ValueOf(sample()).Elem(), func(name string, _ reflect.Value) { names[name] = true })
 	if len(names) < 40 {
-		t.Fatalf("found %d figures", len(names))
+		t.Fatalf("found only %d parameters", len(names))
 	}
 	for name := range names {
 		for _, bad := range []float64{-1, math.Inf(1), math.Inf(-1), math.NaN(), 1e13} {
@@ -54,6 +54,6 @@ func TestEveryFigureIsChecked(t *testing.T) {
 		}
 	}
 	if err := sample().Check(); err != nil {
-		t.Errorf("the sample itself: %v", err)
+		t.Errorf("the unmodified sample is invalid: %v", err)
 	}
 }

@@ -12,15 +12,15 @@ import (
 	"slices"
 )
 
-// maxFileBytes bounds what is read: a model has a few thousand bytes.
-// A file that is named by mistake, such as a core dump, is refused before it fills the memory.
+// maxFileBytes limits the size of a model file, so that a wrong path, such as a core dump, cannot
+// exhaust memory. Real models take a few kilobytes.
 const maxFileBytes = 1 << 20
 
-// Load reads a model file. Unknown keys, another version and impossible values are errors that name the file.
+// Load reads a model file. It rejects unknown keys, other format versions and out-of-range values.
 func Load(path string) (*Model, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("read model: %w; make one with forebay-lab calibrate --out FILE", err)
+		return nil, fmt.Errorf("read model: %w; create one with forebay-lab calibrate --out FILE", err)
 	}
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
@@ -34,33 +34,32 @@ func Load(path string) (*Model, error) {
 	return m, nil
 }
 
-// Parse reads the text of a model file; all that is wrong with its values is told at once. The version is looked at first,
-// since the keys of another one are others.
+// Parse decodes a model file and reports all invalid values at once. It checks the version first,
+// because other versions have different keys.
 func Parse(text []byte) (*Model, error) {
 	if len(text) > maxFileBytes {
-		return nil, fmt.Errorf("it has more than %d bytes and is no model", maxFileBytes)
+		return nil, fmt.Errorf("larger than %d bytes, so not a model file", maxFileBytes)
 	}
 	var v struct {
 		Version *int `json:"version"`
 	}
 	if err := json.Unmarshal(text, &v); err != nil {
-		return nil, fmt.Errorf("it is not JSON of a model: %w", err)
+		return nil, fmt.Errorf("invalid JSON: %w", err)
 	}
 	if v.Version == nil || *v.Version != Version {
-		return nil, fmt.Errorf("its version is not %d, which this program reads: calibrate again", Version)
+		return nil, fmt.Errorf("version is not %d, the only supported one: calibrate again", Version)
 	}
 	m := &Model{}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(m); err != nil {
-		return nil, fmt.Errorf("it cannot be read: %w", err)
+		return nil, fmt.Errorf("decode: %w", err)
 	}
 	return m, m.Check()
 }
 
-// Encode is the model as a file has it.
-// It refuses what Parse would refuse, so that a calibration which went wrong says so, and not the simulation that uses it weeks later. Keys come in one
-// order, and two models can be compared line by line.
+// Encode returns the model as JSON with a stable key order. It rejects any model that Parse would
+// reject, so that a bad calibration fails immediately.
 func (m *Model) Encode() ([]byte, error) {
 	if err := m.Check(); err != nil {
 		return nil, err
@@ -69,17 +68,17 @@ func (m *Model) Encode() ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// Bounds of values: a second for a time that is spent on one thing, and what no disk writes.
+// Upper bounds on the values in a model.
 const (
 	maxNs    = 1e9
 	maxCores = 4096
 	maxRate  = 1e12
 
-	maxSpread = 3 // one in a hundred takes a thousand times the median
+	maxSpread = 3 // the 99th percentile is 1,000 times the median
 )
 
-// Check tells what of a model cannot be, all at once.
-// It names values by their keys in the file. What it does not know is whether they are likely: a model of a slow machine is as good as any.
+// Check returns an error that lists all out-of-range values by their JSON keys. It does not check
+// whether the values are plausible.
 func (m *Model) Check() error {
 	c := &check{}
 	if m.Cores < 1 || m.Cores > maxCores {
@@ -136,35 +135,37 @@ func (m *Model) Check() error {
 	return c.err
 }
 
-// check gathers what is wrong.
+// validator accumulates validation errors.
 type check struct{ err error }
 
 func (c *check) wrong(key string, value float64, want string) {
 	c.err = errors.Join(c.err, fmt.Errorf("%s: %v, want %s", key, value, want))
 }
 
-// ns is for times, in nanoseconds of virtual time. Fractions are right: costs of a KiB are below one.
+// ns validates a duration in nanoseconds. Fractions are allowed, because per-KiB costs can be below
+// one.
 func (c *check) ns(key string, value float64) {
 	if !(value >= 0 && value <= maxNs) || math.IsNaN(value) {
 		c.wrong(key, value, fmt.Sprintf("0 to %g nanoseconds", maxNs))
 	}
 }
 
-// spread is written so that NaN, which is neither above nor below anything, is refused too.
+// spread validates a standard deviation. The negated comparison also rejects NaN.
 func (c *check) spread(key string, value float64) {
 	if !(value >= 0 && value <= maxSpread) {
 		c.wrong(key, value, fmt.Sprintf("0 to %v", maxSpread))
 	}
 }
 
-// known refuses names that mean nothing (with a list of those that do), and a table without the line for all others.
+// tableKeys validates the keys of a table. They must include Other and, unless allowed is nil, be a
+// subset of allowed.
 func (c *check) known(key string, names, allowed []string) {
 	if !slices.Contains(names, Other) {
-		c.err = errors.Join(c.err, fmt.Errorf("%s: there is no %q, which stands for all that have no line", key, Other))
+		c.err = errors.Join(c.err, fmt.Errorf("%s: missing the default entry %q", key, Other))
 	}
 	for _, name := range names {
 		if allowed != nil && !slices.Contains(allowed, name) {
-			c.err = errors.Join(c.err, fmt.Errorf("%s: there is no %q: want some of %v", key, name, allowed))
+			c.err = errors.Join(c.err, fmt.Errorf("%s: unknown key %q: want one of %v", key, name, allowed))
 		}
 	}
 }

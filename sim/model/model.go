@@ -1,24 +1,24 @@
-// Package model is a calibrated machine: what messages, operations, journal entries, disks and under stores cost on one, as
-// forebay-lab calibrate measured it on real processes. It owns the file and its reading, and the charges that follow from it
-// (world.Costs). It measures nothing and runs nothing: package fidelity of bench makes models, package cluster builds simulated
-// clusters by them.
+// Package model defines the cost model of a calibrated machine: the costs of messages, operations,
+// journal entries, disks and under stores, as measured by forebay-lab calibrate. It reads and
+// writes model files and implements world.Costs. Package bench/fidelity produces models, and
+// package cluster applies them.
 //
-// # What a charge is made of
+// # Costs
 //
-// CPU time is charged to the cores of the node that works: for each message at each end (method, end, KiB), for each operation
-// in a batch (its kind), for each entry of a listing, for each entry of the journal, and for each request to an under store that is a
-// file system. Time that nobody computes is waited for: the network's latency, a sync of the journal or of a file, the bytes
-// that a disk writes.
+// CPU time is charged to the node that does the work: per message at each end, per operation in a
+// batch, per listing entry, per journal entry, and per request to a local under store. Network
+// latency, syncs and disk writes are modeled as waits that use no CPU.
 //
-// # What it leaves out
+// # Limitations
 //
-// Collections of garbage, contention for locks and for memory, the kernel's caches and their misses. Costs of messages, waits
-// for cores and syncs vary, but nothing stalls as machines do now and then, so that high percentiles come out too low.
+// The model omits garbage collection, lock and memory contention, and kernel caches. Message costs,
+// run-queue waits and syncs vary randomly, but there are no occasional stalls, so high percentiles
+// are underestimated.
 //
-// # Changing the form
+// # Changing the format
 //
-// A figure whose meaning changes needs another Version: an old file with a new reading is a wrong model that looks right. A new
-// figure is charged here, checked in file.go, and looked for by a stage of the fit, or it stays at what the first guess has.
+// Increment Version when the meaning of a parameter changes. A new parameter must be charged here,
+// validated in file.go, and fitted by a calibration stage; otherwise it keeps its initial guess.
 package model
 
 import (
@@ -28,35 +28,36 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Version is that of the file's form. A file of another one is refused: its figures mean something else.
+// Version is the format version of model files. Other versions are rejected.
 const Version = 2
 
-// Model is a model file. Times are in nanoseconds, CPU time but where a name says wait.
+// Model is the content of a model file. Times are in nanoseconds. They are CPU time unless the JSON
+// key contains "wait".
 type Model struct {
 	Version int       `json:"version"`
-	Commit  string    `json:"commit"` // that was measured
+	Commit  string    `json:"commit"` // the commit that was measured
 	Time    time.Time `json:"time"`
 	Machine Machine   `json:"machine"`
 
-	Cores         int                  `json:"cores"`        // of one machine of the model
-	Slack         float64              `json:"slack"`        // of cores, see world.Machine
-	QueueSpread   float64              `json:"queue_spread"` // likewise
+	Cores         int                  `json:"cores"`        // per machine
+	Slack         float64              `json:"slack"`        // see world.Machine
+	QueueSpread   float64              `json:"queue_spread"` // see world.Machine
 	SpinShare     float64              `json:"spin_share"`   // see world.Costs
 	LatencyNs     float64              `json:"latency_wait_ns"`
-	TurnNs        float64              `json:"turn_ns"`           // of a task that wakes
-	StartNs       float64              `json:"start_wait_ns"`     // until a new task runs
-	StartShare    float64              `json:"start_queue_share"` // of the wait for a core that a new task waits besides
-	IdleNs        float64              `json:"idle_ns"`           // of a process that was idle when a message came
-	SleepNs       float64              `json:"sleep_ns"`          // besides, of one that had been idle for long
-	MessageSpread float64              `json:"message_spread"`    // standard deviation of the logarithm of messages' costs
-	Methods       map[string]Method    `json:"methods"`           // by full name; "other" is for those without a line
+	TurnNs        float64              `json:"turn_ns"`           // cost of waking a goroutine
+	StartNs       float64              `json:"start_wait_ns"`     // delay before a new goroutine runs
+	StartShare    float64              `json:"start_queue_share"` // fraction of the run-queue wait that is added to StartNs
+	IdleNs        float64              `json:"idle_ns"`           // cost of receiving a message while idle
+	SleepNs       float64              `json:"sleep_ns"`          // added to IdleNs after a long idle period
+	MessageSpread float64              `json:"message_spread"`    // standard deviation of the logarithm of message costs
+	Methods       map[string]Method    `json:"methods"`           // keyed by full method name; "other" is the default
 	Operations    map[string]Operation `json:"operations"`
 	Journal       Journal              `json:"journal"`
 	Disk          Disk                 `json:"disk"`
 	Store         Store                `json:"store"`
 }
 
-// Machine is what was measured on.
+// Machine describes the machine that was measured.
 type Machine struct {
 	CPU    string `json:"cpu"`
 	Memory string `json:"memory"`
@@ -64,21 +65,21 @@ type Machine struct {
 	Go     string `json:"go"`
 }
 
-// Method is the cost of a method's messages at the two ends of a call.
+// Method is the cost of an RPC method at the client and at the server.
 type Method struct {
 	Client End `json:"client"`
 	Server End `json:"server"`
 }
 
-// End is the cost at one end.
+// End is the cost of an RPC at one endpoint.
 type End struct {
-	CallNs    float64 `json:"call_ns"`    // of beginning a stream
-	MessageNs float64 `json:"message_ns"` // of each message, sent or received
-	KiBNs     float64 `json:"kib_ns"`     // of each KiB of it
+	CallNs    float64 `json:"call_ns"`    // per stream opened
+	MessageNs float64 `json:"message_ns"` // per message sent or received
+	KiBNs     float64 `json:"kib_ns"`     // per KiB of message
 }
 
-// Operation is the cost of one operation of the namespace, besides its message: at the client when it is sent, at the master when
-// it is received. Entries are those of its answer.
+// Operation is the cost of one namespace operation, in addition to the cost of its message. The
+// entry costs apply to each listing entry in the response.
 type Operation struct {
 	ClientNs      float64 `json:"client_ns"`
 	ServerNs      float64 `json:"server_ns"`
@@ -86,36 +87,38 @@ type Operation struct {
 	ServerEntryNs float64 `json:"server_entry_ns"`
 }
 
-// Journal is the cost of the masters' log.
+// Journal holds the costs of the masters' journal.
 type Journal struct {
 	EntryNs float64 `json:"entry_ns"`
 	SyncNs  float64 `json:"sync_wait_ns"`
 }
 
-// Disk is a machine's disk. Reads are out of memory, and part of the methods' costs.
+// Disk holds the costs of a disk. Reads are assumed to hit the page cache and are included in the
+// method costs.
 type Disk struct {
-	CreateNs       float64 `json:"create_ns"`
-	WriteKiBNs     float64 `json:"write_kib_ns"`
-	SyncCPUNs      float64 `json:"sync_ns"`
-	SyncNs         float64 `json:"sync_wait_ns"` // the median
-	SyncSpread     float64 `json:"sync_spread"`  // standard deviation of its logarithm; the journal's and the store's too
+	CreateNs   float64 `json:"create_ns"`
+	WriteKiBNs float64 `json:"write_kib_ns"`
+	SyncCPUNs  float64 `json:"sync_ns"`
+	SyncNs     float64 `json:"sync_wait_ns"` // the median
+	// Standard deviation of the logarithm of sync times, also for the journal and the under store.
+	SyncSpread     float64 `json:"sync_spread"`
 	BytesPerSecond float64 `json:"write_bytes_per_second"`
 }
 
-// Store is an under store that is a file system on the machine's own disk.
+// Store holds the costs of an under store on the machine's local file system.
 type Store struct {
 	OpenNs     float64 `json:"open_ns"`
 	ReadKiBNs  float64 `json:"read_kib_ns"`
-	WriteNs    float64 `json:"write_ns"` // of a new file, begun and committed
+	WriteNs    float64 `json:"write_ns"` // per file created and committed
 	WriteKiBNs float64 `json:"write_kib_ns"`
-	CommitNs   float64 `json:"commit_wait_ns"`    // besides its bytes
-	FlushKiBNs float64 `json:"flush_kib_wait_ns"` // for its bytes, at the disk
+	CommitNs   float64 `json:"commit_wait_ns"`    // fixed time per commit
+	FlushKiBNs float64 `json:"flush_kib_wait_ns"` // disk time per KiB committed
 }
 
-// Other is the method whose costs those have that the file does not name, and the operation likewise.
+// Other is the key of the default entry in Methods and Operations.
 const Other = "other"
 
-// method is the cost of a method's messages at one end.
+// end returns the cost of a method at the server or at the client.
 func (m *Model) end(name string, server bool) End {
 	x, ok := m.Methods[name]
 	if !ok {
@@ -127,7 +130,7 @@ func (m *Model) end(name string, server bool) End {
 	return x.Client
 }
 
-// operation is the cost of a kind; those that were not calibrated have that of Other.
+// operation returns the cost of an operation kind, falling back to Other.
 func (m *Model) operation(kind string) Operation {
 	if x, ok := m.Operations[kind]; ok {
 		return x
@@ -135,7 +138,7 @@ func (m *Model) operation(kind string) Operation {
 	return m.Operations[Other]
 }
 
-// Turn implements world.Costs.
+// Wakeup implements world.Costs.
 func (m *Model) Turn() time.Duration { return time.Duration(m.TurnNs) }
 
 // Start implements world.Costs.
@@ -151,8 +154,9 @@ func (m *Model) Idle(idle time.Duration) time.Duration {
 	return time.Duration(m.IdleNs + m.SleepNs)
 }
 
-// sleepAfter is when a process that waits has gone to sleep for good: its threads have given up looking for work, and the host of
-// a virtual machine, which looks on for 200 µs (KVM's halt_poll_ns), has given the core to others.
+// sleepAfter is the idle time after which a process is expensive to wake. By then its threads have
+// stopped spinning, and a hypervisor, which polls for 200 µs (KVM's halt_poll_ns), has given the
+// core away.
 const sleepAfter = 350 * time.Microsecond
 
 // Spread implements world.Costs.
@@ -189,7 +193,7 @@ func (m *Model) Message(x world.Message) time.Duration {
 	return time.Duration(ns)
 }
 
-// The kinds of operations that have costs of their own.
+// Operation kinds that are calibrated separately.
 const (
 	Status   = "status"
 	List     = "list"
@@ -198,7 +202,7 @@ const (
 	Mkdir    = "mkdir"
 )
 
-// Kind is the name that a model has for an operation.
+// Kind returns the key of op in Model.Operations.
 func Kind(op *proto.Operation) string {
 	switch op.Kind.(type) {
 	case *proto.Operation_GetStatus:
@@ -215,20 +219,21 @@ func Kind(op *proto.Operation) string {
 	return Other
 }
 
-// NewMachine makes cores as the model's.
+// NewMachine returns a simulated machine with the model's cores.
 func (m *Model) NewMachine() *world.Machine {
 	on := world.NewMachine(m.Cores)
 	on.Slack, on.QueueSpread = m.Slack, m.QueueSpread
 	return on
 }
 
-// DiskConfig is the model's disk for a node of the simulator. What takes no time takes a nanosecond, since zero means the default there.
+// DiskConfig returns the model's disk configuration. Free operations get one nanosecond, because
+// zero would select the default.
 func (m *Model) DiskConfig() world.DiskConfig {
 	return world.DiskConfig{Rate: m.Disk.BytesPerSecond, ReadRate: 1e15, Op: 1, Sync: max(time.Duration(m.Disk.SyncNs), 1), Spread: m.Disk.SyncSpread, Together: true,
 		CPU: world.DiskCPU{Create: time.Duration(m.Disk.CreateNs), KiB: time.Duration(m.Disk.WriteKiBNs), Sync: time.Duration(m.Disk.SyncCPUNs)}}
 }
 
-// Topology is a network of one machine's processes, or of machines as near to each other.
+// Topology returns a topology with the measured latency between all nodes.
 func (m *Model) Topology() world.Topology {
 	d := time.Duration(m.LatencyNs)
 	return world.Topology{Rack: d, Zone: d, Far: d}

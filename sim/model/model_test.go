@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// sample is a model with a different figure everywhere.
+// sample returns a model in which all parameters differ.
 func sample() *Model {
 	return &Model{
 		Version: Version, Commit: "abc", Time: time.Unix(1_700_000_000, 0).UTC(), Machine: Machine{CPU: "c", Memory: "m", Kernel: "k", Go: "g"},
@@ -29,7 +29,7 @@ func sample() *Model {
 	}
 }
 
-// TestFile: what is written is read back, and no figure of it is lost.
+// TestFile checks that a model survives a round trip through a file.
 func TestFile(t *testing.T) {
 	text, err := sample().Encode()
 	if err != nil {
@@ -45,17 +45,17 @@ func TestFile(t *testing.T) {
 	}
 	again, err := m.Encode()
 	if err != nil || !bytes.Equal(text, again) {
-		t.Errorf("read back it is another: %v\n%s", err, again)
+		t.Errorf("the round trip changed the model: %v\n%s", err, again)
 	}
 	if m.Disk.SyncSpread != 0.5 || m.Store.CommitNs != 25 || m.Methods["/s/m"].Server.KiBNs != 2000 || !m.Time.Equal(sample().Time) {
 		t.Errorf("read back: %+v", m)
 	}
 	if _, err := Load(path + "x"); err == nil || !strings.Contains(err.Error(), "calibrate") {
-		t.Errorf("a file that is not there: %v", err)
+		t.Errorf("missing file: %v", err)
 	}
 }
 
-// changed is the sample's text with one thing changed.
+// modifiedSample returns the JSON of the sample model after applying change.
 func changed(t testing.TB, change func(m map[string]any)) []byte {
 	t.Helper()
 	text, err := sample().Encode()
@@ -75,7 +75,8 @@ func changed(t testing.TB, change func(m map[string]any)) []byte {
 
 func part(m map[string]any, key string) map[string]any { return m[key].(map[string]any) }
 
-// TestRefused: what is no model is refused with a word that says what and where.
+// TestParseErrors checks that Parse rejects invalid input with an error that identifies the
+// problem.
 func TestRefused(t *testing.T) {
 	text, _ := sample().Encode()
 	for _, c := range []struct {
@@ -108,7 +109,7 @@ func TestRefused(t *testing.T) {
 		{"no others", changed(t, func(m map[string]any) {
 			delete(part(m, "methods"), Other)
 			delete(part(m, "operations"), Other)
-		}), []string{`methods: there is no "other"`, `operations: there is no "other"`}},
+		}), []string{`methods: missing the default entry "other"`, `operations: missing the default entry "other"`}},
 		{"no such operation", changed(t, func(m map[string]any) { part(m, "operations")["stats"] = map[string]any{} }), []string{`"stats"`, "status"}},
 	} {
 		_, err := Parse(c.text)
@@ -120,7 +121,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestCharges: each part of a message is charged once, at the right end.
+// TestCharges checks that each cost of a message is charged once, at the right endpoint.
 func TestCharges(t *testing.T) {
 	m := sample()
 	two := &proto.OperationBatch{Operations: []*proto.Operation{
@@ -132,8 +133,8 @@ func TestCharges(t *testing.T) {
 		x    world.Message
 		want time.Duration
 	}{
-		{"the client begins", world.Message{Method: "/s/m"}, 10},
-		{"the server begins", world.Message{Method: "/s/m", Server: true}, 20},
+		{"client opens a stream", world.Message{Method: "/s/m"}, 10},
+		{"server opens a stream", world.Message{Method: "/s/m", Server: true}, 20},
 		{"2 KiB from the client", world.Message{Method: "/s/m", Sends: true, Bytes: 2048, Body: &proto.ReadRequest{}}, 2100},
 		{"2 KiB at the server", world.Message{Method: "/s/m", Server: true, Bytes: 2048, Body: &proto.ReadRequest{}}, 4200},
 		{"another method", world.Message{Method: "/s/n", Server: true, Bytes: 1024, Body: &proto.ReadRequest{}}, 17},
@@ -147,14 +148,14 @@ func TestCharges(t *testing.T) {
 		}
 	}
 	if m.Turn() != 2 || m.Start(8) != 7 || m.Idle(0) != 26 || m.Idle(time.Millisecond) != 26+28 || m.Spread() != 0.25 || m.Topology().Rack != 1 || m.Topology().Far != 1 {
-		t.Error("turn, start or latency")
+		t.Error("wrong wakeup, start, idle or latency cost")
 	}
 	if d := m.DiskConfig(); d.Sync != 19 || d.Rate != 20 || d.Spread != 0.5 || !d.Together || d.CPU != (world.DiskCPU{Create: 16, KiB: 17, Sync: 18}) {
 		t.Errorf("disk %+v", d)
 	}
 }
 
-// TestKinds: the operations that have costs of their own are told apart.
+// TestKinds checks that Kind distinguishes the separately calibrated operations.
 func TestKinds(t *testing.T) {
 	for want, op := range map[string]*proto.Operation{
 		Status: {Kind: &proto.Operation_GetStatus{}}, List: {Kind: &proto.Operation_ListStatus{}}, Mkdir: {Kind: &proto.Operation_MakeDirectory{}},
@@ -166,8 +167,7 @@ func TestKinds(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever is read is a model that can be written and read again, and nothing makes the reader fail otherwise than by
-// an error.
+// FuzzParse checks that Parse never panics, and that every model it accepts survives a round trip.
 func FuzzParse(f *testing.F) {
 	text, err := sample().Encode()
 	if err != nil {
@@ -184,14 +184,14 @@ func FuzzParse(f *testing.F) {
 		}
 		again, err := m.Encode()
 		if err != nil {
-			t.Fatalf("read, and cannot be written: %v", err)
+			t.Fatalf("a parsed model cannot be encoded: %v", err)
 		}
 		back, err := Parse(again)
 		if err != nil {
-			t.Fatalf("written, and cannot be read: %v\n%s", err, again)
+			t.Fatalf("an encoded model cannot be parsed: %v\n%s", err, again)
 		}
 		if last, err := back.Encode(); err != nil || !bytes.Equal(last, again) {
-			t.Fatalf("it changes with each reading: %v", err)
+			t.Fatalf("the round trip changed the model: %v", err)
 		}
 	})
 }

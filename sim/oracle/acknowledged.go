@@ -7,12 +7,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Tree guards C1 and C3 for the files of one client, on which nobody else works: what was acknowledged is there, what was
-// removed is gone, nothing else appears. It is a model of the client's part of the namespace, changed by what was
-// acknowledged, with doubts beside it.
+// Tree is a model of the files that a single client owns. It checks that acknowledged files exist,
+// that removed files do not, and that nothing else appears.
 //
-// INV-1: order lists the paths of files, dirs those of directories, so that a choice among them follows from the seed.
-// INV-2: no path of a doubt is in files or dirs, and no directory of dirs contains one.
+// order and dirs are slices so that random choices among them are deterministic. A path affected by
+// an indeterminate operation is removed from files and dirs, along with its ancestors.
 type Tree struct {
 	Book   *Book
 	Who    int
@@ -22,46 +21,47 @@ type Tree struct {
 	doubts []Doubt
 }
 
-// File is what a client knows of a file of its own.
+// File is the expected state of a file.
 type File struct {
 	Content
 	WriteType dfs.WriteType
-	Copies    int    // workers that acknowledged each block, where the under store need not have it
+	Copies    int    // replicas of each block that the write guaranteed before persistence
 	Layout    Layout // set when the write is acknowledged
-	Mode      uint32 // 0: as it was made
-	Attribute string // of the one extended attribute; empty: it has none
+	Mode      uint32 // 0 if never changed
+	Attribute string // value of the xattr AttributeName; empty if unset
 	Count     Count
 }
 
-// State is what may be at some paths; nil: nothing.
+// State maps paths to their expected files. A nil file means that the path does not exist.
 type State map[dfs.Path]*File
 
-// Doubt is a change whose outcome is open: one of the states holds, at the end of the run at last.
+// Indeterminate is a mutation with an unknown outcome. One of its states must hold at the end of
+// the run.
 type Doubt struct {
 	What string
 	May  []State
-	Tree bool // whatever is below the paths is open, too
+	Tree bool // everything below the paths is unknown too
 }
 
-// Len is how many files are known.
+// Len returns the number of known files.
 func (t *Tree) Len() int { return len(t.order) }
 
-// Files lists the known files in the order in which they came to their paths.
+// Files returns the paths of the known files, in the order in which they were added.
 func (t *Tree) Files() []dfs.Path { return t.order }
 
-// Dirs lists the known directories in the same way.
+// Dirs returns the paths of the known directories, in the order in which they were added.
 func (t *Tree) Dirs() []dfs.Path { return t.dirs }
 
-// Doubts are those that stand.
+// Indeterminates returns the mutations whose outcome is unknown.
 func (t *Tree) Doubts() []Doubt { return t.doubts }
 
-// File is what is known of a path; nil: nothing.
+// File returns the expected file at p, or nil.
 func (t *Tree) File(p dfs.Path) *File { return t.files[p] }
 
-// Wrote notes a file that was acknowledged, in place of what was there.
+// RecordWrite records an acknowledged write, replacing any file at p.
 func (t *Tree) Wrote(p dfs.Path, f *File) {
 	if t.files == nil {
-		t.files = map[dfs.Path]*File{} // not before: most of many clients only read
+		t.files = map[dfs.Path]*File{} // allocated lazily, because most clients only read
 	}
 	if t.files[p] == nil {
 		t.order = append(t.order, p)
@@ -69,10 +69,10 @@ func (t *Tree) Wrote(p dfs.Path, f *File) {
 	t.files[p] = f
 }
 
-// Made notes a directory.
+// RecordMkdir records a new directory.
 func (t *Tree) Made(dir dfs.Path) { t.dirs = append(t.dirs, dir) }
 
-// Gone notes that a file was removed.
+// RecordRemove records the removal of a file.
 func (t *Tree) Gone(p dfs.Path) {
 	delete(t.files, p)
 	if i := slices.Index(t.order, p); i >= 0 {
@@ -80,7 +80,7 @@ func (t *Tree) Gone(p dfs.Path) {
 	}
 }
 
-// GoneBelow notes that a directory was removed with everything below it, and gives the files that went.
+// RecordRemoveAll records the recursive removal of dir and returns the removed files.
 func (t *Tree) GoneBelow(dir dfs.Path) State {
 	went := State{}
 	for _, p := range slices.Clone(t.order) {
@@ -93,7 +93,7 @@ func (t *Tree) GoneBelow(dir dfs.Path) State {
 	return went
 }
 
-// Moved notes that what was at or below from is at or below to, in place of what was there.
+// RecordRename records the rename of a file or directory, replacing any target.
 func (t *Tree) Moved(from, to dfs.Path) {
 	for _, p := range slices.Clone(t.order) {
 		if from.Contains(p) {
@@ -109,7 +109,7 @@ func (t *Tree) Moved(from, to dfs.Path) {
 	}
 }
 
-// moved is where p, which is from or lies below it, is after a rename.
+// renamedPath returns the new path of p, which is at or below from, after a rename.
 func moved(p, from, to dfs.Path) dfs.Path {
 	if p == from {
 		return to
@@ -117,8 +117,8 @@ func moved(p, from, to dfs.Path) dfs.Path {
 	return to + "/" + dfs.Path(from.Relative(p))
 }
 
-// Doubt notes a change of which one of two states follows, each of the same paths. What was known of them, and of the
-// directories that they are in, is known no more.
+// RecordIndeterminate records a mutation that results in either before or after, which must have
+// the same paths. It removes those paths and their ancestors from the model.
 func (t *Tree) Doubt(what string, before, after State) {
 	t.doubts = append(t.doubts, Doubt{What: what, May: []State{before, after}})
 	for p := range before {
@@ -127,8 +127,8 @@ func (t *Tree) Doubt(what string, before, after State) {
 	}
 }
 
-// DoubtMove records a directory rename with an unknown outcome. The directories may be in any state,
-// but each file must end up under exactly one of its two names.
+// RecordIndeterminateRename records a directory rename with an unknown outcome. The directories may
+// be in any state, but each file must end up under exactly one of its two names.
 func (t *Tree) DoubtMove(from, to dfs.Path) {
 	files := t.GoneBelow(from)
 	t.DoubtTree("rename", from, to)
@@ -138,8 +138,8 @@ func (t *Tree) DoubtMove(from, to dfs.Path) {
 	}
 }
 
-// DoubtRemoval records a recursive removal with an unknown outcome. Each file must end up either
-// intact or gone.
+// RecordIndeterminateRemoveAll records a recursive removal with an unknown outcome. Each file must
+// end up either intact or removed.
 func (t *Tree) DoubtRemoval(dir dfs.Path) {
 	files := t.GoneBelow(dir)
 	t.DoubtTree("remove", dir)
@@ -148,7 +148,7 @@ func (t *Tree) DoubtRemoval(dir dfs.Path) {
 	}
 }
 
-// DoubtTree notes that nothing is known of what is at or below the paths.
+// RecordIndeterminateSubtree records that the state at and below the paths is unknown.
 func (t *Tree) DoubtTree(what string, paths ...dfs.Path) {
 	s := State{}
 	for _, p := range paths {
@@ -159,37 +159,38 @@ func (t *Tree) DoubtTree(what string, paths ...dfs.Path) {
 	t.doubts = append(t.doubts, Doubt{What: what, May: []State{s}, Tree: true})
 }
 
-// Doubtful tells whether something may be at p that the tree does not know of.
+// IsIndeterminate reports whether a mutation with an unknown outcome may have affected p.
 func (t *Tree) Doubtful(p dfs.Path) bool {
 	return slices.ContainsFunc(t.doubts, func(d Doubt) bool { return d.covers(p) })
 }
 
-// covers tells whether an operation without an answer may have changed what is at p: it names p, a directory above it that was moved or removed, or something below it.
+// covers reports whether d involves p, a descendant of p, or a subtree that contains p.
 func (d *Doubt) covers(p dfs.Path) bool {
 	for q := range d.May[0] {
-		if q == p || q.Parent() != q && p.Contains(q) || d.Tree && q.Contains(p) { // in any order: the answer is one
+		if q == p || q.Parent() != q && p.Contains(q) || d.Tree && q.Contains(p) {
+			// Map order does not affect the result.
 			return true
 		}
 	}
 	return false
 }
 
-// Lost judges an answer that there is nothing at the path of a known file.
+// ReportLost reports a violation: a known file was not found.
 func (t *Tree) Lost(p dfs.Path, err error) {
 	t.Book.Violation("acknowledged", "client %d: %s was acknowledged and is lost: %v", t.Who, p, err)
 }
 
-// Returned judges a status of a path at which there is nothing.
+// ReportResurrected reports a violation: a removed path exists.
 func (t *Tree) Returned(p dfs.Path, s *dfs.FileStatus) {
-	t.Book.Violation("acknowledged", "client %d: %s was removed and is there: %v, %d bytes, version %d", t.Who, p, s.Type, s.Length, s.Version)
+	t.Book.Violation("acknowledged", "client %d: %s was removed but still exists: %v, %d bytes, version %d", t.Who, p, s.Type, s.Length, s.Version)
 }
 
-// Saw judges the status of a known file.
+// CheckStatus compares the status of a known file with the model.
 func (t *Tree) Saw(p dfs.Path, s *dfs.FileStatus) {
 	f := t.files[p]
 	switch {
 	case s.IsDir() || !s.Completed:
-		t.Book.Violation("acknowledged", "client %d: %s is a complete file, and its status says otherwise: %v, completed %v", t.Who, p, s.Type, s.Completed)
+		t.Book.Violation("acknowledged", "client %d: %s is a complete file, but its status has type %v, completed %v", t.Who, p, s.Type, s.Completed)
 	case s.Length != f.Size:
 		t.Book.Violation("acknowledged", "client %d: %s has %d bytes, %d were written", t.Who, p, s.Length, f.Size)
 	case f.Mode != 0 && s.Mode != f.Mode:
@@ -200,10 +201,11 @@ func (t *Tree) Saw(p dfs.Path, s *dfs.FileStatus) {
 	Versions{t.Book}.Saw(t.Who, p, &f.Count, s.Version)
 }
 
-// AttributeName is the extended attribute of File.Attribute.
+// AttributeName is the name of the extended attribute that File.Attribute models.
 const AttributeName = "user.oracle"
 
-// Listed judges a whole listing of a directory: it holds what is known to be in it, and otherwise only what is in doubt.
+// CheckListing checks a complete listing of dir. It must contain all known entries, and may contain
+// others only if they are indeterminate.
 func (t *Tree) Listed(dir dfs.Path, names []string) {
 	want := t.in(dir)
 	for _, name := range names {
@@ -211,7 +213,7 @@ func (t *Tree) Listed(dir dfs.Path, names []string) {
 		if _, known := want[p]; known {
 			delete(want, p)
 		} else if !t.Doubtful(p) {
-			t.Book.Violation("acknowledged", "client %d: the listing of %s has %s, which is not there", t.Who, dir, name)
+			t.Book.Violation("acknowledged", "client %d: the listing of %s has %s, which should not exist", t.Who, dir, name)
 		}
 	}
 	for _, p := range slices.Sorted(maps.Keys(want)) {
@@ -219,7 +221,7 @@ func (t *Tree) Listed(dir dfs.Path, names []string) {
 	}
 }
 
-// in is what is known to be directly in dir.
+// children returns the known direct children of dir.
 func (t *Tree) in(dir dfs.Path) map[dfs.Path]bool {
 	all := map[dfs.Path]bool{}
 	for _, p := range t.order {
@@ -235,13 +237,13 @@ func (t *Tree) in(dir dfs.Path) map[dfs.Path]bool {
 	return all
 }
 
-// Through tells whether the under store had a file when its write was acknowledged.
+// WrittenThrough reports whether the file was in the under store when its write was acknowledged.
 func (f *File) Through() bool {
 	return f.WriteType == dfs.WriteThrough || f.WriteType == dfs.WriteCacheThrough
 }
 
-// Settled judges a doubt when nothing changes any more: found is what is there, by what each state would have, nil for what
-// is not. The states are compared by presence and content; nothing in between is right.
+// CheckResolved checks, once the cluster is idle, that one of the states of d holds completely.
+// found must report whether a path holds the given file, or does not exist if the file is nil.
 func (t *Tree) Settled(d Doubt, found func(dfs.Path, *File) bool) {
 	if d.Tree {
 		return
@@ -255,5 +257,5 @@ func (t *Tree) Settled(d Doubt, found func(dfs.Path, *File) bool) {
 			return
 		}
 	}
-	t.Book.Violation("acknowledged", "client %d: %s of %v had an open outcome, and what is there is neither as before nor as after", t.Who, d.What, slices.Sorted(maps.Keys(d.May[0])))
+	t.Book.Violation("acknowledged", "client %d: %s of %v had an unknown outcome, and the result matches neither the old nor the new state", t.Who, d.What, slices.Sorted(maps.Keys(d.May[0])))
 }

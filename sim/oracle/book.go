@@ -5,30 +5,30 @@ import (
 	"time"
 )
 
-// mostTold bounds the violations that are told in full; all are counted.
+// maxRecorded limits the violations that a Log stores. Further ones are only counted.
 const mostTold = 20
 
-// Book is where the oracles of one run note what must never be. A violation does not end a run: what follows from the
-// first may show where it came from. It is used by the tasks of one world, one at a time, and needs no lock.
+// Log collects the violations of one run. A violation does not stop the run, because later ones may
+// help to find the cause. The simulator runs one goroutine at a time, so Log needs no lock.
 type Book struct {
-	Now   func() time.Duration // virtual time
-	Mix   func(text string)    // into the run's history, so that a violation is part of it
-	Heard func(Violation)      // of each, also of those that are not kept; may be nil
-	Told  []Violation          // the first of them
+	Now   func() time.Duration // returns the virtual time
+	Mix   func(text string)    // adds text to the run's history hash
+	Heard func(Violation)      // if not nil, called for every violation
+	Told  []Violation          // the first maxRecorded violations
 	Count int
 }
 
-// Violation is one thing that must never be.
+// Violation describes a broken invariant.
 type Violation struct {
 	At     time.Duration
-	Oracle string // which of the package's oracles saw it: two failures are of one sort when this is equal
+	Oracle string // name of the oracle that reported it; identifies the kind of failure
 	What   string
 }
 
-// String is the violation on one line.
+// String formats the violation as one line.
 func (v Violation) String() string { return fmt.Sprintf("at %v: %s: %s", v.At, v.Oracle, v.What) }
 
-// Violation notes one.
+// Report records a violation.
 func (b *Book) Violation(oracle, format string, args ...any) {
 	v := Violation{At: b.Now(), Oracle: oracle, What: fmt.Sprintf(format, args...)}
 	b.Count++

@@ -2,12 +2,12 @@ package oracle
 
 import "github.com/forebay/forebay/system/proto"
 
-// Capacity guards C6 on the workers: no tier holds more than its capacity, at any moment that is looked at. A worker that
-// has just begun is excused by its caller for recovering: what its disk has, an eviction that a crash undid included, is taken as
-// it is, and the evictor catches up (tier.ForceReserve).
+// Capacity checks that no tier of a worker exceeds its capacity. The caller skips workers that have
+// just started: recovery adopts everything on the disk, including evictions that a crash undid, and
+// the evictor needs time to catch up (see tier.ForceReserve).
 type Capacity struct{ Book *Book }
 
-// Look judges one worker's tiers.
+// Check checks the tiers of one worker.
 func (o Capacity) Look(worker string, tiers []*proto.TierInfo) {
 	for _, t := range tiers {
 		if t.UsedBytes > t.CapacityBytes || t.UsedBytes < 0 {

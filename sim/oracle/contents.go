@@ -5,26 +5,28 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Contents guards C4 and C5: a completed version never changes, and no byte is wrong silently. What a file holds follows
-// from the name under which it was written and from which write it was, so that every byte can be checked at any offset
-// without being kept, and bytes of another file or of an older write are found out as surely as damaged ones.
+// Contents checks that completed versions never change and that reads never return wrong bytes. A
+// file's content is a function of its original path and its write number, so any range can be
+// verified without storing it. This detects bytes of another file or an older write as well as
+// corruption.
 type Contents struct{ Book *Book }
 
-// Content is what one write put into a file.
+// Content identifies the data of one write.
 type Content struct {
-	Name  dfs.Path // under which it was written; a rename does not change it
+	Name  dfs.Path // path at the time of the write; unchanged by renames
 	Write uint64
 	Size  int64
 }
 
-// ID is the content without its length.
+// ID returns the identifier from which the bytes are generated.
 func (c Content) ID() content.ID { return content.Of(string(c.Name), c.Write) }
 
-// Bytes is the whole content.
+// Bytes returns the whole content.
 func (c Content) Bytes() []byte { return c.ID().Make(int(c.Size)) }
 
-// Differs tells where got, read at offset, first differs from the content; -1 when it does not. What was asked for is
-// want bytes: an answer of another length differs where the shorter one ends.
+// FirstMismatch compares got, the result of reading want bytes at offset, with the content. It
+// returns the file offset of the first difference, or -1. If the length is wrong, the difference is
+// at the end of the shorter one.
 func (c Content) Differs(got []byte, offset, want int64) int64 {
 	if at := c.ID().Wrong(got, offset); at >= 0 {
 		return offset + int64(at)
@@ -35,11 +37,11 @@ func (c Content) Differs(got []byte, offset, want int64) int64 {
 	return -1
 }
 
-// Read judges an answer without an error to a read of want bytes at offset.
+// CheckRead checks a successful read of want bytes at offset, and reports whether it was correct.
 func (o Contents) Read(who int, p dfs.Path, c Content, got []byte, offset, want int64) bool {
 	at := c.Differs(got, offset, want)
 	if at >= 0 {
-		o.Book.Violation("contents", "client %d: %s has wrong bytes from %d on: read %d at %d of %d, write %d of %s", who, p, at, len(got), offset, c.Size, c.Write, c.Name)
+		o.Book.Violation("contents", "client %d: %s has wrong bytes from offset %d: read %d bytes at %d of %d, expected write %d of %s", who, p, at, len(got), offset, c.Size, c.Write, c.Name)
 	}
 	return at < 0
 }

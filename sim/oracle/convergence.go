@@ -2,17 +2,18 @@ package oracle
 
 import "github.com/forebay/forebay/system/dfs"
 
-// Convergence guards C3 and C6 for work in the background: once nothing is wrong any more, jobs end and files get their copies back.
+// Convergence checks that, once all faults have ended, jobs finish and files regain their replicas.
 type Convergence struct{ Book *Book }
 
-// Job judges one that has had its time. Under faults it may have failed, if it says so.
+// CheckJob checks that a job has finished. It may have failed only if the run had faults.
 func (o Convergence) Job(name, state string, ended, quiet bool) {
 	if !ended || quiet && state != "done" {
 		o.Book.Violation("convergence", "job %s is %s after everything has settled", name, state)
 	}
 }
 
-// Lacks tells whether a block of a file has fewer copies than it is to have, and than there are workers.
+// UnderReplicated reports whether some block of a file has fewer replicas than its minimum
+// replication, capped at the number of workers.
 func (Convergence) Lacks(s *dfs.FileStatus, copies map[dfs.BlockID]int, workers int) bool {
 	for at := int64(0); at < s.Length; at += s.BlockSize {
 		if copies[dfs.BlockID{File: s.File(), Index: uint32(at / s.BlockSize)}] < min(int(s.ReplicationMin), workers) {
@@ -22,11 +23,11 @@ func (Convergence) Lacks(s *dfs.FileStatus, copies map[dfs.BlockID]int, workers 
 	return false
 }
 
-// Replicas judges the copies that workers hold when repairs have had their time.
+// CheckReplicas checks that no file is under-replicated after repairs have had time to finish.
 func (o Convergence) Replicas(files []*dfs.FileStatus, copies map[dfs.BlockID]int, workers int) {
 	for _, s := range files {
 		if o.Lacks(s, copies, workers) {
-			o.Book.Violation("convergence", "%s is to have %d copies, and has fewer after everything has settled", s.Path, s.ReplicationMin)
+			o.Book.Violation("convergence", "%s needs %d replicas, but has fewer after everything has settled", s.Path, s.ReplicationMin)
 		}
 	}
 }

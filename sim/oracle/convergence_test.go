@@ -11,7 +11,7 @@ func convergence() Convergence {
 	return Convergence{&Book{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
 }
 
-// TestJobsConverge: faults excuse a job that failed, and never one that does not end.
+// TestJobsConverge checks that faults excuse a failed job, but not one that never finishes.
 func TestJobsConverge(t *testing.T) {
 	for _, test := range []struct {
 		state        string
@@ -31,7 +31,8 @@ func TestJobsConverge(t *testing.T) {
 	}
 }
 
-// TestReplicasConverge: every block counts, also a last one of a byte; nobody owes more copies than there are workers.
+// TestReplicasConverge checks that every block is counted, including a one-byte last block, and
+// that the required replicas are capped at the number of workers.
 func TestReplicasConverge(t *testing.T) {
 	s := &dfs.FileStatus{Path: "/f", ID: 7, Version: 1, Length: 101, BlockSize: 100, ReplicationMin: 3}
 	for _, test := range []struct{ first, last, workers, violations int }{

@@ -6,9 +6,10 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Durability guards C3 for data that only workers have. It records which disks held each block when
-// its write was acknowledged, and which bytes faults have destroyed or corrupted on which disk. A
-// block may be lost only if every disk that held it was hit. The zero value is ready for use.
+// Durability checks that unpersisted data is not lost. It records which disks held each block when
+// its write was acknowledged, and which bytes faults have hit (destroyed or corrupted) on which
+// disk. A block may be lost only if every disk that held it was hit. The zero value is ready for
+// use.
 type Durability struct {
 	holders map[dfs.BlockID][]Disk
 	hits    map[dfs.FileVersion][]hit
@@ -44,7 +45,7 @@ type hit struct {
 	from, to int64
 }
 
-// Held records that a disk holds a block.
+// RecordHolder records that a disk holds a block.
 func (o *Durability) Held(b dfs.BlockID, d Disk) {
 	if o.holders == nil {
 		o.holders = map[dfs.BlockID][]Disk{}
@@ -57,7 +58,8 @@ func (o *Durability) Held(b dfs.BlockID, d Disk) {
 // Holders returns the disks that are known to have held a block.
 func (o *Durability) Holders(b dfs.BlockID) []Disk { return o.holders[b] }
 
-// Hit records that a fault destroyed or corrupted the range [from, to) of a file version on a disk.
+// RecordHit records that a fault destroyed or corrupted the range [from, to) of a file version on a
+// disk.
 func (o *Durability) Hit(f dfs.FileVersion, d Disk, from, to int64) {
 	if o.hits == nil {
 		o.hits = map[dfs.FileVersion][]hit{}
@@ -91,9 +93,9 @@ func (o *Durability) HitDisks(f dfs.FileVersion, from, to int64) (disks []Disk) 
 	return disks
 }
 
-// Lost returns the blocks whose loss faults explain. For such a block, every known holder was hit or
-// is listed in away, and those disks are at least as many as the copies that the writer asked for.
-// The second condition covers holders that could not be observed because their worker was down.
+// ExcusedBlocks returns the blocks whose loss is explained by faults. For such a block, every known
+// holder was hit or is listed in unavailable, and those disks number at least replicas. The second
+// condition covers holders that could not be observed because their worker was down.
 func (o *Durability) Lost(l Layout, copies int, away []Disk) (blocks []uint32) {
 	for index := range l.Blocks() {
 		from, to := l.Span(index)

@@ -7,7 +7,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLost checks that a block is excused only when each of its holders was hit within that block.
+// TestExcusedBlocks checks that a block is excused only when each of its holders was hit within
+// that block.
 func TestLost(t *testing.T) {
 	l := Layout{File: dfs.FileVersion{Inode: 7, Version: 2}, Length: 150, BlockSize: 100}
 	const a, b, c Disk = 0, 1, 2
@@ -16,14 +17,14 @@ func TestLost(t *testing.T) {
 		away  []Disk
 		want  []uint32
 	}{
-		"no fault":          {fault: func(*Durability) {}},
-		"one holder":        {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150) }},
-		"another disk":      {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(l.File, c, 0, 150) }},
-		"distinct blocks":   {fault: func(o *Durability) { o.Hit(l.File, a, 99, 100); o.Hit(l.File, b, 100, 101) }},
-		"another version":   {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(dfs.FileVersion{Inode: 7}, b, 0, 150) }},
-		"a retired disk":    {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Retire(b) }},
-		"both holders":      {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(l.File, b, 120, 121) }, want: []uint32{1}},
-		"one hit, one away": {fault: func(o *Durability) { o.Hit(l.File, a, 5, 6) }, away: []Disk{b}, want: []uint32{0}},
+		"no fault":                 {fault: func(*Durability) {}},
+		"one holder":               {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150) }},
+		"another disk":             {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(l.File, c, 0, 150) }},
+		"distinct blocks":          {fault: func(o *Durability) { o.Hit(l.File, a, 99, 100); o.Hit(l.File, b, 100, 101) }},
+		"another version":          {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(dfs.FileVersion{Inode: 7}, b, 0, 150) }},
+		"a retired disk":           {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Retire(b) }},
+		"both holders":             {fault: func(o *Durability) { o.Hit(l.File, a, 0, 150); o.Hit(l.File, b, 120, 121) }, want: []uint32{1}},
+		"one hit, one unavailable": {fault: func(o *Durability) { o.Hit(l.File, a, 5, 6) }, away: []Disk{b}, want: []uint32{0}},
 	} {
 		var o Durability
 		for index := range l.Blocks() {

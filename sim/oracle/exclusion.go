@@ -6,22 +6,24 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Exclusion guards C1 for locks: no two clients believe at one moment to hold locks that exclude each other. A client that was out
-// of touch may lose its lock to another one, but it must know so by then.
+// MutualExclusion checks that two clients never consider themselves holders of conflicting locks at
+// the same time. A disconnected client may lose its lock, but must report it as lost before another
+// client acquires it.
 type Exclusion struct {
 	Book *Book
-	held []*Holding // at most one of each client
+	held []*Holding // at most one per client
 }
 
-// Holding is a lock that a client was given.
+// HeldLock is a lock that was granted to a client.
 type Holding struct {
 	Client int
 	Path   dfs.Path
 	Lock   dfs.Lock
-	Lost   func() bool // what its client would answer now
+	Lost   func() bool // reports whether the client now considers the lock lost
 }
 
-// Granted judges a lock in the moment in which its client hears of it. release is called before the client gives it back.
+// Granted checks and records a lock at the moment the client receives it. The caller must call
+// release before unlocking.
 func (o *Exclusion) Granted(h *Holding) (release func()) {
 	for _, other := range o.held {
 		if other.Path == h.Path && other.Lock.Excludes(h.Lock) && !other.Lost() && !h.Lost() {

@@ -7,7 +7,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestExclusion: a second lock is a violation only while the first one excludes it and is still believed in.
+// TestMutualExclusion checks that a second lock is a violation only if it conflicts with one that
+// is neither released nor lost.
 func TestExclusion(t *testing.T) {
 	write, read := dfs.Lock{Exclusive: true, End: 9}, dfs.Lock{End: 9}
 	for name, c := range map[string]struct {
@@ -22,7 +23,7 @@ func TestExclusion(t *testing.T) {
 		"other bytes":       {first: write, second: dfs.Lock{Start: 10, End: 19}, path: "/f"},
 		"another file":      {first: write, second: write, path: "/g"},
 		"known to be lost":  {first: write, second: write, path: "/f", lost: true},
-		"given back":        {first: write, second: write, path: "/f", released: true},
+		"released":          {first: write, second: write, path: "/f", released: true},
 	} {
 		o := Exclusion{Book: &Book{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
 		if release := o.Granted(&Holding{1, "/f", c.first, func() bool { return c.lost }}); c.released {

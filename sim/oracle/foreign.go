@@ -2,8 +2,8 @@ package oracle
 
 import "github.com/forebay/forebay/system/dfs"
 
-// Foreign guards what other programs put into the under store: Forebay never changes, replaces or
-// removes such an entry unless a client asks for exactly that.
+// Foreign checks that Forebay never changes, replaces or removes an entry that another program put
+// into the under store, unless a client explicitly requests it.
 type Foreign struct {
 	Book    *Book
 	entries []*ForeignEntry
@@ -11,15 +11,16 @@ type Foreign struct {
 
 // ForeignEntry is a file or symbolic link that another program created.
 type ForeignEntry struct {
-	Paths   []dfs.Path // it must be at one of these
+	Paths   []dfs.Path // the entry must exist at one of these paths
 	Content Content
 	Symlink string // the target, if it is a link
-	Request string // the client's request that came near it, for the report
+	Request string // the conflicting client request, for violation messages
 
 	protected bool
 }
 
-// Protect records that an entry is in the store, and that no client will ask to change it.
+// Protect records that an entry is in the under store and that no client will request a change to
+// it.
 func (o *Foreign) Protect(e *ForeignEntry) {
 	e.protected = true
 	o.entries = append(o.entries, e)

@@ -7,9 +7,9 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// Kept guards C3 on the workers: pages of what is pinned, or of what the under store does not have, are not evicted. It watches
-// file versions that were pinned before any of their pages were cached: a worker that held a page of one holds it for as
-// long as the file is watched and the worker's process and disk are the same.
+// Pins checks that workers do not evict pinned pages. It tracks file versions that were pinned
+// before any page was cached. A worker that holds such a page must keep it for as long as the
+// version is tracked and the worker does not restart.
 type Kept struct {
 	book    *Book
 	watched []*watched
@@ -20,26 +20,27 @@ type watched struct {
 	held   []holding
 }
 
-// holding is one worker's pages, as they were when it was looked at last.
+// cachedPages lists the pages that one worker held at the last check.
 type holding struct {
 	worker string
-	life   any // whatever is another one when the worker has begun anew
+	life   any // changes when the worker restarts
 	pages  []int64
 }
 
-// NewKept watches nothing yet.
+// NewPins returns an oracle that tracks no files.
 func NewKept(book *Book) *Kept { return &Kept{book: book} }
 
-// Watch begins to watch a file version.
+// Track starts tracking a file version.
 func (o *Kept) Watch(s *dfs.FileStatus) { o.watched = append(o.watched, &watched{status: s}) }
 
-// Forget ends it: before the file is unpinned, freed, changed or removed.
+// Untrack stops tracking a file version. Call it before the file is unpinned, freed, changed or
+// removed.
 func (o *Kept) Forget(f dfs.FileVersion) {
 	o.watched = slices.DeleteFunc(o.watched, func(w *watched) bool { return w.status.File() == f })
 }
 
-// Look compares what one worker holds with what it held. A missing page is excused if damaged reports
-// that a disk fault affected it.
+// Check compares a worker's pages with those at the previous check. A missing page is excused if
+// damaged reports that a disk fault affected it.
 func (o *Kept) Look(worker string, life any, store *blockstore.Store, damaged func(f dfs.FileVersion, offset int64) bool) {
 	for _, w := range o.watched {
 		ref := &blockstore.Ref{File: w.status.File(), Length: w.status.Length, BlockSize: w.status.BlockSize, Persisted: true, Pinned: true}
@@ -57,7 +58,7 @@ func (o *Kept) Look(worker string, life any, store *blockstore.Store, damaged fu
 		h := &w.held[i]
 		for _, at := range h.pages {
 			if h.life == life && !slices.Contains(pages, at) && !damaged(ref.File, at) {
-				o.book.Violation("kept", "worker %s: the page at %d of %s, which is pinned, is gone", worker, at, w.status.Path)
+				o.book.Violation("kept", "worker %s: the page at %d of %s was evicted although it is pinned", worker, at, w.status.Path)
 			}
 		}
 		h.life, h.pages = life, pages

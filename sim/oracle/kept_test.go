@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// memNode is a host with a disk in memory.
+// memNode is a host with an in-memory disk.
 type memNode struct {
 	host.Host
 	fs vfs.FS
@@ -19,8 +19,8 @@ type memNode struct {
 
 func (n memNode) FS() vfs.FS { return n.fs }
 
-// TestKept: a pinned page that a worker held and does not hold any more is a violation, told once; not when the worker began anew,
-// when its disk was damaged, or when the version is not watched any more. Pages that come are welcome.
+// TestPins checks that an evicted pinned page is reported once, and is not reported after a
+// restart, a disk fault or Untrack.
 func TestKept(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	open := func() *blockstore.Store {
@@ -48,17 +48,17 @@ func TestKept(t *testing.T) {
 	fill(s, 2*page)
 	o.Look("w1", 1, s, intact)
 	o.Look("w2", 1, open(), intact)
-	expect(t, b, "pages came, another worker has none")
+	expect(t, b, "pages added, and another worker has none")
 	s.Free(status.ID, 0)
 	o.Look("w1", 1, s, intact)
 	expect(t, b, "evicted", "kept: worker w1: the page at 0 of /pinned", "the page at 2097152")
 	o.Look("w1", 1, s, intact)
-	expect(t, b, "told already")
+	expect(t, b, "already reported")
 	for when, tt := range map[string]struct {
 		life    any
 		damaged bool
 		forget  bool
-	}{"another life": {2, false, false}, "a damaged disk": {1, true, false}, "not watched": {1, false, true}} {
+	}{"restarted": {2, false, false}, "a damaged disk": {1, true, false}, "untracked": {1, false, true}} {
 		o, s := NewKept(b), open()
 		o.Watch(status)
 		fill(s, 0)
@@ -72,7 +72,7 @@ func TestKept(t *testing.T) {
 	}
 }
 
-// TestBlockMap: a block too many or too few at the leader is told, and so is one of a file that is gone.
+// TestBlockMap checks that extra, missing and orphaned blocks are reported.
 func TestBlockMap(t *testing.T) {
 	b, _ := newBook()
 	o := BlockMap{b}
@@ -80,12 +80,12 @@ func TestBlockMap(t *testing.T) {
 	o.Settled(3, 3, nil)
 	expect(t, b, "equal")
 	o.Settled(4, 3, nil)
-	expect(t, b, "one that nobody holds", "knows of 4 blocks, and workers hold 3")
+	expect(t, b, "extra block in the map", "has 4 blocks, but workers hold 3")
 	o.Settled(2, 3, gone)
-	expect(t, b, "both", "knows of 2 blocks", "something of 2 files or versions that are gone: the first is inode 5, version 2")
+	expect(t, b, "both", "has 2 blocks", "blocks of 2 deleted files or versions; the first is inode 5, version 2")
 }
 
-// TestPermissions: what is refused, and what fails in another way, is no success of somebody who may not.
+// TestPermissions checks that a forbidden request is a violation only if it succeeds.
 func TestPermissions(t *testing.T) {
 	b, _ := newBook()
 	o := Permissions{b}
@@ -93,10 +93,10 @@ func TestPermissions(t *testing.T) {
 	o.Tried(1, "read", "/a", failed(dfs.Unavailable))
 	expect(t, b, "refused")
 	o.Tried(1, "read", "/a", nil)
-	expect(t, b, "allowed", "client 1: /a was read by somebody who may not")
+	expect(t, b, "allowed", "client 1: /a was read without permission")
 }
 
-// TestCopies: as many as were acknowledged, or more, are right.
+// TestReplicasAndSessions checks that missing replicas and expired sessions are reported.
 func TestCopies(t *testing.T) {
 	b, _ := newBook()
 	o := Copies{b}
@@ -104,14 +104,14 @@ func TestCopies(t *testing.T) {
 	o.Acknowledged(1, "/a", 0, 3, 2)
 	expect(t, b, "enough")
 	o.Acknowledged(1, "/a", 7, 1, 2)
-	expect(t, b, "one too few", "client 1: /a was acknowledged with 2 copies, and 1 workers hold block 7")
+	expect(t, b, "one too few", "client 1: /a was acknowledged with 2 replicas, but 1 workers hold block 7")
 	Sessions{b}.Ended(0)
 	expect(t, b, "all sessions live")
 	Sessions{b}.Ended(2)
-	expect(t, b, "some have ended", "2 sessions have ended")
+	expect(t, b, "some expired", "2 sessions expired")
 }
 
-// TestSame: a file that one side alone has is told, whichever it is.
+// TestStoreConsistency checks that a file that exists on only one side is reported.
 func TestSame(t *testing.T) {
 	b, _ := newBook()
 	o := Same{b}

@@ -10,14 +10,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestTreeAgainstMap: through random writes, removals and moves of files and directories a tree knows what a map of paths does, each
-// list has no path twice, and the listing of every directory is right in its own eyes and wrong with any entry more or less.
+// TestTreeAgainstMap compares a Tree with a map of paths under random writes, removals and renames.
+// It also checks that CheckListing rejects any extra or missing entry.
 func TestTreeAgainstMap(t *testing.T) {
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		b, _ := newBook()
 		tree := Tree{Book: b, Who: 1}
-		model := map[dfs.Path]uint64{} // files by write; 0: a directory
+		model := map[dfs.Path]uint64{} // write number of each file; 0 for a directory
 		fresh := 0
 		under := func() dfs.Path {
 			dirs := append([]dfs.Path{"/home"}, tree.Dirs()...)
@@ -64,7 +64,7 @@ func TestTreeAgainstMap(t *testing.T) {
 			known := slices.Concat(tree.Files(), tree.Dirs())
 			slices.Sort(known)
 			if want := slices.Sorted(maps.Keys(model)); !slices.Equal(known, want) {
-				t.Fatalf("seed %d: known are %v, want %v", seed, known, want)
+				t.Fatalf("seed %d: paths = %v, want %v", seed, known, want)
 			}
 			for _, p := range tree.Files() {
 				if tree.File(p).Write != model[p] {
@@ -80,7 +80,7 @@ func TestTreeAgainstMap(t *testing.T) {
 				}
 			}
 			tree.Listed(dir, names)
-			expect(t, b, "as it is")
+			expect(t, b, "correct listing")
 			tree.Listed(dir, append(names, "stranger"))
 			expect(t, b, "one more", "has stranger")
 			if len(names) > 0 {

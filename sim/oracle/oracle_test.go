@@ -12,13 +12,13 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// newBook is a book whose clock and history the test sees.
+// newLog returns a Log with a fixed clock, and a counter of its calls to Mix.
 func newBook() (b *Book, mixed *int) {
 	mixed = new(int)
 	return &Book{Now: func() time.Duration { return 7 * time.Second }, Mix: func(string) { *mixed++ }}, mixed
 }
 
-// expect takes the violations out of a book: exactly one with each of the texts, or none.
+// expect checks that the log has exactly one violation for each text, in order, and resets it.
 func expect(t *testing.T, b *Book, when string, texts ...string) {
 	t.Helper()
 	if b.Count != len(texts) {
@@ -32,9 +32,10 @@ func expect(t *testing.T, b *Book, when string, texts ...string) {
 	b.Count, b.Told = 0, nil
 }
 
-func failed(kind dfs.Kind) error { return dfs.Errorf(kind, "test", "/x", "of a test") }
+func failed(kind dfs.Kind) error { return dfs.Errorf(kind, "test", "/x", "injected error") }
 
-// TestBook: all violations are counted and in the history, the first twenty are told with time and oracle.
+// TestLog checks that all violations are counted and added to the history, and that the first
+// twenty are stored.
 func TestBook(t *testing.T) {
 	b, mixed := newBook()
 	heard := 0
@@ -43,17 +44,18 @@ func TestBook(t *testing.T) {
 		b.Violation("test", "number %d", i)
 	}
 	if b.Count != 50 || *mixed != 50 || heard != 50 || len(b.Told) != mostTold || b.Told[19].String() != "at 7s: test: number 19" {
-		t.Errorf("%d counted, %d in the history, %d heard, told %v", b.Count, *mixed, heard, b.Told)
+		t.Errorf("%d counted, %d in the history, %d callbacks, recorded %v", b.Count, *mixed, heard, b.Told)
 	}
 }
 
-// TestContents: a read is right only with exactly the bytes of its write, place and length.
+// TestContents checks that a read passes only if it has the bytes of the right write, offset and
+// length.
 func TestContents(t *testing.T) {
 	b, _ := newBook()
 	c := Content{Name: "/a/b", Write: 3, Size: 3000}
 	whole := c.Bytes()
 	if int64(len(whole)) != c.Size || c.ID() == (Content{Name: "/a/b", Write: 4}).ID() || c.ID() == (Content{Name: "/a/c", Write: 3}).ID() {
-		t.Fatal("two writes have one content")
+		t.Fatal("two writes have the same content")
 	}
 	damaged := slices.Clone(whole)
 	damaged[2047] ^= 1
@@ -66,11 +68,11 @@ func TestContents(t *testing.T) {
 		{"all", whole, 0, 3000, -1},
 		{"a part", whole[5:17], 5, 12, -1},
 		{"a part up to the end", whole[2990:], 2990, 50, -1},
-		{"nothing behind the end", nil, 3000, 10, -1},
+		{"empty read past the end", nil, 3000, 10, -1},
 		{"a wrong bit", damaged, 0, 3000, 2047},
 		{"too short", whole[:2999], 0, 3000, 2999},
 		{"too long", append(slices.Clone(whole), 0), 0, 3001, 3000},
-		{"another place", whole[6:18], 5, 12, 5},
+		{"wrong offset", whole[6:18], 5, 12, 5},
 		{"an older write", Content{Name: "/a/b", Write: 2, Size: 3000}.Bytes(), 0, 3000, 0},
 	} {
 		if at := c.Differs(tt.got, tt.offset, tt.want); (at < 0) != (tt.at < 0) || tt.at == 2999 && at != 2999 {
@@ -88,7 +90,8 @@ func TestContents(t *testing.T) {
 	}
 }
 
-// TestOnce: a change that is refused because it was made already was made twice; what leaves its outcome open was not.
+// TestExactlyOnce checks that errors that imply a second execution are violations, and that other
+// errors are not.
 func TestOnce(t *testing.T) {
 	b, _ := newBook()
 	for _, k := range []dfs.Kind{dfs.NotFound, dfs.AlreadyExists, dfs.Stale, dfs.NotEmpty, dfs.IsDirectory, dfs.NotDirectory} {
@@ -101,15 +104,15 @@ func TestOnce(t *testing.T) {
 	}
 }
 
-// TestBoards: who looks after a number was acknowledged or seen is told that or a later one, unless the look began before;
-// a number whose write failed may come at any time.
+// TestRegisters checks that a read must return the latest value observed before it started, or a
+// newer one, and that the value of a failed write is always accepted.
 func TestBoards(t *testing.T) {
 	b, _ := newBook()
 	o := NewBoards(b, 2)
 	write := func(err error) uint64 {
 		n, ok := o.Write(0)
 		if _, again := o.Write(0); again || !ok {
-			t.Fatalf("a board was written by two at a time: %v", ok)
+			t.Fatalf("want exactly one write in progress; the first started: %v", ok)
 		}
 		o.Written(0, 3, n, err)
 		return n
@@ -117,44 +120,44 @@ func TestBoards(t *testing.T) {
 	early := o.Look(0, 9)
 	o.Missing(o.Look(0, 9), nil)
 	if n := write(nil) + write(nil); n != 3 {
-		t.Fatalf("numbers 1 and 2 are %d together", n)
+		t.Fatalf("the first two values sum to %d, want 3", n)
 	}
-	o.Saw(early, []byte("1")) // it began before both
+	o.Saw(early, []byte("1")) // it started before both writes
 	expect(t, b, "before and during")
 	o.Saw(o.Look(0, 9), []byte("1"))
-	expect(t, b, "stale", "boards: client 9: board 0 shows 1")
+	expect(t, b, "stale", "client 9: register 0 returned 1")
 	o.Saw(o.Look(0, 9), []byte("3"))
-	expect(t, b, "never written", "shows 3, and 2 is the last")
+	expect(t, b, "never written", "contains 3, but the last value written is 2")
 	o = NewBoards(b, 2)
 	write(nil)
 	o.Saw(o.Look(0, 9), []byte("one"))
 	expect(t, b, "no number", `shows "one"`)
 	o.Missing(o.Look(0, 9), failed(dfs.NotFound))
-	expect(t, b, "gone", "board 0 is gone")
+	expect(t, b, "gone", "register 0 is missing")
 	open := write(failed(dfs.DeadlineExceeded))
 	write(nil)
-	o.Saw(o.Look(0, 9), fmt.Append(nil, open)) // it came late
-	expect(t, b, "an open number")
+	o.Saw(o.Look(0, 9), fmt.Append(nil, open)) // the failed write took effect late
+	expect(t, b, "value of a failed write")
 	o.Saw(o.Look(0, 9), []byte("1"))
-	expect(t, b, "older than the open one", "shows 1")
+	expect(t, b, "older than the failed write", "shows 1")
 	if n, _ := o.Write(0); n != 4 {
-		t.Fatal("not the fourth")
+		t.Fatal("want value 4")
 	}
-	o.Saw(o.Look(0, 8), []byte("4")) // seen before it is acknowledged
+	o.Saw(o.Look(0, 8), []byte("4")) // read before it is acknowledged
 	o.Saw(o.Look(0, 9), []byte("3"))
-	expect(t, b, "two readers go back", "client 8 saw it")
+	expect(t, b, "a later read returns an older value", "client 8 saw it")
 	for range maxOpen {
 		o.Written(0, 3, 4, failed(dfs.Unavailable))
 	}
 	if _, ok := o.Write(0); ok {
-		t.Error("a board with many open numbers is still written")
+		t.Error("a register with many failed writes is still writable")
 	}
 	if o.InContent(0) || !o.InContent(1) || o.BoardPath(1) != "/boards/b1" || o.Len() != 2 {
-		t.Error("of two boards one is an attribute and one a content")
+		t.Error("want one attribute register and one content register")
 	}
 }
 
-// TestVersions: versions grow by the acknowledged writes at least and by the begun ones at most.
+// TestVersions checks the lower and upper bounds on a file's version.
 func TestVersions(t *testing.T) {
 	b, _ := newBook()
 	c := Count{Begun: 2, Acknowledged: 1}
@@ -174,17 +177,18 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// TestRaces: one wins, all see the winner's content, and nobody loses against nobody.
+// TestExclusiveCreates checks that two winners, a loser's content, and a conflict without a
+// competitor are all reported.
 func TestRaces(t *testing.T) {
 	b, _ := newBook()
 	o := NewRaces(b)
 	const p = dfs.Path("/races/1")
 	if o.Winner(p) != 0 {
-		t.Error("a race that was not begun has a winner")
+		t.Error("a file that was never created has a winner")
 	}
 	o.Begin(p)
 	o.Made(p, 1, failed(dfs.AlreadyExists))
-	expect(t, b, "alone", "made twice by its only writer")
+	expect(t, b, "alone", "created twice by its only writer")
 	o.Begin(p)
 	o.Made(p, 2, nil)
 	o.Made(p, 1, failed(dfs.AlreadyExists))
@@ -192,14 +196,15 @@ func TestRaces(t *testing.T) {
 	o.Saw(3, p, 0, 1)
 	expect(t, b, "one wins")
 	o.Saw(3, p, o.Winner(p), 1)
-	expect(t, b, "another's content", "holds what client 1 wrote")
+	expect(t, b, "another's content", "has the content of client 1")
 	o.Saw(3, p, 0, 0)
-	expect(t, b, "nobody's content", "holds what client 0")
+	expect(t, b, "nobody's content", "has the content of client 0")
 	o.Made(p, 1, nil)
-	expect(t, b, "a second winner", "client 2 was told")
+	expect(t, b, "a second winner", "by client 2 also succeeded")
 }
 
-// TestCapacityAndLeaks: what is above the bound is told, what is at it is not.
+// TestCapacityAndLeaks checks that values above the bound are reported and values at the bound are
+// not.
 func TestCapacityAndLeaks(t *testing.T) {
 	b, _ := newBook()
 	look := func(used int64) {

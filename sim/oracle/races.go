@@ -2,8 +2,9 @@ package oracle
 
 import "github.com/forebay/forebay/system/dfs"
 
-// Races guard C1 and C2 where several clients make one file at once, without leave to overwrite: at most one of them is told
-// that it did, whoever looks afterwards finds the winner's content, and nobody is refused before somebody has begun.
+// ExclusiveCreates checks concurrent exclusive creates of the same file. At most one succeeds,
+// later reads return the winner's content, and a create fails with AlreadyExists only if another
+// one has started.
 type Races struct {
 	book  *Book
 	races map[dfs.Path]*race
@@ -11,13 +12,13 @@ type Races struct {
 
 type race struct {
 	begun  int
-	winner int // the client that was told so; 0: none yet
+	winner int // the client whose create succeeded, or 0
 }
 
-// NewRaces knows none yet.
+// NewExclusiveCreates returns an oracle with no recorded creates.
 func NewRaces(book *Book) *Races { return &Races{book: book, races: map[dfs.Path]*race{}} }
 
-// Begin notes that a client sets out to make p.
+// Begin records that a client starts to create p.
 func (o *Races) Begin(p dfs.Path) {
 	if o.races[p] == nil {
 		o.races[p] = &race{}
@@ -25,20 +26,21 @@ func (o *Races) Begin(p dfs.Path) {
 	o.races[p].begun++
 }
 
-// Made judges the outcome: err is nil, AlreadyExists, or leaves it open. Clients are numbered from 1 here.
+// End checks the outcome of a create. Errors other than AlreadyExists leave it unknown. Clients are
+// numbered from 1.
 func (o *Races) Made(p dfs.Path, client int, err error) {
 	r := o.races[p]
 	switch {
 	case err == nil && r.winner != 0:
-		o.book.Violation("races", "client %d: %s was made, and client %d was told that it made it", client, p, r.winner)
+		o.book.Violation("races", "client %d: created %s, but the create by client %d also succeeded", client, p, r.winner)
 	case err == nil:
 		r.winner = client
 	case dfs.IsKind(err, dfs.AlreadyExists) && r.begun < 2:
-		o.book.Violation("races", "client %d: %s was made twice by its only writer: %v", client, p, err)
+		o.book.Violation("races", "client %d: %s was created twice by its only writer: %v", client, p, err)
 	}
 }
 
-// Winner is the client that was told to have made p; 0: none.
+// Winner returns the client whose create of p succeeded, or 0.
 func (o *Races) Winner(p dfs.Path) int {
 	if r := o.races[p]; r != nil {
 		return r.winner
@@ -46,10 +48,10 @@ func (o *Races) Winner(p dfs.Path) int {
 	return 0
 }
 
-// Saw judges the content that somebody found, who began to look when winner was known: it is that of one writer, the winner's
-// if there was one.
+// CheckRead checks that a read returned the content of one writer, identified by found. If winner
+// was known when the read started, it must be that writer.
 func (o *Races) Saw(who int, p dfs.Path, winner, found int) {
 	if found == 0 || winner != 0 && found != winner {
-		o.book.Violation("races", "client %d: %s holds what client %d wrote, and client %d was told to have made it", who, p, found, winner)
+		o.book.Violation("races", "client %d: %s has the content of client %d, but client %d created it", who, p, found, winner)
 	}
 }

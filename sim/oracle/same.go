@@ -7,11 +7,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Same guards C1 and C3 where many change one part of the namespace: whatever order their changes had, it is one for the
-// namespace and the under store, so that both have the same files in the end, without a look of one at the other.
+// StoreConsistency checks that concurrent mutations are applied in the same order to the namespace
+// and to the under store, so that both end up with the same files without a metadata sync.
 type Same struct{ Book *Book }
 
-// Files judges both lists of files.
+// Check compares the files in the namespace with those in the under store.
 func (o Same) Files(known, stored map[dfs.Path]bool) {
 	for _, p := range slices.Sorted(maps.Keys(known)) {
 		if !stored[p] {

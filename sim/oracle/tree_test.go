@@ -11,7 +11,7 @@ func file(name dfs.Path, write uint64) *File {
 	return &File{Content: Content{Name: name, Write: write, Size: 100}}
 }
 
-// seen is the status that a file must have.
+// statusOf returns the expected status of f.
 func seen(f *File) *dfs.FileStatus {
 	s := &dfs.FileStatus{Length: f.Size, Completed: true, Version: 1, Mode: f.Mode}
 	if f.Attribute != "" {
@@ -20,8 +20,8 @@ func seen(f *File) *dfs.FileStatus {
 	return s
 }
 
-// TestTreeFollows (INV-1): what is known follows what was acknowledged, through writes, moves of files and directories, and
-// removals, in the order in which paths came.
+// TestTreeTracksMutations checks that the model follows writes, renames and removals, and keeps
+// paths in insertion order.
 func TestTreeFollows(t *testing.T) {
 	b, _ := newBook()
 	tree := Tree{Book: b, Who: 5}
@@ -38,24 +38,24 @@ func TestTreeFollows(t *testing.T) {
 	if want := []dfs.Path{"/x", "/x/e"}; !slices.Equal(tree.Dirs(), want) || tree.File("/x/e/c").Name != "/d/e/c" || tree.File("/a").Write != 2 {
 		t.Errorf("directories %v, want %v", tree.Dirs(), want)
 	}
-	tree.Moved("/a", "/da") // over another
+	tree.Moved("/a", "/da") // replaces another file
 	if tree.Len() != 3 || tree.File("/da").Name != "/a" || tree.File("/a") != nil {
 		t.Errorf("after a rename over another: %v", tree.Files())
 	}
 	tree.Listed("/x", []string{"b", "e"})
 	tree.Listed("/x/e", []string{"c"})
-	expect(t, b, "listings that are right")
+	expect(t, b, "correct listings")
 	tree.Listed("/x", []string{"b", "z"})
-	expect(t, b, "a listing that is not", "listing of /x has z", "listing of /x lacks e")
+	expect(t, b, "wrong listing", "listing of /x has z", "listing of /x lacks e")
 	went := tree.GoneBelow("/x")
 	if len(went) != 2 || tree.Len() != 1 || len(tree.Dirs()) != 0 {
-		t.Errorf("went %v, left %v, %v", went, tree.Files(), tree.Dirs())
+		t.Errorf("removed %v, left %v, %v", went, tree.Files(), tree.Dirs())
 	}
 	tree.Gone("/never")
 }
 
-// TestDoubts (INV-2): what is in doubt is known no more, nor are the directories it is in; it explains what is there and
-// nothing beside it.
+// TestIndeterminate checks that an indeterminate operation removes its paths and their ancestors
+// from the model, and excuses only those paths.
 func TestDoubts(t *testing.T) {
 	b, _ := newBook()
 	tree := Tree{Book: b}
@@ -66,7 +66,7 @@ func TestDoubts(t *testing.T) {
 	tree.Wrote("/e/g", file("/e/g", 1))
 	tree.Doubt("rename", State{"/d/f": f, "/d/to": nil}, State{"/d/f": nil, "/d/to": f})
 	if tree.Len() != 1 || !slices.Equal(tree.Dirs(), []dfs.Path{"/e"}) {
-		t.Errorf("known are %v, %v", tree.Files(), tree.Dirs())
+		t.Errorf("known paths: %v, %v", tree.Files(), tree.Dirs())
 	}
 	for p, want := range map[dfs.Path]bool{"/d/f": true, "/d/to": true, "/d": true, "/d/other": false, "/e": false, "/d/f/x": false} {
 		if tree.Doubtful(p) != want {
@@ -75,10 +75,10 @@ func TestDoubts(t *testing.T) {
 	}
 	tree.DoubtTree("remove", "/e")
 	if tree.Len() != 0 || len(tree.Dirs()) != 0 || !tree.Doubtful("/e/any/thing") || tree.Doubtful("/ee") {
-		t.Errorf("a tree in doubt: %v, %v", tree.Files(), tree.Dirs())
+		t.Errorf("after an indeterminate subtree: %v, %v", tree.Files(), tree.Dirs())
 	}
 	tree.Listed("/", []string{"d", "e"})
-	expect(t, b, "what is in doubt")
+	expect(t, b, "indeterminate entries")
 	for _, tt := range []struct {
 		when  string
 		there []dfs.Path
@@ -90,12 +90,12 @@ func TestDoubts(t *testing.T) {
 		if tt.right {
 			expect(t, b, tt.when)
 		} else {
-			expect(t, b, tt.when, "rename of [/d/f /d/to] had an open outcome")
+			expect(t, b, tt.when, "rename of [/d/f /d/to] had an unknown outcome")
 		}
 	}
 }
 
-// TestTreeSaw: each part of a status is judged.
+// TestCheckStatus checks that each field of a status is verified.
 func TestTreeSaw(t *testing.T) {
 	b, _ := newBook()
 	tree := Tree{Book: b}
@@ -103,7 +103,7 @@ func TestTreeSaw(t *testing.T) {
 	f.Mode, f.Attribute = 0o640, "7"
 	tree.Wrote("/f", f)
 	tree.Saw("/f", seen(f))
-	expect(t, b, "as it is")
+	expect(t, b, "correct status")
 	for when, harm := range map[string]func(*dfs.FileStatus){
 		"is a complete file": func(s *dfs.FileStatus) { s.Completed = false },
 		"has 99 bytes":       func(s *dfs.FileStatus) { s.Length-- },
@@ -118,10 +118,11 @@ func TestTreeSaw(t *testing.T) {
 	}
 	tree.Lost("/f", failed(dfs.NotFound))
 	tree.Returned("/g", seen(f))
-	expect(t, b, "gone and back", "/f was acknowledged and is lost", "/g was removed and is there")
+	expect(t, b, "lost and resurrected", "/f was acknowledged and is lost", "/g was removed but still exists")
 }
 
-// TestFilesOfDoubtfulTrees checks that a failed directory rename does not excuse a lost or duplicated file.
+// TestIndeterminateRename checks that a failed directory rename does not excuse a lost or
+// duplicated file.
 func TestFilesOfDoubtfulTrees(t *testing.T) {
 	b, _ := newBook()
 	tree := Tree{Book: b}

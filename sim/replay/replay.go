@@ -1,6 +1,6 @@
-// Package replay has saved runs again: it makes a saved.Run of a run that was, and runs one that is read. It owns the rule that
-// a replay is the run of the file or an error; the file's form is package saved's, and what runs is package scenario's. Package
-// lab's commands and package shrink call it.
+// Package replay converts a finished simulation into a saved.Run and runs it again. A replay either
+// reproduces the saved history or returns an error. Package saved defines the file format, and
+// package scenario runs the simulation.
 package replay
 
 import (
@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// Save makes of a run what is needed to have it again. A run that was interrupted (ctx tells) has no history to compare with.
+// Save returns everything needed to replay a run. If ctx is done, the run was interrupted and no
+// history is saved.
 func Save(ctx context.Context, o scenario.Outcome) (saved.Run, error) {
 	text, err := o.Scenario.Text()
 	if err != nil {
@@ -25,25 +26,25 @@ func Save(ctx context.Context, o scenario.Outcome) (saved.Run, error) {
 	return r, nil
 }
 
-// Scenario is what a saved run was a run of.
+// Scenario parses the scenario of a saved run.
 func Scenario(r saved.Run) (*scenario.Scenario, error) {
 	s, err := scenario.Parse([]byte(r.Scenario))
 	if err != nil {
-		return nil, fmt.Errorf("the scenario of the saved run: %w", err)
+		return nil, fmt.Errorf("parse the scenario of the saved run: %w", err)
 	}
 	s.Name = r.Name
 	return s, nil
 }
 
-// ErrOtherVersion says that a saved run is of other code.
-var ErrOtherVersion = errors.New("another version")
+// ErrOtherVersion means that a run was saved by a different version of the code.
+var ErrOtherVersion = errors.New("version mismatch")
 
-// Run runs a saved run again, with o's outputs and the saved seed. It is an error when the history is another one, and an
-// ErrOtherVersion, before anything is run, when the code is another: with anyVersion it is run all the same, and its
-// history is not compared. The outcome is whole also with an error of the history.
+// Run replays a saved run with its seed and with the outputs in o. It returns ErrOtherVersion,
+// without running, if the code version differs. If the history differs, it returns the complete
+// outcome and an error. anyVersion disables both checks.
 func Run(ctx context.Context, r saved.Run, o scenario.Options, anyVersion bool) (scenario.Outcome, error) {
 	if err := r.Check(saved.Version()); err != nil && !anyVersion {
-		return scenario.Outcome{}, fmt.Errorf("%w: %w; build the commit that is named, or run it all the same with --any-version", ErrOtherVersion, err)
+		return scenario.Outcome{}, fmt.Errorf("%w: %w; build that commit, or use --any-version", ErrOtherVersion, err)
 	}
 	s, err := Scenario(r)
 	if err != nil {

@@ -31,7 +31,7 @@ func run(t *testing.T, seed uint64) saved.Run {
 	return r
 }
 
-// TestReplay: the run comes back, by its seed and its scenario.
+// TestReplay checks that a replay reproduces the saved history.
 func TestReplay(t *testing.T) {
 	r := run(t, 7)
 	if r.Name != "small" || r.Seed != 7 || r.Sort != "a" || r.Failure != "b" || r.Version != saved.Version() {
@@ -43,8 +43,8 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// TestReplayOfAnother: other code is refused before it runs, unless that is wished; another history and a scenario that cannot be
-// are errors.
+// TestReplayMismatch checks that a different code version is rejected unless anyVersion is set, and
+// that a different history or an invalid scenario is an error.
 func TestReplayOfAnother(t *testing.T) {
 	r := run(t, 7)
 	other := r
@@ -73,7 +73,8 @@ func TestReplayOfAnother(t *testing.T) {
 	}
 }
 
-// TestInterrupted: what was interrupted is saved without a history, and an interrupted replay is an error.
+// TestInterrupted checks that an interrupted run is saved without a history, and that an
+// interrupted replay returns an error.
 func TestInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

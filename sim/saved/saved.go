@@ -1,9 +1,9 @@
-// Package saved is what it takes to have a run of the simulator again: its scenario, its seed, the code that it was run with, and
-// the history and the failure that it showed. It owns the two forms of that: a scenario's file with a head of comments, which
-// `sim run --scenario` takes as it is, and the first key of a trace's file. It runs nothing, and does not know what a
-// scenario's keys mean.
+// Package saved reads and writes saved simulator runs. A saved run consists of a scenario, a seed,
+// the code version, and the resulting history and failure.
 //
-// Sweeps and the shrinking of failures write such files, traces carry one, and `sim replay` and `sim shrink` read them.
+// There are two encodings: a scenario file with a header of comments, which `sim run --scenario`
+// accepts unchanged, and the first key of a trace file. The package treats the scenario as opaque
+// text. `sim sweep` and `sim shrink` write saved runs, and `sim replay` and `sim shrink` read them.
 package saved
 
 import (
@@ -21,31 +21,33 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Format is the version of both forms. A change of what is in them raises it.
+// Format is the version of both encodings. Increment it when they change.
 const Format = 1
 
-// Run is one run that is saved.
+// Run is a saved run.
 //
-// A seed alone is no way to have a run again: one more draw of a random number anywhere in the code gives every later
-// draw another meaning. So the code's version is saved with it, and the history's hash tells afterwards whether it was
-// the same run.
+// A seed alone does not reproduce a run, because one extra random draw anywhere in the code changes
+// all later ones. Run therefore includes the code version, and the history hash confirms that a
+// replay was identical.
 type Run struct {
 	Format  int    `yaml:"-" json:"format"`
-	Version string `yaml:"version" json:"version"` // of the code; see Version
-	Name    string `yaml:"name" json:"name"`       // of the scenario
+	Version string `yaml:"version" json:"version"` // code version; see Version
+	Name    string `yaml:"name" json:"name"`       // scenario name
 	Seed    uint64 `yaml:"seed" json:"seed"`
-	History string `yaml:"history,omitempty" json:"history,omitempty"` // empty: the run was interrupted
-	Sort    string `yaml:"sort,omitempty" json:"sort,omitempty"`       // of the failure: the oracle that saw it, or how the run ended
-	Failure string `yaml:"failure,omitempty" json:"failure,omitempty"` // in words; empty: it held
+	History string `yaml:"history,omitempty" json:"history,omitempty"` // empty if the run was interrupted
+	// Failure kind: the oracle's name, or how the run ended.
+	Sort string `yaml:"sort,omitempty" json:"sort,omitempty"`
+	// Failure message; empty if the run passed.
+	Failure string `yaml:"failure,omitempty" json:"failure,omitempty"`
 	Note    string `yaml:"note,omitempty" json:"note,omitempty"`
-	// Scenario is its file's text.
+	// Scenario is the YAML text of the scenario.
 	Scenario string `yaml:"-" json:"scenario"`
 }
 
-// magic begins the file of a saved run, before the format's number.
+// magic starts a saved run's file and is followed by the format number.
 const magic = "# forebay-lab run, format "
 
-// Write writes r as a scenario's file.
+// Write writes r as a scenario file.
 func (r Run) Write(w io.Writer) error {
 	head, err := yaml.Marshal(r)
 	if err != nil {
@@ -61,8 +63,8 @@ func (r Run) Write(w io.Writer) error {
 	return err
 }
 
-// Save writes r to a file, of which there is all or nothing.
-// The new file is written beside the old one and renamed. It is not synced: a saved run can be run again.
+// Save atomically writes r to a file by renaming a temporary file. It does not fsync, because the
+// run can be repeated.
 func (r Run) Save(path string) error {
 	var b bytes.Buffer
 	err := r.Write(&b)
@@ -78,8 +80,7 @@ func (r Run) Save(path string) error {
 	return err
 }
 
-// Load reads a saved run from a file of either form. What is no such file, or of another format, is an error that says what to
-// do instead. Whether the code is the same is for Check to say.
+// Load reads a saved run in either encoding. It does not check the code version; see Check.
 func Load(path string) (Run, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -93,14 +94,15 @@ func Load(path string) (Run, error) {
 	return r, nil
 }
 
-// mostText bounds a scenario's file, which a person can read.
+// maxScenarioBytes limits the size of a scenario file.
 const mostText = 16 << 20
 
-// read tells the two forms apart by their first byte: a trace is JSON, and a saved scenario is YAML that never begins with a brace.
+// read detects the encoding by the first byte: a trace is JSON, and a saved scenario never starts
+// with a brace.
 func read(in io.Reader) (Run, error) {
 	var first [1]byte
 	if _, err := io.ReadFull(in, first[:]); err != nil {
-		return Run{}, errors.New("it is empty")
+		return Run{}, errors.New("the file is empty")
 	}
 	in = io.MultiReader(bytes.NewReader(first[:]), in)
 	if first[0] == '{' {
@@ -111,16 +113,15 @@ func read(in io.Reader) (Run, error) {
 		return Run{}, err
 	}
 	if len(text) > mostText {
-		return Run{}, fmt.Errorf("it has more than %d bytes, which no scenario has", mostText)
+		return Run{}, fmt.Errorf("the file has more than %d bytes, too many for a scenario", mostText)
 	}
 	return parse(string(text))
 }
 
-var errNotSaved = errors.New("it is no saved run: want a trace's file (sim run --trace), or one that sim sweep or sim shrink saved; " +
-	"a scenario without a seed is run by sim run --scenario")
+var errNotSaved = errors.New("not a saved run: want a file written by sim run --trace, sim sweep or sim shrink; " +
+	"to run a plain scenario, use sim run --scenario")
 
-// readTrace reads no more than the first key: traces are large.
-// What follows the first key is not looked at, so that a trace which was cut off still says how to have its run again.
+// readTrace reads only the first key of a trace, because traces are large and may be truncated.
 func readTrace(in io.Reader) (r Run, err error) {
 	d := json.NewDecoder(in)
 	for _, want := range []json.Token{json.Delim('{'), "forebay"} {
@@ -129,19 +130,19 @@ func readTrace(in io.Reader) (r Run, err error) {
 		}
 	}
 	if err := d.Decode(&r); err != nil {
-		return r, fmt.Errorf("its key \"forebay\": %w", err)
+		return r, fmt.Errorf("key \"forebay\": %w", err)
 	}
 	return r, r.checkFormat()
 }
 
 func (r Run) checkFormat() error {
 	if r.Format != Format {
-		return fmt.Errorf("it has format %d, and this forebay-lab reads %d: use the version that wrote it (%s)", r.Format, Format, r.Version)
+		return fmt.Errorf("the file has format %d, but this forebay-lab reads %d: use the version that wrote it (%s)", r.Format, Format, r.Version)
 	}
 	return nil
 }
 
-// parse reads a scenario's file with its head.
+// parse parses a scenario file and its header.
 func parse(text string) (r Run, err error) {
 	first, rest, _ := strings.Cut(text, "\n")
 	number, ok := strings.CutPrefix(first, magic)
@@ -149,7 +150,7 @@ func parse(text string) (r Run, err error) {
 		return r, errNotSaved
 	}
 	if _, err := fmt.Sscan(number, &r.Format); err != nil {
-		return r, fmt.Errorf("its first line is %q: want a format's number at the end", first)
+		return r, fmt.Errorf("the first line is %q: want a format number at the end", first)
 	}
 	var head strings.Builder
 	for line := range strings.Lines(rest) {
@@ -160,40 +161,39 @@ func parse(text string) (r Run, err error) {
 		head.WriteString(strings.TrimPrefix(comment, " "))
 		rest = rest[len(line):]
 	}
-	if r.Format == Format { // else the keys may be others
+	if r.Format == Format { // other formats may have different keys
 		d := yaml.NewDecoder(strings.NewReader(head.String()))
 		d.KnownFields(true)
 		if err := d.Decode(&r); err != nil {
-			return r, fmt.Errorf("its head of comments: %w", err)
+			return r, fmt.Errorf("header: %w", err)
 		}
 	}
 	r.Scenario = strings.TrimPrefix(rest, "\n")
 	return r, r.checkFormat()
 }
 
-// Check tells whether the code that runs is the one that r was run with: with another, a run of the same seed may well be
-// another run.
-// A change that the run does not meet leaves its history as it was: CheckHistory tells, after the run.
+// Check returns an error if r was saved by a different code version, in which case the same seed
+// may give a different run. CheckHistory detects whether it actually did.
 func (r Run) Check(version string) error {
 	if r.Version != version {
-		return fmt.Errorf("it was run with forebay-lab %s, and this is %s: the same seed may give another run", r.Version, version)
+		return fmt.Errorf("the run was saved by forebay-lab %s, but this is %s, so the same seed may give a different run", r.Version, version)
 	}
 	return nil
 }
 
-// CheckHistory tells whether a run of r had the history that r has.
+// CheckHistory returns an error unless history equals the saved history.
 func (r Run) CheckHistory(history string) error {
 	switch {
 	case r.History == "":
-		return errors.New("it has no history to compare with: the run was interrupted when it was saved")
+		return errors.New("no saved history to compare with: the run was interrupted")
 	case r.History != history:
-		return fmt.Errorf("the run has history %s, and the file says %s: it is another run", history, r.History)
+		return fmt.Errorf("the replay has history %s, but the saved run has %s", history, r.History)
 	}
 	return nil
 }
 
-// Version names the code that runs: the commit that it was built from or, where that alone does not make it, the binary's own
-// sum. It is never empty.
+// Version identifies the running code by its commit or, if the tree was modified or the commit is
+// unknown, by a checksum of the executable. It is never empty.
 func Version() string {
 	if build, ok := debug.ReadBuildInfo(); ok {
 		if commit := commitOf(build.Settings); commit != "" {
@@ -216,7 +216,7 @@ func Version() string {
 	return fmt.Sprintf("binary-%.6x", sum.Sum(nil))
 }
 
-// commitOf is the commit of an unchanged tree; empty when there is none.
+// commitOf returns the commit of a build from a clean tree, or "".
 func commitOf(settings []debug.BuildSetting) (commit string) {
 	for _, s := range settings {
 		switch {

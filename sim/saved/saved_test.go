@@ -16,7 +16,7 @@ var example = Run{Format: Format, Version: "0123456789ab", Name: "swarm-17", See
 	Failure: "at 3s: contents: client 1: \"/f\": wrong # byte\nand a second line: {x}", Note: "dropped: all but one\n",
 	Scenario: "# a comment of the scenario's own\nmasters: 1\n\n# and one in between\nmix: {read: 1}\n"}
 
-// write puts a text into a file.
+// write writes text to a temporary file and returns its path.
 func write(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "run")
@@ -26,14 +26,14 @@ func write(t *testing.T, text string) string {
 	return path
 }
 
-// TestBothForms: what is saved comes back, from a file of its own and out of a trace.
+// TestBothEncodings checks that a saved run can be loaded from its own file and from a trace.
 func TestBothForms(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "dir", "run.yaml")
 	if err := example.Save(path); err != nil {
 		t.Fatal(err)
 	}
 	want := example
-	// A scenario's comments at its very beginning would be taken for the head's: an empty line parts them.
+	// An empty line separates the header from any comments at the start of the scenario.
 	if got, err := Load(path); err != nil || got != want {
 		t.Errorf("%v\n got %+v\nwant %+v", err, got, want)
 	}
@@ -50,7 +50,8 @@ func TestBothForms(t *testing.T) {
 	}
 }
 
-// TestHeadIsComments: to who reads the file as a scenario there is nothing but the scenario.
+// TestHeaderIsComments checks that the header consists only of YAML comments, so that the file is a
+// valid scenario.
 func TestHeadIsComments(t *testing.T) {
 	var b bytes.Buffer
 	if err := example.Write(&b); err != nil {
@@ -62,23 +63,23 @@ func TestHeadIsComments(t *testing.T) {
 	}
 	for line := range strings.Lines(head) {
 		if line != "\n" && !strings.HasPrefix(line, "# ") {
-			t.Errorf("the head has the line %q", line)
+			t.Errorf("the header has the line %q", line)
 		}
 	}
 }
 
-// TestNoSavedRun: each error says what is wrong and what to do.
+// TestLoadErrors checks the error message for each kind of invalid file.
 func TestNoSavedRun(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                          "it is empty",
+		"":                          "the file is empty",
 		"masters: 3\n":              "sim run --scenario",
 		"# a comment\nmasters: 3\n": "sim run --scenario",
-		`{"traceEvents": []}`:       "it is no saved run",
-		`{"forebay": 3}`:            `its key "forebay"`,
-		`{"forebay": {"format": 2, "version": "abc"}}`:                               "it has format 2, and this forebay-lab reads 1: use the version that wrote it (abc)",
-		"# forebay-lab run, format 9\n# other: keys\n\nx":                            "it has format 9",
-		"# forebay-lab run, format one\n\nx":                                         "want a format's number",
-		"# forebay-lab run, format 1\n# seed: -1\n\nx":                               "its head of comments",
+		`{"traceEvents": []}`:       "not a saved run",
+		`{"forebay": 3}`:            `key "forebay"`,
+		`{"forebay": {"format": 2, "version": "abc"}}`:                               "has format 2, but this forebay-lab reads 1: use the version that wrote it (abc)",
+		"# forebay-lab run, format 9\n# other: keys\n\nx":                            "has format 9",
+		"# forebay-lab run, format one\n\nx":                                         "want a format number",
+		"# forebay-lab run, format 1\n# seed: -1\n\nx":                               "header: ",
 		"# forebay-lab run, format 1\n# sed: 1\n\nx":                                 "sed",
 		"# forebay-lab run, format 1\n# seed: 1\n\n" + strings.Repeat("x", mostText): "more than",
 	} {
@@ -92,7 +93,7 @@ func TestNoSavedRun(t *testing.T) {
 	}
 }
 
-// TestAnotherRun: other code and another history are told, with both sides.
+// TestMismatchErrors checks that version and history mismatches name both values.
 func TestAnotherRun(t *testing.T) {
 	if err := example.Check("0123456789ab"); err != nil {
 		t.Error(err)
@@ -111,7 +112,8 @@ func TestAnotherRun(t *testing.T) {
 	}
 }
 
-// TestVersion: a commit stands for code only when nothing was changed; else the binary's sum does.
+// TestVersion checks that Version uses the commit only for a clean tree, and the executable's
+// checksum otherwise.
 func TestVersion(t *testing.T) {
 	revision := debug.BuildSetting{Key: "vcs.revision", Value: "0123456789abcdef"}
 	for modified, want := range map[string]string{"false": "0123456789ab", "true": ""} {
@@ -122,7 +124,8 @@ func TestVersion(t *testing.T) {
 	if got := commitOf(nil); got != "" {
 		t.Errorf("without a repository: %q", got)
 	}
-	if v := Version(); !strings.HasPrefix(v, "binary-") || len(v) != len("binary-")+12 || v != Version() { // a test's binary has no commit
+	if v := Version(); !strings.HasPrefix(v, "binary-") || len(v) != len("binary-")+12 || v != Version() {
+		// A test binary has no commit.
 		t.Errorf("version %q", v)
 	}
 }

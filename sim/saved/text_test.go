@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// FuzzSaved: whatever a failure says and however a scenario is written, a saved run comes back as it was: words of a failure come out
-// of production code and may hold anything that a log does.
+// FuzzSaved checks that a saved run survives a round trip with arbitrary text. Failure messages
+// come from production code and may contain any characters.
 func FuzzSaved(f *testing.F) {
 	f.Add("name", "it failed: \"x\"", "", "masters: 1\n", uint64(1))
 	f.Add("# name", "two\nlines\n", "- a\n- b", "# a comment first\nworkers: 2\n", uint64(0))

@@ -11,18 +11,17 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Operations that change attributes and caches, and those on what all users share.
+// This file has the operations on attributes, caches, and files shared by all clients.
 
-// changed is a copy of a file's state with another attribute.
-//
-// It is a copy since the file before the change is needed, too: a change that fails leaves both in doubt.
+// withChange returns a modified copy of f. The original is still needed if the mutation fails with
+// an unknown outcome.
 func changed(f *oracle.File, change func(*oracle.File)) *oracle.File {
 	c := *f
 	change(&c)
 	return &c
 }
 
-// attribute notes the outcome of a change of p's attributes alone.
+// recordAttrChange records the outcome of a change to p's attributes, and returns err.
 func (u *user) attribute(what string, p dfs.Path, after *oracle.File, err error) error {
 	u.once(what, p, err)
 	if err != nil {
@@ -33,19 +32,19 @@ func (u *user) attribute(what string, p dfs.Path, after *oracle.File, err error)
 	return nil
 }
 
-// chmod gives a file of the user's own another mode.
+// chmod changes the mode of one of the user's files.
 func (u *user) chmod(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
 		return nil
 	}
-	mode := 0o400 | uint32(u.rng.IntN(0o400)) // the owner may read it
+	mode := 0o400 | uint32(u.rng.IntN(0o400)) // always readable by the owner
 	err := u.c.SetAttr(ctx, p, client.Attributes{Mode: &mode})
 	return u.attribute("chmod", p, changed(u.tree.File(p), func(f *oracle.File) { f.Mode = mode }), err)
 }
 
-// xattr makes the extended attribute of a file that has none, and removes that of a file that has one: a second time of
-// either is refused.
+// xattr creates the extended attribute of a file, or removes it if it exists. Either request would
+// fail if it were applied twice.
 func (u *user) xattr(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
@@ -59,14 +58,12 @@ func (u *user) xattr(ctx context.Context) error {
 	u.made++
 	value := strconv.Itoa(u.made)
 	err := u.c.SetXattr(ctx, p, oracle.AttributeName, []byte(value), client.XattrCreate)
-	return u.attribute("make attribute", p, changed(f, func(f *oracle.File) { f.Attribute = value }), err)
+	return u.attribute("create attribute", p, changed(f, func(f *oracle.File) { f.Attribute = value }), err)
 }
 
-// intrude has somebody else try what the modes of a file of the user's own, and of the directory that it is in, forbid. What
-// such a request is told when it fails in another way says nothing: it must not take effect however often it is tried.
-//
-// Files that were never given a mode are only tried to be removed: what the cluster makes them with may let strangers
-// read.
+// deniedAccess tries to read or remove one of the user's files as an unprivileged user. The request
+// must never succeed, however often it is retried. Files with the default mode may be
+// world-readable, so only their removal is attempted.
 func (u *user) intrude(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
@@ -87,8 +84,8 @@ func (u *user) intrude(ctx context.Context) error {
 	return err
 }
 
-// free drops cached copies of a file, which must change nothing that anybody is told of it.
-// Nothing is noted: whoever reads the file next must get the same bytes, wherever they come from.
+// free evicts the cached replicas of a file. It records nothing, because later reads must return
+// the same bytes.
 func (u *user) free(ctx context.Context) error {
 	p, own := u.mine()
 	if i, ok := u.shared(); ok && (!own || u.rng.IntN(2) == 0) {
@@ -102,10 +99,9 @@ func (u *user) free(ctx context.Context) error {
 	return err
 }
 
-// persist has a file of the user's own that only workers have brought to the under store.
-// From then on the file is judged as one that was written asynchronously: it must be in the under store in the end.
-//
-// It can be none as well: somebody was faster, or the answer to a first try was lost.
+// persist requests persistence of one of the user's MUST_CACHE files. From then on the file is
+// checked like an ASYNC_THROUGH file: it must eventually reach the under store. Persist may report
+// zero files if an earlier attempt succeeded and its response was lost.
 func (u *user) persist(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok || u.tree.File(p).WriteType != dfs.WriteMustCache {
@@ -113,14 +109,13 @@ func (u *user) persist(ctx context.Context) error {
 	}
 	n, err := u.c.Persist(ctx, p, u.rng.IntN(2) == 0)
 	if err == nil && n > 1 {
-		u.r.book.Violation("acknowledged", "client %d: persist of %s alone counts %d files", u.id, p, n)
+		u.r.book.Violation("acknowledged", "client %d: persist of the single file %s reported %d files", u.id, p, n)
 	}
 	return u.attribute("persist", p, changed(u.tree.File(p), func(f *oracle.File) { f.WriteType = dfs.WriteAsyncThrough }), err)
 }
 
-// load has the metadata of all shared files loaded, which changes nothing of what anybody is told.
-//
-// Each of them is there from before the mount, so that fewer than all is wrong.
+// loadMetadata loads the metadata of all shared files. They all predate the mount, so a lower count
+// is a violation.
 func (u *user) load(ctx context.Context) error {
 	if u.r.s.Files == 0 {
 		return nil
@@ -132,7 +127,8 @@ func (u *user) load(ctx context.Context) error {
 	return err
 }
 
-// locate asks where the blocks of a file of the user's own are: that is a guess, but there are as many as the file has.
+// locate gets the block locations of one of the user's files. Locations are only hints, so it
+// checks only that a file has blocks exactly if it is not empty.
 func (u *user) locate(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
@@ -145,9 +141,8 @@ func (u *user) locate(ctx context.Context) error {
 	return err
 }
 
-// post writes the next number on a board.
-// One at a time writes a board, since numbers must come in their order for the oracle to judge them. Half of the boards are the
-// content of a file, half an attribute of a directory: the two go different ways through the cluster.
+// writeRegister writes the next value to a random register. Half of the registers are file contents
+// and half are extended attributes, which exercise different code paths.
 func (u *user) post(ctx context.Context) error {
 	i := u.rng.IntN(u.r.boards.Len())
 	number, ok := u.r.boards.Write(i)
@@ -165,8 +160,8 @@ func (u *user) post(ctx context.Context) error {
 	return err
 }
 
-// look reads a board.
-// Look notes the least number that it may see before it asks: what is written meanwhile may be seen or not.
+// readRegister reads a random register. The oracle fixes the lowest acceptable value before the
+// request is sent.
 func (u *user) look(ctx context.Context) error {
 	i := u.rng.IntN(u.r.boards.Len())
 	p, l := u.r.boards.BoardPath(i), u.r.boards.Look(i, u.id)
@@ -186,10 +181,10 @@ func (u *user) look(ctx context.Context) error {
 	return err
 }
 
-// race makes a file that other users make at about the same time, and looks who has made it.
-// Exactly one may be told that it made the file, and everybody must read what that one wrote.
+// contendedCreate exclusively creates a file that other users create at about the same time, and
+// reads it back. At most one create may succeed, and all reads must return its content.
 func (u *user) race(ctx context.Context) error {
-	const moment = 2 // seconds that a race lasts
+	const moment = 2 // seconds for which all users pick the same name
 	p := dfs.Path(fmt.Sprintf("/races/%d", int(u.r.w.Sched.Elapsed().Seconds())/moment))
 	u.r.races.Begin(p)
 	err := u.make(ctx, p, []byte(strconv.Itoa(u.id+1)))
@@ -200,27 +195,27 @@ func (u *user) race(ctx context.Context) error {
 	winner := u.r.races.Winner(p)
 	text, err := u.c.ReadFile(ctx, p)
 	if err == nil {
-		found, _ := strconv.Atoi(string(text)) // 0 is nobody
+		found, _ := strconv.Atoi(string(text)) // 0 matches no client
 		u.r.races.Saw(u.id, p, winner, found)
 	}
-	if dfs.IsKind(err, dfs.Incomplete) || dfs.IsKind(err, dfs.NotFound) && winner == 0 { // the other is not yet done, or gave up
+	if dfs.IsKind(err, dfs.Incomplete) || dfs.IsKind(err, dfs.NotFound) && winner == 0 {
+		// The other writer is still writing, or has aborted.
 		return nil
 	}
 	return err
 }
 
-// pinned is a file that was pinned before any of it was cached, and then read.
+// pinnedFile is a file that was pinned before any of it was cached, and then read.
 type pinned struct {
 	path   dfs.Path
 	status *dfs.FileStatus
 }
 
-// pin makes a file in the under store alone, pins it, and reads it: what workers cache of it is pinned from the first page
-// on. It unpins and removes the oldest one when there are some.
-// The order matters to the oracle: a page that was cached before its file was pinned might rightly be evicted in between.
+// pin writes a file to the under store only, pins it, and reads it, so that every cached page is
+// pinned from the start. A page cached before the pin could legitimately be evicted. If the user
+// already has several pinned files, pin instead unpins and removes the oldest.
 func (u *user) pin(ctx context.Context) error {
-	// Pinned pages are never evicted. Small caches of swarms must have room for others, or nothing else would ever be
-	// cached.
+	// Pinned pages are never evicted, so limit them to leave space in small caches.
 	const most = 3
 	if len(u.pins) >= most {
 		p := u.pins[0]
@@ -243,7 +238,7 @@ func (u *user) pin(ctx context.Context) error {
 		return err
 	}
 	if !s.Pinned {
-		u.r.book.Violation("kept", "client %d: %s was pinned, and its status says that it is not", u.id, c.Name)
+		u.r.book.Violation("kept", "client %d: %s was pinned, but its status is unpinned", u.id, c.Name)
 	}
 	err = u.check(ctx, c.Name, &oracle.File{Content: c, WriteType: dfs.WriteThrough, Layout: oracle.Layout{File: s.File()}})
 	if err == nil {

@@ -10,21 +10,22 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// mostReports is how many seconds the last changes of workers may take to reach the leader, and its commands to reach them.
-// The wait is of virtual time, and ends as soon as all agree.
+// maxReportRounds is how many virtual seconds checkBlocks waits for block reports and the leader's
+// commands to be delivered.
 const mostReports = 30
 
-// reportedWithin is how soon a worker reports a block that it has cached, in a run without faults.
+// blockReportDelay is the longest time before a worker reports a newly cached block, in a run
+// without faults.
 const reportedWithin = 2 * time.Second
 
-// beingWritten stands for the version of a file that may have any.
+// beingWritten is the placeholder version of an incomplete file. It matches any version.
 const beingWritten = 0
 
-// judgeBlocks compares what the leader knows of blocks with what workers hold, and that with the files that there are and their
-// versions. Both are given some time, since the judge's own reads have changed them. there is nil when nothing is known of
-// files.
+// checkBlocks compares the leader's block map with the workers' blocks, and those with the existing
+// file versions. It retries for a while, because the final check's own reads change the caches.
+// versions is nil if the files could not be listed.
 func (r *run) judgeBlocks(ctx context.Context, there map[dfs.InodeID]uint32) error {
-	if r.s.Blocks > 0 { // workers report blocks that they do not hold
+	if r.s.Blocks > 0 { // synthetic blocks would never match
 		return nil
 	}
 	for i := 0; ; i++ {
@@ -50,13 +51,14 @@ func (r *run) judgeBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 	}
 }
 
-// leaveCachedBlocks are the operations that can leave cached blocks of a removed file to eviction.
+// leaveCachedBlocks lists the operations after which blocks of a removed file may stay cached until
+// they are evicted.
 var leaveCachedBlocks = []string{"overwrite", "jostle", "patch", "mount", "job", "link", "mirror", "collide", "symlink", "resync"}
 
-// mustBeGone reports whether it is a violation for a worker to still hold f. Pinned and unpersisted
-// blocks are never evicted, so they must be dropped when their file is removed or overwritten, even
-// under faults. Other blocks of a removed file must be dropped only if the run had no fault and
-// none of leaveCachedBlocks, and the file was not read just before its removal.
+// mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and
+// unpersisted blocks are never evicted, so they must be dropped when their file is removed or
+// overwritten, even under faults. Other blocks of a removed file must be dropped only if the run
+// had no fault and none of leaveCachedBlocks, and the file was not read just before its removal.
 func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted || f.Pinned {
@@ -66,9 +68,8 @@ func (r *run) mustBeGone(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
 	return !ok && !justRead && r.quiet() && !slices.ContainsFunc(leaveCachedBlocks, func(name string) bool { return r.s.Mix[name] > 0 })
 }
 
-// held is what workers hold as whole blocks, worker by worker.
-//
-// All of it in one batch: no task runs meanwhile, so that the workers are compared at one and the same moment.
+// heldBlocks returns the complete blocks on all running workers. No goroutine runs meanwhile, so
+// the result is a consistent snapshot.
 func (r *run) held() (all []blockstore.Held) {
 	for i := range r.cluster.Workers {
 		if w := r.cluster.Worker(i); w != nil {
@@ -79,5 +80,5 @@ func (r *run) held() (all []blockstore.Held) {
 	return all
 }
 
-// quiet tells whether nothing has gone wrong in a run, by its own doing.
+// faultFree reports whether the run has had no faults and has no buggify points enabled.
 func (r *run) quiet() bool { return r.report.Faults == 0 && len(r.s.Paths) == 0 }

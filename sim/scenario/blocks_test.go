@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestBlocksAreJudged: a cluster that is well knows its blocks; one that keeps those of a dead worker, or that holds what is of
-// no file, is told of.
+// TestCheckBlocks checks that checkBlocks passes on a healthy cluster, and reports orphaned blocks
+// and those of a dead worker.
 func TestBlocksAreJudged(t *testing.T) {
 	s := &Scenario{Name: "blocks", Masters: 1, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute, Rate: 1, FileSize: 5000,
 		Mix: map[string]int{"write": 1}, WorkerLostAfter: time.Hour}
@@ -36,18 +36,18 @@ func TestBlocksAreJudged(t *testing.T) {
 	}
 	ok(t, r.step(t.Context(), 10*time.Second))
 	n := len(r.held())
-	if n < 5 || n > 10 { // some files have a time to live, after which their copies go
-		t.Fatalf("%d blocks are held of 10 files", n)
+	if n < 5 || n > 10 { // a TTL frees the replicas of some files
+		t.Fatalf("workers hold %d blocks for 10 files", n)
 	}
 	judged(nil, "")
-	judged(map[dfs.InodeID]uint32{}, fmt.Sprintf("workers hold something of %d files", n))
+	judged(map[dfs.InodeID]uint32{}, fmt.Sprintf("workers hold blocks of %d deleted files", n))
 	r.cluster.Workers[0].Crash()
-	judged(nil, fmt.Sprintf("the leader knows of %d blocks, and workers hold ", n))
+	judged(nil, fmt.Sprintf("the block map has %d blocks, but workers hold ", n))
 }
 
-// TestQuietRunsAreTold: what ends without a fault is looked for by the name that the code has for it.
+// TestSessionProbeExists checks that sessionEnds names a registered probe.
 func TestQuietRunsAreTold(t *testing.T) {
 	if !slices.Contains(host.Probes(), sessionEnds) {
-		t.Errorf("there is no state %q", sessionEnds)
+		t.Errorf("no probe %q", sessionEnds)
 	}
 }

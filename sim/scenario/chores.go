@@ -11,9 +11,10 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// What operators do while the load goes on. These operations need workers that do jobs.
+// This file has the administrative operations. Most of them require job executors.
 
-// needsJobs tells whether workers run executors, which cost events in a large cluster also when they have nothing to do.
+// needsJobs reports whether workers must run job executors. Idle executors still generate events,
+// which slows down large clusters.
 func (s *Scenario) needsJobs() bool {
 	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"] + s.Mix["mirror"] + s.Mix["symlink"]
 	for _, g := range s.Groups {
@@ -22,7 +23,8 @@ func (s *Scenario) needsJobs() bool {
 	return n > 0 || slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == kindRetireWorker })
 }
 
-// job has a small tree persisted, synced over another one, moved and checked. A job may fail under faults; one that says it is done, is.
+// job persists, syncs, moves and checks a small tree with jobs. A job may fail under faults, but
+// one that reports success must have done its work.
 func (u *user) job(ctx context.Context) error {
 	dir := u.scratch()
 	from, synced, moved := dir.Join("from"), dir.Join("synced"), dir.Join("moved")
@@ -42,9 +44,9 @@ func (u *user) job(ctx context.Context) error {
 	)
 }
 
-// mirror runs copy --delete while the under store fails every request for one path of the source.
-// The target's file of that name must survive, because an error does not prove that the source lacks
-// it. Once the store answers again, the job must remove the file.
+// mirror runs copy --delete while the under store fails every request for one source path. The
+// target's file of that name must survive, because an error does not prove that the source lacks
+// it. Once the under store recovers, the job must remove the file.
 func (u *user) mirror(ctx context.Context) error {
 	dir := u.scratch()
 	from, to := dir.Join("from"), dir.Join("to")
@@ -76,17 +78,18 @@ func (u *user) mirror(ctx context.Context) error {
 	)
 }
 
-// runJob waits for a job, which it now and then pauses on the way. The error of one that has failed is Unavailable.
+// runJob submits a job, sometimes pauses it, and waits for it to finish. It returns Unavailable if
+// the job fails.
 func (u *user) runJob(ctx context.Context, spec Job) error {
 	j, err := u.c.SubmitJob(ctx, spec.spec())
 	if err == nil && u.rng.IntN(4) == 0 {
-		_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_PAUSE) // it may have ended
+		_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_PAUSE) // fails if the job has finished
 	}
 	if err == nil {
 		j, err = u.awaitJob(ctx, j)
 	}
 	if err == nil && j.State != proto.JobState_JOB_DONE {
-		err = dfs.Errorf(dfs.Unavailable, spec.Kind, spec.Path, "the job is %v", j.State)
+		err = dfs.Errorf(dfs.Unavailable, spec.Kind, spec.Path, "the job ended in state %v", j.State)
 	}
 	return err
 }
@@ -95,7 +98,7 @@ func (u *user) runJob(ctx context.Context, spec Job) error {
 func (u *user) awaitJob(ctx context.Context, j *proto.Job) (_ *proto.Job, err error) {
 	for err == nil && j.Finished == 0 {
 		if j.State == proto.JobState_JOB_PAUSED {
-			_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_RESUME) // else with the next look
+			_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_RESUME) // retried at the next poll
 		}
 		if err = u.node.Sleep(ctx, jobLook/10); err == nil {
 			j, err = u.c.Job(ctx, j.Id)
@@ -104,8 +107,8 @@ func (u *user) awaitJob(ctx context.Context, j *proto.Job) (_ *proto.Job, err er
 	return j, err
 }
 
-// drain has a worker give up what only it has, and stay after all. Nobody's data may suffer. The first user alone does it, and never to the
-// last workers that writers need.
+// drain decommissions a worker for three seconds and then recommissions it, which must not lose
+// data. Only the first user does this, and only if enough workers remain for writes.
 func (u *user) drain(ctx context.Context) error {
 	if u.id != 0 || u.r.s.Workers <= max(u.r.s.Replicas, 1) || u.r.draining {
 		return nil
@@ -126,7 +129,7 @@ func (u *user) drain(ctx context.Context) error {
 	return recommission(ctx, u.c)
 }
 
-// recommission has all workers stay, also those whose drain was cut off.
+// recommission recommissions all workers, including those left over from an interrupted drain.
 func recommission(ctx context.Context, c *client.Client) error {
 	leaving, err := c.Decommission(ctx)
 	for i := 0; err == nil && i < len(leaving); i++ {
@@ -135,7 +138,8 @@ func recommission(ctx context.Context, c *client.Client) error {
 	return err
 }
 
-// pending lists what waits for the under store in the user's home: never a file that was written through to it.
+// persistStatus lists the files in the user's home that await persistence. A written-through file
+// must never appear.
 func (u *user) pending(ctx context.Context) error {
 	if u.tree.Len() == 0 {
 		return nil
@@ -145,7 +149,7 @@ func (u *user) pending(ctx context.Context) error {
 			return err
 		}
 		if f := u.tree.File(dfs.Path(waiting.Path)); f != nil && f.Through() {
-			u.r.book.Violation("persisted", "client %d: %s was written %v, and is listed as %v", u.id, waiting.Path, f.WriteType, waiting)
+			u.r.book.Violation("persisted", "client %d: %s was written with %v, but is listed as %v", u.id, waiting.Path, f.WriteType, waiting)
 		}
 	}
 	return nil

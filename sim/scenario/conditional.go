@@ -18,11 +18,11 @@ const sharedLogs = 2
 type appendLog [sharedLogs][]string
 
 // appendRecord appends a unique record to a shared log as a FUSE mount does: it reads a version and
-// overwrites exactly that one. Half of the writers take an open write over, so that uploads finish
-// after they were superseded.
+// conditionally overwrites it. Half of the writers preempt an open write, so that some uploads
+// finish after they were superseded.
 //
-// The oracle: every version that is read holds each record that was acknowledged before, once. Half
-// of the reads compare with the under store first, which finds a late upload that replaced the object.
+// Every version that is read must contain each previously acknowledged record exactly once. Half of
+// the reads sync with the under store first, to detect a late upload that replaced the object.
 func (u *user) appendRecord(ctx context.Context) error {
 	i := u.rng.IntN(sharedLogs)
 	p, acknowledged := dfs.Path(fmt.Sprintf("/logs/%d", i)), u.r.appends[i]
@@ -33,7 +33,7 @@ func (u *user) appendRecord(ctx context.Context) error {
 	s, err := u.c.Stat(ctx, p, how...)
 	if dfs.IsKind(err, dfs.NotFound) {
 		if len(acknowledged) > 0 {
-			u.r.book.Violation("acknowledged", "client %d: %s is gone after %d appends", u.id, p, len(acknowledged))
+			u.r.book.Violation("acknowledged", "client %d: %s is missing after %d appends", u.id, p, len(acknowledged))
 		}
 		s, err = u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithMode(0o666))
 	}
@@ -84,11 +84,11 @@ func (u *user) readVersion(ctx context.Context, s *dfs.FileStatus) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // it was only read
+	defer func() { _ = f.Close() }() // read-only
 	return readAt(f, 0, s.Length)
 }
 
-// unlessRaced drops the errors that mean that another writer came first.
+// ignoreWriteConflict returns nil if err means that another writer came first.
 func unlessRaced(err error) error {
 	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.Incomplete) || dfs.IsKind(err, dfs.AlreadyExists) {
 		return nil
@@ -96,10 +96,9 @@ func unlessRaced(err error) error {
 	return err
 }
 
-// directoryTimes adds, renames and removes an entry in a directory of the user's own.
-//
-// The oracle: each acknowledged step advances the directory's modification and change times at the
-// master, and a cached status catches up with them.
+// directoryTimes adds, renames and removes an entry in one of the user's directories. Each step
+// must advance the directory's mtime and ctime at the master, and the metadata cache must catch up
+// within a second.
 func (u *user) directoryTimes(ctx context.Context) error {
 	dir := dfs.Path(fmt.Sprintf("/times/%d", u.id))
 	if err := u.c.Mkdir(ctx, dir, client.WithParents()); err != nil {
@@ -126,7 +125,7 @@ func (u *user) directoryTimes(ctx context.Context) error {
 		// The first time may come from another clock: the under store's, or an earlier leader's.
 		advanced := after.ModTime.After(before.ModTime) || i == 0 && !after.ModTime.Equal(before.ModTime)
 		if !advanced || !after.ChangeTime.After(before.ChangeTime) {
-			u.r.book.Violation("acknowledged", "client %d: step %d took the times of %s from %v and %v to %v and %v",
+			u.r.book.Violation("acknowledged", "client %d: step %d changed the mtime and ctime of %s from %v and %v to %v and %v",
 				u.id, i, dir, before.ModTime, before.ChangeTime, after.ModTime, after.ChangeTime)
 		}
 		before = after

@@ -11,10 +11,11 @@ import (
 	"github.com/forebay/forebay/system/job"
 )
 
-// convergeLimit is longer than a job takes to give up: one that persists waits a minute in each of its ten tries for a worker to come back.
+// convergeLimit exceeds the time after which any job fails. A persist job makes ten attempts and
+// waits a minute for a worker in each.
 const convergeLimit = 20 * time.Minute
 
-// await runs the world until something is so, for convergeLimit at most.
+// await runs the simulation until done returns true, or for at most convergeLimit.
 func (r *run) await(ctx context.Context, so func() bool) error {
 	for began := r.w.Sched.Elapsed(); !so() && r.w.Sched.Elapsed()-began < convergeLimit; {
 		if err := r.step(ctx, 5*time.Second); err != nil {
@@ -24,20 +25,23 @@ func (r *run) await(ctx context.Context, so func() bool) error {
 	return nil
 }
 
-// judgeJobs waits for the operator's jobs. It comes before the judge, for whom nothing may change any more.
+// checkJobs waits for the scenario's jobs to finish and checks their states. It runs before the
+// final check, which needs an idle cluster.
 func (r *run) judgeJobs(ctx context.Context) error {
 	running := func(j JobOutcome) bool { return !j.ended }
 	if err := r.await(ctx, func() bool { return !slices.ContainsFunc(r.report.Jobs, running) }); err != nil {
 		return err
 	}
 	for _, j := range r.report.Jobs {
-		oracle.Convergence{Book: r.book}.Job(j.Job, j.State, j.ended, r.quiet() && r.s.WorkerCache == 0) // a small one may be full
+		// A small cache may fill up.
+		oracle.Convergence{Book: r.book}.Job(j.Job, j.State, j.ended, r.quiet() && r.s.WorkerCache == 0)
 	}
 	return nil
 }
 
-// copied reads from the under store what jobs that are done have made of the shared files: each copy, where later moves of it have
-// taken it. A move that failed leaves it open where each file is.
+// checkCopies verifies in the under store the copies of the shared files that successful jobs have
+// made, following later moves. It skips copies whose move failed, because their location is
+// unknown.
 func (j *judge) copied() {
 	var copies []string
 	for i, spec := range j.r.s.Jobs {
@@ -56,14 +60,14 @@ func (j *judge) copied() {
 	}
 }
 
-// changes tells whether a job writes or removes anything in a tree.
+// modifies reports whether the job writes or removes anything in tree.
 func (j Job) changes(tree dfs.Path) bool {
 	meets := func(p string) bool { return tree.Contains(dfs.MustPath(p)) || dfs.MustPath(p).Contains(tree) }
 	return j.Target != "" && meets(j.Target) || j.Kind == job.Move && meets(j.Path)
 }
 
-// judgeReplicas waits until each block is on as many workers as its file asks for. It counts on the workers' disks, since
-// a leader that miscounts would repair nothing and say that all is well.
+// checkReplicas waits until every block reaches its file's minimum replication. It counts replicas
+// on the workers, because a leader with a wrong block map would hide the problem.
 func (r *run) judgeReplicas(ctx context.Context, files []*dfs.FileStatus) error {
 	if len(files) == 0 {
 		return nil

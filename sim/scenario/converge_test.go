@@ -11,12 +11,13 @@ import (
 
 const fewReaders = "workers: 3\nclients: 2\nduration: 20s\nrate: 1\nfiles: 12\nmix: {read: 1}\n"
 
-// TestConvergenceIsJudged: a run with a time to settle waits for jobs and copies, and tells of those that never come.
+// TestConvergenceIsChecked checks that a run with a settle time waits for jobs and replicas, and
+// reports those that never complete.
 func TestConvergenceIsJudged(t *testing.T) {
 	for name, test := range map[string]struct{ text, want string }{
-		"a copy that is moved on":  {"fileSize: 1KiB\njobs: [{kind: copy, path: /shared, target: /a}, {at: 15s, kind: move, path: /a, target: /b}]", ""},
-		"copies after a lost disk": {"fileSize: 1KiB\npolicies: [{pattern: /shared, replicas: 2}]\nfaults: [{at: 19s, kind: wipe-worker, for: 1s}]", ""},
-		"a job that cannot begin":  {"jobs: [{kind: load, path: /nothing}]", "job load /nothing is not submitted"},
+		"a copy that is then moved":  {"fileSize: 1KiB\njobs: [{kind: copy, path: /shared, target: /a}, {at: 15s, kind: move, path: /a, target: /b}]", ""},
+		"replicas after a lost disk": {"fileSize: 1KiB\npolicies: [{pattern: /shared, replicas: 2}]\nfaults: [{at: 19s, kind: wipe-worker, for: 1s}]", ""},
+		"a job that cannot start":    {"jobs: [{kind: load, path: /nothing}]", "job load /nothing is not submitted"},
 	} {
 		s, err := Parse([]byte(fewReaders + "masters: 1\nsettle: 1s\n" + test.text))
 		if err != nil {
@@ -29,7 +30,8 @@ func TestConvergenceIsJudged(t *testing.T) {
 	}
 }
 
-// TestCopiesAreRead: the word of a job is not taken for its work. Here none has run, so that whatever is looked for is missing.
+// TestCheckCopies checks that the output of a successful job is verified in the under store. No job
+// actually runs, so every expected file is missing.
 func TestCopiesAreRead(t *testing.T) {
 	for states, want := range map[[2]string]string{
 		{"done", "done"}:   "/b/0000/file-0000000",
@@ -55,14 +57,15 @@ func TestCopiesAreRead(t *testing.T) {
 	}
 }
 
-// TestSlipsAreRefused: what would run, and show nothing of what its author meant.
+// TestIneffectiveSettingsAreRejected checks that Parse rejects scenarios that would run but not do
+// what their author intended.
 func TestSlipsAreRefused(t *testing.T) {
 	for text, want := range map[string]string{
 		"faults: [{kind: cut-zone}]":                     `zone "" has no machines`,
 		"racks: 2\nfaults: [{kind: cut-zone, zone: z2}]": "want z0, z1, or more racks",
 		"faults: [{kind: drift, every: 1ns}]":            "want 1ms or more",
 		"workerCache: 4KiB":                              "workerCache is 4096",
-		"model: model.json":                              "model: it is not JSON",
+		"model: model.json":                              "model: invalid JSON",
 	} {
 		if _, err := Parse([]byte(fewReaders + text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
@@ -70,7 +73,7 @@ func TestSlipsAreRefused(t *testing.T) {
 	}
 }
 
-// TestSetFaults: each kind comes once, fits the cluster, and follows from the seed alone.
+// TestSetFaults checks that SetFaults deterministically adds one valid fault of each kind.
 func TestSetFaults(t *testing.T) {
 	a, b := small(t), small(t)
 	a.Racks, b.Racks = 1, 1
@@ -86,7 +89,8 @@ func TestSetFaults(t *testing.T) {
 	}
 }
 
-// TestFaultsOfWaysAndClocks: each has its effect while it lasts, and leaves nothing behind, also when it overlaps itself.
+// TestNetworkAndClockFaults checks that each fault takes effect and is fully undone, even when it
+// overlaps itself.
 func TestFaultsOfWaysAndClocks(t *testing.T) {
 	for kind, lasts := range map[string]func(r *run) bool{
 		"lossy-network": func(r *run) bool { return r.w.Net.Loss > 0 },
@@ -100,7 +104,7 @@ func TestFaultsOfWaysAndClocks(t *testing.T) {
 		first()
 		second()
 		if !during || lasts(r) {
-			t.Errorf("%s: in effect %v, and afterwards %v", kind, during, lasts(r))
+			t.Errorf("%s: in effect during the fault: %v, afterwards: %v", kind, during, lasts(r))
 		}
 		w.Close()
 	}

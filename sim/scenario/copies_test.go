@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestHandedOver: that large answers are handed over, and not copied as on a wire, changes nothing of what happens.
+// TestZeroCopyMessages checks that passing large responses by reference, instead of copying them,
+// does not change the history.
 func TestHandedOver(t *testing.T) {
 	var histories []string
 	for _, copies := range []bool{false, true} {

@@ -10,17 +10,20 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// crowd is where all users make, rename and remove the same few directories, and write files below them, each a name of its own.
-// What each is told depends on the others; what must hold is that namespace and under store are one in the end.
+// contendedDir is the directory in which all users create, rename and remove the same few
+// subdirectories and write uniquely named files. Individual results are unpredictable, but the
+// namespace and the under store must agree at the end.
 const crowd = dfs.Path("/crowd")
 
-// Few, so that users meet at nearly every step.
+// contendedSubdirs is small so that most operations conflict.
 const crowdDirs = 3
 
-// refusals are the errors of a change that was refused and did not happen. Any other leaves its outcome open.
+// rejections lists the error kinds that guarantee that a mutation was not applied. Any other error
+// leaves the outcome unknown.
 var refusals = []dfs.Kind{dfs.NotFound, dfs.AlreadyExists, dfs.NotEmpty, dfs.NotDirectory, dfs.IsDirectory, dfs.InvalidArgument}
 
-// jostle changes a few things in the crowd, one after the other and without a pause, so that users meet.
+// contendedRename performs several mutations in contendedDir back to back, to provoke conflicts
+// with other users.
 func (u *user) jostle(ctx context.Context) error {
 	for range 4 {
 		if err := u.push(ctx); err != nil {
@@ -30,9 +33,9 @@ func (u *user) jostle(ctx context.Context) error {
 	return nil
 }
 
-// push removes a directory, moves one into another or out of it, or writes a file. Nobody remembers what should be
-// there. One answer that leaves a change of directories open therefore makes the judge sync the crowd first, while a
-// failed write only takes out its own name.
+// contendedStep removes a directory, moves one into or out of another, or writes a file. If a
+// directory operation has an unknown outcome, the final check must sync contendedDir first. A
+// failed write only excludes its own file from that check.
 func (u *user) push(ctx context.Context) error {
 	some := func() dfs.Path { return crowd.Join(fmt.Sprintf("d%d", u.rng.IntN(crowdDirs))) }
 	var err error
@@ -47,7 +50,7 @@ func (u *user) push(ctx context.Context) error {
 		u.made++
 		c := oracle.Content{Name: dir.Join(fmt.Sprintf("%d-%d", u.id, u.made)), Size: 100}
 		err = u.make(ctx, c.Name, c.Bytes(), client.WithWriteType(dfs.WriteCacheThrough))
-		if err != nil { // its object may be where it was written: the next sync takes it in
+		if err != nil { // the object may exist in the under store until a sync loads it
 			u.r.crowdLeft[c.Name.Name()] = true
 			return nil
 		}
@@ -59,8 +62,9 @@ func (u *user) push(ctx context.Context) error {
 	return nil
 }
 
-// crowd compares the crowd's files in the namespace, which looks for nothing new, with those in the under store.
-// After a change with an unknown outcome the store may be ahead, so the namespace is synced first.
+// checkContendedDir compares the files under contendedDir in the namespace with those in the under
+// store. It syncs the namespace first only if a mutation had an unknown outcome, because the under
+// store may then be ahead.
 func (j *judge) crowd(ctx context.Context) error {
 	var opts []client.Option
 	if j.r.crowdInDoubt {
@@ -84,7 +88,7 @@ func (j *judge) crowd(ctx context.Context) error {
 	return nil
 }
 
-// storedBelow gathers the files of the under store. Those that wait for their names are not listed.
+// listStored adds the under store's files below dir to all. Temporary objects are not listed.
 func (j *judge) storedBelow(ctx context.Context, dir dfs.Path, all map[dfs.Path]bool) error {
 	for e, err := range j.r.store.List(ctx, string(dir[1:]), "") {
 		switch p := dir.Join(e.Name); {

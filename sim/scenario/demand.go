@@ -7,63 +7,62 @@ import (
 	"time"
 )
 
-// Demand is what a client does, how often, and to which of the shared files. A scenario has one, or groups of clients with one
-// each.
+// Workload describes which operations a client performs, how often, and on which shared files. A
+// scenario has either one workload or one per group of clients.
 //
-// Rate is what a client does when the cluster takes no time. It waits for each answer and pauses after it, so that a
-// slow cluster is asked less, as by people and programs.
+// Clients run in a closed loop: each waits for a response and then pauses. Rate is therefore
+// reached only if operations take no time.
 type Demand struct {
-	Rate  float64        `yaml:"rate,omitempty"`  // operations a second and client
-	Batch int            `yaml:"batch,omitempty"` // operations without a pause; pauses are longer by as much; 0: one
-	Order string         `yaml:"order,omitempty"` // of the shared files: random, or epochs; empty: random
-	Hot   Hot            `yaml:"hot,omitempty"`   // with random
-	Mix   map[string]int `yaml:"mix,omitempty"`   // weights of the operations
+	Rate  float64        `yaml:"rate,omitempty"`  // operations per second per client
+	Batch int            `yaml:"batch,omitempty"` // operations between pauses, which grow in proportion; 0 means 1
+	Order string         `yaml:"order,omitempty"` // access order of the shared files: random (default) or epochs
+	Hot   Hot            `yaml:"hot,omitempty"`   // only with random order
+	Mix   map[string]int `yaml:"mix,omitempty"`   // weight of each operation
 
-	// Of a group: when it begins and ends. 0: with the load.
+	// From and Until limit when a group is active. Zero means no limit.
 	From  time.Duration `yaml:"from,omitempty"`
 	Until time.Duration `yaml:"until,omitempty"`
 }
 
-// Hot makes the first of the shared files hot: Share of all choices fall on Files of them.
-//
-// The other choices fall on all files, the hot ones among them.
+// Hot skews accesses: the fraction Share goes to the first Files shared files, and the rest is
+// uniform over all files.
 type Hot struct {
 	Files int     `yaml:"files"`
 	Share float64 `yaml:"share"`
 }
 
-// Group is a part of the clients, by weight.
+// Group is a subset of the clients with its own workload. Its size is proportional to Weight.
 type Group struct {
 	Name   string `yaml:"name"`
 	Weight int    `yaml:"weight"`
 	Demand `yaml:",inline"`
 }
 
-// The orders in which a client takes shared files.
+// Values of Workload.Order.
 const (
 	orderRandom = "random"
-	// orderEpochs: all clients of the group together take every file once, in an order that looks random, and then in another
-	// one, as the shuffled epochs of a training job with a data loader in each client do.
+	// With orderEpochs, the clients of a group together read every file once per epoch, in a new
+	// pseudorandom order each time, like the data loaders of a training job.
 	orderEpochs = "epochs"
 )
 
 const maxGroups = 16
 
-// check tells what cannot be; where names the demand's place in the file.
+// check validates the workload. Error messages are prefixed with where.
 func (d *Demand) check(where string, files int) error {
 	var err error
-	if !(d.Rate > 0 && d.Rate <= 1000) { // also what is no number
-		err = fmt.Errorf("%srate is %v: want more than 0 and at most 1000 operations a second and client", where, d.Rate)
+	if !(d.Rate > 0 && d.Rate <= 1000) { // also rejects NaN
+		err = fmt.Errorf("%srate is %v: want more than 0 and at most 1000 operations per second per client", where, d.Rate)
 	}
 	err = errors.Join(err, within(where+"batch", d.Batch, 0, 10_000), within(where+"hot.files", d.Hot.Files, 0, files))
 	if d.Order != "" && d.Order != orderRandom && d.Order != orderEpochs {
 		err = errors.Join(err, fmt.Errorf("%sorder is %q: want %s or %s", where, d.Order, orderRandom, orderEpochs))
 	}
 	if !(d.Hot.Share >= 0 && d.Hot.Share <= 1) || (d.Hot.Share > 0) != (d.Hot.Files > 0) {
-		err = errors.Join(err, fmt.Errorf("%shot has %d files and a share of %v: want both, the share at most 1, or neither", where, d.Hot.Files, d.Hot.Share))
+		err = errors.Join(err, fmt.Errorf("%shot has %d files and a share of %v: set both or neither, with a share of at most 1", where, d.Hot.Files, d.Hot.Share))
 	}
 	if d.Hot.Files > 0 && d.Order == orderEpochs {
-		err = errors.Join(err, fmt.Errorf("%sorder is epochs, in which every file comes once: hot means nothing then", where))
+		err = errors.Join(err, fmt.Errorf("%shot cannot be combined with order epochs, which reads every file once", where))
 	}
 	if d.From < 0 || d.Until < 0 || d.Until > 0 && d.Until <= d.From {
 		err = errors.Join(err, fmt.Errorf("%sfrom is %v and until is %v: want 0 or more, and until after from", where, d.From, d.Until))
@@ -71,12 +70,12 @@ func (d *Demand) check(where string, files int) error {
 	return errors.Join(err, checkMix(where, d.Mix))
 }
 
-// demand is that of a scenario without groups.
+// workload returns the workload of a scenario without groups.
 func (s *Scenario) demand() Demand {
 	return Demand{Rate: s.Rate, Batch: s.Batch, Order: s.Order, Hot: s.Hot, Mix: s.Mix}
 }
 
-// checkGroups: a scenario with groups has no demand of its own, which would be nobody's.
+// checkGroups validates the workloads. A scenario with groups must not have a top-level workload.
 func (s *Scenario) checkGroups() error {
 	if len(s.Groups) == 0 {
 		d := s.demand()
@@ -84,10 +83,10 @@ func (s *Scenario) checkGroups() error {
 	}
 	err := within("the number of groups", len(s.Groups), 1, min(maxGroups, max(s.Clients, 1)))
 	if s.Batch != 0 || s.Order != "" || s.Hot != (Hot{}) || len(s.Mix) > 0 {
-		err = errors.Join(err, errors.New("batch, order, hot and mix belong into the groups"))
+		err = errors.Join(err, errors.New("batch, order, hot and mix must be set per group"))
 	}
 	if s.Rate != 0 {
-		err = errors.Join(err, errors.New("rate belongs into the groups"))
+		err = errors.Join(err, errors.New("rate must be set per group"))
 	}
 	for i := range s.Groups {
 		g := &s.Groups[i]
@@ -97,15 +96,15 @@ func (s *Scenario) checkGroups() error {
 	return err
 }
 
-// group is a Demand with what its clients share.
+// group is the runtime form of a Group.
 type group struct {
 	Demand
-	mix     []string // operations by weight
+	mix     []string // operation names, repeated by weight
 	clients int
 }
 
-// groups are the run's, with clients dealt out by weight: each group's share to the nearest, and at least one.
-// Rounding is carried on from group to group, so that the sum is always the number of clients.
+// groups divides the clients among the groups by weight. Each group gets at least one client, and
+// rounding errors carry over so that the sizes add up to Clients.
 func (s *Scenario) groups() []*group {
 	if len(s.Groups) == 0 {
 		return []*group{{Demand: s.demand(), mix: spread(s.Mix), clients: s.Clients}}
@@ -124,8 +123,8 @@ func (s *Scenario) groups() []*group {
 	return all
 }
 
-// pause is how long a client rests until its next operation, of which it has done n. Pauses are exponential, so that clients do
-// not march in step.
+// pause returns the think time after the n-th operation. It is exponentially distributed, so that
+// clients do not synchronize.
 func (u *user) pause(n int) time.Duration {
 	batch := max(u.group.Batch, 1)
 	if n%batch != 0 {
@@ -134,8 +133,8 @@ func (u *user) pause(n int) time.Duration {
 	return time.Duration(u.rng.ExpFloat64() * float64(batch) * float64(time.Second) / u.group.Rate)
 }
 
-// shared chooses one of the files that all users read.
-// In epochs the order is the whole group's: client i takes every n-th place of it, and together they take each file once.
+// pickShared returns the index of a shared file. With orderEpochs, client i of n takes every n-th
+// position of the group's order, starting at i.
 func (u *user) shared() (i int, ok bool) {
 	files := u.r.s.Files
 	switch {
@@ -151,11 +150,12 @@ func (u *user) shared() (i int, ok bool) {
 	return u.rng.IntN(files), true
 }
 
-// shuffled is the i-th of n files in an epoch's order: a permutation that takes no memory. Four rounds of a Feistel network
-// over the next even number of bits; what falls outside of n is permuted again, which ends, since the network permutes.
+// shuffled returns the i-th element of an epoch's pseudorandom permutation of n files. It is
+// computed on demand, because storing a permutation of ten million files per epoch and group would
+// be too expensive.
 //
-// A shuffled list would take memory for each epoch and group, and ten million files have many. A permutation that is a
-// function gives the i-th place without those before it, and every client can ask for its own.
+// It applies a four-round Feistel network over the next even number of bits, and repeats while the
+// result is out of range (cycle walking).
 func shuffled(i, n int, epoch uint64) int {
 	half := (bits.Len(uint(max(n-1, 1))) + 1) / 2
 	mask := uint64(1)<<half - 1

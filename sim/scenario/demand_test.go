@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestShuffled: each epoch's order has every file once, and is neither that of another epoch nor the files' own.
+// TestShuffled checks that each epoch is a permutation that differs from the identity and from the
+// other epochs.
 func TestShuffled(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 10, 1000, 1 << 12, 5000} {
 		orders := map[string]bool{}
@@ -23,7 +24,7 @@ func TestShuffled(t *testing.T) {
 				t.Errorf("%d files, epoch %d: %v...", n, epoch, order[:20])
 			}
 			if slices.Sort(order); order[0] != 0 || len(slices.Compact(order)) != n || order[n-1] != n-1 {
-				t.Fatalf("%d files: epoch %d does not have each once", n, epoch)
+				t.Fatalf("%d files: epoch %d is not a permutation", n, epoch)
 			}
 		}
 		if n >= 1000 && len(orders) != 3 {
@@ -32,7 +33,7 @@ func TestShuffled(t *testing.T) {
 	}
 }
 
-// usersOf are the clients of a scenario that is not run.
+// usersOf returns the users of a scenario without running it.
 func usersOf(s *Scenario) (users []*user) {
 	for i, g := range s.groups() {
 		for number := range g.clients {
@@ -42,7 +43,7 @@ func usersOf(s *Scenario) (users []*user) {
 	return users
 }
 
-// TestEpochs: the clients of a group take each file once before any comes again.
+// TestEpochs checks that the clients of a group read every file once before any file is repeated.
 func TestEpochs(t *testing.T) {
 	s := &Scenario{Clients: 7, Files: 21, Order: orderEpochs}
 	users := usersOf(s)
@@ -63,7 +64,7 @@ func TestEpochs(t *testing.T) {
 	}
 }
 
-// TestHot: the share is kept, within what chance allows.
+// TestHot checks that hot files receive approximately the configured share of accesses.
 func TestHot(t *testing.T) {
 	s := &Scenario{Clients: 1, Files: 1000, Hot: Hot{Files: 3, Share: 0.8}}
 	u := usersOf(s)[0]
@@ -78,7 +79,7 @@ func TestHot(t *testing.T) {
 	}
 }
 
-// TestGroupsShareClients: every client is in a group, every group has one, and weights are kept.
+// TestGroupsShareClients checks that clients are divided by weight and that no group is empty.
 func TestGroupsShareClients(t *testing.T) {
 	for _, c := range []struct {
 		clients int
@@ -99,7 +100,7 @@ func TestGroupsShareClients(t *testing.T) {
 	}
 }
 
-// TestBatches: pauses come after a batch, and are as much longer.
+// TestBatches checks that clients pause only after a batch, and that the mean rate is unchanged.
 func TestBatches(t *testing.T) {
 	u := usersOf(&Scenario{Clients: 1, Rate: 2, Batch: 10})[0]
 	total := time.Duration(0)
@@ -115,7 +116,8 @@ func TestBatches(t *testing.T) {
 	}
 }
 
-// TestBadDemands: what cannot be is refused with its key, and everything at once.
+// TestInvalidWorkloads checks that invalid workloads are rejected with errors that name all
+// offending keys.
 func TestBadDemands(t *testing.T) {
 	const base = "workers: 1\nclients: 4\nduration: 1s\nfiles: 10\n"
 	const good = base + "rate: 1\nmix: {stat: 1}\n"
@@ -125,7 +127,7 @@ func TestBadDemands(t *testing.T) {
 		good + "hot: {files: 11, share: 0.5}\n":                                                 "hot.files is 11",
 		good + "hot: {files: 1}\n":                                                              "a share of 0",
 		good + "hot: {files: 1, share: 1.5}\n":                                                  "a share of 1.5",
-		good + "order: epochs\nhot: {files: 1, share: 0.5}\n":                                   "hot means nothing",
+		good + "order: epochs\nhot: {files: 1, share: 0.5}\n":                                   "hot cannot be combined",
 		good + "hot: {file: 1}\n":                                                               "field file",
 		good + "tables: {count: 1}\n":                                                           "tables.size is 0",
 		good + "tables: {count: -1, size: 1MiB}\n":                                              "tables.count",
@@ -133,13 +135,13 @@ func TestBadDemands(t *testing.T) {
 		good + "store: {model: tape}\n":                                                         `store.model is "tape"`,
 		good + "store: {errorRate: 2}\n":                                                        "error rate",
 		good + "store: {requests: -1}\n":                                                        "store.requests",
-		good + "faults: [{at: 0s, kind: brownout}]\n":                                           "a brownout without them is none",
+		good + "faults: [{at: 0s, kind: brownout}]\n":                                           "a brownout needs",
 		good + "faults: [{at: 0s, kind: brownout, slow: 0.5}]\n":                                "slow by 0.5",
-		good + "faults: [{at: 0s, kind: outage, errors: 0.5}]\n":                                "are for brownout",
+		good + "faults: [{at: 0s, kind: outage, errors: 0.5}]\n":                                "apply only to brownout",
 		base + "groups: [{weight: 0, rate: 1, mix: {stat: 1}}]\n":                               "group 1: weight",
 		base + "groups: [{weight: 1, rate: 0, mix: {sing: 1}}]\n":                               "group 1: rate",
-		base + "rate: 1\ngroups: [{weight: 1, rate: 1, mix: {stat: 1}}]\n":                      "rate belongs into the groups",
-		base + "mix: {stat: 1}\ngroups: [{weight: 1, rate: 1, mix: {stat: 1}}]\n":               "mix belong into the groups",
+		base + "rate: 1\ngroups: [{weight: 1, rate: 1, mix: {stat: 1}}]\n":                      "rate must be set per group",
+		base + "mix: {stat: 1}\ngroups: [{weight: 1, rate: 1, mix: {stat: 1}}]\n":               "mix must be set per group",
 		base + "groups: [" + strings.Repeat("{weight: 1, rate: 1, mix: {stat: 1}},", 5) + "]\n": "number of groups is 5",
 	} {
 		if _, err := Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
@@ -149,7 +151,7 @@ func TestBadDemands(t *testing.T) {
 	_, err := Parse([]byte(base + "groups: [{weight: 0, rate: 0, batch: -1, mix: {sing: 1}}]\n"))
 	for _, want := range []string{"weight", "rate", "batch", "sing"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v does not tell of %s", err, want)
+			t.Errorf("%v does not mention %s", err, want)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// keysOf lists the keys that a scenario's file may have, those of the things in it included.
+// keysOf returns the YAML keys of t, including those of nested types.
 func keysOf(t reflect.Type) (keys []string) {
 	for t.Kind() == reflect.Slice {
 		t = t.Elem()
@@ -27,7 +27,8 @@ func keysOf(t reflect.Type) (keys []string) {
 	return keys
 }
 
-// TestEverythingIsDocumented: docs/simulator.md names all keys, operations and faults.
+// TestEverythingIsDocumented checks that the simulator guide mentions all keys, operations and
+// faults.
 func TestEverythingIsDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/simulator.md")
 	if err != nil {
@@ -40,7 +41,7 @@ func TestEverythingIsDocumented(t *testing.T) {
 	keys = append(keys, operationNames()...)
 	for _, name := range append(keys, faultNames()...) {
 		if !strings.Contains(string(text), "`"+name+"`") && !strings.Contains(string(text), "{"+name+",") && !strings.Contains(string(text), ", "+name+"}") && !strings.Contains(string(text), ", "+name+",") {
-			t.Errorf("docs/simulator.md does not tell of %q", name)
+			t.Errorf("docs/guide/simulator.md does not mention %q", name)
 		}
 	}
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// This file feeds oracle.Durability with what faults did to the workers' disks and with where
-// acknowledged blocks are, and checks that unpersisted blocks stay there.
+// This file reports disk faults and the locations of acknowledged blocks to oracle.Durability, and
+// checks that unpersisted blocks stay on their workers.
 
-// workerDisk is what faults have done to one worker's disk.
+// workerDisk records the faults of one worker's disk.
 type workerDisk struct {
 	id oracle.Disk
 	// failed holds the file versions for which the disk has returned EIO since the worker started.
@@ -31,7 +31,7 @@ type workerDisk struct {
 
 func (r *run) disk(worker int) oracle.Disk { return r.disks[worker].id }
 
-// newDisk returns an identity that no disk has had.
+// newDisk allocates a new disk ID.
 func (r *run) newDisk() oracle.Disk {
 	r.lastDisk++
 	return r.lastDisk
@@ -87,8 +87,8 @@ func (r *run) replaceDisk(worker int) {
 	r.disks[worker].id = r.newDisk()
 }
 
-// unreadable reports whether I/O errors explain that a running worker does not serve a file: the
-// disk failed for that file, or so often that the worker gave up the tier.
+// unreadable reports whether I/O errors explain why a running worker does not serve a file: the
+// disk failed for that file, or so often that the worker disabled the tier.
 func (r *run) unreadable(worker int, f dfs.FileVersion) bool {
 	failed, w := r.disks[worker].failed, r.cluster.Worker(worker)
 	if failed == nil || failed[f] || w == nil {
@@ -109,7 +109,7 @@ func (r *run) blockOn(worker int, b dfs.BlockID) (held, protected bool) {
 	return held, held && next[0].Unpersisted
 }
 
-// noteHolders records the running workers that hold a block.
+// recordHolders records the running workers that hold a block.
 func (r *run) noteHolders(b dfs.BlockID) {
 	for i := range r.cluster.Workers {
 		if held, _ := r.blockOn(i, b); held {
@@ -118,9 +118,9 @@ func (r *run) noteHolders(b dfs.BlockID) {
 	}
 }
 
-// acknowledged records the version and the holders of a file whose write has just returned, and
-// checks the number of copies. It runs in the same turn as the reply: a copy that arrives a moment
-// later was acknowledged too early.
+// recordAcknowledged records the version and the holders of a file whose write has just returned,
+// and checks the number of replicas. It must run before any other goroutine does, because a replica
+// that arrives even a moment later was acknowledged too early.
 func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 	r := u.r
 	f.Layout = oracle.Layout{File: s.File(), Length: f.Size, BlockSize: s.BlockSize}
@@ -138,7 +138,8 @@ func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 		if len(r.durable.Holders(b)) >= f.Copies {
 			continue
 		}
-		// A fault may have hidden or destroyed a copy between the worker's reply and the master's.
+		// A fault may have hidden or destroyed a replica between the worker's response and the
+		// master's.
 		from, to := f.Layout.Span(index)
 		copies := r.durable.HitDisks(b.File, from, to)
 		for i := range r.cluster.Workers {
@@ -147,25 +148,26 @@ func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 				copies = append(copies, r.disk(i))
 			}
 		}
-		// A late reply may follow the persist, or an operator may have taken a holder's disk out.
+		// The file may have been persisted before a late response, or an operator may have removed
+		// a holder's disk.
 		if !r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) && !lasted(r.movedUntil, u.began) {
 			oracle.Copies{Book: r.book}.Acknowledged(u.id, p, index, len(copies), f.Copies)
 		}
 	}
 }
 
-// auditEvery is the least time between two calls of auditCopies for one user.
+// auditInterval is the minimum time between two calls of auditReplicas for one user.
 const auditEvery = 500 * time.Millisecond
 
-// auditCopies checks that, until the under store has a file of the user's, every intact holder keeps
-// its blocks and protects them from eviction. The user must not have an operation under way.
+// auditReplicas checks that every intact holder keeps the blocks of the user's unpersisted files
+// and protects them from eviction. The user must not have an operation in progress.
 func (u *user) auditCopies() {
 	r := u.r
 	u.audited = r.w.Sched.Elapsed()
 	for _, p := range u.tree.Files() {
 		f := u.tree.File(p)
 		if id := f.Layout.File.Inode; u.audited-r.lastRead[id] > reportedWithin {
-			delete(r.lastRead, id) // the file has outlived the report of what the read cached
+			delete(r.lastRead, id) // the blocks that the read cached have been reported by now
 		}
 		if f.Through() || r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) {
 			continue
@@ -203,9 +205,9 @@ func (r *run) lostBlocks(s *dfs.FileStatus, f *oracle.File) []uint32 {
 	return r.durable.Lost(oracle.Layout{File: s.File(), Length: s.Length, BlockSize: s.BlockSize}, f.Copies, nil)
 }
 
-// mayBeUnreachable reports whether a reader may rightly be told that a file's data is lost: every
-// holder of some block was hit, has I/O errors, or has been declared lost by the leader. The last
-// two are temporary, and the judge reads those blocks at the end of the run.
+// mayBeUnreachable reports whether a DataLost error is legitimate for f: every holder of some block
+// was hit, has I/O errors, or has been declared lost by the leader. The last two are temporary, and
+// the final check reads those blocks.
 func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	r := u.r
 	if f.Through() || r.quiet() {
@@ -225,7 +227,7 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	}
 	workers, err := u.c.Workers(ctx)
 	if err != nil {
-		return true // there is no leader to ask
+		return true // no leader is available
 	}
 	for i := range r.disks {
 		serves := func(w client.Worker) bool { return w.Live && w.Registered && w.Address == r.cluster.WorkerAddress(i) }

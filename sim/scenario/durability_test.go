@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLossIsExcusedOnlyByHits harms the only copy of a MUST_CACHE file in several ways. Only a fault
-// that really destroyed that copy may go unreported.
+// TestLossIsExcusedOnlyByHits damages the only replica of a MUST_CACHE file in several ways. Only a
+// fault that really destroyed that replica may go unreported.
 func TestLossIsExcusedOnlyByHits(t *testing.T) {
 	drop := func(r *run, holder int, f dfs.FileVersion) { r.cluster.Worker(holder).Store().Free(f.Inode, 0) }
 	fault := func(r *run, kind string, worker int) {
@@ -59,7 +59,7 @@ func TestPebbleIsDeterministic(t *testing.T) {
 	s.InodeStore, s.SnapshotEntries, s.Settle = inodeStorePebble, 10, 10*time.Second
 	first := run1(t, s, 7)
 	if first.ViolationCount > 0 || first.States["a follower gets a snapshot"] == 0 {
-		t.Errorf("violations %q, states %v", first.Violations, first.States)
+		t.Errorf("violations %q, probes %v", first.Violations, first.States)
 	}
 	if again := run1(t, s, 7); again.History != first.History {
 		t.Errorf("histories %s and %s", first.History, again.History)

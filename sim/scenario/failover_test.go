@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestFailoverGap: while leaders die one after the other, 99 of 100 reads and writes take less than a second (DESIGN.md, section
-// 13). Time is the simulator's, so the machine has no part in it. Clients that gave up their list of workers for a new leader's
-// empty one took 1.4 s and more.
+// TestFailoverGap checks that the p99 latency of reads and writes stays below one virtual second
+// while leaders crash repeatedly. It regresses to 1.4 s or more if clients replace their worker
+// list with a new leader's empty one.
 func TestFailoverGap(t *testing.T) {
 	s, err := Load("leader-death")
 	if err != nil {

@@ -7,14 +7,12 @@ import (
 	"github.com/forebay/forebay/sim/sched"
 )
 
-// Failure is how a run failed; the zero value says that it held. Two failures are of one sort when Sort is equal: the oracle that
-// saw the first violation, or the way in which the simulation itself ended.
+// Failure describes how a run failed. The zero value means that it passed. Kind is the name of the
+// oracle that reported the first violation, or the way in which the simulation was aborted.
 type Failure struct{ Sort, What string }
 
-// FailureOf tells how the run failed of which Run returned r and err. An interrupted run did not fail: its caller's context says
-// so.
-//
-// Of many violations the first counts: the others may follow from it.
+// FailureOf classifies the results of Run. An interrupted run is not a failure. Only the first
+// violation counts, because it may have caused the others.
 func FailureOf(r *Report, err error) Failure {
 	var fault *sched.Fault
 	var deadlock *sched.Deadlock
@@ -33,10 +31,10 @@ func FailureOf(r *Report, err error) Failure {
 	return Failure{}
 }
 
-// Outcome is one seed of a sweep.
+// Outcome is the result of running one seed.
 type Outcome struct {
 	Seed     uint64
 	Scenario *Scenario
-	Report   *Report // nil when the run could not begin
+	Report   *Report // nil if the run could not start
 	Failure  Failure
 }

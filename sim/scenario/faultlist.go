@@ -6,11 +6,9 @@ import (
 	"strings"
 )
 
-// ParseFaults reads a list of kinds of faults, as commands have it: all, none, or names with commas between them. nil stands for
-// all of which swarms are made.
-//
-// The list is sorted and has nothing twice. A swarm draws for one kind after the other, so that another order would
-// make other scenarios of the same seeds.
+// ParseFaults parses a --faults flag: "all", "none", or a comma-separated list of fault kinds. It
+// returns nil for "all". The result is sorted and deduplicated, because the order determines which
+// scenario a seed generates.
 func ParseFaults(text string) ([]string, error) {
 	switch text {
 	case "all":
@@ -21,7 +19,7 @@ func ParseFaults(text string) ([]string, error) {
 	kinds := strings.Split(text, ",")
 	for _, kind := range kinds {
 		if !slices.Contains(faultNames(), kind) {
-			return nil, fmt.Errorf("faults: %q is no kind of fault: want all, none, or some of %s", kind, strings.Join(faultNames(), ", "))
+			return nil, fmt.Errorf("faults: unknown kind %q: want all, none, or some of %s", kind, strings.Join(faultNames(), ", "))
 		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(kinds))), nil

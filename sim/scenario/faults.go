@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// faultKinds are what can go wrong: each begins its fault the n-th time, and returns what ends it.
+// faultKinds maps each fault kind to a function that injects the fault and returns a function that
+// ends it.
 //
-// n counts from 0 for each entry of a scenario's list, and is how faults go from one machine to the next. An entry runs
-// between two tasks, and must not wait.
+// n counts the repetitions of one entry of Scenario.Faults from 0, and is used to rotate through
+// the nodes. The functions run in timer callbacks and must not block.
 var faultKinds = map[string]func(r *run, f Fault, n int) (end func()){
 	"restart-worker": restartWorker,
 	kindCutZone:      cutZone,
@@ -29,15 +30,13 @@ const (
 	kindCutLeader  = "cut-leader"
 )
 
-// fault is one that is under way.
+// activeFault is a fault that has been injected.
 type fault struct {
 	end  func()
 	over bool
 }
 
-// finish ends a fault, once.
-//
-// Its own timer and heal may both come.
+// finish ends the fault. It is idempotent, because both the fault's timer and heal call it.
 func (f *fault) finish() {
 	if !f.over {
 		f.over = true
@@ -45,29 +44,28 @@ func (f *fault) finish() {
 	}
 }
 
-// schedule sets the timers of all faults.
-// Faults that are due behind the end of the load never come, since heal is called before them.
+// scheduleFaults sets a timer for each fault. Faults that are due after heal are never injected.
 func (r *run) schedule() {
 	for _, f := range r.s.Faults {
 		r.next(f, f.At, 0)
 	}
 }
 
-// next begins a fault, sets its end, and sets the next of its kind before that end may come. Timers, not tasks,
-// begin faults: Crash must be called between tasks, and a fault must not die with a node.
+// scheduleFault schedules the n-th occurrence of f, which in turn schedules its end and the next
+// occurrence. It uses timers because a goroutine must not call Crash and would die with its node.
 func (r *run) next(f Fault, after time.Duration, n int) {
 	r.w.Sched.After(after, func() {
 		if r.healed {
 			return
 		}
-		// The recorder hears of the fault first: what a crash does at once belongs to it.
+		// Trace the fault first, so that its immediate effects appear inside its span.
 		ended := r.told(f)
 		r.earlierFaultsUntil = r.faultsUntil
 		r.faultsUntil = max(r.faultsUntil, r.w.Sched.Elapsed()+f.For)
 		end := faultKinds[f.Kind](r, f, n)
 		r.beginTrial(f)
 		now := &fault{end: func() { end(); ended() }}
-		// Those that are over go here, so that a run of a day holds no more than are under way.
+		// Drop finished faults to bound memory in long runs.
 		r.faults = append(slices.DeleteFunc(r.faults, func(f *fault) bool { return f.over }), now)
 		r.report.Faults++
 		r.w.Sched.After(f.For, now.finish)
@@ -77,7 +75,8 @@ func (r *run) next(f Fault, after time.Duration, n int) {
 	})
 }
 
-// heal ends all faults, in the order in which they began, and lets none begin any more. Rare paths are not taken any more, either.
+// heal ends all active faults in the order in which they began, prevents new ones, and disables all
+// buggify points.
 func (r *run) heal() {
 	r.healed = true
 	r.w.TakePaths(nil)
@@ -86,17 +85,16 @@ func (r *run) heal() {
 	}
 }
 
-// restartWorker crashes one worker after the other.
-// An end finds the worker alive when an overlapping fault's end has restarted it already.
+// restartWorker crashes the next worker in rotation and restarts it when the fault ends, unless an
+// overlapping fault already has.
 func restartWorker(r *run, _ Fault, n int) func() {
 	i := n % len(r.cluster.Workers)
 	r.cluster.Workers[i].Crash()
 	return func() { r.restart(i) }
 }
 
-// cutZone cuts the workers of a zone off from everything else.
-// Masters are never inside: the fault is about workers and clients that are away together. The under store is not
-// reached by the network, and so never away.
+// cutZone partitions the workers and clients of a zone from all other nodes. Masters stay on the
+// outside. The under store is not accessed through the simulated network and remains reachable.
 func cutZone(r *run, f Fault, _ int) func() {
 	var inside, outside []string
 	for _, n := range r.w.Nodes() {
@@ -110,10 +108,8 @@ func cutZone(r *run, f Fault, _ int) func() {
 	return func() { r.w.Net.Join(inside, outside) }
 }
 
-// cutClient cuts one client after the other off from the masters, one way: it asks and hears nothing.
-//
-// One way, since a request that took effect and an answer that was lost are
-// what retries must survive.
+// cutClient drops all messages from the masters to the next client in rotation. Requests still take
+// effect but their responses are lost, which exercises retries.
 func cutClient(r *run, _ Fault, n int) func() {
 	client := r.users[len(r.users)-1-n%len(r.users)].node.Name()
 	for _, m := range r.cluster.Masters {
@@ -126,8 +122,8 @@ func cutClient(r *run, _ Fault, n int) func() {
 	}
 }
 
-// isolateClient cuts a client off from the masters in both directions, so that its session and its
-// leases can expire. It picks the client that has held a lock longest, if there is one.
+// isolateClient partitions a client from the masters in both directions, so that its session and
+// its leases can expire. It picks the client that has held a lock longest, if there is one.
 func isolateClient(r *run, _ Fault, n int) func() {
 	if holder, ok := r.exclusion.Oldest(); ok {
 		n = holder
@@ -141,7 +137,7 @@ func isolateClient(r *run, _ Fault, n int) func() {
 	return func() { r.w.Net.Join(client, masters) }
 }
 
-// killLeader crashes the master that leads, or any when none does.
+// killLeader crashes the leader, or an arbitrary master if there is no leader.
 func killLeader(r *run, _ Fault, n int) func() {
 	i := r.cluster.Leader()
 	if i < 0 {
@@ -156,8 +152,8 @@ func killLeader(r *run, _ Fault, n int) func() {
 	}
 }
 
-// cutLeader cuts the leader off from the other masters, but not from clients: it must stop answering by itself.
-// Without a leader it does nothing, and counts as a fault all the same.
+// cutLeader partitions the leader from the other masters but not from clients, so it must step down
+// on its own. Without a leader it does nothing, but still counts as a fault.
 func cutLeader(r *run, _ Fault, _ int) func() {
 	i := r.cluster.Leader()
 	if i < 0 {
@@ -171,11 +167,11 @@ func cutLeader(r *run, _ Fault, _ int) func() {
 	}
 	leader := []string{r.cluster.Masters[i].Name()}
 	r.w.Net.Partition(leader, others)
-	return func() { r.w.Net.Join(leader, others) } // and not what other faults cut meanwhile
+	return func() { r.w.Net.Join(leader, others) } // leaves other faults' partitions in place
 }
 
-// deafenLeader cuts the way from the other masters to the leader alone. They hear its heartbeats and elect nobody, while it commits
-// nothing: it has to give up by itself.
+// denyLeaderInbound drops all messages from the other masters to the leader. They still receive its
+// heartbeats and hold no election, but it cannot commit and must step down on its own.
 func deafenLeader(r *run, _ Fault, n int) func() {
 	leader := r.leaderNode(n)
 	each := func(way func(from, to string)) {
@@ -189,7 +185,8 @@ func deafenLeader(r *run, _ Fault, n int) func() {
 	return func() { each(r.w.Net.Heal) }
 }
 
-// loseMessages has the whole network lose one message in twenty, until the last of such faults has ended.
+// loseMessages makes the network lose 5% of all messages until the last overlapping fault of this
+// kind ends.
 func loseMessages(r *run, _ Fault, _ int) func() {
 	r.lossy++
 	r.w.Net.Loss = 0.05
@@ -200,5 +197,6 @@ func loseMessages(r *run, _ Fault, _ int) func() {
 	}
 }
 
-// lasted reports whether a fault that ends at until (0: there was none) was still active at t.
+// activeAt reports whether a fault that ends at until was still active at t. An until of 0 means
+// that there was no fault.
 func lasted(until, t time.Duration) bool { return until > 0 && until >= t }

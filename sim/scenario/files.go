@@ -12,9 +12,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Operations that change files of the user's own.
+// This file has the operations that modify the user's own files.
 
-// next is a new write of a file that is called name, with the write type that the scenario's weights give.
+// newFile returns the expected state of a new write to name, with a random write type.
 func (u *user) next(name dfs.Path, size int64) *oracle.File {
 	u.made++
 	f := &oracle.File{Content: oracle.Content{Name: name, Write: uint64(u.made), Size: size}, WriteType: u.writeType(), Copies: 1}
@@ -24,8 +24,8 @@ func (u *user) next(name dfs.Path, size int64) *oracle.File {
 	return f
 }
 
-// writeType draws one by the scenario's weights. Each write draws anew, so that a file's next content may live elsewhere than
-// the one before.
+// writeType draws a write type using the scenario's weights. Successive versions of a file may have
+// different types.
 func (u *user) writeType() dfs.WriteType {
 	if len(u.r.writeTypes) == 0 {
 		return dfs.WriteCacheThrough
@@ -33,7 +33,8 @@ func (u *user) writeType() dfs.WriteType {
 	return u.r.writeTypes[u.rng.IntN(len(u.r.writeTypes))]
 }
 
-// put writes a file as f says; without leave to overwrite, unless more says so: a second time shows.
+// put writes f to p. Unless more includes WithOverwrite, the create is exclusive, so that a
+// duplicate execution fails.
 func (u *user) put(ctx context.Context, p dfs.Path, f *oracle.File, more ...client.Option) error {
 	opts := append([]client.Option{client.WithWriteType(f.WriteType), client.WithBlockSize(int64(u.r.s.BlockSize))}, more...)
 	if f.WriteType == dfs.WriteAsyncThrough {
@@ -46,15 +47,15 @@ func (u *user) put(ctx context.Context, p dfs.Path, f *oracle.File, more ...clie
 	return err
 }
 
-// make is WriteFile without its leave to overwrite.
-//
-// A name of the user's own is written once, so that only a second execution can be refused because it exists.
+// createExclusive is like Client.WriteFile, but fails if p exists. Users never reuse names, so for
+// their own files that failure indicates a duplicate execution.
 func (u *user) make(ctx context.Context, p dfs.Path, data []byte, opts ...client.Option) error {
 	_, err := u.create(ctx, p, data, opts...)
 	return err
 }
 
-// create writes a whole file, with the directories that it needs. The writer is given back for what it knows of the file, and is closed.
+// create writes a whole file and creates its parent directories. It returns the closed writer,
+// which has the file's status.
 func (u *user) create(ctx context.Context, p dfs.Path, data []byte, opts ...client.Option) (*client.Writer, error) {
 	w, err := u.c.Create(ctx, p, append(opts, client.WithParents())...)
 	if err == nil {
@@ -64,8 +65,8 @@ func (u *user) create(ctx context.Context, p dfs.Path, data []byte, opts ...clie
 	return w, err
 }
 
-// wrote notes the outcome of a write in place of before, which is nil for a new file. What was written through is in the
-// under store at once.
+// recordWrite records the outcome of writing f over before, which is nil for a new file. It checks
+// that a written-through file is already in the under store.
 func (u *user) wrote(p dfs.Path, before, f *oracle.File, err error) {
 	if err != nil {
 		u.tree.Doubt("write", oracle.State{p: before}, oracle.State{p: f})
@@ -77,9 +78,8 @@ func (u *user) wrote(p dfs.Path, before, f *oracle.File, err error) {
 	}
 }
 
-// once judges a change that must have happened exactly once, whatever was lost on the way (contract C2): an error that only a
-// second execution can have is a violation.
-// A write whose session ended since its client was cut off for too long is rightly Stale.
+// checkExactlyOnce reports a violation if err can only result from a duplicate execution. It
+// accepts Stale if a fault may have expired the client's session.
 func (u *user) once(what string, p dfs.Path, err error) {
 	if timeout := u.r.s.SessionTimeout; timeout > 0 && dfs.IsKind(err, dfs.Stale) && lasted(u.r.faultsUntil, u.began-timeout) {
 		return
@@ -87,12 +87,12 @@ func (u *user) once(what string, p dfs.Path, err error) {
 	oracle.Once{Book: u.r.book}.Changed(u.id, what, p, err)
 }
 
-// write makes a new file.
+// write creates a new file.
 func (u *user) write(ctx context.Context) error {
 	p := u.fresh("")
 	f := u.next(p, int64(u.r.s.FileSize))
 	var more []client.Option
-	if u.rng.IntN(8) == 0 { // it stays when its time is over: only its copies go, if the under store has it
+	if u.rng.IntN(8) == 0 { // when the TTL expires, the file stays and only its persisted replicas are freed
 		more = append(more, client.WithTTL(5*time.Second, dfs.TTLFree))
 	}
 	err := u.put(ctx, p, f, more...)
@@ -101,7 +101,7 @@ func (u *user) write(ctx context.Context) error {
 	return err
 }
 
-// large makes a file of several pages and blocks.
+// writeLarge creates a file that may span several pages and blocks.
 func (u *user) large(ctx context.Context) error {
 	p := u.fresh("big")
 	f := u.next(p, u.rng.Int64N(int64(u.r.largeSize())))
@@ -111,8 +111,8 @@ func (u *user) large(ctx context.Context) error {
 	return err
 }
 
-// overwrite gives a file of the user's own a new content of another length.
-// The count of writes goes on from one content to the next: it is how a write that was executed twice shows.
+// overwrite replaces one of the user's files with content of a random length. It carries the write
+// count over, so that the version number reveals a duplicate execution.
 func (u *user) overwrite(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
@@ -130,9 +130,8 @@ func (u *user) overwrite(ctx context.Context) error {
 	return err
 }
 
-// rename gives a file of the user's own another name, which nothing has.
-// Half of the renames are of the kind that refuses a target. Its name is new, so that both must succeed, and a second execution
-// of either finds nothing at its source.
+// rename moves one of the user's files to a new name, using RenameNoReplace half of the time. Both
+// variants must succeed, and a duplicate execution would fail with NotFound.
 func (u *user) rename(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
@@ -153,10 +152,8 @@ func (u *user) rename(ctx context.Context) error {
 	return u.absent(ctx, p)
 }
 
-// replace renames a file of the user's own over another one.
-// The target's content is gone with success, and with it what its workers held: nothing of it may ever be read again.
-//
-// A file that is renamed over itself says nothing, and is not tried.
+// replace renames one of the user's files over another. After it succeeds, the target's old content
+// must never be read again.
 func (u *user) replace(ctx context.Context) error {
 	p, ok := u.mine()
 	to, _ := u.mine()
@@ -174,7 +171,7 @@ func (u *user) replace(ctx context.Context) error {
 	return u.absent(ctx, p)
 }
 
-// remove removes a file of the user's own, which must be gone then.
+// remove removes one of the user's files and checks that it no longer exists.
 func (u *user) remove(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
@@ -190,8 +187,8 @@ func (u *user) remove(ctx context.Context) error {
 	return u.absent(ctx, p)
 }
 
-// absent looks for what is gone. It must not be found, whoever answers: a master that was deposed in between may not serve
-// old state.
+// checkAbsent checks that a removed path does not exist. This detects a deposed leader that serves
+// stale state.
 func (u *user) absent(ctx context.Context, p dfs.Path) error {
 	if s, err := u.c.Stat(ctx, p); err == nil && !u.tree.Doubtful(p) {
 		u.tree.Returned(p, s)
@@ -199,11 +196,12 @@ func (u *user) absent(ctx context.Context, p dfs.Path) error {
 	return nil
 }
 
-// mkdir makes a directory in the user's home, without parents, so that a second time would show.
+// mkdir creates a directory in the user's home. It does not use WithParents, so that a duplicate
+// execution fails.
 func (u *user) mkdir(ctx context.Context) error {
-	// Each directory is listed by the judge, and moved with all that is below it.
+	// Limit the directories, because the final check lists each one.
 	const most = 8
-	if u.tree.Len() == 0 || len(u.tree.Dirs()) >= most { // the first file makes the home
+	if u.tree.Len() == 0 || len(u.tree.Dirs()) >= most { // the first write creates the home directory
 		return nil
 	}
 	p := u.fresh("d")
@@ -217,7 +215,7 @@ func (u *user) mkdir(ctx context.Context) error {
 	return nil
 }
 
-// moveDir renames a directory with everything below it.
+// moveDir renames one of the user's directories.
 func (u *user) moveDir(ctx context.Context) error {
 	from, ok := choose(u, u.tree.Dirs())
 	if !ok {
@@ -235,7 +233,7 @@ func (u *user) moveDir(ctx context.Context) error {
 	return u.absent(ctx, from)
 }
 
-// removeTree removes a directory with everything below it.
+// removeTree recursively removes one of the user's directories.
 func (u *user) removeTree(ctx context.Context) error {
 	dir, ok := choose(u, u.tree.Dirs())
 	if !ok {
@@ -253,22 +251,22 @@ func (u *user) removeTree(ctx context.Context) error {
 	return u.absent(ctx, dir)
 }
 
-// mortal is a file with a time to live.
-//
-// from is reckoned from before the request: the master, which counts from when it made the file, cannot be earlier.
+// expiringFile is a file with a TTL. Its expiry is computed from the time before the create
+// request, so the master's expiry cannot be earlier.
 type mortal struct {
 	path dfs.Path
-	from time.Duration // it may be gone from here on
+	from time.Duration // earliest time at which the file may be deleted
 }
 
-// expire makes a file that is to be deleted after a while, and looks for one that was made before.
-// It may live for longer, since the master looks for what is due in intervals; not for less, unless clocks were set apart.
+// expire either creates a file with a TTL or checks an earlier one. The file may outlive its TTL,
+// because the master expires files periodically, but must not disappear early unless a clock fault
+// explains it.
 func (u *user) expire(ctx context.Context) error {
 	const ttl = 5 * time.Second
 	if m, ok := choose(u, u.ttls); ok && u.rng.IntN(2) == 0 {
 		_, err := u.c.Stat(ctx, m.path)
 		if dfs.IsKind(err, dfs.NotFound) && u.r.w.Sched.Elapsed() < m.from-u.r.clocksDiffer && !lasted(u.r.jumpUntil, m.from-ttl) {
-			u.r.book.Violation("acknowledged", "client %d: %s has a time to live until %v and is gone", u.id, m.path, m.from)
+			u.r.book.Violation("acknowledged", "client %d: %s was deleted before its TTL expired at %v", u.id, m.path, m.from)
 		}
 		return err
 	}

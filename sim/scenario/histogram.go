@@ -5,24 +5,23 @@ import (
 	"time"
 )
 
-// histogram counts durations in a bounded space: a hundred million operations take as much as a hundred. Each power of two
-// of nanoseconds has subBuckets buckets of equal width, so that a quantile is told at most 1/64 (1.6 %) too long and never
-// too short. What is longer than an hour counts as an hour.
+// histogram counts durations in bounded memory. Each power of two of nanoseconds is divided into
+// subBuckets equal buckets, so a quantile is overestimated by at most 1/64 (1.6%) and never
+// underestimated. Durations are capped at one hour.
 type histogram struct {
-	counts []uint64 // grows to the longest that came, 2,368 buckets at most
+	counts []uint64 // grows on demand, to at most 2,368 buckets
 	total  uint64
-	most   time.Duration // exactly
+	most   time.Duration // exact maximum
 }
 
-// subBits is the trade between memory and error: one more halves the error and doubles the buckets.
+// Incrementing subBits halves the error and doubles the number of buckets.
 const (
 	subBits    = 6
 	subBuckets = 1 << subBits
 	longest    = time.Hour
 )
 
-// add counts d. A negative one, which a clock that was set back can give, counts as none. The slice grows by what came, so that
-// a kind of operation that is always fast stays small.
+// add counts d. A negative duration, which a clock jump can cause, counts as zero.
 func (h *histogram) add(d time.Duration) {
 	d = max(d, 0)
 	h.most = max(h.most, d)
@@ -34,7 +33,7 @@ func (h *histogram) add(d time.Duration) {
 	h.total++
 }
 
-// quantile is the duration below or at which the share q of all lies.
+// quantile returns the q-quantile of the durations, or 0 if there are none.
 func (h *histogram) quantile(q float64) time.Duration {
 	if h.total == 0 {
 		return 0
@@ -49,13 +48,14 @@ func (h *histogram) quantile(q float64) time.Duration {
 	return h.most
 }
 
-// bucketOf: values below subBuckets have a bucket each; of larger ones the leading subBits+1 bits choose.
+// bucketOf returns the bucket index of v. Values below subBuckets have their own buckets; larger
+// ones are grouped by their leading subBits+1 bits.
 func bucketOf(v uint64) int {
 	shift := max(bits.Len64(v)-subBits-1, 0)
 	return shift<<subBits + int(v>>shift)
 }
 
-// bucketEnd is the largest value in a bucket.
+// bucketEnd returns the largest value in bucket i.
 func bucketEnd(i int) uint64 {
 	shift := max(i>>subBits-1, 0)
 	return (uint64(i-shift<<subBits)+1)<<shift - 1

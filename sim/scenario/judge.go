@@ -13,33 +13,35 @@ import (
 	"github.com/forebay/forebay/system/worker"
 )
 
-// judgeLimit is how long a settled cluster may take to answer all that the judge asks.
-// It is virtual time, and far more than is needed: only a cluster in which something hangs reaches it.
+// finalCheckTimeout limits the virtual time of the final check. Only a cluster that hangs reaches
+// it.
 const judgeLimit = 10 * time.Minute
 
-// lookEvery is how often the oracles that look at workers do so.
+// workerCheckInterval is the time between two calls of checkWorkers.
 const lookEvery = time.Second
 
-// watch looks at all workers now and from then on. Only runs that are judged have it: others pay nothing for it.
+// monitorWorkers calls checkWorkers now and periodically afterwards. It is used only in runs with a
+// settle time.
 func (r *run) watch() {
 	r.lookAtWorkers()
 	r.w.Sched.After(lookEvery, r.watch)
 }
 
-// birth is when a worker's present life was seen first.
+// workerStart records when a worker process was first seen.
 type birth struct {
 	w  *worker.Worker
 	at time.Duration
 }
 
-// recovering is how long a worker that has begun anew may hold more than its capacity; on a slow disk it takes as much longer.
+// A restarted worker may exceed its capacity for capacityGrace, or for capacityGraceSlowDisk on a
+// slow disk.
 const recovering, recoveringSlowly = 3 * time.Second, 30 * time.Second
 
-// lookAtWorkers has the oracles of capacity and of pinned pages look at every worker that lives. One that has just begun is
-// spared the first: recovery takes in all that lies on its disk, whether it fits or not, and the evictor needs a while.
+// checkWorkers runs the capacity and pin oracles on every running worker. It skips the capacity
+// check just after a restart, because recovery adopts everything on the disk and the evictor needs
+// time to catch up.
 //
-// Looking takes no virtual time and asks no task of the worker's: a run that is watched has the history of one that is
-// not.
+// It takes no virtual time and runs no worker goroutine, so it does not disturb the run.
 func (r *run) lookAtWorkers() {
 	if r.born == nil {
 		r.born = make([]birth, len(r.cluster.Workers))
@@ -65,31 +67,28 @@ func (r *run) lookAtWorkers() {
 	}
 }
 
-// hears tells whether a leader can reach a worker. One that has just begun keeps what was removed while it was away until a
-// leader says that it may go.
+// reachesLeader reports whether a worker can communicate with a leader. A restarted worker keeps
+// the blocks of removed files until the leader instructs it to drop them.
 func (r *run) hears(worker *world.Node) bool {
 	l := r.cluster.Leader()
 	return l >= 0 && !r.w.Net.IsCut(r.cluster.Masters[l].Name(), worker.Name()) && !r.w.Net.IsCut(worker.Name(), r.cluster.Masters[l].Name())
 }
 
-// settle ends all faults, waits until the users are done and the cluster has had its time, and has everything that was
-// acknowledged looked at by a client that knows nothing.
+// settle ends all faults, waits for the users to finish and for the settle time to pass, and runs
+// the final check of all acknowledged state.
 //
-// INV-1: the judge asks only when nothing is wrong any more, so that each error that it gets is one.
-//
-// INV-2: it asks with a client of its own. The users' clients may have learnt things, of masters or of workers, that
-// hide a fault from them alone.
-//
-// INV-3: what a user does not know for certain is in doubt, and both outcomes are accepted; a third one never is.
+// No faults are active during the final check, so any error is a violation. It uses a new client,
+// because the users' cached state could hide a problem. For an indeterminate operation it accepts
+// either outcome, but nothing else.
 func (r *run) settle(ctx context.Context) error {
 	if r.s.Settle == 0 {
 		return nil
 	}
 	r.heal()
-	// An operation that began at the last moment, its farewell (a writer that gives up tells the master), and the pause after
-	// it.
+	// Allow for an operation that started at the last moment, its asynchronous abort, and the
+	// following pause.
 	users := operationTimeout + 20*time.Second
-	if r.clocksDiffer > 0 { // a slow clock's timeouts end later
+	if r.clocksDiffer > 0 { // timeouts take longer on a slow clock
 		users += users / 5
 	}
 	for at := time.Duration(0); at < max(r.s.Settle, users) && (at < r.s.Settle || r.working > 0); at += time.Second {
@@ -98,7 +97,7 @@ func (r *run) settle(ctx context.Context) error {
 		}
 	}
 	if r.working > 0 {
-		r.book.Violation("load", "%d clients have operations that did not end with their time", r.working)
+		r.book.Violation("load", "%d clients have operations that outlived their deadlines", r.working)
 	}
 	if err := r.judgeJobs(ctx); err != nil {
 		return err
@@ -108,7 +107,7 @@ func (r *run) settle(ctx context.Context) error {
 	j.node.Go("judge", func() { j.all(); done = true })
 	for began := r.w.Sched.Elapsed(); !done; {
 		if r.w.Sched.Elapsed()-began > judgeLimit {
-			r.book.Violation("load", "a cluster without faults did not answer all questions within %v", judgeLimit)
+			r.book.Violation("load", "the final check did not finish within %v, although no fault is active", judgeLimit)
 			return nil
 		}
 		if err := r.step(ctx, time.Second); err != nil {
@@ -122,7 +121,7 @@ func (r *run) settle(ctx context.Context) error {
 	return r.judgeBlocks(ctx, j.there)
 }
 
-// step runs the world for d. An error is the end: the simulation cannot go on, or its user has interrupted it.
+// step runs the simulation for d. It returns an error if the simulation failed or ctx is done.
 func (r *run) step(ctx context.Context, d time.Duration) error {
 	if err := r.w.Sched.Run(r.w.Sched.Elapsed() + d); err != nil {
 		return err
@@ -130,15 +129,15 @@ func (r *run) step(ctx context.Context, d time.Duration) error {
 	return ctx.Err()
 }
 
-// judge asks for everything, as a client that comes after all others.
+// checker performs the final check with its own client.
 type judge struct {
 	*user
-	there      map[dfs.InodeID]uint32 // every file's version; nil: not known
-	replicated []*dfs.FileStatus      // that are to have copies
+	there      map[dfs.InodeID]uint32 // version of every existing file; nil if unknown
+	replicated []*dfs.FileStatus      // files with a minimum replication
 }
 
-// all goes through what every user knows: what is certain first, then what is in doubt. No answer ends it, so that one run tells
-// of everything that is wrong with it, up to what the book keeps.
+// checkAll verifies each user's acknowledged and indeterminate state, and then the shared state. It
+// continues after a violation, so that one run reports as many problems as possible.
 func (j *judge) all() {
 	if !j.connect() {
 		return
@@ -171,12 +170,11 @@ func (j *judge) all() {
 	j.r.foreign.CheckAll(j.r.foreignIntact)
 	j.copied()
 	j.bounded(j.crowd)
-	j.within(judgeLimit/2, j.everything) // it may list thousands of directories in a slow store
+	j.within(judgeLimit/2, j.everything) // may list thousands of directories in a slow under store
 }
 
-// everything notes all files that there are, with their versions.
-//
-// An error leaves the list unknown and not half of it, by which files that are there would count as gone.
+// listAllFiles records the versions of all files. After an error it leaves them unknown, because a
+// partial list would make existing files look deleted.
 func (j *judge) everything(ctx context.Context) error {
 	there := map[dfs.InodeID]uint32{}
 	err := j.c.WalkDir(ctx, "/", func(_ dfs.Path, s *dfs.FileStatus, err error) error {
@@ -196,22 +194,21 @@ func (j *judge) everything(ctx context.Context) error {
 	return err
 }
 
-// bounded asks one thing. A cluster that is well answers: an error that says nothing of the file is a violation.
-//
-// NotFound is not judged here: whoever asks knows whether the file must be there, and has noted it.
+// request calls do with the operation timeout and reports any error as a violation. NotFound is
+// left to do, which knows whether the file must exist.
 func (j *judge) bounded(ask func(ctx context.Context) error) { j.within(operationTimeout, ask) }
 
-// within is bounded with another time limit.
+// requestWithin is like request with a different timeout.
 func (j *judge) within(limit time.Duration, ask func(ctx context.Context) error) {
 	ctx, cancel := j.node.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if err := ask(ctx); err != nil && !dfs.IsKind(err, dfs.NotFound) {
-		j.r.book.Violation("load", "a cluster without faults answers: %v", err)
+		j.r.book.Violation("load", "a request failed although no fault is active: %v", err)
 	}
 }
 
-// file judges one acknowledged file: its status, every block that no fault has destroyed, and its
-// object in the under store.
+// checkFile checks one acknowledged file: its status, every block that no fault has destroyed, and
+// its object in the under store.
 func (j *judge) file(u *user, p dfs.Path) {
 	f := u.tree.File(p)
 	inStore := f.Through()
@@ -223,7 +220,7 @@ func (j *judge) file(u *user, p dfs.Path) {
 		u.tree.Saw(p, s)
 		lost := j.r.lostBlocks(s, f)
 		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted {
-			j.r.book.Violation("persisted", "%s was written %v and is %v after everything has settled", p, f.WriteType, s.Persist)
+			j.r.book.Violation("persisted", "%s was written with %v and is %v after everything has settled", p, f.WriteType, s.Persist)
 		}
 		inStore = inStore || s.Persist == dfs.Persisted
 		err = j.readExcept(ctx, s, lost, func(got []byte, offset, length int64) {
@@ -252,7 +249,7 @@ func (j *judge) readExcept(ctx context.Context, s *dfs.FileStatus, skip []uint32
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // it was only read
+	defer func() { _ = f.Close() }() // read-only
 	for index := range s.Blocks() {
 		if slices.Contains(skip, index) {
 			continue
@@ -268,19 +265,17 @@ func (j *judge) readExcept(ctx context.Context, s *dfs.FileStatus, skip []uint32
 	return nil
 }
 
-// judgeStored checks that the under store holds the content of a file that Forebay has declared
-// persisted (contract C3). It takes no time, and no fault affects it.
+// checkStored checks that the under store holds the content of a file that Forebay has declared
+// persisted. It takes no time, and no fault affects it.
 func (r *run) judgeStored(who int, p dfs.Path, f *oracle.File) {
 	if !r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) {
 		e, err := r.cluster.Store.Look(string(p[1:]))
-		r.book.Violation("persisted", "client %d: %s was written %v with %d bytes, and the under store has other bytes or none: %+v, %v",
+		r.book.Violation("persisted", "client %d: %s was written with %v and %d bytes, but the under store has different content or none: %+v, %v",
 			who, p, f.WriteType, f.Size, e, err)
 	}
 }
 
-// listed compares a directory's entries with what its user knows. A name too many is as wrong as one that is missing.
-//
-// Names in doubt may be there or not, which the tree knows.
+// checkListing compares the entries of a directory with the user's model.
 func (j *judge) listed(ctx context.Context, u *user, dir dfs.Path) error {
 	var names []string
 	for s, err := range j.c.List(ctx, dir) {
@@ -293,11 +288,11 @@ func (j *judge) listed(ctx context.Context, u *user, dir dfs.Path) error {
 	return nil
 }
 
-// holds tells whether a path is as one state of a doubt has it. A file that is not complete is nothing to its readers.
-// Blocks that faults have destroyed are not read.
+// matches reports whether p holds f, or does not exist if f is nil. An incomplete file counts as
+// nonexistent, and blocks that faults have destroyed are skipped.
 //
-// A change that was made in the under store, and whose client gave up before the namespace had it, is taken in by the next
-// sync: so there is one. A rename that a sync took in (byStore) has brought the content alone: the store knows of no attributes.
+// It syncs p first, because a mutation may have reached the under store but not the namespace. A
+// rename that is recovered this way loses the file's attributes, so contentOnly skips them.
 func (j *judge) holds(p dfs.Path, f *oracle.File, byStore bool) bool {
 	there := false
 	j.bounded(func(ctx context.Context) error {
@@ -324,8 +319,7 @@ func (j *judge) holds(p dfs.Path, f *oracle.File, byStore bool) bool {
 	return there
 }
 
-// expired judges a file whose time to live is over.
-// The master has half a minute beyond the file's time: it looks for what is due in intervals.
+// checkExpired checks that a file was deleted within 30 seconds after its TTL expired.
 func (j *judge) expired(u *user, m mortal) {
 	if j.r.w.Sched.Elapsed() < m.from+30*time.Second {
 		return
@@ -333,13 +327,13 @@ func (j *judge) expired(u *user, m mortal) {
 	j.bounded(func(ctx context.Context) error {
 		s, err := j.c.Stat(ctx, m.path)
 		if err == nil {
-			j.r.book.Violation("acknowledged", "client %d: %s had a time to live until %v and is there: %+v", u.id, m.path, m.from, s)
+			j.r.book.Violation("acknowledged", "client %d: the TTL of %s expired at %v, but the file still exists: %+v", u.id, m.path, m.from, s)
 		}
 		return err
 	})
 }
 
-// board looks at a board after everybody has: a number that anybody was told may not have gone since.
+// checkRegister reads a register one last time, to verify that no observed value was lost.
 func (j *judge) board(ctx context.Context, i int) error {
 	p, l := j.r.boards.BoardPath(i), j.r.boards.Look(i, j.id)
 	text, err := []byte(nil), error(nil)
@@ -357,11 +351,9 @@ func (j *judge) board(ctx context.Context, i int) error {
 	return err
 }
 
-// leftovers looks for files in the under store that nobody has acknowledged and that are not in doubt: what a removal or a
-// rename left there would come back with the next sync.
-//
-// It looks below the homes of users alone. Shared files are declared and not written, and listing ten million of them
-// would cost more than the run.
+// checkLeftovers reports files in the under store that are neither acknowledged nor indeterminate,
+// because the next sync would resurrect them. It scans only the users' homes, since there may be
+// ten million shared files.
 func (j *judge) leftovers() {
 	known := map[dfs.Path]*user{}
 	for _, u := range j.r.users {
@@ -372,12 +364,12 @@ func (j *judge) leftovers() {
 	}
 }
 
-// below goes through one directory of the under store. What is written there under Forebay's own temporary names is not listed,
-// and so not judged: a later start clears it away.
+// checkLeftoversIn recursively scans one directory of the under store. Forebay's temporary objects
+// are not listed; a later startup removes them.
 func (j *judge) below(u *user, dir dfs.Path) {
 	for e, err := range j.r.store.List(context.Background(), string(dir[1:]), "") {
 		if err != nil {
-			return // it has no such directory
+			return // the directory does not exist
 		}
 		p := dir.Join(e.Name)
 		switch {
@@ -389,12 +381,12 @@ func (j *judge) below(u *user, dir dfs.Path) {
 	}
 }
 
-// sessionEnds is the rare state of package namespace.
+// sessionEnds is the name of a probe in package namespace.
 const sessionEnds = "a session ends"
 
-// leaks counts what is left.
-// Only the leader has figures of both. A client may have several sessions, one for each route and those that it lost to a
-// fault, which the master forgets after their time; what grows with operations is a leak.
+// checkLeaks checks the leader's numbers of registrations and sessions. A client may have several
+// sessions (one per route, plus any abandoned after a fault), but their number must not grow with
+// the operations.
 func (r *run) leaks() {
 	o := oracle.Leaks{Book: r.book}
 	if r.quiet() {

@@ -15,8 +15,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// judged runs a quiet cluster whose only user is do, and has the judge look at what that user knows. The user's files are small and
-// in the under store, unless do says something else.
+// runWithFinalCheck runs do as a user of a healthy cluster, followed by the final check. By default
+// the user's files are small and written through.
 func judged(t *testing.T, do func(ctx context.Context, u *user)) *Report {
 	t.Helper()
 	s := &Scenario{Name: "judged", Masters: 1, Workers: 2, Clients: 1, Duration: 20 * time.Second, Settle: 5 * time.Second, Rate: 1, FileSize: 5000,
@@ -38,44 +38,45 @@ func judged(t *testing.T, do func(ctx context.Context, u *user)) *Report {
 	defer delete(faultKinds, "test")
 	report := run1(t, s, 1)
 	if !ended {
-		t.Error("the user did not end")
+		t.Error("the user did not finish")
 	}
 	return report
 }
 
-// TestJudge: each thing that only shows in the end is found there and told once, with what it is about, and by the oracle that it belongs to.
+// TestFinalCheck checks that the final check detects each kind of damage and reports it with the
+// right oracle and path.
 func TestJudge(t *testing.T) {
 	first := func(u *user) dfs.Path { return u.tree.Files()[0] }
 	for _, c := range []struct {
 		name string
 		harm func(ctx context.Context, u *user) error
-		want []string // parts of the violations, each in one at least
+		want []string // each must appear in some violation
 	}{
-		{"all is well", func(context.Context, *user) error { return nil }, nil},
+		{"no damage", func(context.Context, *user) error { return nil }, nil},
 		{"the under store lost a file", func(ctx context.Context, u *user) error {
 			return u.r.store.Remove(ctx, string(first(u)[1:]))
 		}, []string{"persisted: client 99: /own/99/1 was written"}},
-		{"the under store has other bytes", func(_ context.Context, u *user) error {
+		{"the under store has different content", func(_ context.Context, u *user) error {
 			return u.r.cluster.Store.Put(string(first(u)[1:]), content.Of("/x", 9), 5000)
-		}, []string{"other bytes"}},
+		}, []string{"different content"}},
 		{"a removed file is in the under store", func(_ context.Context, u *user) error {
 			return u.r.cluster.Store.Put("own/99/removed", content.Of("/x", 9), 10)
 		}, []string{"the under store has /own/99/removed"}},
-		{"a file is gone", func(ctx context.Context, u *user) error {
+		{"a file is missing", func(ctx context.Context, u *user) error {
 			return u.c.Remove(ctx, first(u), client.RemoveOptions{})
 		}, []string{"and is lost", "lacks"}},
-		{"a name too many", func(ctx context.Context, u *user) error { return u.c.Mkdir(ctx, u.home().Join("nobodys")) }, []string{"nobodys"}},
-		{"a file outlives its time", func(_ context.Context, u *user) error {
+		{"an extra entry", func(ctx context.Context, u *user) error { return u.c.Mkdir(ctx, u.home().Join("nobodys")) }, []string{"nobodys"}},
+		{"a file outlives its TTL briefly", func(_ context.Context, u *user) error {
 			u.ttls = append(u.ttls, mortal{first(u), 0})
 			return nil
-		}, nil}, // half a minute is the master's
+		}, nil}, // the master has 30 seconds to delete it
 		{"never persisted", func(ctx context.Context, u *user) error {
 			p := u.fresh("")
 			f := u.next(p, 100)
 			u.tree.Wrote(p, f)
 			return u.make(ctx, p, f.Bytes(), client.WithWriteType(dfs.WriteMustCache))
 		}, []string{"after everything has settled", "the under store has"}},
-		{"neither as before nor as after", func(ctx context.Context, u *user) error {
+		{"neither the old nor the new state", func(ctx context.Context, u *user) error {
 			p := u.home().Join("doubted")
 			was, is := u.next(p, 10), u.next(p, 20)
 			u.tree.Doubt("write", oracle.State{p: was}, oracle.State{p: is})
@@ -87,12 +88,12 @@ func TestJudge(t *testing.T) {
 			u.tree.Doubt("write", oracle.State{p: nil}, oracle.State{p: is})
 			return u.make(ctx, p, is.Bytes())
 		}, nil},
-		{"a board goes back", func(ctx context.Context, u *user) error {
+		{"a register write is lost", func(ctx context.Context, u *user) error {
 			number, _ := u.r.boards.Write(0)
 			u.r.boards.Written(0, u.id, number, nil)
 			return nil
 		}, []string{"board"}},
-		{"a client that does not end", func(_ context.Context, u *user) error { u.r.working++; return nil }, []string{"1 clients have operations that did not end"}},
+		{"a client that does not finish", func(_ context.Context, u *user) error { u.r.working++; return nil }, []string{"1 clients have operations that outlived"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := judged(t, func(ctx context.Context, u *user) {
@@ -100,18 +101,18 @@ func TestJudge(t *testing.T) {
 				ok(t, c.harm(ctx, u))
 			})
 			if len(c.want) == 0 && r.ViolationCount > 0 {
-				t.Errorf("nothing is wrong, and told is %q", r.Violations)
+				t.Errorf("unexpected violations %q", r.Violations)
 			}
 			for _, want := range c.want {
 				if !slices.ContainsFunc(r.Violations, func(v string) bool { return strings.Contains(v, want) }) {
-					t.Errorf("no violation says %q: %q", want, r.Violations)
+					t.Errorf("no violation contains %q: %q", want, r.Violations)
 				}
 			}
 		})
 	}
 }
 
-// TestExpired: a file whose time is over is the master's for half a minute, and a violation then.
+// TestExpired checks that an expired file that still exists is a violation only after 30 seconds.
 func TestExpired(t *testing.T) {
 	r := inCluster(t, 1, func(ctx context.Context, u *user) {
 		j := &judge{user: u}
@@ -123,19 +124,20 @@ func TestExpired(t *testing.T) {
 		j.expired(u, mortal{"/mortal/gone", now - time.Minute})
 		j.expired(u, mortal{sharedPath(0), now - 31*time.Second})
 	})
-	if r.ViolationCount != 1 || !strings.Contains(r.Violations[0], "had a time to live") {
+	if r.ViolationCount != 1 || !strings.Contains(r.Violations[0], "expired at") {
 		t.Errorf("%q", r.Violations)
 	}
 }
 
-// TestCutFile: a file that ends too early is found also by readers of its end, who get no byte at all.
+// TestTruncatedFile checks that truncation is detected even by range reads past the actual end,
+// which return no bytes.
 func TestCutFile(t *testing.T) {
 	r := inCluster(t, 0, func(ctx context.Context, u *user) {
 		p, c := dfs.Path("/cut"), oracle.Content{Name: "/cut", Size: 5000}
 		ok(t, u.c.WriteFile(ctx, p, c.Bytes()[:100]))
-		for u.r.book.Count < 20 { // a third of the readers begin somewhere in the file
+		for u.r.book.Count < 20 { // a third of the reads are range reads
 			if err := u.check(ctx, p, &oracle.File{Content: c}); err != nil {
-				t.Errorf("that is an answer, and no error: %v", err)
+				t.Errorf("a short read must not be an error: %v", err)
 				return
 			}
 		}
@@ -145,7 +147,8 @@ func TestCutFile(t *testing.T) {
 	}
 }
 
-// TestStores: keys of a scenario replace those of the model that it names, and what no store can be is refused.
+// TestUnderStoreConfig checks that scenario keys override the named store model, and that invalid
+// values are rejected.
 func TestStores(t *testing.T) {
 	object, err := UnderStore{Model: storeObject}.model()
 	if err != nil || object.StreamBytes == 0 {
@@ -161,7 +164,7 @@ func TestStores(t *testing.T) {
 		}
 	}
 	for want, f := range map[string]Fault{
-		"are for brownout": {Kind: kindOutage, Slow: 2}, "a brownout without them": {Kind: kindBrownout}, "": {Kind: kindBrownout, Slow: 2},
+		"apply only to brownout": {Kind: kindOutage, Slow: 2}, "a brownout needs": {Kind: kindBrownout}, "": {Kind: kindBrownout, Slow: 2},
 	} {
 		if err := f.checkStore(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", f, err, want)
@@ -169,7 +172,8 @@ func TestStores(t *testing.T) {
 	}
 }
 
-// TestGroups: whatever the weights, every client is in one group, no group is empty, and each has its share to the nearest.
+// TestGroups checks that, for any weights, group sizes are nonzero, close to proportional, and add
+// up to the number of clients.
 func TestGroups(t *testing.T) {
 	for clients := 3; clients < 60; clients++ {
 		for _, weights := range [][]int{{1, 1, 1}, {1000, 1, 1}, {1, 1, 1000}, {3, 5, 7}, {1, 1000, 1}} {
@@ -195,7 +199,8 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// FuzzParse: no text breaks the reader, and a scenario that it takes is the same after it was written and read again.
+// FuzzParse checks that Parse never panics, and that every scenario it accepts survives a round
+// trip.
 func FuzzParse(f *testing.F) {
 	for _, name := range Names() {
 		s, err := Load(name)
@@ -225,7 +230,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestErrorKinds: an operation's error keeps its kind for the report, whatever is around it.
+// TestErrorKinds checks that the report counts a wrapped error under its kind.
 func TestErrorKinds(t *testing.T) {
 	r := newReport(&Scenario{}, 1)
 	r.add("read", time.Second, errors.Join(errors.New("first"), dfs.Errorf(dfs.NoSpace, "read", "/a", "")))

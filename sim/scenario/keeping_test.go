@@ -4,8 +4,9 @@ import (
 	"testing"
 )
 
-// TestKeepingClients: under all faults, clients that keep statuses break none of the promises that a cluster makes to those that ask each
-// time. The seeds are two that notice when changes do not wait for them; `forebay-lab sim sweep --metadata-cache` runs more.
+// TestMetadataCacheConsistency checks that the metadata cache breaks no guarantee under faults. The
+// two seeds fail if mutations do not wait for invalidations. `forebay-lab sim sweep
+// --metadata-cache` runs more.
 func TestKeepingClients(t *testing.T) {
 	told := func(o Outcome) {
 		if o.Failure != (Failure{}) {

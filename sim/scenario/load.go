@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// operations are what a mix may name. Each works on a part of the namespace that its oracle knows: the shared files, which
-// nobody changes; the user's own, which nobody else changes; boards and races, which are everybody's.
+// operations maps the names allowed in a mix to their implementations. Each works on files that an
+// oracle models: the read-only shared files, the user's own files, or files that all users modify.
 var operations = map[string]func(u *user, ctx context.Context) error{
 	"stat":      (*user).stat,
 	"read":      (*user).read,
@@ -62,68 +62,64 @@ var operations = map[string]func(u *user, ctx context.Context) error{
 	"dirtimes":  (*user).directoryTimes,
 }
 
-// filesPerDirectory is how the shared files are spread.
+// filesPerDirectory is the number of shared files in each directory.
 const filesPerDirectory = 1000
 
-// operationTimeout is what a client's user bears.
-// It is longer than the cluster needs to choose a leader and to miss a worker, so that most faults are seen as a slow
-// operation and not as a failed one.
+// operationTimeout limits each operation. It exceeds the time to elect a leader and to declare a
+// worker lost, so most faults make operations slow without failing them.
 const operationTimeout = 60 * time.Second
 
-// sharedPath is where the i-th shared file is in the namespace. It must say what the patterns of shared say.
+// sharedPath returns the path of the i-th shared file. It must match the patterns in sharedDataset.
 func sharedPath(i int) dfs.Path {
 	return dfs.Path(fmt.Sprintf("/shared/%04d/file-%07d", i/filesPerDirectory, i))
 }
 
-// shared are the files that are in the under store before time begins, and that nobody changes. The first access loads
-// their metadata, which a load on written files would never do.
-// They are declared and not written, so that ten million of them cost no memory.
+// sharedDataset describes the read-only files that are in the under store before the run starts, so
+// that the first access exercises metadata loading. They are generated on demand and use no memory.
 func shared(files int, size int64) store.Dataset {
 	return store.Dataset{Dir: "shared/%04d", File: "file-%07d", Files: files, PerDir: filesPerDirectory, Size: size}
 }
 
-// sharedContent is what the i-th shared file holds.
+// sharedContent returns the content of the i-th shared file.
 func (r *run) sharedContent(i int) oracle.Content {
 	return oracle.Content{Name: sharedPath(i), Write: 0, Size: int64(r.s.FileSize)}
 }
 
-// user is one client of the load, on a node of its own, doing one thing after the other. Its node's randomness alone
-// decides what it does; what it knows of its own files is its tree's.
+// user is one client of the workload. It runs on its own node and draws all choices from that
+// node's random source.
 //
-// One thing at a time is what makes its answers judgeable: between an acknowledgement and the next question nobody has
-// touched its files.
+// It performs one operation at a time, and no other client modifies its files, so every response
+// can be checked against tree.
 type user struct {
 	r    *run
 	id   int
 	node *world.Node
 
 	group  *group
-	number int // within its group
-	taken  int // shared files, in the order of epochs
+	number int // index within the group
+	taken  int // shared files read so far, with orderEpochs
 
 	c    *client.Client
 	rng  *rand.Rand
 	tree oracle.Tree
-	made int // names and writes so far: none is used twice
+	made int // counter for unique names and write numbers
 	pins []pinned
 	ttls []mortal
 
-	began   time.Duration // of the current operation
-	audited time.Duration // when auditCopies last ran
+	began   time.Duration // start of the current operation
+	audited time.Duration // when auditReplicas last ran
 }
 
-// newUser makes a user without a group and without a client. work makes the client, on the user's own node and in its time;
-// the judge has no group at all.
+// newUser returns a user with an empty group and no client. connect creates the client.
 func newUser(r *run, id int, node *world.Node) *user {
 	return &user{r: r, id: id, node: node, rng: node.Rand(), group: &group{}, tree: oracle.Tree{Book: r.book, Who: id}}
 }
 
-// work runs until the scenario's end.
-// It ends by itself when an operation that began before the end is over; a run without a time to settle may end first and
-// leave it waiting.
+// work runs operations until the scenario's duration has passed. Without a settle time, the run may
+// end while an operation is still in progress.
 //
-// Beginnings are spread over the time between two operations. Thousands of clients that begin at once would be a storm
-// that no scenario has asked for; registration storms have scenarios of their own.
+// The first operation is delayed randomly, so that thousands of clients do not start at the same
+// instant.
 func (u *user) work() {
 	ctx := context.Background()
 	_ = u.node.Sleep(ctx, max(warmUp, u.group.From)+time.Duration(u.rng.Float64()*float64(max(u.group.Batch, 1))*float64(time.Second)/u.group.Rate))
@@ -142,15 +138,15 @@ func (u *user) work() {
 	}
 }
 
-// connect makes the user's client.
-// It asks nobody, so that no fault excuses a failure.
+// connect creates the user's client. This sends no RPC, so a failure is a violation even under
+// faults.
 //
-// Each user has a client of its own, with its own sessions and its own idea of who leads, as separate processes would
-// have. Of those that keep statuses every third goes by way of a carrier.
+// Each user has its own client, with its own sessions and leader cache, like a separate process.
+// With the metadata cache enabled, every third client shares another client's transport.
 func (u *user) connect() bool {
 	var err error
 	u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) {
-		if cfg.KeepStatuses = u.r.s.KeepStatuses; cfg.KeepStatuses { // as mounts are
+		if cfg.KeepStatuses = u.r.s.KeepStatuses; cfg.KeepStatuses { // configured like a FUSE mount
 			cfg.Coalescer.Linger = rpc.DefaultLinger
 		}
 	})
@@ -158,17 +154,17 @@ func (u *user) connect() bool {
 		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses, cfg.Carrier = true, u.c })
 	}
 	if err != nil {
-		u.r.book.Violation("load", "client %d cannot be made: %v", u.id, err)
+		u.r.book.Violation("load", "cannot create client %d: %v", u.id, err)
 	} else if u.r.s.FollowerReads && u.id%2 == 1 {
 		u.c = u.c.Reading(client.Followers)
 	}
 	return err == nil
 }
 
-// one does one operation and notes how it ended: in the report, in the present step's sample, and in the trial of the fault that
-// is under way. An operation that has nothing to work on yet succeeds at once, and counts.
-// Its outcome goes into the run's history, besides the events: two runs that differ in one answer only are told
-// apart.
+// runOperation performs one operation and records its outcome in the report, the current sample and
+// the active fault's impact. The outcome is also added to the history hash, so that runs that
+// differ in a single result have different hashes. An operation that has no file to work on
+// succeeds immediately.
 func (u *user) one(ctx context.Context, name string) {
 	bounded, cancel := u.node.WithTimeout(ctx, operationTimeout)
 	defer cancel()
@@ -182,7 +178,7 @@ func (u *user) one(ctx context.Context, name string) {
 	u.r.ended(before, err)
 	u.r.w.Sched.MixText(name)
 	u.r.w.Sched.Mix(uint64(dfs.KindOf(err)))
-	// Operations judge NotFound themselves, and a board is Incomplete during its first write.
+	// Operations check NotFound themselves, and a register is Incomplete during its first write.
 	expected := err == nil || dfs.IsKind(err, dfs.NotFound) || name == "look" && dfs.IsKind(err, dfs.Incomplete)
 	if !expected && u.r.mustSucceed() {
 		u.r.book.Violation("load", "client %d: %s failed in a run without faults: %v", u.id, name, err)
@@ -192,17 +188,16 @@ func (u *user) one(ctx context.Context, name string) {
 	}
 }
 
-// mustSucceed reports whether nothing in the run so far gives an operation a reason to fail: no
-// fault, no rare path, no cache that can fill up and no under store with limits or errors.
+// mustSucceed reports whether no operation has a reason to fail: there were no faults, no buggify
+// points are enabled, the caches cannot fill up, and the under store has no limits or errors.
 func (r *run) mustSucceed() bool {
 	return r.s.Settle > 0 && r.quiet() && r.s.WorkerCache == 0 && r.s.Store == UnderStore{Model: r.s.Store.Model}
 }
 
-// mine chooses a file of the user's own.
+// pickOwn returns a random file of the user's.
 func (u *user) mine() (dfs.Path, bool) { return choose(u, u.tree.Files()) }
 
-// choose takes one of a list in an order that follows from the seed.
-// The order of the list must follow from the seed, too: no list here is made of a map.
+// choose returns a random element of all. The order of all must be deterministic.
 func choose[T any](u *user, all []T) (one T, ok bool) {
 	if len(all) == 0 {
 		return one, false
@@ -210,11 +205,11 @@ func choose[T any](u *user, all []T) (one T, ok bool) {
 	return all[u.rng.IntN(len(all))], true
 }
 
-// home is the directory in which everything of the user's own is.
+// home returns the directory that contains the user's files.
 func (u *user) home() dfs.Path { return dfs.Path(fmt.Sprintf("/own/%d", u.id)) }
 
-// fresh is a name that was never used before, in the user's home or one of its directories.
-// So what is found under a name can only come from the one write that it was made for.
+// newPath returns a path that was never used before, in the user's home or one of its
+// subdirectories.
 func (u *user) fresh(prefix string) dfs.Path {
 	u.made++
 	dir := u.home()
@@ -224,9 +219,8 @@ func (u *user) fresh(prefix string) dfs.Path {
 	return dir.Join(fmt.Sprintf("%s%d", prefix, u.made))
 }
 
-// stat asks for a shared file, which must be there with its length.
-// Nothing changes shared files during a run, so that NotFound is a violation under any fault, while an error of
-// another kind is only counted.
+// stat gets the status of a shared file or one of the user's files. Shared files never change, so
+// NotFound or a wrong length is a violation even under faults.
 func (u *user) stat(ctx context.Context) error {
 	if p, own := u.mine(); own && u.rng.IntN(2) == 0 {
 		return u.status(ctx, p)
@@ -237,13 +231,12 @@ func (u *user) stat(ctx context.Context) error {
 	}
 	s, err := u.c.Stat(ctx, sharedPath(i))
 	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.Length != int64(u.r.s.FileSize) {
-		u.r.book.Violation("acknowledged", "client %d: status of %s, which nobody changes: %+v, %v", u.id, sharedPath(i), s, err)
+		u.r.book.Violation("acknowledged", "client %d: wrong status of the shared file %s: %+v, %v", u.id, sharedPath(i), s, err)
 	}
 	return err
 }
 
-// status asks for a file of the user's own.
-// What is in doubt is not among the user's own any more, so that each answer here is right or wrong.
+// statOwn gets and checks the status of one of the user's files.
 func (u *user) status(ctx context.Context, p dfs.Path) error {
 	s, err := u.c.Stat(ctx, p)
 	switch {
@@ -255,7 +248,7 @@ func (u *user) status(ctx context.Context, p dfs.Path) error {
 	return err
 }
 
-// read reads a shared file or one of the user's own, and checks every byte.
+// read reads a shared file or one of the user's files, and verifies every byte.
 func (u *user) read(ctx context.Context) error {
 	p, own := u.mine()
 	if i, ok := u.shared(); ok && (!own || u.rng.IntN(2) == 0) {
@@ -268,11 +261,8 @@ func (u *user) read(ctx context.Context) error {
 	return u.check(ctx, p, u.tree.File(p))
 }
 
-// check reads a file, whole or from some place on, and judges what comes. Data that only workers have may be away while they
-// are, and be lost with their disks: that is an error to the reader and none of the cluster's.
-//
-// A third of the reads begin somewhere in the file: whole reads go page by page in order, and would never meet what is
-// wrong with an offset.
+// readAndCheck reads a file and verifies the data. A third of the reads cover a random range,
+// because whole-file reads would miss bugs in offset handling.
 func (u *user) check(ctx context.Context, p dfs.Path, want *oracle.File) error {
 	offset, length := int64(0), want.Size
 	if u.rng.IntN(3) == 0 && want.Size > 1 {
@@ -286,7 +276,8 @@ func (u *user) check(ctx context.Context, p dfs.Path, want *oracle.File) error {
 	return u.readEnded(ctx, p, want, err)
 }
 
-// readEnded records a read of a file that must exist, and judges and returns its error, if any.
+// checkReadError records a read of a file that must exist, checks that any error is legitimate, and
+// returns it.
 func (u *user) readEnded(ctx context.Context, p dfs.Path, f *oracle.File, err error) error {
 	if u.r.s.Settle > 0 {
 		u.r.lastRead[f.Layout.File.Inode] = u.r.w.Sched.Elapsed()
@@ -295,15 +286,15 @@ func (u *user) readEnded(ctx context.Context, p dfs.Path, f *oracle.File, err er
 	case dfs.IsKind(err, dfs.NotFound):
 		u.tree.Lost(p, err)
 	case dfs.IsKind(err, dfs.Corrupted) && (f.Through() || !u.r.durable.AnyHit(f.Layout.File)):
-		u.r.book.Violation("contents", "client %d: %s is called damaged, and no fault hit its only copies: %v", u.id, p, err)
+		u.r.book.Violation("contents", "client %d: %s is reported as corrupted, but no fault hit its only replicas: %v", u.id, p, err)
 	case dfs.IsKind(err, dfs.DataLost) && !u.mayBeUnreachable(ctx, f):
-		u.r.book.Violation("contents", "client %d: %s is called lost, and each block has an intact holder: %v", u.id, p, err)
+		u.r.book.Violation("contents", "client %d: %s is reported as lost, but each block has an intact holder: %v", u.id, p, err)
 	}
 	return err
 }
 
-// fetch reads a part of a file; whole files in one call, as most users do. A file that ends too early is an answer to be judged, and
-// no error.
+// fetch reads a range of a file, or the whole file if offset is 0. A short read is not an error;
+// the oracle checks its length.
 func (u *user) fetch(ctx context.Context, p dfs.Path, offset, length int64) ([]byte, error) {
 	if offset == 0 {
 		return u.c.ReadFile(ctx, p)
@@ -313,11 +304,11 @@ func (u *user) fetch(ctx context.Context, p dfs.Path, offset, length int64) ([]b
 		return nil, err
 	}
 	u.r.seen(f.Status())
-	defer func() { _ = f.Close() }() // its error is of a wait that cannot end
+	defer func() { _ = f.Close() }() // read-only
 	return readAt(f, offset, length)
 }
 
-// readAt is what a file has of a range.
+// readAt reads up to length bytes at offset. Reaching the end of the file is not an error.
 func readAt(f io.ReaderAt, offset, length int64) ([]byte, error) {
 	got := make([]byte, length)
 	n, err := f.ReadAt(got, offset)
@@ -327,11 +318,8 @@ func readAt(f io.ReaderAt, offset, length int64) ([]byte, error) {
 	return got[:n], err
 }
 
-// list lists one of the user's own directories, which must hold exactly what was acknowledged and what is in doubt; or one
-// of the shared ones.
-//
-// The entries are gathered before they are judged: a listing that breaks off says nothing of the names behind the
-// break.
+// list lists one of the user's directories and checks it against the model, or lists a shared
+// directory if the user has no files. A listing that fails partway is not checked.
 func (u *user) list(ctx context.Context) error {
 	dir := u.home()
 	if below, ok := choose(u, u.tree.Dirs()); ok && u.rng.IntN(2) == 0 {
@@ -345,7 +333,7 @@ func (u *user) list(ctx context.Context) error {
 		dir = sharedPath(i).Parent()
 	}
 	var opts []client.Option
-	if u.rng.IntN(3) == 0 { // a look at the under store, which does not have everything, changes nothing
+	if u.rng.IntN(3) == 0 { // a sync must not remove unpersisted files
 		opts = append(opts, client.WithSyncInterval(0))
 	}
 	var names []string

@@ -7,10 +7,10 @@ import (
 	"github.com/forebay/forebay/sim/world"
 )
 
-// Faults of single machines: their processes, clocks, disks and network cards.
+// This file has the faults of individual machines: processes, clocks, disks and NICs.
 
-// init adds them to the table from which scenarios name faults. Each entry is called for every time that its fault comes, and
-// must end only what it has begun itself: faults of one kind may overlap.
+// init registers the faults. Faults of one kind may overlap, so each must undo only its own
+// effects.
 func init() {
 	for kind, begin := range map[string]func(r *run, f Fault, n int) func(){
 		"kill-all":       killAll,
@@ -39,14 +39,13 @@ func init() {
 	}
 }
 
-// workerNode is another worker each time, beginning with one that follows from the fault's time.
-//
-// Faults of one list then need not begin with the same worker.
+// workerNode returns the target worker for the n-th occurrence of f. The rotation starts at an
+// offset derived from f.At, so that different faults hit different workers.
 func (r *run) workerNode(f Fault, n int) *world.Node {
 	return r.cluster.Workers[(int(f.At/time.Millisecond)+n)%len(r.cluster.Workers)]
 }
 
-// leaderNode is the master that leads, or any when none does.
+// leaderNode returns the leader's node, or an arbitrary master's if there is no leader.
 func (r *run) leaderNode(n int) *world.Node {
 	if i := r.cluster.Leader(); i >= 0 {
 		return r.cluster.Masters[i]
@@ -54,7 +53,7 @@ func (r *run) leaderNode(n int) *world.Node {
 	return r.cluster.Masters[n%len(r.cluster.Masters)]
 }
 
-// killAll crashes every master and worker in one moment, as when the power fails: only what was synced is left.
+// killAll crashes all masters and workers at once, like a power failure.
 func killAll(r *run, _ Fault, _ int) func() {
 	for i := range r.cluster.Masters {
 		r.cluster.CrashMaster(i)
@@ -70,7 +69,7 @@ func killAll(r *run, _ Fault, _ int) func() {
 	}
 }
 
-// restart begins a worker's next life, unless an overlapping fault's end has done so.
+// restart restarts a crashed worker, unless an overlapping fault already has.
 func (r *run) restart(worker int) {
 	if n := r.cluster.Workers[worker]; !n.Alive() {
 		r.forgetDiskErrors(worker)
@@ -79,10 +78,8 @@ func (r *run) restart(worker int) {
 	}
 }
 
-// wipeWorker replaces a worker's machine: what only it had is lost.
-//
-// The disk counts as lost from now on, and not when the machine is back: what is written in between is on other
-// workers.
+// wipeWorker crashes a worker and destroys its disk. The data counts as lost immediately, not when
+// the worker returns.
 func wipeWorker(r *run, f Fault, n int) func() {
 	i := slices.Index(r.cluster.Workers, r.workerNode(f, n))
 	if r.rearranging { // the worker may have parts of two disks
@@ -92,14 +89,14 @@ func wipeWorker(r *run, f Fault, n int) func() {
 	return func() { r.restart(i) }
 }
 
-// pause stops a process that still holds its connections, and that believes afterwards that no time has passed.
-// Its peers see a process that is connected and silent; when it goes on, leases that it believes to have are over.
+// pause suspends a process like SIGSTOP. Its connections stay open but silent, and its leases may
+// have expired when it resumes.
 func pause(n *world.Node) func() {
 	n.Pause()
 	return n.Resume
 }
 
-// cutWorker cuts a worker off from the masters and from the other workers. Clients reach it still.
+// cutWorker partitions a worker from the masters and the other workers. Clients can still reach it.
 func cutWorker(r *run, f Fault, n int) func() {
 	node := r.workerNode(f, n)
 	var others []string
@@ -112,14 +109,14 @@ func cutWorker(r *run, f Fault, n int) func() {
 	return func() { r.w.Net.Join([]string{node.Name()}, others) }
 }
 
-// drift has every clock go at a rate of its own, up to a tenth too fast or too slow, and the clocks apart from then on.
-// A node's timeouts are then off by up to 10%, and the offsets remain after the fault ends.
+// drift makes each node's clock run up to 10% fast or slow. The accumulated offsets remain after
+// the fault ends.
 func drift(r *run, f Fault, n int) func() {
 	r.driftUntil = max(r.driftUntil, r.w.Sched.Elapsed()+f.For)
 	r.clocksDiffer += f.For / 5
 	for i, node := range r.w.Nodes() {
 		rate := 0.02 * float64((i*7+n+int(f.At/time.Millisecond))%11-5)
-		_ = node.SetDrift(rate) // within what it takes
+		_ = node.SetDrift(rate) // the rate is in range
 	}
 	return func() {
 		for _, node := range r.w.Nodes() {
@@ -128,8 +125,8 @@ func drift(r *run, f Fault, n int) func() {
 	}
 }
 
-// jumpClock sets the clock of one server after the other ten seconds ahead, and back at the end. That is harder than a machine is,
-// where Go measures spans by a clock that never jumps.
+// jumpClock moves the clock of the leader or a worker ten seconds ahead, and back when the fault
+// ends. This is harsher than reality, where Go measures durations with a monotonic clock.
 func jumpClock(r *run, f Fault, n int) func() {
 	const jump = 10 * time.Second
 	node := r.leaderNode(n)
@@ -142,11 +139,11 @@ func jumpClock(r *run, f Fault, n int) func() {
 	return func() { node.SetSkew(node.Skew() - jump) }
 }
 
-// slowCard leaves a worker's network card a megabyte a second, so that streams are under way when other things happen.
+// slowNIC limits a worker's NIC to 1 MB/s, so that other events happen in the middle of streams.
 func slowCard(r *run, f Fault, n int) func() {
 	node := r.workerNode(f, n)
 	rate := node.CardRate()
-	if rate == slowCardRate { // an overlapping fault's
+	if rate == slowCardRate { // already slowed by an overlapping fault
 		return func() {}
 	}
 	node.SetCardRate(slowCardRate)
@@ -155,12 +152,13 @@ func slowCard(r *run, f Fault, n int) func() {
 
 const slowCardRate = 1e6
 
-// diskFault gives a worker's disk faults. One set at a time: the end of any ends what there is. What the disk has lost by then
-// stays lost, and a worker gives up a disk that fails until it starts anew: the end restarts it.
+// diskFault returns a fault that injects faults into a worker's disk. A disk has one set of faults
+// at a time, so the first overlapping fault to end clears them. After I/O errors the worker is
+// restarted, because it disables a failing disk until then.
 func diskFault(faults world.DiskFaults) func(r *run, f Fault, n int) func() {
 	return func(r *run, f Fault, n int) func() {
 		node := r.workerNode(f, n)
-		_ = node.SetDiskFaults(faults) // they are in range
+		_ = node.SetDiskFaults(faults) // the values are in range
 		if faults.Full || faults.Slow > 0 {
 			return func() { _ = node.SetDiskFaults(world.DiskFaults{}) }
 		}

@@ -14,15 +14,15 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// This file has the faults in which an operator starts a process on the wrong directories.
+// This file has the operator errors: faults that start a process on the wrong directories.
 
 var (
-	stateOtherCluster = host.NewProbe("empty masters found another cluster")
+	stateOtherCluster = host.NewProbe("empty masters bootstrap another cluster")
 	stateCloneRefused = host.NewProbe("a copy of a running worker is refused")
 )
 
-// mistake wraps a fault so that only one mistake is under way at a time, and none before the
-// cluster has served a client. begin returns nil if the cluster does not allow the mistake.
+// operatorError wraps a fault so that only one operator error is active at a time, and none before
+// the cluster has served a client. begin returns nil if the error is not possible in this cluster.
 func mistake(begin func(r *run, f Fault, n int) (end func())) func(*run, Fault, int) func() {
 	return func(r *run, f Fault, n int) func() {
 		if r.rearranging || r.draining || !r.cluster.Identity().Known() || r.cluster.HasLearner() {
@@ -50,7 +50,8 @@ func (r *run) startMasters() {
 	}
 }
 
-// wipeMaster empties the directories of the leader for good, if the others can do without it.
+// wipeMaster permanently empties the leader's directories, if the other masters still form a
+// quorum.
 func wipeMaster(r *run, _ Fault, n int) func() {
 	if len(r.cluster.Masters) < 3 || r.rearranging || r.cluster.HasLearner() {
 		return func() {}
@@ -78,8 +79,8 @@ func (r *run) emptyMasters(first, count int) (restore func()) {
 	return swap
 }
 
-// wipeMajority starts a majority of the masters on empty directories. They must neither found a new
-// cluster nor elect a survivor, which may lack acknowledged changes.
+// wipeMajority starts a majority of the masters on empty directories. They must neither bootstrap a
+// new cluster nor elect a survivor, which may lack acknowledged changes.
 func wipeMajority(r *run, _ Fault, n int) func() {
 	if len(r.cluster.Masters) < 3 {
 		return nil
@@ -100,8 +101,8 @@ func loseMajority(r *run, _ Fault, _ int) func() {
 	return r.startMasters
 }
 
-// wipeMasters starts all masters on empty directories, so that they found another cluster, which
-// gives the old inode IDs to other files. A new client reads the shared files from it.
+// wipeMasters starts all masters on empty directories, so that they bootstrap another cluster,
+// which reuses the old inode IDs for other files. A new client reads the shared files from it.
 func wipeMasters(r *run, _ Fault, _ int) func() {
 	for i := range r.cluster.Workers {
 		if w := r.cluster.Worker(i); w == nil || !w.Cluster().Known() {
@@ -122,7 +123,7 @@ func wipeMasters(r *run, _ Fault, _ int) func() {
 func (u *user) readOtherCluster() {
 	c, err := u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.Pin = nil })
 	if err != nil {
-		panic(err) // the configuration is the cluster's own
+		panic(err) // the configuration is known to be valid
 	}
 	for u.r.s.Files > 0 && u.node.Sleep(context.Background(), 20*time.Millisecond) == nil {
 		want := u.r.sharedContent(u.rng.IntN(u.r.s.Files))
@@ -147,7 +148,7 @@ func (r *run) twoWorkers(f Fault, n int) (i, j int, ok bool) {
 	return i, j, i != j && healthy(i) && healthy(j)
 }
 
-// noteMoved records that a fault takes the disks of some workers away from them until it ends.
+// recordMovedDisks records that a fault detaches the disks of some workers until it ends.
 func (r *run) noteMoved(f Fault, workers ...int) {
 	r.movedUntil = r.w.Sched.Elapsed() + f.For
 	for _, i := range workers {
@@ -157,7 +158,8 @@ func (r *run) noteMoved(f Fault, workers ...int) {
 	}
 }
 
-// swapWorkers exchanges the disks of two workers for good, so that each ID gets the other's address.
+// swapWorkers permanently exchanges the disks of two workers, so that each ID gets the other's
+// address.
 func swapWorkers(r *run, f Fault, n int) func() {
 	i, j, ok := r.twoWorkers(f, n)
 	if !ok {
@@ -182,7 +184,7 @@ func swapTiers(r *run, f Fault, n int) func() {
 	stop := func() { r.cluster.Workers[i].Crash(); r.cluster.Workers[j].Crash() }
 	start := func() { r.restart(i); r.restart(j) }
 	stop()
-	if len(r.cluster.OnDisk(i)) == 0 || len(r.cluster.OnDisk(j)) == 0 { // an empty tier may change hands
+	if len(r.cluster.OnDisk(i)) == 0 || len(r.cluster.OnDisk(j)) == 0 { // workers may adopt an empty tier
 		return start
 	}
 	swap := func(misconfigured bool) {

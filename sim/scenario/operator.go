@@ -14,19 +14,20 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// Policy is a rule that the cluster holds files to, as `forebay policy add` has it. The first rule that fits counts.
-// Of what policies can say only that is here which bears on how many copies there are, and where.
+// Policy is a rule as given to `forebay policy add`, limited to the options that affect replication
+// and data movement. The first matching policy applies.
 type Policy struct {
 	Pattern     string `yaml:"pattern"`
 	Replicas    int32  `yaml:"replicas,omitempty"`
-	HotReplicas int32  `yaml:"hotReplicas,omitempty"` // the most workers that serve a file while it is read much
-	HotReads    int32  `yaml:"hotReads,omitempty"`    // a second, which are enough for one worker; 0: the cluster's own
+	HotReplicas int32  `yaml:"hotReplicas,omitempty"` // maximum replicas of a hot file
+	// Reads per second that one replica serves; 0 selects the default.
+	HotReads int32 `yaml:"hotReads,omitempty"`
 
 	OlderThan time.Duration `yaml:"olderThan,omitempty"`
 	MoveTo    string        `yaml:"moveTo,omitempty"`
 }
 
-// rule is the policy as the cluster takes it. Rules have no names in a scenario, and their places are as good.
+// toProto converts the policy with index i, naming it after its position.
 func (p Policy) rule(i int) *proto.Policy {
 	out := &proto.Policy{Name: fmt.Sprintf("rule-%d", i+1), Pattern: p.Pattern, HotReads: p.HotReads, OlderNs: int64(p.OlderThan), MoveTo: p.MoveTo}
 	if p.Replicas != 0 {
@@ -38,8 +39,8 @@ func (p Policy) rule(i int) *proto.Policy {
 	return out
 }
 
-// checkPolicies refuses what the cluster would refuse in the middle of the run.
-// The run itself takes a refusal for a cluster that is not up yet, and would try again until its end.
+// validatePolicies rejects policies that the cluster would reject. During the run, a rejection
+// would be mistaken for a startup delay and retried forever.
 func (s *Scenario) checkPolicies() (err error) {
 	for i, p := range s.Policies {
 		if bad := job.CheckPolicy(p.rule(i)); bad != nil {
@@ -49,15 +50,15 @@ func (s *Scenario) checkPolicies() (err error) {
 	return err
 }
 
-// Job is work that an operator gives the cluster, as `forebay job submit` has it.
-// At counts from the scenario's beginning. A job that comes before the cluster has warmed up waits for that.
+// Job is a job as given to `forebay job submit`. At is measured from the start of the run; a job is
+// never submitted before the warm-up ends.
 type Job struct {
 	At       time.Duration `yaml:"at,omitempty"`
 	Kind     string        `yaml:"kind"`
 	Path     string        `yaml:"path"`
 	Target   string        `yaml:"target,omitempty"`
 	Replicas int32         `yaml:"replicas,omitempty"`
-	MaxRate  Size          `yaml:"maxRate,omitempty"` // a second
+	MaxRate  Size          `yaml:"maxRate,omitempty"` // bytes per second
 	Delete   bool          `yaml:"delete,omitempty"`
 	Verify   bool          `yaml:"verify,omitempty"`
 	Data     bool          `yaml:"data,omitempty"`
@@ -68,39 +69,39 @@ func (j Job) spec() *proto.JobSpec {
 		MaxRate: int64(j.MaxRate), Delete: j.Delete, Verify: j.Verify, Data: j.Data}
 }
 
-// checkJobs refuses what the cluster would refuse, as checkPolicies does, and jobs that would begin after the end. All errors are told together:
-// a scenario is a file that somebody edits.
+// validateJobs rejects jobs that the cluster would reject or that would start after the end of the
+// run. It reports all errors at once.
 func (s *Scenario) checkJobs() (err error) {
 	for i, j := range s.Jobs {
 		if bad := job.Check(j.spec()); bad != nil {
 			err = errors.Join(err, fmt.Errorf("job %d: %w", i+1, bad))
 		}
 		if j.At < 0 || j.At >= s.Duration {
-			err = errors.Join(err, fmt.Errorf("job %d: at is %v: want a time within the scenario's", i+1, j.At))
+			err = errors.Join(err, fmt.Errorf("job %d: at is %v: want a time within the scenario's duration", i+1, j.At))
 		}
 	}
 	return err
 }
 
-// JobOutcome is what became of a job.
-// A job that is still under way when the scenario ends has the state and counts of the last look at it.
+// JobOutcome is the result of a job, or its last observed state if it was still running when the
+// scenario ended.
 type JobOutcome struct {
 	Job   string        `json:"job"`
-	State string        `json:"state"` // "not submitted", or as `forebay job ls` has it
+	State string        `json:"state"` // as in `forebay job ls`, or "not submitted"
 	Files int64         `json:"files"`
 	Bytes int64         `json:"bytes"`
 	Fails int64         `json:"failed"`
-	Took  time.Duration `json:"tookNs"` // until it was seen to have ended
+	Took  time.Duration `json:"tookNs"` // until the last poll
 
 	ended bool
 }
 
-// jobLook is how often the operator looks at a job.
+// jobPollInterval is how often the operator polls a job.
 const jobLook = time.Second
 
-// operate gives the cluster its policies and jobs, from a node of its own. It goes on until the cluster has come up and taken them.
-// The operator's node has no load of its own, so that what it asks for does not wait behind the clients' requests. Policies go in one after the
-// other, since their order decides which one counts.
+// startOperator submits the scenario's policies and jobs, retrying until the cluster accepts them.
+// It uses a dedicated node, so that its requests do not queue behind the workload. Policies are
+// added sequentially, because their order matters.
 func (r *run) operate() {
 	if len(r.s.Policies)+len(r.s.Jobs) == 0 {
 		return
@@ -125,8 +126,8 @@ func (r *run) operate() {
 	}
 }
 
-// follow submits a job when its time has come, and looks at it until it ends.
-// Looks that fail are taken again with the next second, so that Took may be late by jobLook, and by an election.
+// trackJob submits a job at its start time and polls it until it finishes. Took may be too long by
+// one poll interval plus the duration of an election.
 func (r *run) follow(n *world.Node, j Job, out *JobOutcome) {
 	ctx := context.Background()
 	c, err := r.cluster.Client(n)
@@ -143,7 +144,7 @@ func (r *run) follow(n *world.Node, j Job, out *JobOutcome) {
 			next, failed = c.Job(ctx, now.Id)
 		}
 		if failed != nil {
-			continue // a leader is being elected, or the cluster is coming up
+			continue // no leader yet
 		}
 		now, out.ended = next, next.Finished != 0
 		out.State = strings.ToLower(strings.TrimPrefix(now.State.String(), "JOB_"))
@@ -151,14 +152,15 @@ func (r *run) follow(n *world.Node, j Job, out *JobOutcome) {
 	}
 }
 
-// seen remembers the first of the shared files, once somebody has read it. It is never written, so that one look at it lasts.
+// recordHottest remembers the version of the first shared file once a client has opened it. The
+// file never changes.
 func (r *run) seen(s *dfs.FileStatus) {
 	if r.hottest == nil && s.Path == sharedPath(0) {
 		r.hottest = &blockstore.Ref{File: s.File(), Length: s.Length, BlockSize: s.BlockSize, Persisted: true}
 	}
 }
 
-// copiesOfHottest is how many workers have its first page.
+// hottestReplicas returns the number of workers that cache the first page of the first shared file.
 func (r *run) copiesOfHottest() (n int) {
 	if r.hottest == nil {
 		return 0
@@ -171,7 +173,7 @@ func (r *run) copiesOfHottest() (n int) {
 	return n
 }
 
-// movedTables is how many tables the under store has whole where a policy moves them, and no more where they were.
+// movedTables returns the number of tables that a policy has completely moved in the under store.
 func (r *run) movedTables() (n int) {
 	for _, p := range r.s.Policies {
 		for i := 0; p.MoveTo != "" && i < r.s.Tables.Count; i++ {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestHotFilePolicy: a file that many read is served by as many workers as the policy allows, and by one again once it has cooled. Nobody
-// reads a wrong byte on the way, and the group that makes it hot begins and ends when it should.
+// TestHotFilePolicy checks that a hot file gains replicas up to the policy's limit and returns to
+// one when it cools, and that a group is active only between From and Until.
 func TestHotFilePolicy(t *testing.T) {
 	s, err := Parse([]byte(`
 workers: 6
@@ -32,7 +32,7 @@ groups:
 	for _, one := range r.Series.Samples {
 		most = max(most, one.Copies)
 		if calm := one.At <= 10*time.Second || one.At > 28*time.Second; calm && one.Operations > 10 {
-			t.Errorf("%d operations in the second before %v, while the crowd is away", one.Operations, one.At)
+			t.Errorf("%d operations in the second before %v, while the hot group is inactive", one.Operations, one.At)
 		}
 	}
 	if last := r.Series.Samples[len(r.Series.Samples)-1]; most != 3 || last.Copies != 1 {
@@ -40,8 +40,8 @@ groups:
 	}
 }
 
-// TestJobs: a job that the scenario asks for is submitted when its time has come, does its work, and is in the report. A policy's copies come
-// back when the workers that had them are gone.
+// TestJobs checks that a scenario's job runs and appears in the report, and that a policy restores
+// replicas after a zone is lost.
 func TestJobs(t *testing.T) {
 	s, err := Parse([]byte(`
 workers: 6
@@ -67,14 +67,14 @@ faults:
 		t.Errorf("%v, %+v", r.Violations, j)
 	}
 	if j := r.Jobs[1]; j.State != "not submitted" {
-		t.Errorf("a job on nothing: %+v", j)
+		t.Errorf("a job on a missing path: %+v", j)
 	}
 	least, last := int64(120), r.Series.Samples[124].BlockCopies
 	for _, one := range r.Series.Samples[59:125] {
 		least = min(least, one.BlockCopies)
 	}
 	if before := r.Series.Samples[58].BlockCopies; before != 120 || least >= 120 || last != 120 {
-		t.Errorf("of 60 files there were %d copies, %d after a zone was lost, and %d in the end", before, least, last)
+		t.Errorf("60 files had %d replicas, %d after a zone was lost, and %d at the end", before, least, last)
 	}
 	var text strings.Builder
 	if err := r.Print(&text); err != nil || !strings.Contains(text.String(), "job load /shared: done after") {
@@ -82,7 +82,8 @@ faults:
 	}
 }
 
-// TestPoliciesAreChecked: what the cluster would refuse in the middle of a run is refused before it begins.
+// TestPoliciesAreChecked checks that invalid policies, jobs and group times are rejected before the
+// run.
 func TestPoliciesAreChecked(t *testing.T) {
 	for text, want := range map[string]string{
 		"policies: [{pattern: /a}]": "policy 1: ",
@@ -102,7 +103,8 @@ func TestPoliciesAreChecked(t *testing.T) {
 	}
 }
 
-// TestColdDataMoves: a policy moves the tables if they are old enough, and the series shows it.
+// TestColdDataMoves checks that a policy moves tables only if they are old enough, and that the
+// series reports it.
 func TestColdDataMoves(t *testing.T) {
 	const base = "workers: 3\nclients: 1\nduration: 15s\nrate: 1\nmix: {scan: 1}\ntables: {count: 20, size: 4KiB}\n"
 	for age, want := range map[string]int{"1h": 20, "1000000h": 0} {
@@ -113,7 +115,8 @@ func TestColdDataMoves(t *testing.T) {
 	}
 }
 
-// TestPersistBrownout: the scenario with all of its faults and few writers. The judge finds each acknowledged byte in the under store.
+// TestPersistBrownout runs the persist-brownout scenario with few writers, and checks that all
+// acknowledged data reaches the under store.
 func TestPersistBrownout(t *testing.T) {
 	s, err := Load("persist-brownout")
 	ok(t, err)

@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// inCluster runs do as a user's task in a quiet cluster with a few shared files, after it has come up.
+// inCluster runs do as a user of a healthy, started cluster with the given number of shared files.
 func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user)) *Report {
 	t.Helper()
 	s := &Scenario{Name: "quiet", Masters: 3, Workers: 2, Clients: 1, Racks: 3, Duration: 30 * time.Second, Rate: 0.001, Files: files, FileSize: 5000,
@@ -39,7 +39,7 @@ func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user)) *
 	defer delete(faultKinds, "test")
 	report := run1(t, s, 1)
 	if !ended {
-		t.Error("the test's task did not end")
+		t.Error("the test goroutine did not finish")
 	}
 	return report
 }
@@ -51,8 +51,8 @@ func ok(t *testing.T, err error) {
 	}
 }
 
-// TestOracles: each thing that must never be is noticed by the operation that looks for it, and told with its path; the same
-// operation on a cluster that is well tells nothing.
+// TestOracles checks that each operation detects the damage that it is meant to detect, and reports
+// nothing on a healthy cluster.
 func TestOracles(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -60,7 +60,7 @@ func TestOracles(t *testing.T) {
 		look func(ctx context.Context, u *user) error
 		want string
 	}{
-		{"a file of one's own is gone", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
+		{"an own file is missing", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
 			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
 		}, checkFirst, "is lost"},
 		{"another write's bytes", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
@@ -75,17 +75,17 @@ func TestOracles(t *testing.T) {
 			ok(t, u.write(ctx))
 			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
 		}, func(ctx context.Context, u *user) error { return u.list(ctx) }, "lacks"},
-		{"a rename of what is gone", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
+		{"rename of a missing file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
 			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
-		}, func(ctx context.Context, u *user) error { return u.rename(ctx) }, "done twice"},
-		{"a removal of what is gone", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
+		}, func(ctx context.Context, u *user) error { return u.rename(ctx) }, "applied twice"},
+		{"removal of a missing file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
 			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
-		}, func(ctx context.Context, u *user) error { return u.remove(ctx) }, "done twice"},
-		{"a directory that anybody may change", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
+		}, func(ctx context.Context, u *user) error { return u.remove(ctx) }, "applied twice"},
+		{"a world-writable directory", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
 			mode := uint32(0o777)
 			ok(t, u.c.SetAttr(ctx, p.Parent(), client.Attributes{Mode: &mode}))
-		}, func(ctx context.Context, u *user) error { return u.intrude(ctx) }, "was removed by somebody who may not"},
-		{"a shared file is gone", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
+		}, func(ctx context.Context, u *user) error { return u.intrude(ctx) }, "was removed without permission"},
+		{"a shared file is missing", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
 			ok(t, u.c.Remove(ctx, sharedPath(0), client.RemoveOptions{}))
 		}, statShared, "status of"},
 		{"a shared file has another length", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
@@ -103,7 +103,7 @@ func TestOracles(t *testing.T) {
 					_ = c.look(ctx, u)
 				})
 				if !harm && r.ViolationCount > 0 {
-					t.Errorf("a cluster that is well: %q", r.Violations)
+					t.Errorf("violations on a healthy cluster: %q", r.Violations)
 				}
 				if harm && (r.ViolationCount != 1 || !strings.Contains(r.Violations[0], c.want) || !strings.Contains(r.Violations[0], "client 99")) {
 					t.Errorf("%d violations: %q, want one with %q", r.ViolationCount, r.Violations, c.want)
@@ -113,7 +113,7 @@ func TestOracles(t *testing.T) {
 	}
 }
 
-// checkFirst reads the whole of the first file of the user's own.
+// checkFirst reads and verifies the user's first file.
 func checkFirst(ctx context.Context, u *user) error {
 	p := u.tree.Files()[0]
 	got, err := u.c.ReadFile(ctx, p)
@@ -126,14 +126,14 @@ func checkFirst(ctx context.Context, u *user) error {
 	return err
 }
 
-// statShared looks at the shared file, which stat chooses when the user has none of its own.
+// statShared clears the user's model, so that stat picks a shared file.
 func statShared(ctx context.Context, u *user) error {
 	u.tree = oracle.Tree{Book: u.r.book, Who: u.id}
 	return u.stat(ctx)
 }
 
-// TestBookkeeping: what a user knows of its own files follows what it was told, through each operation that changes any; what
-// failed is in doubt and is left alone.
+// TestModelTracksOperations checks that the user's model matches the cluster after every kind of
+// operation, and that no outcome is indeterminate without faults.
 func TestBookkeeping(t *testing.T) {
 	r := inCluster(t, 2, func(ctx context.Context, u *user) {
 		ok(t, u.write(ctx))
@@ -141,7 +141,8 @@ func TestBookkeeping(t *testing.T) {
 			t.Fatalf("after a write: %v", u.tree.Files())
 		}
 		for _, name := range operationNames() {
-			if name == "job" || name == "mirror" || name == "symlink" { // this cluster does none: see TestStoriesEnd
+			if name == "job" || name == "mirror" || name == "symlink" {
+				// This cluster has no executors; see TestLongOperationsFinish.
 				continue
 			}
 			for range 6 {
@@ -158,7 +159,7 @@ func TestBookkeeping(t *testing.T) {
 			ok(t, u.check(ctx, p, u.tree.File(p)))
 		}
 		if len(u.tree.Doubts()) > 0 {
-			t.Errorf("in doubt without a fault: %+v", u.tree.Doubts())
+			t.Errorf("indeterminate operations without a fault: %+v", u.tree.Doubts())
 		}
 	})
 	if r.ViolationCount > 0 {
@@ -166,8 +167,8 @@ func TestBookkeeping(t *testing.T) {
 	}
 }
 
-// TestFailuresAreDoubts: an operation whose time is over before it begins leaves each of its paths in doubt, and the tree
-// without them.
+// TestFailuresAreIndeterminate checks that an operation with an expired deadline marks its paths as
+// indeterminate and removes them from the model.
 func TestFailuresAreDoubts(t *testing.T) {
 	for _, name := range []string{"write", "large", "overwrite", "rename", "replace", "remove", "mkdir", "movedir", "rmtree", "chmod", "xattr"} {
 		r := inCluster(t, 1, func(ctx context.Context, u *user) {
@@ -179,11 +180,11 @@ func TestFailuresAreDoubts(t *testing.T) {
 			defer cancel()
 			ok(t, u.node.Sleep(ctx, time.Second))
 			for len(u.tree.Doubts()) == 0 {
-				_ = operations[name](u, late) // replace may choose one file twice, and does nothing then
+				_ = operations[name](u, late) // replace does nothing if it picks the same file twice
 			}
 			for p := range u.tree.Doubts()[0].May[0] {
 				if u.tree.File(p) != nil || !u.tree.Doubtful(p) {
-					t.Errorf("%s: %s is in doubt and known", name, p)
+					t.Errorf("%s: %s is still in the model, or is not indeterminate", name, p)
 				}
 			}
 			ok(t, u.list(ctx))
@@ -194,7 +195,7 @@ func TestFailuresAreDoubts(t *testing.T) {
 	}
 }
 
-// TestNothingToDo: operations that find no file to work on do nothing and succeed.
+// TestNothingToDo checks that operations succeed when there is no file to work on.
 func TestNothingToDo(t *testing.T) {
 	r := inCluster(t, 0, func(ctx context.Context, u *user) {
 		for _, name := range []string{"stat", "read", "rename", "remove", "list"} {
@@ -208,8 +209,8 @@ func TestNothingToDo(t *testing.T) {
 	}
 }
 
-// TestFaultEffects: each kind of fault does what its name says while it lasts, at the n-th time to the n-th victim, and
-// leaves nothing behind when it ends.
+// TestFaultEffects checks that each fault takes effect, rotates through its targets, and is fully
+// undone when it ends.
 func TestFaultEffects(t *testing.T) {
 	alive := func(r *run) (dead []string) {
 		for _, n := range r.w.Nodes() {
@@ -221,7 +222,7 @@ func TestFaultEffects(t *testing.T) {
 	}
 	for _, c := range []struct {
 		kind  string
-		check func(r *run, n int) string // of what is wrong while the fault lasts
+		check func(r *run, n int) string // describes what is wrong during the fault, or returns ""
 	}{
 		{"restart-worker", func(r *run, n int) string {
 			if dead := alive(r); !slices.Equal(dead, []string{fmt.Sprint("w", n%3+1)}) {
@@ -250,7 +251,7 @@ func TestFaultEffects(t *testing.T) {
 				}
 			}
 			if cut != 2 {
-				return fmt.Sprint("of the three ways between masters are cut: ", cut)
+				return fmt.Sprint("links cut between masters, want 2: ", cut)
 			}
 			return ""
 		}},
@@ -261,7 +262,7 @@ func TestFaultEffects(t *testing.T) {
 			faultKinds[c.kind] = func(r *run, f Fault, n int) func() {
 				end := begin(r, f, n)
 				if n != times {
-					t.Errorf("the fault came as number %d, want %d", n, times)
+					t.Errorf("occurrence number %d, want %d", n, times)
 				}
 				times++
 				if wrong := c.check(r, n); wrong != "" {
@@ -270,7 +271,7 @@ func TestFaultEffects(t *testing.T) {
 				return func() {
 					end()
 					if dead := alive(r); len(dead) > 0 || reach(r, "w2", "m2", true) != "" || oneWay(r, "m1", "c1", true) != "" || oneWay(r, "m1", "c2", true) != "" {
-						t.Errorf("after time %d: dead %v, or a way is cut", n, dead)
+						t.Errorf("after occurrence %d: nodes %v are down, or a link is still cut", n, dead)
 					}
 				}
 			}
@@ -284,7 +285,8 @@ func TestFaultEffects(t *testing.T) {
 	}
 }
 
-// TestFaultsHealTheirOwn: the end of one fault's cuts leaves those of another.
+// TestFaultsHealIndependently checks that ending one fault leaves the partitions of another in
+// place.
 func TestFaultsHealTheirOwn(t *testing.T) {
 	inCluster(t, 0, func(_ context.Context, u *user) {
 		ends := map[string]func(){}
@@ -303,7 +305,8 @@ func TestFaultsHealTheirOwn(t *testing.T) {
 	})
 }
 
-// oneWay tells what is wrong about a way between two nodes, by what a posted message does.
+// oneWay returns a description of the problem if the reachability of to from from differs from
+// want.
 func oneWay(r *run, from, to string, want bool) string {
 	if got := !r.w.Net.IsCut(from, to); got != want {
 		return fmt.Sprintf("%s reaches %s: %v; ", from, to, got)
@@ -315,8 +318,8 @@ func reach(r *run, a, b string, want bool) string {
 	return oneWay(r, a, b, want) + oneWay(r, b, a, want)
 }
 
-// TestHistogram: quantiles are of all durations, whatever order they came in, at most 1/64 too long and never too short, and
-// the space is bounded.
+// TestHistogram checks that quantiles overestimate by at most 1/64, never underestimate, and use
+// bounded memory.
 func TestHistogram(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{1, 2, 3, 100, 10_000} {
@@ -331,11 +334,11 @@ func TestHistogram(t *testing.T) {
 		for _, q := range []float64{0, 0.1, 0.5, 0.9, 0.99, 1} {
 			exact := all[min(int(q*float64(n)), n-1)]
 			if got := h.quantile(q); got < exact || float64(got) > float64(exact)*(1+1.0/subBuckets)+1 {
-				t.Errorf("of %d the quantile %v is %v, want %v", n, q, got, exact)
+				t.Errorf("%d samples: quantile %v = %v, want %v", n, q, got, exact)
 			}
 		}
 		if h.most != all[n-1] || h.total != uint64(n) || len(h.counts) > 2368 {
-			t.Errorf("of %d: %d counted, at most %v, %d buckets", n, h.total, h.most, len(h.counts))
+			t.Errorf("%d samples: %d counted, max %v, %d buckets", n, h.total, h.most, len(h.counts))
 		}
 	}
 	var h histogram
@@ -346,12 +349,12 @@ func TestHistogram(t *testing.T) {
 	}
 	for d, want := range map[time.Duration]time.Duration{1234567: 1235 * time.Microsecond, 1234567890: 1230 * time.Millisecond} {
 		if got := short(d); got != want {
-			t.Errorf("%v is told as %v", d, got)
+			t.Errorf("%v is rounded to %v", d, got)
 		}
 	}
 }
 
-// TestViolationsAreBounded: all are counted, the first twenty are told.
+// TestViolationsAreBounded checks that the report counts all violations and lists the first twenty.
 func TestViolationsAreBounded(t *testing.T) {
 	r := inCluster(t, 0, func(_ context.Context, u *user) {
 		for i := range 50 {
@@ -363,7 +366,8 @@ func TestViolationsAreBounded(t *testing.T) {
 	}
 }
 
-// TestSwarmIsSane: whatever the seed, a swarm's scenario can be run, and faults that come again end before they do.
+// TestSwarmIsValid checks that every swarm scenario is valid and deterministic, and that no fault
+// overlaps itself.
 func TestSwarmIsSane(t *testing.T) {
 	kinds := map[string]int{}
 	for seed := range uint64(500) {
@@ -377,7 +381,7 @@ func TestSwarmIsSane(t *testing.T) {
 		for _, f := range s.Faults {
 			kinds[f.Kind]++
 			if f.Every > 0 && f.Every <= f.For {
-				t.Errorf("seed %d: %+v comes again before it ends", seed, f)
+				t.Errorf("seed %d: %+v overlaps itself", seed, f)
 			}
 		}
 	}

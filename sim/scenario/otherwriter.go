@@ -46,16 +46,16 @@ func (r *run) foreignIntact(p dfs.Path, e *oracle.ForeignEntry) bool {
 	return found.Mode == 0o644 && found.Owner == "" && r.cluster.Store.Holds(storePath(p), e.Content.ID(), e.Content.Size)
 }
 
-// collision is the state of one collide operation. The client has written dir/own and listed dir.
-// The other program creates the entry name in dir, and keeps a file in the directory outside.
+// collision is the state of one externalCreate operation. The client has written dir/own and listed
+// dir. The other program creates the entry name in dir, and keeps a file in the directory outside.
 type collision struct {
 	*user
 	dir, own, name, outside dfs.Path
 	entry                   *oracle.ForeignEntry // at or below name
 }
 
-// collisionRequests are requests that meet the other program's entry without asking for its removal.
-// Each of them may be refused.
+// collisionRequests lists requests that conflict with the other program's entry but do not request
+// its removal. Each of them may be rejected.
 var collisionRequests = []struct {
 	what string
 	do   func(c *collision, ctx context.Context) error
@@ -66,7 +66,7 @@ var collisionRequests = []struct {
 		w, err := c.c.Create(ctx, c.name, client.WithOverwrite(), client.WithWriteType(c.writeType()))
 		if err == nil {
 			_, _ = w.Write(make([]byte, 100))
-			_ = w.CloseWithError(errors.New("the writer gives up"))
+			_ = w.CloseWithError(errors.New("the writer aborts"))
 		}
 		return err
 	}},
@@ -109,8 +109,8 @@ var collisionRequests = []struct {
 	}},
 }
 
-// createAndMoveOn creates the contested name. If that is acknowledged, the name denotes the client's
-// file, and what the client does with it must not affect the other program's entry.
+// createAndModify creates the contested name. If that is acknowledged, the name denotes the
+// client's file, and the client's next operation on it must not affect the other program's entry.
 func (c *collision) createAndMoveOn(ctx context.Context) error {
 	if err := c.put(ctx, c.name, c.next(c.name, 100)); err != nil {
 		return err
@@ -149,8 +149,9 @@ func (u *user) newCollision(ctx context.Context) (*collision, error) {
 	return c, err
 }
 
-// collide has the other program create a file, a link or a directory just before or during a request
-// that involves the same name. The entry must survive, whatever the outcome of the request.
+// externalCreate makes the other program create a file, a link or a directory just before or during
+// a request that involves the same name. The entry must survive, whatever the outcome of the
+// request.
 func (u *user) collide(ctx context.Context) error {
 	c, err := u.newCollision(ctx)
 	if err != nil {
@@ -164,7 +165,7 @@ func (u *user) collide(ctx context.Context) error {
 	case 1:
 		c.entry.Paths[0] = c.name.Join("inner")
 	}
-	c.entry.Content = oracle.Content{Name: c.entry.Paths[0], Size: 100} // as long as the client's files
+	c.entry.Content = oracle.Content{Name: c.entry.Paths[0], Size: 100} // same size as the client's files
 	over := false
 	create := func() {
 		if !over && u.r.foreignPut(c.entry.Paths[0], c.entry) {
@@ -183,7 +184,7 @@ func (u *user) collide(ctx context.Context) error {
 	return unlessRefused(err)
 }
 
-// unlessRefused returns nil for an error that reports a conflict with what is there.
+// ignoreRejection returns nil if err reports a conflict with an existing entry.
 func unlessRefused(err error) error {
 	if slices.Contains(refusals, dfs.KindOf(err)) || dfs.IsKind(err, dfs.Conflict) {
 		return nil
@@ -191,8 +192,9 @@ func unlessRefused(err error) error {
 	return err
 }
 
-// symlink has the other program put a symbolic link to a directory into a tree, which the client then
-// removes, moves or prunes. The link must show as a link, and its target must stay untouched.
+// externalSymlink makes the other program put a symbolic link to a directory into a tree, which the
+// client then removes, moves or prunes. The link must appear as a link, and its target must stay
+// untouched.
 func (u *user) symlink(ctx context.Context) error {
 	c, err := u.newCollision(ctx)
 	if err != nil {
@@ -223,9 +225,9 @@ func (u *user) symlink(ctx context.Context) error {
 	return unlessRefused(err)
 }
 
-// resync has the other program replace, remove and create files beside each other, one of them while
-// the client reads it. That read must return one whole version or fail. After the sync interval the
-// client must see all changes.
+// externalChange makes the other program replace, remove and create files in one directory, one of
+// them while the client reads it. That read must return one whole version or fail. After the sync
+// interval, the client must see all changes.
 func (u *user) resync(ctx context.Context) error {
 	dir, store := u.scratch(), u.r.cluster.Store
 	size := int64(100)
@@ -299,7 +301,7 @@ func (u *user) staleness(ctx context.Context, dir dfs.Path, files []*oracle.File
 	return "", nil
 }
 
-// names lists a directory.
+// listNames returns the names in a directory.
 func (u *user) names(ctx context.Context, dir dfs.Path, opts ...client.Option) (names []string, err error) {
 	for s, err := range u.c.List(ctx, dir, opts...) {
 		if err != nil {
@@ -310,6 +312,6 @@ func (u *user) names(ctx context.Context, dir dfs.Path, opts ...client.Option) (
 	return names, nil
 }
 
-// storeAnsweredSince reports whether no fault of the under store was active since t. While the store
-// fails, the leader answers reads from the namespace.
+// storeHealthySince reports whether no under-store fault was active since t. During such a fault,
+// the leader serves reads from the namespace without syncing.
 func (r *run) storeAnsweredSince(t time.Duration) bool { return !lasted(r.storeTroubleUntil, t) }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestReached: an operation counts when one succeeded, a fault when it began before the load's end; what failed or came too late has shown
-// nothing.
+// TestCovered checks that an operation counts as covered only if it succeeded, and a fault only if
+// it started before the workload ended.
 func TestReached(t *testing.T) {
 	o := Outcome{
 		Scenario: &Scenario{Duration: 10 * time.Second, Faults: []Fault{{Kind: "early", At: 9 * time.Second}, {Kind: "late", At: 10 * time.Second}}},
@@ -23,12 +23,12 @@ func TestReached(t *testing.T) {
 	}
 	o.Report.Kinds = map[string]*Timing{"read": {Count: 1}}
 	if o.reached()[someFailure] {
-		t.Error("an operation failed where none did")
+		t.Error("a failure is covered although no operation failed")
 	}
 }
 
-// TestSweepCounts: seeds are counted whether they could run or not, the first failure is the one that is told, and what no seed reached is
-// missed.
+// TestSweepCounts checks that a sweep counts seeds that failed to start, keeps the first failure,
+// and reports missed targets.
 func TestSweepCounts(t *testing.T) {
 	w := &Sweep{Sometimes: map[string]int{}}
 	s := &Scenario{Duration: time.Second}
@@ -46,8 +46,8 @@ func TestSweepCounts(t *testing.T) {
 	}
 }
 
-// TestSwarms: a seed has one scenario, which can be run, can be written down and read back, and has no faults but of the kinds that were
-// asked for; among many seeds every operation and every kind of fault comes up.
+// TestSwarms checks that swarm scenarios are deterministic, survive a round trip through YAML, use
+// only the requested faults, and together cover all operations and faults.
 func TestSwarms(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(300) {
@@ -64,7 +64,7 @@ func TestSwarms(t *testing.T) {
 			t.Fatalf("seed %d cannot be run: %v\n%s", seed, err, text)
 		}
 		if again, err := back.Text(); err != nil || again != text {
-			t.Fatalf("seed %d is read back as another one, %v:\n%s\n%s", seed, err, text, again)
+			t.Fatalf("seed %d changed in a round trip, %v:\n%s\n%s", seed, err, text, again)
 		}
 		for name, weight := range s.Mix {
 			seen["operation "+name] = seen["operation "+name] || weight > 0
@@ -72,12 +72,12 @@ func TestSwarms(t *testing.T) {
 		for _, f := range s.Faults {
 			seen["fault "+f.Kind] = true
 			if f.Every != 0 && f.Every <= f.For {
-				t.Errorf("seed %d: %+v comes again before it has ended", seed, f)
+				t.Errorf("seed %d: %+v overlaps itself", seed, f)
 			}
 		}
 		for _, f := range Swarm(seed, []string{"drift"}).Faults {
 			if f.Kind != "drift" {
-				t.Errorf("seed %d: %+v was not asked for", seed, f)
+				t.Errorf("seed %d: %+v was not requested", seed, f)
 			}
 		}
 	}
@@ -93,17 +93,17 @@ func TestSwarms(t *testing.T) {
 	}
 }
 
-// TestTablesLieWhereScansLook: scans and the under store agree on every table's path.
+// TestTablePaths checks that tablePath matches the paths of the dataset.
 func TestTablesLieWhereScansLook(t *testing.T) {
 	d := Tables{Count: 12_345, Size: 1 << 20}.dataset()
 	for _, i := range []int{0, 1, 99, 100, 101, 9_999, 10_000, 12_344} {
 		if got, want := string(tablePath(i)), "/"+d.Path(i); got != want {
-			t.Errorf("table %d: scans look at %s, and it is at %s", i, got, want)
+			t.Errorf("table %d: tablePath = %s, but the dataset has %s", i, got, want)
 		}
 	}
 }
 
-// TestTimesInPrint: a time is rounded to what people compare, and one that did not come is a dash.
+// TestFormatting checks that durations are rounded and that zero values print as a dash.
 func TestTimesInPrint(t *testing.T) {
 	for d, want := range map[time.Duration]string{0: "-", 1234567: "1.235ms", 999999999: "1s", 1234567890: "1.23s", 61 * time.Second: "1m1s"} {
 		if got := known(d); got != want {
@@ -115,7 +115,7 @@ func TestTimesInPrint(t *testing.T) {
 	}
 }
 
-// TestPrint: each kind of operation has a line, its errors follow by kind, violations are marked, and the last lines have the history.
+// TestPrint checks the content and order of the lines in the text report.
 func TestPrint(t *testing.T) {
 	var out bytes.Buffer
 	r := &Report{Scenario: "s", Seed: 9, History: "abc", ViolationCount: 1, Violations: []string{"wrong bytes"}, Kinds: map[string]*Timing{
@@ -127,13 +127,13 @@ func TestPrint(t *testing.T) {
 	for _, want := range []string{"scenario s, seed 9", "read  ", "write  ", "write failed with conflict: 1\nwrite failed with unavailable: 2\n", "VIOLATION wrong bytes\n", "violations 1\nhistory abc\n"} {
 		i := strings.Index(out.String()[at:], want)
 		if i < 0 {
-			t.Fatalf("no %q behind byte %d of\n%s", want, at, &out)
+			t.Fatalf("no %q after byte %d of\n%s", want, at, &out)
 		}
 		at += i
 	}
 }
 
-// TestSpread: operations come as often as they weigh, in an order that does not change.
+// TestExpandWeights checks that keys are repeated by weight in a deterministic order.
 func TestSpread(t *testing.T) {
 	for range 20 {
 		if got := spread(map[string]int{"write": 1, "list": 0, "read": 3}); !slices.Equal(got, []string{"read", "read", "read", "write"}) {

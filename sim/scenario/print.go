@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// mostTrials are printed; the JSON has the others.
+// maxPrintedImpacts limits the fault table in the text report. The JSON report has all rows.
 const mostTrials = 20
 
-// printTrials tells what users saw of each fault.
+// printImpacts prints a table of the effect of each fault on clients.
 func (r *Report) printTrials(w io.Writer) error {
 	if len(r.Trials) == 0 {
 		return nil
 	}
 	fmt.Fprintln(w)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "fault\tat\tfor\tfailed operations\tuntil\tworst operation\tserving again\tblock map whole\tblocks\t")
+	fmt.Fprintln(t, "fault\tat\tfor\tfailed operations\tuntil\tworst operation\tserving again\tblock map complete\tblocks\t")
 	for i, f := range r.Trials {
 		if i == mostTrials {
 			fmt.Fprintf(t, "and %d more\t\t\t\t\t\t\t\t\t\n", len(r.Trials)-i)
@@ -29,7 +29,7 @@ func (r *Report) printTrials(w io.Writer) error {
 	return t.Flush()
 }
 
-// known writes a time that may not have come: 0 says that it was not seen.
+// durationOrDash formats d, or returns "-" for 0, which means not observed.
 func known(d time.Duration) string {
 	if d == 0 {
 		return "-"
@@ -37,7 +37,7 @@ func known(d time.Duration) string {
 	return short(d).String()
 }
 
-// count is known for numbers: no blocks means that nobody counted them.
+// countOrDash formats n, or returns "-" for 0, which means not measured.
 func count(n int64) string {
 	if n == 0 {
 		return "-"
@@ -45,7 +45,8 @@ func count(n int64) string {
 	return fmt.Sprint(n)
 }
 
-// printTotals tells what the machines did. Caches and under store are left out of runs that do not use them.
+// printTotals prints the run's totals. It omits the cache and under-store lines if they were not
+// used.
 func (r *Report) printTotals(w io.Writer) {
 	t := r.Totals
 	fmt.Fprintf(w, "\noperations %.1f a second\n", t.PerSecond)
@@ -57,7 +58,7 @@ func (r *Report) printTotals(w io.Writer) {
 	}
 	fmt.Fprintf(w, "busiest master %.3f cores, at most %.2f; longest wait for a core %v\n", t.MasterCores, t.MasterPeak, short(t.MasterQueue))
 	if t.StoreAsked > 0 {
-		fmt.Fprintf(w, "under store %d requests, %d refused; %.1f MB read, %.1f MB written\n", t.StoreAsked, t.StoreRefused,
+		fmt.Fprintf(w, "under store %d requests, %d failed; %.1f MB read, %.1f MB written\n", t.StoreAsked, t.StoreRefused,
 			float64(t.StoreRead)/1e6, float64(t.StoreWritten)/1e6)
 	}
 }

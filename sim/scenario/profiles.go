@@ -9,7 +9,7 @@ import (
 )
 
 // A profile narrows a swarm scenario to one area. A general seed spreads its few hundred operations
-// over dozens of kinds, and overlapping faults block most of them, so it rarely meets a bug that
+// over dozens of kinds, and overlapping faults block most of them, so it rarely triggers a bug that
 // needs two particular operations close together. A focused seed runs few kinds of operations at a
 // high rate, under few kinds of faults.
 type profile struct {
@@ -20,7 +20,7 @@ type profile struct {
 	moreOperations, moreFaults []string
 	// Each seed also has one of these faults.
 	oneOf []string
-	// shape adjusts sizes and settings. It is nil in the general profile.
+	// configure adjusts sizes and settings. It is nil in the general profile.
 	shape func(s *Scenario, rng *rand.Rand)
 }
 

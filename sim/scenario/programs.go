@@ -14,10 +14,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// What programs do through a mount: locks, links, changes in place, reads in patterns. Each operation is a short story in a directory that
-// nobody uses again. It ends at its first error, so that every step knows for certain what is there, and no doubt has to be kept.
+// This file has the operations that imitate applications on a FUSE mount: locks, hard links,
+// in-place changes and patterned reads. Most are short scripts in a scratch directory. A script
+// stops at its first error, so each step knows the exact state and no indeterminate outcome has to
+// be tracked.
 
-// story runs steps until one fails. None of them is refused by a cluster that has done the ones before exactly once.
+// runSteps runs steps until one fails. A cluster that applied the earlier steps exactly once must
+// not reject a later one.
 func (u *user) story(what string, p dfs.Path, steps ...func() error) error {
 	for i, step := range steps {
 		if err := step(); err != nil {
@@ -28,7 +31,7 @@ func (u *user) story(what string, p dfs.Path, steps ...func() error) error {
 	return nil
 }
 
-// scratch is a directory for one story.
+// scratch returns a new directory path for one script.
 func (u *user) scratch() dfs.Path {
 	u.made++
 	return dfs.Path(fmt.Sprintf("/scratch/%d-%d", u.id, u.made))
@@ -40,9 +43,8 @@ func (s *Scenario) lockLease() time.Duration {
 	return min(longest, cmp.Or(s.SessionTimeout, longest))
 }
 
-// lock holds one of two files that all users lock, or some of its bytes, for a moment.
-// Leases assume that clocks run at nearly the same rate, so a lock is not checked within one lease
-// of a clock fault.
+// lock briefly locks one of two shared files, or a byte range of it. Leases assume that clocks run
+// at nearly the same rate, so a lock is not checked within one lease of a clock fault.
 func (u *user) lock(ctx context.Context) error {
 	p := dfs.Path(fmt.Sprintf("/locks/%d", u.rng.IntN(2)))
 	s, err := u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
@@ -83,7 +85,8 @@ func (u *user) lock(ctx context.Context) error {
 	return err
 }
 
-// link gives a file a second name, writes it by that one, and takes the first one away, which is the one that the under store knows.
+// link creates a hard link, writes through it, and removes the primary link, under which the under
+// store has the object.
 func (u *user) link(ctx context.Context) error {
 	dir := u.scratch()
 	first, second, third := dir.Join("d").Join("first"), dir.Join("second"), dir.Join("third")
@@ -112,7 +115,8 @@ func (u *user) link(ctx context.Context) error {
 	)
 }
 
-// patch writes a file with one byte wrong and then puts that right, for which workers take the other pages from the former version.
+// patch writes a file with one wrong byte and then corrects it, so that workers reuse the other
+// pages of the previous version.
 func (u *user) patch(ctx context.Context) error {
 	dir := u.scratch()
 	p := dir.Join("patched")
@@ -142,7 +146,7 @@ func (u *user) patch(ctx context.Context) error {
 	)
 }
 
-// browse reads pieces of a file of the user's own, in one of the patterns that the client reads ahead for.
+// readRanges reads pieces of one of the user's files in a pattern that may trigger readahead.
 func (u *user) browse(ctx context.Context) error {
 	p, ok := u.mine()
 	if !ok {
@@ -153,7 +157,7 @@ func (u *user) browse(ctx context.Context) error {
 	if err != nil {
 		return u.readEnded(ctx, p, u.tree.File(p), err)
 	}
-	defer func() { _ = f.Close() }() // its error is of a wait that cannot end
+	defer func() { _ = f.Close() }() // read-only
 	pieces := make([]client.Range, 12)
 	stride := want.Size/int64(len(pieces)) + 1
 	length := max(stride>>u.rng.IntN(3), 1)
@@ -174,7 +178,7 @@ func (u *user) browse(ctx context.Context) error {
 	return u.readEnded(ctx, p, u.tree.File(p), err)
 }
 
-// readEach is ReadRanges by pread, or by lseek and read.
+// readEach is like File.ReadRanges, but uses ReadAt, or Seek and Read if seek is set.
 func readEach(f *client.File, pieces []client.Range, seek bool) (err error) {
 	for i := range pieces {
 		r := &pieces[i]
@@ -190,7 +194,7 @@ func readEach(f *client.File, pieces []client.Range, seek bool) (err error) {
 	return nil
 }
 
-// walk goes through the user's home by io/fs, as a backup would, and reads the first files that it finds.
+// walk traverses the user's home through io/fs, like a backup tool, and reads the first two files.
 func (u *user) walk(ctx context.Context) error {
 	if u.tree.Len() == 0 {
 		return nil
@@ -207,7 +211,7 @@ func (u *user) walk(ctx context.Context) error {
 		if err != nil {
 			return u.readEnded(ctx, p, want, err)
 		}
-		defer func() { _ = f.Close() }() // it was only read
+		defer func() { _ = f.Close() }() // read-only
 		var got bytes.Buffer
 		if _, err = io.Copy(&got, f); err == nil {
 			oracle.Contents{Book: u.r.book}.Read(u.id, p, want.Content, got.Bytes(), 0, want.Size)
@@ -216,7 +220,8 @@ func (u *user) walk(ctx context.Context) error {
 	})
 }
 
-// mount mounts the under store once more, to be read only, and finds a shared file there until it is unmounted.
+// mount adds a second, read-only mount of the under store, and checks that a shared file is visible
+// there until it is unmounted.
 func (u *user) mount(ctx context.Context) error {
 	i, ok := u.shared()
 	if !ok {

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestStoriesEnd: without faults each comes to its last step, whatever the write type. One that always broke off early would judge nothing,
-// and no sweep would say so.
+// TestLongOperationsFinish checks that, without faults, every multi-step operation completes with
+// every write type. One that always stopped early would check nothing.
 func TestStoriesEnd(t *testing.T) {
 	for _, kind := range []dfs.WriteType{dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough} {
 		s := &Scenario{Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 40 * time.Second, Rate: 2, Files: 3, FileSize: 5000,
@@ -30,7 +30,8 @@ func TestStoriesEnd(t *testing.T) {
 	}
 }
 
-// TestProgramsNotice a file with another write's bytes, in whichever way they read it.
+// TestReadersDetectWrongContent checks that readRanges and walk detect a file with another write's
+// content.
 func TestProgramsNotice(t *testing.T) {
 	inCluster(t, 0, func(ctx context.Context, u *user) {
 		ok(t, u.write(ctx))
@@ -40,20 +41,21 @@ func TestProgramsNotice(t *testing.T) {
 			for range 10 {
 				before := u.r.book.Count
 				if ok(t, operations[name](u, ctx)); u.r.book.Count == before {
-					t.Errorf("%s notices nothing", name)
+					t.Errorf("%s did not detect the wrong content", name)
 				}
 			}
 		}
 	})
 }
 
-// TestStoryStops at its first error, which is a violation only if it says that an earlier step did not hold.
+// TestRunStepsStops checks that runSteps stops at the first error, which is a violation only if it
+// contradicts an earlier step.
 func TestStoryStops(t *testing.T) {
 	for kind, want := range map[dfs.Kind]int{dfs.Unavailable: 0, dfs.NotFound: 1} {
 		report := inCluster(t, 0, func(_ context.Context, u *user) {
 			err := u.story("test", "/f",
 				func() error { return dfs.Errorf(kind, "step", "/f", "no") },
-				func() error { t.Error("it goes on"); return nil })
+				func() error { t.Error("a step ran after an error"); return nil })
 			if !dfs.IsKind(err, kind) {
 				t.Error(err)
 			}

@@ -5,9 +5,8 @@ import (
 	"github.com/forebay/forebay/sim/trace"
 )
 
-// recordTo wires a recorder to a run: the world tells of calls and processes, the book of violations.
-//
-// Without one all that tells it does nothing: a nil recorder and a nil span take every call.
+// recordTo sends the run's RPCs, process events and violations to a recorder. A nil recorder
+// disables tracing; the methods of nil recorders and spans do nothing.
 func (r *run) recordTo(to *trace.Recorder) {
 	if to == nil {
 		return
@@ -19,12 +18,12 @@ func (r *run) recordTo(to *trace.Recorder) {
 	}
 }
 
-// operation tells the recorder of a user's operation; what it returns ends it.
+// traceOperation starts a trace span for an operation.
 func (u *user) operation(name string) *trace.Span {
 	return u.r.record.Begin(trace.Event{At: u.r.w.Sched.Elapsed(), Kind: trace.Operation, Node: u.node.Name(), What: name})
 }
 
-// outcomeOf is an error's text for a recorder, where an empty one says that all is well.
+// errorText returns the message of err, or "" if it is nil.
 func outcomeOf(err error) string {
 	if err == nil {
 		return ""
@@ -32,7 +31,7 @@ func outcomeOf(err error) string {
 	return err.Error()
 }
 
-// told tells the recorder of a fault that begins, and what it returns of its end.
+// traceFault starts a trace span for a fault and returns a function that ends it.
 func (r *run) told(f Fault) (ended func()) {
 	what := f.Kind
 	if f.Zone != "" {

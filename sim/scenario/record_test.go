@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/sim/trace"
 )
 
-// TestRecord: a scenario that is recorded has the history of one that is not, and the record tells of operations with their paths,
-// faults around what they do, and violations.
+// TestRecord checks that tracing does not change the history, and that the timeline shows
+// operations, faults and violations in order.
 func TestRecord(t *testing.T) {
 	s := small(t)
 	s.Faults = []Fault{{Kind: "kill-leader", At: 8 * time.Second, For: 2 * time.Second}, {Kind: "test", At: 9 * time.Second}}
@@ -38,11 +38,11 @@ func TestRecord(t *testing.T) {
 	for _, want := range []string{"  read /shared/", "  write /own/", "FAULT kill-leader\n", "crashes", "leads term 2", "FAULT test", "VIOLATION test: planted", "FAULT kill-leader ends\n"} {
 		_, rest, ok := strings.Cut(after, want)
 		if !ok && strings.Contains(out.String(), want) {
-			t.Errorf("%q is told too early", want)
+			t.Errorf("%q appears too early", want)
 		} else if !ok {
-			t.Errorf("the timeline does not tell %q", want)
+			t.Errorf("the timeline does not contain %q", want)
 		}
-		if strings.Contains(want, "  ") { // of these there are many
+		if strings.Contains(want, "  ") { // these occur many times
 			continue
 		}
 		after = rest
@@ -58,7 +58,7 @@ func TestRecord(t *testing.T) {
 	}
 }
 
-// TestText: a scenario is written as it is read, whatever a seed makes of it.
+// TestText checks that generated and built-in scenarios survive a round trip through YAML.
 func TestText(t *testing.T) {
 	scenarios := []*Scenario{small(t)}
 	for seed := range uint64(200) {
@@ -90,7 +90,8 @@ func TestText(t *testing.T) {
 	}
 }
 
-// TestFailureOf: violations have the sort of their oracle, and an end of the simulation its own; an interrupted run did not fail.
+// TestFailureOf checks the failure kind of violations and aborted simulations, and that an
+// interrupted run is not a failure.
 func TestFailureOf(t *testing.T) {
 	held, broken := &Report{}, &Report{Oracle: "contents", Violations: []string{"first", "second"}, ViolationCount: 2}
 	for _, test := range []struct {

@@ -2,34 +2,37 @@ package scenario
 
 import "time"
 
-// Trial is one fault and what users saw of it. It ends with the next fault, or trialLasts after its own end.
+// FaultImpact describes the effect of one fault on clients. It covers the time until the next
+// fault, or until impactWindow after the fault ends.
 type Trial struct {
 	Kind   string        `json:"kind"`
 	At     time.Duration `json:"atNs"`
 	For    time.Duration `json:"forNs"`
-	Failed int           `json:"failed"` // operations
-	// LastFailure is how long after At the last of them failed; Worst the longest operation that was under way.
+	Failed int           `json:"failed"` // number of failed operations
+	// LastFailure is the time from At to the last failure, and Worst is the longest operation
+	// latency.
 	LastFailure time.Duration `json:"lastFailureNs"`
 	Worst       time.Duration `json:"worstNs"`
-	// Of faults of the leader: how long after At a master served, and one knew all blocks of all living workers again, which
-	// were Blocks then. 0: it was not seen, or nothing was lost.
+	// For leader faults, Serving is the time from At until a master served again, and Complete
+	// until its block map covered all live workers. Blocks is the size of the map at that point.
+	// Zero means not observed.
 	Serving  time.Duration `json:"servingNs,omitempty"`
 	Complete time.Duration `json:"blockMapNs,omitempty"`
 	Blocks   int64         `json:"blocks,omitempty"`
 
-	leader bool // the fault is the leader's
-	over   bool // of a leader's fault: Complete is known
+	leader bool // the fault targets the leader
+	over   bool // Complete has been measured
 }
 
 const (
-	maxTrials  = 1000 // further faults are not told of
+	maxTrials  = 1000 // further faults are not reported
 	trialLasts = time.Minute
-	// recoveryStep is how exactly a recovery is measured.
+	// recoveryStep is the resolution of Serving and Complete.
 	recoveryStep = 10 * time.Millisecond
 )
 
-// begin notes a fault that has begun.
-// The fault before it is closed by that: what fails from now on is put down to the new one, right or wrong.
+// beginImpact starts measuring the impact of a fault. All later failures are attributed to it, even
+// if an earlier fault caused them.
 func (r *run) beginTrial(f Fault) {
 	t := &Trial{Kind: f.Kind, At: r.w.Sched.Elapsed(), For: f.For, leader: f.Kind == kindKillLeader || f.Kind == kindCutLeader}
 	if len(r.report.Trials) < maxTrials {
@@ -37,7 +40,7 @@ func (r *run) beginTrial(f Fault) {
 	}
 }
 
-// trial is the present one; nil when there is none.
+// currentImpact returns the impact that is being measured, or nil.
 func (r *run) trial() *Trial {
 	if n := len(r.report.Trials); n > 0 {
 		if t := r.report.Trials[n-1]; r.w.Sched.Elapsed() <= t.At+t.For+trialLasts || t.recovering() {
@@ -49,7 +52,7 @@ func (r *run) trial() *Trial {
 
 func (t *Trial) recovering() bool { return t.leader && !t.over }
 
-// ended notes an operation that began at before, and has ended.
+// recordImpact attributes a finished operation, which started at before, to the current fault.
 func (r *run) ended(before time.Duration, err error) {
 	t := r.trial()
 	if t == nil {
@@ -63,8 +66,8 @@ func (r *run) ended(before time.Duration, err error) {
 	}
 }
 
-// recover looks whether a leader serves again, and whether it knows everything. Workers that are cut off and not yet missed
-// are waited for as others are; what is known of those that died is the cluster's to forget.
+// measureRecovery records when a leader serves again and when all live workers have registered with
+// it, including partitioned ones.
 func (r *run) recover() {
 	t := r.trial()
 	if t == nil || !t.recovering() {
@@ -90,10 +93,8 @@ func (r *run) recover() {
 	}
 }
 
-// nextStep is how far the world may run until somebody has to look at it.
-//
-// The small steps are taken only until a leader knows all blocks again, since each of them stops the world for a look
-// at all masters and workers.
+// nextStep returns the time at which the simulation must next stop for a measurement. Short steps
+// are expensive, so they are used only while a leader recovers.
 func (r *run) nextStep(at, limit time.Duration) time.Duration {
 	next := min(at-at%r.sampler.series.Step+r.sampler.series.Step, limit)
 	if t := r.trial(); t != nil && t.recovering() {

@@ -7,7 +7,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// trialRun is a run of which only faults and time are looked at, and a way to let its time pass.
+// newImpactRun returns a run without a cluster, and a function that advances it to a given time.
 func trialRun(t *testing.T) (r *run, at func(time.Duration)) {
 	r = &run{w: newWorld(t), report: &Report{}, sampler: &sampler{series: Series{Step: time.Second}}}
 	return r, func(to time.Duration) {
@@ -19,8 +19,8 @@ func trialRun(t *testing.T) (r *run, at func(time.Duration)) {
 	}
 }
 
-// TestTrials: what users see is put down to the last fault that began, until a minute after its end; what ended without any is put
-// down to none.
+// TestFaultImpacts checks that operations are attributed to the most recent fault until a minute
+// after it ends, and otherwise to none.
 func TestTrials(t *testing.T) {
 	r, at := trialRun(t)
 	broken := dfs.Errorf(dfs.Unavailable, "test", "", "x")
@@ -49,12 +49,12 @@ func TestTrials(t *testing.T) {
 		r.beginTrial(Fault{Kind: "drift"})
 	}
 	if n := len(r.report.Trials); n != maxTrials {
-		t.Errorf("%d trials are kept", n)
+		t.Errorf("%d impacts are kept", n)
 	}
 }
 
-// TestStepsOfARun: the world runs to the next full step, or to the limit; while a leader's death is not over it is looked at often, however
-// long that takes.
+// TestNextStep checks that the simulation advances to the next sample or the limit, but in short
+// steps for as long as a leader is recovering.
 func TestStepsOfARun(t *testing.T) {
 	r, at := trialRun(t)
 	for _, tt := range []struct{ from, limit, want time.Duration }{
@@ -69,10 +69,10 @@ func TestStepsOfARun(t *testing.T) {
 	r.beginTrial(Fault{Kind: kindKillLeader, For: time.Second})
 	at(time.Hour)
 	if got := r.nextStep(time.Hour, 2*time.Hour); got != time.Hour+recoveryStep {
-		t.Errorf("a leader is waited for, and the next look is at %v", got)
+		t.Errorf("during recovery, the next step is at %v", got)
 	}
 	r.report.Trials[0].over = true
 	if got := r.nextStep(time.Hour, 2*time.Hour); got != time.Hour+time.Second || r.trial() != nil {
-		t.Errorf("all is well again, and the next look is at %v", got)
+		t.Errorf("after recovery, the next step is at %v", got)
 	}
 }

@@ -14,10 +14,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Report is what a run showed. Times of operations are virtual; Wall and Memory are the machine's.
-// All but Wall and PeakMemory are equal for equal runs.
-//
-// PeakMemory is the whole process's: in a sweep it tells of the seeds before this one, too.
+// Report holds the results of a run. All fields except Wall and PeakMemory are deterministic, and
+// all times except Wall are virtual. PeakMemory covers the whole process, including earlier seeds
+// of a sweep.
 type Report struct {
 	Scenario       string             `json:"scenario"`
 	Seed           uint64             `json:"seed"`
@@ -31,26 +30,27 @@ type Report struct {
 	PeakMemory     uint64             `json:"peakMemoryBytes"`
 	Faults         int                `json:"faults"`
 	Kinds          map[string]*Timing `json:"operations"`
-	States         map[string]int     `json:"states,omitempty"` // rare ones that were reached, and how often (package host)
-	Paths          map[string]int     `json:"paths,omitempty"`  // rare ones that were taken
+	States         map[string]int     `json:"states,omitempty"` // hit count of each probe (see host.NewProbe)
+	Paths          map[string]int     `json:"paths,omitempty"`  // hit count of each buggify point
 	Violations     []string           `json:"violations"`
 	ViolationCount int                `json:"violationCount"`
-	Settled        bool               `json:"settled"`          // the scenario has everything looked at again in the end
-	Oracle         string             `json:"oracle,omitempty"` // that saw the first violation
-	History        string             `json:"history"`          // of everything that happened: equal for equal runs
+	Settled        bool               `json:"settled"`          // the scenario includes the final check
+	Oracle         string             `json:"oracle,omitempty"` // the oracle that reported the first violation
+	History        string             `json:"history"`          // hash of all events; equal for identical runs
 	Totals         Totals             `json:"totals"`
-	Trials         []*Trial           `json:"faultTrials"` // the faults, one after the other
+	Trials         []*Trial           `json:"faultTrials"` // in chronological order
 	Jobs           []JobOutcome       `json:"jobs,omitempty"`
 	Series         Series             `json:"series"`
 
 	began time.Time
 }
 
-// Timing is one kind of operation. Median and P99 are at most 1.6 % too long (histogram); Max is exact.
+// OperationStats summarizes one kind of operation. Median and P99 overestimate by at most 1.6%; Max
+// is exact.
 type Timing struct {
 	Count  int            `json:"count"`
 	Failed int            `json:"failed"`
-	Errors map[string]int `json:"errors,omitempty"` // by kind
+	Errors map[string]int `json:"errors,omitempty"` // by error kind
 	Median time.Duration  `json:"medianNs"`
 	P99    time.Duration  `json:"p99Ns"`
 	Max    time.Duration  `json:"maxNs"`
@@ -58,18 +58,18 @@ type Timing struct {
 	times histogram
 }
 
-// newReport begins to measure the machine's time. Violations is an empty list and not nil: scripts that read the JSON count it.
+// newReport returns an empty report and starts its wall clock. Violations is not nil, so that it is
+// encoded as an empty JSON array.
 func newReport(s *Scenario, seed uint64) *Report {
 	r := &Report{Scenario: s.Name, Seed: seed, Workers: s.Workers, Clients: s.Clients, Settled: s.Settle > 0, Kinds: map[string]*Timing{}, Violations: []string{}}
 	r.began = r.clock()
 	return r
 }
 
-// clock is the machine's: how long the simulation takes is a property of the machine.
+// clock returns the real time, for measuring the simulator's own speed.
 func (*Report) clock() time.Time { return time.Now() }
 
-// add counts an operation that has ended. Errors are counted by kind, since a load under faults is expected to see some kinds
-// (a master is away) and never others.
+// add counts a finished operation and its error kind.
 func (r *Report) add(name string, took time.Duration, err error) {
 	k := r.Kinds[name]
 	if k == nil {
@@ -84,7 +84,7 @@ func (r *Report) add(name string, took time.Duration, err error) {
 	}
 }
 
-// Operations is how many have ended.
+// Operations returns the number of finished operations.
 func (r *Report) Operations() int {
 	n := 0
 	for _, k := range r.Kinds {
@@ -93,8 +93,8 @@ func (r *Report) Operations() int {
 	return n
 }
 
-// finish takes in what the parts of the run have counted. It comes once, after the world's last turn: only then is the history
-// final, and quantiles are made of the histograms.
+// finish collects the run's counters, history and quantiles. It is called once, after the last
+// event.
 func (r *Report) finish(x *run) {
 	w := x.w
 	for _, v := range x.book.Told {
@@ -116,7 +116,7 @@ func (r *Report) finish(x *run) {
 	}
 }
 
-// Print writes the report for people. Its last lines are for scripts, too.
+// Print writes the report as text. Scripts parse its last lines.
 func (r *Report) Print(w io.Writer) error {
 	fmt.Fprintf(w, "scenario %s, seed %d: %d workers, %d clients, %d faults\n\n", r.Scenario, r.Seed, r.Workers, r.Clients, r.Faults)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -138,7 +138,7 @@ func (r *Report) Print(w io.Writer) error {
 	}
 	r.printTotals(w)
 	if !r.Settled {
-		fmt.Fprintln(w, "answers were checked as they came; for a last look at everything, give the scenario a time to settle")
+		fmt.Fprintln(w, "responses were checked as they arrived; set settle in the scenario to add a final check")
 	}
 	for _, v := range r.Violations {
 		fmt.Fprintf(w, "VIOLATION %s\n", v)
@@ -149,7 +149,7 @@ func (r *Report) Print(w io.Writer) error {
 	return err
 }
 
-// short rounds a duration to what people compare.
+// roundDuration rounds d for display.
 func short(d time.Duration) time.Duration {
 	if d > time.Second {
 		return d.Round(10 * time.Millisecond)
@@ -157,10 +157,10 @@ func short(d time.Duration) time.Duration {
 	return d.Round(time.Microsecond)
 }
 
-// peakMemory is the most bytes that the process had resident. Where the system does not tell, it is what Go has taken from it,
-// which also counts addresses that were never touched.
+// peakMemory returns the peak resident set size of the process. If that is unavailable, it returns
+// the memory that Go has obtained from the OS, including untouched pages.
 func peakMemory() uint64 {
-	status, _ := os.ReadFile("/proc/self/status") // without it nothing is found below
+	status, _ := os.ReadFile("/proc/self/status") // on error, fall back to MemStats
 	_, peak, _ := strings.Cut(string(status), "VmHWM:")
 	var kib uint64
 	if _, err := fmt.Sscan(peak, &kib); err == nil {

@@ -19,8 +19,8 @@ const retireLimit = 15 * time.Second
 
 var stateRetired = host.NewProbe("a decommissioned worker is wiped")
 
-// retireWorker decommissions a worker and wipes its disk as soon as the leader calls it ready. The
-// worker comes back empty after Fault.For. The wipe excuses no loss.
+// retireWorker decommissions a worker and wipes its disk as soon as the leader reports it ready.
+// The worker comes back empty after Fault.For. The wipe excuses no loss.
 func retireWorker(r *run, f Fault, n int) func() {
 	i := slices.Index(r.cluster.Workers, r.workerNode(f, n))
 	if r.draining || r.rearranging || r.s.Workers <= max(r.s.Replicas, 1) || r.cluster.Worker(i) == nil {
@@ -34,17 +34,17 @@ func retireWorker(r *run, f Fault, n int) func() {
 	operator.Go("retire", func() {
 		c, err := r.cluster.Client(operator)
 		if err != nil {
-			panic(err) // the configuration is the cluster's own
+			panic(err) // the configuration is known to be valid
 		}
 		if !awaitReady(operator, c, id) || r.disk(i) != disk {
 			ctx, cancel := operator.WithTimeout(context.Background(), retireLimit)
 			defer cancel()
-			_ = recommission(ctx, c) // the judge repeats it
+			_ = recommission(ctx, c) // the final check retries it
 			done()
 			return
 		}
 		stateRetired.Reached(operator)
-		r.w.Sched.After(0, func() { // a task must not crash a node
+		r.w.Sched.After(0, func() { // a goroutine must not crash a node
 			r.faultsUntil = max(r.faultsUntil, r.w.Sched.Elapsed()+f.For)
 			if r.disks[i].failed != nil { // the worker could not hand over what it cannot read
 				r.destroyDisk(i)

@@ -19,41 +19,40 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// warmUp is how long a cluster has to come up before the load begins. Durations of scenarios count from zero.
-// Faults may come earlier, and meet a cluster that is starting.
+// warmUp is the time for the cluster to start before the workload begins. It is part of the
+// scenario's duration, and faults may occur during it.
 const warmUp = 3 * time.Second
 
-// progressEvery is how much time passes between two lines of progress: virtual time, or the machine's where that goes faster.
+// progressInterval is the time between progress lines, in virtual or real time, whichever passes
+// first.
 const progressEvery = 10 * time.Second
 
-// Options are a run's.
+// Options configures a run.
 type Options struct {
 	Seed     uint64
-	Progress io.Writer       // a line for every ten simulated seconds; nil: none
-	Trace    io.Writer       // every turn of every task; nil: none
-	Record   *trace.Recorder // of what happened, for people; nil: none
-	Log      *slog.Logger    // of production code; nil: into Record, if there is one
+	Progress io.Writer       // if not nil, receives progress lines
+	Trace    io.Writer       // if not nil, receives a line whenever a goroutine is scheduled
+	Record   *trace.Recorder // if not nil, records events for timelines and traces
+	Log      *slog.Logger    // logger for production code; defaults to Record
 
-	copies bool // world.World.Copies
+	copies bool // see world.World.CopyMessages
 }
 
-// run is one run of a scenario. It is used by the tasks of the world, one at a time, and needs no lock.
-//
-// Everything here that grows is bounded: violations by the book, trials and samples by their own limits, faults by those
-// that are under way.
+// run is the state of one simulation. The world runs one goroutine at a time, so it needs no lock.
+// The violations, fault impacts, samples and faults that it accumulates are all bounded.
 type run struct {
 	appends appendLog
 
 	s       *Scenario
 	w       *world.World
 	cluster *cluster.Cluster
-	store   ufs.Store // the under store as its owner sees it: instant, and never failing
+	store   ufs.Store // direct access to the under store, without latency or faults
 	report  *Report
 	record  *trace.Recorder
 	users   []*user
-	working int // users that have not ended
+	working int // users that have not finished
 	sampler *sampler
-	hottest *blockstore.Ref // the first shared file; nil: nobody has read it
+	hottest *blockstore.Ref // the first shared file; nil until it is opened
 
 	writeTypes []dfs.WriteType
 
@@ -64,35 +63,35 @@ type run struct {
 	exclusion oracle.Exclusion
 	foreign   oracle.Foreign
 	durable   oracle.Durability
-	disks     []workerDisk // of each worker
+	disks     []workerDisk // indexed by worker
 	lastDisk  oracle.Disk
-	born      []birth // of each worker
+	born      []birth // indexed by worker
 
-	faults []*fault // under way
-	healed bool     // no fault begins any more
-	lossy  int      // faults under way by which the network loses messages
+	faults []*fault // active faults
+	healed bool     // no new faults are injected
+	lossy  int      // number of active lossy-network faults
 
 	draining           bool          // a drain or a retire-worker fault is decommissioning a worker
-	rearranging        bool          // a fault of mistakes.go is under way
-	moved              []oracle.Disk // that such faults have moved
-	movedUntil         time.Duration // the latest end of those faults
+	rearranging        bool          // an operator error is active
+	moved              []oracle.Disk // disks that operator errors have moved
+	movedUntil         time.Duration // the latest end of those errors
 	faultsUntil        time.Duration // the latest end of any fault that has begun
 	earlierFaultsUntil time.Duration // faultsUntil before the latest fault began
 	storeTroubleUntil  time.Duration // the latest end of a fault of the under store
 	driftUntil         time.Duration // the same for drift
 	jumpUntil          time.Duration // the same for clock jumps of masters
-	clocksDiffer       time.Duration // the most that drift has moved two clocks apart
+	clocksDiffer       time.Duration // maximum offset between two clocks caused by drift
 
-	lastRead map[dfs.InodeID]time.Duration // of files whose reader may have left an unreported block
+	lastRead map[dfs.InodeID]time.Duration // last read time of files that may have unreported cached blocks
 
-	crowdInDoubt bool            // a change of the crowd's directories may have happened or not
-	crowdLeft    map[string]bool // names of the crowd's files whose writers failed
+	crowdInDoubt bool            // a directory operation in contendedDir had an unknown outcome
+	crowdLeft    map[string]bool // names of files in contendedDir whose writes failed
 }
 
-// Run runs a scenario to its end. The report is whole also when the run failed, up to then; an error means that the
-// simulation itself could not go on (a panic, a deadlock), while what the cluster did wrong is in Report.Violations.
-// ctx is looked at with every sample; when it ends Run returns what there is with an error. Nothing is
-// written but to Progress, Trace and Log, and all tasks have ended when it returns.
+// Run runs a scenario. Incorrect cluster behavior is reported in Report.Violations. An error means
+// that the scenario is invalid, the simulation was aborted by a panic or a deadlock, or ctx is
+// done; once the run has started, the report covers it up to that point. All simulated goroutines
+// have exited when Run returns.
 func Run(ctx context.Context, s *Scenario, o Options) (*Report, error) {
 	if err := s.Check(); err != nil {
 		return nil, fmt.Errorf("scenario %q: %w", s.Name, err)
@@ -130,7 +129,7 @@ func Run(ctx context.Context, s *Scenario, o Options) (*Report, error) {
 	return r.report, err
 }
 
-// newRun builds the cluster and all that watches it. Nothing has run yet when it returns: the first turn of the world is the load's.
+// newRun creates the cluster and the oracles. It does not advance the simulation.
 func newRun(s *Scenario, w *world.World, o Options) *run {
 	if o.Log == nil {
 		o.Log = o.Record.Logger(w.Sched.Elapsed)
@@ -140,7 +139,7 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r.book = &oracle.Book{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
 	r.boards, r.races, r.kept = oracle.NewBoards(r.book, max(s.Boards, 1)), oracle.NewRaces(r.book), oracle.NewKept(r.book)
 	r.exclusion.Book, r.foreign.Book = r.book, r.book
-	model, _ := s.Store.model() // Check has looked
+	model, _ := s.Store.model() // validated by Check
 	costs, _ := s.costs()
 	r.cluster = cluster.New(w, cluster.Config{Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
 		SessionTimeout: s.SessionTimeout, WorkerLostAfter: s.WorkerLostAfter, SnapshotEntries: s.SnapshotEntries,
@@ -151,15 +150,14 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r.store = r.cluster.Store
 	r.watchDisks()
 	for _, name := range spread(s.WriteTypes) {
-		t, _ := dfs.ParseWriteType(name) // Check has looked
+		t, _ := dfs.ParseWriteType(name) // validated by Check
 		r.writeTypes = append(r.writeTypes, t)
 	}
 	return r
 }
 
-// spread repeats each key as often as its weight says, in the order of the keys.
-//
-// A weight is then a number of places in a list, and a choice one random number.
+// expandWeights returns the sorted keys, each repeated according to its weight, so that a weighted
+// choice takes one random index.
 func spread(weights map[string]int) (all []string) {
 	for _, name := range slices.Sorted(maps.Keys(weights)) {
 		all = append(all, slices.Repeat([]string{name}, weights[name])...)
@@ -167,8 +165,7 @@ func spread(weights map[string]int) (all []string) {
 	return all
 }
 
-// largeSize bounds the files of the operation "large".
-// The bound itself is never reached: sizes are drawn from below it.
+// largeSize returns the exclusive upper bound on the size of files written by writeLarge.
 func (r *run) largeSize() Size {
 	if r.s.LargeSize > 0 {
 		return r.s.LargeSize
@@ -176,24 +173,21 @@ func (r *run) largeSize() Size {
 	return 4 * dfs.PageSizeBytes
 }
 
-// fill puts the shared files into the under store, before time begins: behind Forebay's back, as files are that were there
-// before the mount.
+// populateStore adds the shared files and tables directly to the under store, before the run
+// starts.
 func (r *run) fill() {
 	for _, d := range []store.Dataset{shared(r.s.Files, int64(r.s.FileSize)), r.s.Tables.dataset()} {
 		if d.Files == 0 {
 			continue
 		}
 		if err := r.cluster.Store.Declare(d); err != nil {
-			panic(fmt.Sprintf("fill the under store: %v", err)) // its patterns are ours
+			panic(fmt.Sprintf("populate the under store: %v", err)) // the patterns are constants
 		}
 	}
 }
 
-// advance runs the world in steps, so that progress can be told, ctx heeded, and what happens measured.
-//
-// A step ends at the next moment at which somebody has to look: the end of a sample, a line of progress, or one
-// hundredth of a second while a new leader is waited for. Between two looks the world runs without being disturbed,
-// which is what makes long scenarios affordable.
+// advance runs the workload phase in steps. Between steps it takes samples, prints progress and
+// checks ctx. Steps are as long as possible, to keep long scenarios fast.
 func (r *run) advance(ctx context.Context, progress io.Writer) error {
 	began := r.report.clock()
 	told := began
@@ -213,7 +207,7 @@ func (r *run) advance(ctx context.Context, progress io.Writer) error {
 			told = r.report.clock()
 			wall := told.Sub(began)
 			left := time.Duration(float64(wall) / float64(at) * float64(r.s.Duration-at))
-			fmt.Fprintf(progress, "sim: %v of %v, %d operations, %.1f simulated seconds a second, about %v to go\n",
+			fmt.Fprintf(progress, "sim: %v of %v, %d operations, %.1f simulated seconds per second, about %v to go\n",
 				at, r.s.Duration, r.report.Operations(), at.Seconds()/max(wall.Seconds(), 1e-9), left.Round(time.Second))
 		}
 	}

@@ -1,42 +1,41 @@
-// Package scenario runs a simulated cluster under a load that a small file describes, and reports what happened. It owns
-// the file's form, the load's clients, the faults' schedule and the report; the cluster is package cluster's, and what it
-// does is production code's.
+// Package scenario runs a simulated cluster under the workload and faults that a YAML file
+// describes, and reports the results. docs/guide/simulator.md describes the file format.
 //
-// Every client checks what it is told: a file's content is a function of its path and version, and a client remembers what
-// of its own was acknowledged. A wrong byte, a lost file or a status that contradicts them is a violation; an operation that
-// fails is counted by its kind.
+// Every client checks its responses: a file's content is a function of its path and write number,
+// and each client keeps a model of its own acknowledged files. A wrong byte, a lost file or a wrong
+// status is a violation. A failed operation is only counted.
 //
-// # How a run goes
+// # Phases of a run
 //
-// Run builds the cluster, puts the shared files into its under store, and starts a task for each client; timers begin and end
-// the faults. The load ends with Duration. A scenario with Settle is judged after that: all faults end, clients finish what
-// they had begun, and one more client, which knows nothing, asks for everything that was acknowledged and looks into the under
-// store behind Forebay's back.
+// Run builds the cluster, adds the shared files to the under store, and starts a goroutine for each
+// client. Timers inject and end the faults. The workload stops at Duration. If Settle is set, all
+// faults then end, the clients finish, and a new client performs a final check of all acknowledged
+// state, which also inspects the under store directly.
 //
-// # What may be lost
+// # Permitted data loss
 //
-// Nothing that was written through to the under store. A block that only workers have may be lost if a
-// fault destroyed or corrupted it on every disk that held it (oracle.Durability). An operation that
-// failed has an open outcome: as before and as after are both right, and nothing in between is.
+// Data that was written through to the under store must never be lost. An unpersisted block may be
+// lost only if faults destroyed or corrupted it on every disk that held it (see oracle.Durability).
+// A failed operation may or may not have been applied, but must not be applied partially.
 //
-// # Equal seeds
+// # Determinism
 //
-// A client chooses by its node's random stream alone, and out of lists whose order follows from the seed. Whoever adds an
-// operation or an oracle must not range over a map into anything that the run's history depends on, nor ask the machine's
-// clock: that goes into Report.Wall and nowhere else.
+// A client draws only from its node's random source, and chooses from lists with a deterministic
+// order. Operations and oracles must not let map iteration order or the real clock affect the run.
 //
 // # Adding an operation
 //
-// It is a method of user and an entry of operations, from where mixes, swarms and reports have it. It works on names that its
-// oracle knows. It returns the cluster's error as it is: what that means is judged where it is noted (user.once, Tree.Doubt),
-// so that a fault excuses exactly what it can have caused. A client that gave up does not know the outcome, and the oracle must
-// not pretend to.
+// Write a method of user and add it to the table of operations; mixes, swarms and reports pick it
+// up from there. It must work on paths that an oracle models and return the cluster's error
+// unchanged. After an error the outcome is unknown, so record it with user.checkExactlyOnce and
+// Tree.RecordIndeterminate.
 //
 // # Adding a fault
 //
-// It is an entry of faultKinds: a function that begins it and returns what ends it. The end must be right when the node has
-// crashed meanwhile, when the same fault has come again, and at the end of the load, when all faults end at once. What a fault
-// takes for good (a disk's bytes, a clock's agreement) is noted in the run, for oracles that would else blame the cluster.
+// Add a function to faultKinds that injects the fault and returns a function that ends it. Ending
+// must be safe after the node has crashed, when the fault overlaps itself, and when all faults end
+// at once. Record permanent effects, such as lost disk contents or clock offsets, in the run, so
+// that the oracles can excuse them.
 package scenario
 
 import (
@@ -61,18 +60,20 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Scenario is what a file says. Sizes have units, as in Forebay's configuration.
-// A scenario and a seed are all that a run depends on, so that both together are a whole bug report.
+// Scenario is the content of a scenario file. Sizes have units, as in Forebay's configuration. A
+// scenario and a seed fully determine a run.
 type Scenario struct {
-	Name        string         `yaml:"-"`
-	Description string         `yaml:"description,omitempty"`
-	Masters     int            `yaml:"masters,omitempty"` // 1, 3 or 5; 0: 3
-	Workers     int            `yaml:"workers"`
-	Clients     int            `yaml:"clients"`
-	Racks       int            `yaml:"racks,omitempty"`
-	Duration    time.Duration  `yaml:"duration"`
-	Settle      time.Duration  `yaml:"settle,omitempty"` // after the load, without faults, before everything is looked at again; 0: nothing is
-	Rate        float64        `yaml:"rate,omitempty"`   // with Batch, Order, Hot and Mix: the demand of all clients, unless there are groups
+	Name        string        `yaml:"-"`
+	Description string        `yaml:"description,omitempty"`
+	Masters     int           `yaml:"masters,omitempty"` // 1, 3 or 5; 0 means 3
+	Workers     int           `yaml:"workers"`
+	Clients     int           `yaml:"clients"`
+	Racks       int           `yaml:"racks,omitempty"`
+	Duration    time.Duration `yaml:"duration"`
+	// fault-free time between the workload and the final check; 0 skips the check.
+	Settle time.Duration `yaml:"settle,omitempty"`
+	// With Batch, Order, Hot and Mix, the Workload of all clients if there are no groups.
+	Rate        float64        `yaml:"rate,omitempty"`
 	Batch       int            `yaml:"batch,omitempty"`
 	Order       string         `yaml:"order,omitempty"`
 	Hot         Hot            `yaml:"hot,omitempty"`
@@ -80,35 +81,36 @@ type Scenario struct {
 	Groups      []Group        `yaml:"groups,omitempty"`
 	Files       int            `yaml:"files,omitempty"`
 	FileSize    Size           `yaml:"fileSize,omitempty"`
-	LargeSize   Size           `yaml:"largeSize,omitempty"` // at most, of the operation large; 0: 4 MiB
-	BlockSize   Size           `yaml:"blockSize,omitempty"` // of files that are written; 0: the cluster's
+	LargeSize   Size           `yaml:"largeSize,omitempty"` // size limit for large writes; 0 means 4 MiB
+	BlockSize   Size           `yaml:"blockSize,omitempty"` // for written files; 0 selects the cluster's default
 	WorkerCache Size           `yaml:"workerCache,omitempty"`
-	Replicas    int            `yaml:"replicas,omitempty"` // workers that acknowledge an ASYNC_THROUGH write; 0: one
-	Boards      int            `yaml:"boards,omitempty"`   // of the operations post and look; 0: one
+	Replicas    int            `yaml:"replicas,omitempty"` // workers that acknowledge an ASYNC_THROUGH write; 0 means 1
+	Boards      int            `yaml:"boards,omitempty"`   // number of linearizable registers; 0 means 1
 	WriteTypes  map[string]int `yaml:"writeTypes,omitempty"`
-	Tables      Tables         `yaml:"tables,omitempty"` // for the operation scan
+	Tables      Tables         `yaml:"tables,omitempty"` // read by the scan operation
 	Policies    []Policy       `yaml:"policies,omitempty"`
 	Jobs        []Job          `yaml:"jobs,omitempty"`
-	Blocks      int            `yaml:"blocks,omitempty"` // that workers report besides those that they hold, in all
+	Blocks      int            `yaml:"blocks,omitempty"` // total synthetic blocks that workers report without holding them
 	Store       UnderStore     `yaml:"store,omitempty"`
 	Faults      []Fault        `yaml:"faults,omitempty"`
 
-	KeepStatuses  bool `yaml:"keepStatuses,omitempty"`  // clients do, as mounts have them
-	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads at followers
+	KeepStatuses  bool `yaml:"keepStatuses,omitempty"`  // enable the clients' metadata cache, as FUSE mounts do
+	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads from followers
 
-	SyncInterval time.Duration `yaml:"syncInterval,omitempty"` // of the root mount; 0: never
-	InodeStore   string        `yaml:"inodeStore,omitempty"`   // of the masters: heap or pebble; empty: heap
+	// Metadata sync interval of the root mount; 0 disables sync.
+	SyncInterval time.Duration `yaml:"syncInterval,omitempty"`
+	InodeStore   string        `yaml:"inodeStore,omitempty"` // heap (default) or pebble
 
-	Paths []string `yaml:"paths,omitempty"` // rare paths of the code that are taken now and then (package host)
+	Paths []string `yaml:"paths,omitempty"` // buggify points to enable (see host.NewBuggify)
 
-	// Model is what `forebay-lab calibrate` wrote; "": rough costs (world.DefaultCPU). It is the text and not the file's name, since a
-	// scenario must stay a whole run wherever it is sent.
+	// Model is the output of `forebay-lab calibrate`, or empty for the rough costs of
+	// world.DefaultCPU. It holds the text instead of a path so that the scenario is self-contained.
 	Model string `yaml:"model,omitempty"`
 
-	// What a cluster has by itself at 0.
+	// Zero values select the cluster's defaults.
 	SessionTimeout  time.Duration `yaml:"sessionTimeout,omitempty"`
 	WorkerLostAfter time.Duration `yaml:"workerLostAfter,omitempty"`
-	SnapshotEntries int           `yaml:"snapshotEntries,omitempty"` // of the journal, after which a snapshot is taken
+	SnapshotEntries int           `yaml:"snapshotEntries,omitempty"` // journal entries between snapshots
 }
 
 // The values of Scenario.InodeStore.
@@ -117,9 +119,7 @@ const (
 	inodeStorePebble = "pebble"
 )
 
-// Size is a number of bytes, written with a unit.
-//
-// It has a type of its own for the sake of its text alone; arithmetic is done in bytes.
+// Size is a number of bytes that is written with a unit in YAML.
 type Size int64
 
 // UnmarshalYAML implements yaml.Unmarshaler.
@@ -129,23 +129,22 @@ func (s *Size) UnmarshalYAML(n *yaml.Node) error {
 	return err
 }
 
-// Fault is something that goes wrong, once or again and again.
-// Every counts from one beginning to the next, not from the end: a fault that lasts longer than that overlaps
-// itself. Zone is for cut-zone; the other kinds ignore it.
+// Fault schedules a fault, once or repeatedly. Every is measured from start to start, so a fault
+// overlaps itself if For exceeds it. Zone applies only to cut-zone.
 type Fault struct {
 	At    time.Duration `yaml:"at"`
-	Every time.Duration `yaml:"every,omitempty"` // 0: once
+	Every time.Duration `yaml:"every,omitempty"` // 0 means once
 	For   time.Duration `yaml:"for,omitempty"`
 	Kind  string        `yaml:"kind"`
 	Zone  string        `yaml:"zone,omitempty"`
-	// Of a brownout: by how much the under store is slower, the share of requests that fail besides, and what is left of its
-	// limits.
+	// For a brownout: the under store's latency factor, its additional error rate, and the
+	// remaining fraction of its limits.
 	Slow     float64 `yaml:"slow,omitempty"`
 	Errors   float64 `yaml:"errors,omitempty"`
 	Capacity float64 `yaml:"capacity,omitempty"`
 }
 
-// The bounds of a scenario: what is larger is a slip of the finger, or needs a larger machine than this was made for.
+// Upper bounds on scenario values. Larger ones are probably typos.
 const (
 	maxWorkers  = 10_000
 	maxClients  = 100_000
@@ -157,14 +156,13 @@ const (
 	maxBlocks   = 1_000_000_000
 )
 
-// Load reads a scenario: a file's path, or the name of one that comes with the simulator.
-// A name without a dot or a slash that is no file is looked up among those that come along; errors say what was
-// wanted.
+// Load reads a scenario from a file. If there is no such file and name contains no dot or slash, it
+// loads the built-in scenario of that name.
 func Load(name string) (*Scenario, error) {
 	text, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(name, "/.") {
 		if text, err = scenarios.Files.ReadFile(name + ".yaml"); err != nil {
-			return nil, fmt.Errorf("scenario %q: there is none of this name: want a file, or one of %s", name, strings.Join(Names(), ", "))
+			return nil, fmt.Errorf("unknown scenario %q: want a file, or one of %s", name, strings.Join(Names(), ", "))
 		}
 	}
 	if err != nil {
@@ -178,19 +176,17 @@ func Load(name string) (*Scenario, error) {
 	return s, nil
 }
 
-// Names lists the scenarios that come with the simulator.
-//
-// They are in the order of their names, as embedded folders are.
+// Names returns the sorted names of the built-in scenarios.
 func Names() []string {
 	var names []string
-	entries, _ := scenarios.Files.ReadDir(".") // it is embedded
+	entries, _ := scenarios.Files.ReadDir(".") // an embedded FS cannot fail
 	for _, e := range entries {
 		names = append(names, strings.TrimSuffix(e.Name(), ".yaml"))
 	}
 	return names
 }
 
-// Parse reads a scenario's text. Keys that mean nothing are errors: a misspelt one would be ignored.
+// Parse decodes and validates a scenario. Unknown keys are errors, to catch typos.
 func Parse(text []byte) (*Scenario, error) {
 	s := &Scenario{}
 	d := yaml.NewDecoder(bytes.NewReader(text))
@@ -201,9 +197,8 @@ func Parse(text []byte) (*Scenario, error) {
 	return s, s.Check()
 }
 
-// Check tells what of a scenario cannot be.
-// All mistakes are told at once. It fills in the number of masters when none is given, and so must come before a
-// run.
+// Check validates the scenario and reports all errors at once. It also sets the default number of
+// masters, so it must be called before a run.
 func (s *Scenario) Check() error {
 	if s.Masters == 0 {
 		s.Masters = 3
@@ -213,7 +208,7 @@ func (s *Scenario) Check() error {
 		within("snapshotEntries", s.SnapshotEntries, 0, 1_000_000), spanWithin("sessionTimeout", s.SessionTimeout), spanWithin("workerLostAfter", s.WorkerLostAfter),
 		within("boards", s.Boards, 0, maxBoards), within("fileSize", int(s.FileSize), 0, maxFileSize), within("largeSize", int(s.LargeSize), 0, maxFileSize))
 	if s.Masters%2 == 0 {
-		err = errors.Join(err, fmt.Errorf("masters is %d: want 1, 3 or 5, since an even number bears no more deaths than one less", s.Masters))
+		err = errors.Join(err, fmt.Errorf("masters is %d: want 1, 3 or 5, because an even number adds no fault tolerance", s.Masters))
 	}
 	if s.Duration <= 0 || s.Duration > maxDuration {
 		err = errors.Join(err, fmt.Errorf("duration is %v: want more than 0 and at most %v", s.Duration, maxDuration))
@@ -225,7 +220,7 @@ func (s *Scenario) Check() error {
 		err = errors.Join(err, fmt.Errorf("blockSize is %d: want a multiple of 1 MiB, or 0", s.BlockSize))
 	}
 	if s.WorkerCache != 0 && s.WorkerCache < dfs.PageSizeBytes {
-		err = errors.Join(err, fmt.Errorf("workerCache is %d: want a page of 1 MiB at least, or 0", s.WorkerCache))
+		err = errors.Join(err, fmt.Errorf("workerCache is %d: want at least one page (1 MiB), or 0", s.WorkerCache))
 	}
 	if s.SyncInterval < 0 {
 		err = errors.Join(err, fmt.Errorf("syncInterval is %v: want more than 0, or 0 for never", s.SyncInterval))
@@ -239,7 +234,7 @@ func (s *Scenario) Check() error {
 		within("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(), s.checkPaths(), s.checkPolicies(), s.checkJobs())
 }
 
-// costs is the calibrated model, if there is one.
+// costs returns the calibrated model, or nil if there is none.
 func (s *Scenario) costs() (*model.Model, error) {
 	if s.Model == "" {
 		return nil, nil
@@ -251,10 +246,10 @@ func (s *Scenario) costs() (*model.Model, error) {
 	return m, nil
 }
 
-// zones are those that have a rack (cluster.Place).
+// zones returns the zones that contain a rack (see Cluster.NodeConfig).
 func (s *Scenario) zones() []string { return []string{"z0", "z1", "z2"}[:min(max(s.Racks, 1), 3)] }
 
-// within says a key's bounds in the words in which all mistakes of a file are told. Both bounds are allowed values.
+// checkRange returns an error unless low <= value <= high.
 func within(key string, value, low, high int) error {
 	if value < low || value > high {
 		return fmt.Errorf("%s is %d: want %d to %d", key, value, low, high)
@@ -262,15 +257,16 @@ func within(key string, value, low, high int) error {
 	return nil
 }
 
-// spanWithin is for a time that clusters have by themselves: shorter ones would end what is well.
+// checkTimeout validates a timeout override. Timeouts below three seconds would expire in a healthy
+// cluster.
 func spanWithin(key string, d time.Duration) error {
 	if d != 0 && (d < 3*time.Second || d > maxDuration) {
-		return fmt.Errorf("%s is %v: want 3s to %v, or 0 for the cluster's own", key, d, maxDuration)
+		return fmt.Errorf("%s is %v: want 3s to %v, or 0 for the default", key, d, maxDuration)
 	}
 	return nil
 }
 
-// checkMix goes through the map in the order of its keys, so that one file has one error.
+// checkMix validates a mix. It iterates in key order, so that the error message is deterministic.
 func checkMix(where string, mix map[string]int) (err error) {
 	total := 0
 	for _, name := range slices.Sorted(maps.Keys(mix)) {
@@ -286,8 +282,8 @@ func checkMix(where string, mix map[string]int) (err error) {
 	return err
 }
 
-// checkWriteTypes allows none at all: files are written CACHE_THROUGH then. A weight of 0 leaves a type out, which is handy in a
-// copy of a file.
+// checkWriteTypes validates the write type weights. A weight of 0 disables a type, and an empty map
+// means CACHE_THROUGH.
 func (s *Scenario) checkWriteTypes() (err error) {
 	for _, name := range slices.Sorted(maps.Keys(s.WriteTypes)) {
 		if _, bad := dfs.ParseWriteType(name); bad != nil {
@@ -298,7 +294,7 @@ func (s *Scenario) checkWriteTypes() (err error) {
 	return err
 }
 
-// checkPaths knows the paths that are compiled in: each is registered by the package that has it (host.NewBuggify).
+// checkBuggify checks that all named buggify points are compiled in.
 func (s *Scenario) checkPaths() (err error) {
 	for _, p := range s.Paths {
 		if !slices.Contains(host.BuggifyPoints(), p) {
@@ -308,15 +304,15 @@ func (s *Scenario) checkPaths() (err error) {
 	return err
 }
 
-// checkFaults counts from 1, as a person does who looks for the third fault of a list. A fault may last beyond the end of the
-// load: heal ends it.
+// checkFaults validates the faults, numbering them from 1 in errors. A fault may last beyond
+// Duration, in which case heal ends it.
 func (s *Scenario) checkFaults() (err error) {
 	for i, f := range s.Faults {
 		if _, ok := faultKinds[f.Kind]; !ok {
 			err = errors.Join(err, fmt.Errorf("fault %d has kind %q: want %s", i+1, f.Kind, strings.Join(faultNames(), ", ")))
 		}
 		if f.At < 0 || f.Every < 0 || f.For < 0 {
-			err = errors.Join(err, fmt.Errorf("fault %d: times are 0 or more", i+1))
+			err = errors.Join(err, fmt.Errorf("fault %d: times must not be negative", i+1))
 		}
 		if f.Every > 0 && f.Every < time.Millisecond {
 			err = errors.Join(err, fmt.Errorf("fault %d: every is %v: want 1ms or more, or 0 for once", i+1, f.Every))
@@ -331,8 +327,8 @@ func (s *Scenario) checkFaults() (err error) {
 	return err
 }
 
-// operationNames and faultNames are sorted: Swarm draws in this order, and a map's would differ between runs of
-// one seed.
+// operationNames and faultNames return the names in a fixed order, which determines the scenario
+// that Swarm draws for a seed.
 func operationNames() []string { return slices.Sorted(maps.Keys(operations)) }
 
 func faultNames() []string { return slices.Sorted(maps.Keys(faultKinds)) }

@@ -19,7 +19,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// small is a scenario with everything in it that takes a fraction of a second.
+// small returns a scenario with many operations and faults that runs in a fraction of a second.
 func small(t *testing.T) *Scenario {
 	t.Helper()
 	s, err := Parse([]byte(`
@@ -54,7 +54,7 @@ func run1(t *testing.T, s *Scenario, seed uint64) *Report {
 	return r
 }
 
-// TestSameSeedSameHistory: on any number of processors; another seed has another history.
+// TestSameSeedSameHistory checks that the history depends on the seed but not on GOMAXPROCS.
 func TestSameSeedSameHistory(t *testing.T) {
 	want := run1(t, small(t), 7)
 	if want.Operations() < 100 || want.Faults != 7 || want.ViolationCount != 0 {
@@ -72,7 +72,8 @@ func TestSameSeedSameHistory(t *testing.T) {
 	}
 }
 
-// TestViolationsAreSeen: when the under store changes or loses files behind everybody's back, the users say so.
+// TestViolationsAreDetected checks that users report violations when files are changed or removed
+// directly in the under store.
 func TestViolationsAreSeen(t *testing.T) {
 	for name, harm := range map[string]func(r *run) error{
 		"wrong bytes": func(r *run) error {
@@ -95,7 +96,7 @@ func TestViolationsAreSeen(t *testing.T) {
 			}
 			defer delete(faultKinds, "test")
 			if r := run1(t, s, 1); r.ViolationCount == 0 || len(r.Violations) > 20 {
-				t.Errorf("%d violations, %d told", r.ViolationCount, len(r.Violations))
+				t.Errorf("%d violations, %d listed", r.ViolationCount, len(r.Violations))
 			}
 		})
 	}
@@ -109,7 +110,7 @@ func each(r *run, do func(*store.Store, string) error) error {
 	return errors.Join(errs...)
 }
 
-// TestBadScenarios: what cannot be is refused, naming the key.
+// TestBadScenarios checks that invalid scenarios are rejected with an error that names the key.
 func TestBadScenarios(t *testing.T) {
 	const good = "workers: 1\nclients: 1\nduration: 1s\nrate: 1\nmix: {stat: 1}\n"
 	if _, err := Parse([]byte(good)); err != nil {
@@ -151,7 +152,8 @@ func TestBadScenarios(t *testing.T) {
 	}
 }
 
-// TestLoad: scenarios come by name or from a file; every one that comes with the simulator is whole and described.
+// TestLoad checks loading by name and by path, and that every built-in scenario is valid and has a
+// description.
 func TestLoad(t *testing.T) {
 	if len(Names()) < 4 {
 		t.Errorf("scenarios %v", Names())
@@ -180,7 +182,7 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestReport: quantiles, error kinds, and both forms.
+// TestReport checks the operation counts, error kinds, and the text and JSON output.
 func TestReport(t *testing.T) {
 	r := newReport(&Scenario{Name: "x"}, 5)
 	for i := range 100 {
@@ -198,7 +200,7 @@ func TestReport(t *testing.T) {
 	}
 	for _, want := range []string{"read    101       1", "read failed with unavailable: 1", "VIOLATION at 3s: wrong", "violations 1", "seed 5"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("the report does not say %q:\n%s", want, &out)
+			t.Errorf("the report does not contain %q:\n%s", want, &out)
 		}
 	}
 	text, err := json.Marshal(r)
@@ -207,7 +209,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// TestInterrupted: a run that is given up says where it was, and its report is what there is.
+// TestInterrupted checks that a canceled run returns a partial report and an error with its
+// progress.
 func TestInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -221,7 +224,8 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// TestTrace: every turn is told with time, node and task; it changes nothing.
+// TestTrace checks that the scheduler trace names nodes and goroutines, and does not change the
+// history.
 func TestTrace(t *testing.T) {
 	var trace bytes.Buffer
 	r, err := Run(t.Context(), small(t), Options{Seed: 7, Trace: &trace})
@@ -235,17 +239,19 @@ func TestTrace(t *testing.T) {
 	}
 }
 
-// TestSweep: seeds differ in what they do, all hold, everything is reached by some, and a failing seed is told.
+// TestSweep checks that a short sweep passes, covers the basic operations, is independent of
+// concurrency, and finds an injected violation.
 func TestSweep(t *testing.T) {
 	var told []uint64
 	o := SweepOptions{First: 1, Count: 12, Jobs: 2}
 	w, err := RunSweep(t.Context(), o, func(one Outcome) { told = append(told, one.Seed) })
 	if err != nil || len(told) != 12 || !slices.IsSorted(told) || len(w.Failed) > 0 {
-		t.Errorf("%v, told %d, failed %v (%s)", err, told, w.Failed, w.First)
+		t.Errorf("%v, outcomes %d, failed %v (%s)", err, told, w.Failed, w.First)
 	}
 	missed := w.Missed(o)
 	for _, name := range swarmOperations() {
-		if slices.Contains(missed, "operation "+name) && !slices.Contains(longOperations, name) { // see TestStoriesEnd
+		if slices.Contains(missed, "operation "+name) && !slices.Contains(longOperations, name) {
+			// See TestLongOperationsFinish.
 			t.Errorf("no %s ever succeeded", name)
 		}
 	}
@@ -269,7 +275,7 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// TestParseFaults: a list that names what there is, or says which is not.
+// TestParseFaults checks valid lists, and that errors list the valid kinds.
 func TestParseFaults(t *testing.T) {
 	for text, want := range map[string][]string{"all": nil, "none": {}, "drift": {"drift"}, "kill-all,drift,drift": {"drift", "kill-all"}} {
 		if got, err := ParseFaults(text); err != nil || !reflect.DeepEqual(got, want) {

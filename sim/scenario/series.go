@@ -6,68 +6,68 @@ import (
 	"github.com/forebay/forebay/sim/world"
 )
 
-// Sample is what happened within one step of a run. What is counted is of the step alone; Leader, Registered, Blocks and
-// MasterQueue at its end, are of the master that leads then.
+// Sample holds the measurements of one time step. Counters cover only that step. Leader, Registered
+// and Blocks describe the leader at the end of the step.
 type Sample struct {
-	At         time.Duration `json:"atNs"` // the step's end
+	At         time.Duration `json:"atNs"` // end of the step
 	Operations int           `json:"operations"`
 	Failed     int           `json:"failed"`
-	Median     time.Duration `json:"medianNs"` // of the operations that ended, those that failed included
-	P99        time.Duration `json:"p99Ns"`
-	Max        time.Duration `json:"maxNs"`
-	Hits       int64         `json:"hits"` // pages that workers had
-	Misses     int64         `json:"misses"`
-	// MasterCores is how many cores the busiest master kept busy; MasterQueue how long the request waited for a core that
-	// waited longest.
+	// Over the operations that finished in the step, including failed ones.
+	Median time.Duration `json:"medianNs"`
+	P99    time.Duration `json:"p99Ns"`
+	Max    time.Duration `json:"maxNs"`
+	Hits   int64         `json:"hits"` // page cache hits on workers
+	Misses int64         `json:"misses"`
+	// MasterCores is the CPU usage of the busiest master, in cores. MasterQueue is the longest wait
+	// for a core on any master.
 	MasterCores     float64       `json:"masterCores"`
 	MasterQueue     time.Duration `json:"masterQueueNs"`
 	NetworkBytes    uint64        `json:"networkBytes"`
-	StoreReadBytes  uint64        `json:"storeReadBytes"` // from the under store
+	StoreReadBytes  uint64        `json:"storeReadBytes"` // bytes read from the under store
 	StoreWriteBytes uint64        `json:"storeWriteBytes"`
 	StoreRequests   uint64        `json:"storeRequests"`
-	StoreRefused    uint64        `json:"storeRefused"` // throttled, or failed
-	Leader          int           `json:"leader"`       // -1: none
-	Registered      int           `json:"registered"`   // workers, all of whose blocks the leader knows
-	Blocks          int64         `json:"blocks"`       // in its map
-	BlockCopies     int64         `json:"blockCopies"`  // of them, on all workers
-	Copies          int           `json:"copies"`       // of the first shared file, that workers have
+	StoreRefused    uint64        `json:"storeRefused"` // throttled or failed requests
+	Leader          int           `json:"leader"`       // index of the leader, or -1
+	Registered      int           `json:"registered"`   // workers that have completed their block report
+	Blocks          int64         `json:"blocks"`       // blocks in the block map
+	BlockCopies     int64         `json:"blockCopies"`  // replicas of those blocks
+	Copies          int           `json:"copies"`       // replicas of the first shared file
 
-	Moved int `json:"moved,omitempty"` // tables, by policies, so far
+	Moved int `json:"moved,omitempty"` // tables moved by policies so far
 }
 
-// Series is a run's samples, at most maxSamples: longer runs have longer steps.
+// Series holds the samples of a run. Longer runs use longer steps, to stay within maxSamples.
 type Series struct {
 	Step    time.Duration `json:"stepNs"`
 	Samples []Sample      `json:"samples"`
 }
 
-// Half an hour in steps of a second, which is the shortest.
+// maxSamples covers half an hour at the minimum step of one second.
 const maxSamples = 1800
 
-// sampler makes a run's series. It looks between two turns of the world and takes no part in it: a run's history is the same
-// without it.
+// sampler collects a run's Series. It runs between events and does not affect the history.
 type sampler struct {
 	r      *run
 	series Series
-	times  histogram // of the present step
+	times  histogram // latencies in the current step
 	ops    int
 	failed int
 
-	masters        []time.Duration // CPU used before the step
+	masters        []time.Duration // CPU time of each master at the start of the step
 	hits, misses   map[*world.Node]int64
 	bytes          uint64
 	read, write    uint64
 	requests, lost uint64
 }
 
-// newSampler takes the shortest step in whole seconds with which the run stays within maxSamples.
+// newSampler returns a sampler with the shortest whole-second step that stays within maxSamples.
 func newSampler(r *run) *sampler {
 	step := time.Second * max(1, (r.s.Duration+maxSamples*time.Second-1)/(maxSamples*time.Second))
 	return &sampler{r: r, series: Series{Step: step}, masters: make([]time.Duration, len(r.cluster.Masters)),
 		hits: map[*world.Node]int64{}, misses: map[*world.Node]int64{}}
 }
 
-// add counts an operation in the step in which it ended, however long before that it began.
+// add counts an operation in the step in which it finished.
 func (s *sampler) add(took time.Duration, err error) {
 	s.times.add(took)
 	s.ops++
@@ -76,8 +76,7 @@ func (s *sampler) add(took time.Duration, err error) {
 	}
 }
 
-// take ends a step.
-// What is counted by operations begins anew; what is read from nodes is compared with the last look.
+// take records the sample of the current step and starts the next step.
 func (s *sampler) take() {
 	one := Sample{At: s.r.w.Sched.Elapsed(), Operations: s.ops, Failed: s.failed,
 		Median: s.times.quantile(0.5), P99: s.times.quantile(0.99), Max: s.times.most, Leader: s.r.cluster.Leader()}
@@ -89,8 +88,8 @@ func (s *sampler) take() {
 	s.series.Samples = append(s.series.Samples, one)
 }
 
-// takeMasters reads CPU time as a share of the step. The busiest one counts, since the leader does nearly all the work and a sum
-// over followers would hide that it is at its end.
+// takeMasters samples the masters. It reports the busiest one, because the leader does nearly all
+// the work and an aggregate would hide its saturation.
 func (s *sampler) takeMasters(one *Sample) {
 	for i, n := range s.r.cluster.Masters {
 		used := n.Used()
@@ -105,8 +104,8 @@ func (s *sampler) takeMasters(one *Sample) {
 	}
 }
 
-// takeCaches counts what each life of a worker counted since it was looked at last: what a life did between that and its end is
-// left out.
+// takeCaches returns the cache hits and misses since the last sample. Counts between the last
+// sample and a crash are lost.
 func (s *sampler) takeCaches() (hits, misses int64) {
 	for i, n := range s.r.cluster.Workers {
 		w := s.r.cluster.Worker(i)
@@ -120,7 +119,8 @@ func (s *sampler) takeCaches() (hits, misses int64) {
 	return hits, misses
 }
 
-// since is what a counter has grown by; one that is less than it was began anew with a new process.
+// counterDelta returns the increase of a node's counter since the last call. A decrease means that
+// the process restarted and the counter was reset.
 func since(before map[*world.Node]int64, n *world.Node, now int64) int64 {
 	grown := now - before[n]
 	if grown < 0 {
@@ -130,7 +130,7 @@ func since(before map[*world.Node]int64, n *world.Node, now int64) int64 {
 	return grown
 }
 
-// takeStore takes differences of counters that only grow: the under store and the network outlive every node.
+// takeStore samples the under store and the network, whose counters are never reset.
 func (s *sampler) takeStore(one *Sample) {
 	c, net := s.r.cluster.Store.Counts(), s.r.w.Net
 	one.NetworkBytes = net.Bytes - s.bytes
@@ -139,14 +139,14 @@ func (s *sampler) takeStore(one *Sample) {
 	s.bytes, s.read, s.write, s.requests, s.lost = net.Bytes, c.ReadBytes, c.WrittenBytes, c.Requests, c.Throttled+c.Errors
 }
 
-// Totals are a whole run's, up to the end of its load.
+// Totals summarizes the workload phase of a run.
 type Totals struct {
-	PerSecond    float64       `json:"operationsPerSecond"` // that succeeded, after the cluster came up
-	Hits         int64         `json:"hits"`                // pages that workers had
+	PerSecond    float64       `json:"operationsPerSecond"` // successful operations after the warm-up
+	Hits         int64         `json:"hits"`                // page cache hits on workers
 	Misses       int64         `json:"misses"`
 	HitRatio     float64       `json:"hitRatio"`
-	MasterCores  float64       `json:"masterCores"`    // that the busiest master kept busy, on the average
-	MasterPeak   float64       `json:"masterCoresMax"` // in a step
+	MasterCores  float64       `json:"masterCores"`    // mean CPU usage of the busiest master, in cores
+	MasterPeak   float64       `json:"masterCoresMax"` // maximum over all steps
 	MasterQueue  time.Duration `json:"masterQueueMaxNs"`
 	StoreRead    uint64        `json:"storeReadBytes"`
 	StoreWritten uint64        `json:"storeWrittenBytes"`
@@ -154,8 +154,8 @@ type Totals struct {
 	StoreRefused uint64        `json:"storeRefused"`
 }
 
-// totals sums over the steps. The rate leaves the warm-up out, in which no client does anything; the averages of CPU do not,
-// since a cluster that comes up works.
+// totals aggregates the samples. The operation rate excludes the warm-up, when clients are idle;
+// the CPU averages include it.
 func (s *Series) totals() (t Totals) {
 	done := 0
 	for _, one := range s.Samples {

@@ -20,8 +20,8 @@ func parsed(t *testing.T, text string) *Scenario {
 	return s
 }
 
-// TestStormIsMeasured: when the leader dies, the report says when the next one served and when it knew every block, and what
-// the slowest operation was; that nobody serves in between shows in the series.
+// TestStormIsMeasured checks that, after a leader crash, the report and the series show the time
+// until a new leader serves, the time until its block map is complete, and the worst latency.
 func TestStormIsMeasured(t *testing.T) {
 	r := run1(t, parsed(t, `
 workers: 20
@@ -43,10 +43,10 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 		t.Errorf("%+v", f)
 	}
 	if f.Serving < 100*time.Millisecond || f.Serving > 2*time.Second || f.Complete <= f.Serving || f.Complete > 5*time.Second {
-		t.Errorf("serving after %v, every block known after %v", f.Serving, f.Complete)
+		t.Errorf("serving after %v, block map complete after %v", f.Serving, f.Complete)
 	}
 	if f.Worst < f.Serving || f.Worst > f.Serving+3*time.Second {
-		t.Errorf("the worst operation took %v, with nobody serving for %v", f.Worst, f.Serving)
+		t.Errorf("the worst operation took %v, with no leader for %v", f.Worst, f.Serving)
 	}
 	if n := len(r.Series.Samples); n != 20 || r.Series.Step != time.Second {
 		t.Fatalf("%d samples of %v", n, r.Series.Step)
@@ -68,7 +68,7 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 	}
 	for _, want := range []string{"kill-leader  8s   5s", "operations ", "busiest master", "longest wait for a core"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("the report does not say %q:\n%s", want, &out)
+			t.Errorf("the report does not contain %q:\n%s", want, &out)
 		}
 	}
 	if text, err := json.Marshal(r); err != nil || !bytes.Contains(text, []byte(`"blockMapNs":`)) || !bytes.Contains(text, []byte(`"masterQueueNs":`)) {
@@ -76,8 +76,8 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 	}
 }
 
-// TestUnderStoreTroubles: an outage makes reads of what is not cached fail and ends with it; a slow store shows in the
-// latencies; and both in the store's own counts.
+// TestUnderStoreFaults checks that an outage fails uncached reads while it lasts, that a brownout
+// increases latency, and that the under store's counters reflect the outage.
 func TestUnderStoreTroubles(t *testing.T) {
 	const base = `
 workers: 3
@@ -109,7 +109,7 @@ mix: {read: 20, scan: 1}
 		}
 	}
 	if at < 10 || at > 15 || down.Totals.StoreRefused < refused || refused == 0 {
-		t.Errorf("most requests, %d, were refused in second %d", refused, at)
+		t.Errorf("the peak of %d failed requests was in second %d", refused, at)
 	}
 	for _, r := range []*Report{calm, slow, down} {
 		if r.ViolationCount > 0 {
@@ -118,7 +118,7 @@ mix: {read: 20, scan: 1}
 	}
 }
 
-// TestSeriesIsBounded: a day has as many samples as half an hour.
+// TestSeriesIsBounded checks that long runs use longer steps instead of more samples.
 func TestSeriesIsBounded(t *testing.T) {
 	for duration, want := range map[time.Duration]time.Duration{time.Second: time.Second, 30 * time.Minute: time.Second,
 		30*time.Minute + 1: 2 * time.Second, maxDuration: 48 * time.Second} {
@@ -135,7 +135,8 @@ func newWorld(t *testing.T) *world.World {
 	return w
 }
 
-// TestAllScenariosRun: every scenario that comes along, made small, keeps its promises and does each of its operations.
+// TestAllScenariosRun checks that a scaled-down version of every built-in scenario has no
+// violations and performs each of its operations.
 func TestAllScenariosRun(t *testing.T) {
 	for _, name := range Names() {
 		t.Run(name, func(t *testing.T) {
@@ -149,8 +150,8 @@ func TestAllScenariosRun(t *testing.T) {
 			for i := range s.Faults {
 				s.Faults[i].At, s.Faults[i].For = time.Duration(6+5*i)*time.Second, 3*time.Second
 			}
-			s.Jobs = s.Jobs[:min(len(s.Jobs), 1)] // the others come later, and build on it
-			s.Rate = min(4, 1000*s.Rate)          // 0 with groups
+			s.Jobs = s.Jobs[:min(len(s.Jobs), 1)] // later jobs depend on the first and start too late
+			s.Rate = min(4, 1000*s.Rate)          // stays 0 if there are groups
 			for i := range s.Groups {
 				s.Groups[i].Rate, s.Groups[i].From = 4, 0
 			}

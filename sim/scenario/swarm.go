@@ -11,29 +11,28 @@ import (
 	"github.com/forebay/forebay/system/job"
 )
 
-// Swarm testing (Groce et al. 2012): each seed turns features on and off, so that the runs differ in what they do at all
-// and not only in when. A fault that is always there hides what only happens without it.
+// This file implements swarm testing (Groce et al. 2012): each seed enables a random subset of
+// features. A fault that is always enabled would hide the bugs that occur only without it.
 
-// swarmSettle is longer than what a cluster takes by itself: a worker is lost after 30 s, and what has failed until the end of
-// the load is tried again within 32 s.
+// swarmSettle exceeds the cluster's own recovery times: a worker is declared lost after 30 s, and
+// failed work is retried within 32 s.
 const swarmSettle = 45 * time.Second
 
-// swarmOperations leaves out what needs tables that all clients share, and shows only how fast they are read.
+// swarmOperations returns all operations except scan, which needs tables and only measures
+// performance.
 func swarmOperations() []string {
 	return slices.DeleteFunc(operationNames(), func(name string) bool { return name == "scan" })
 }
 
 func swarmFaults() []string { return faultNames() }
 
-// Swarm is the scenario of a seed: a small cluster, a random part of the operations and write types, and of the given kinds of
-// faults (nil: of all).
-// It draws from a source of its own and not from the world's, so that changes in what a run draws leave the
-// scenarios of all seeds as they are. A new operation or kind of fault does change them.
+// Swarm generates the scenario for a seed: a small cluster with a random subset of the operations,
+// the write types and the given fault kinds (nil means all). The seed also selects a profile, which
+// may narrow the scenario to one area.
 //
-// Draws have a fixed order. One that is put between others makes other scenarios of all seeds, and the numbers in old
-// reports of faults then mean nothing; that is bearable, since a report has the scenario's text beside its seed.
-//
-// The seed also selects a profile (profiles.go), which narrows the scenario to one area.
+// Swarm uses its own random source, so changes to production code do not affect the scenarios.
+// Adding an operation, a fault kind or a random draw here does, which is why saved runs include the
+// scenario text.
 func Swarm(seed uint64, kinds []string) *Scenario {
 	return swarm(seed, kinds, profiles[seed%uint64(len(profiles))])
 }
@@ -75,7 +74,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 			s.Mix[name] = 1 + rng.IntN(20)
 		}
 	}
-	quiet := rng.IntN(8) == 0 // what a cluster promises only while all goes well is looked at, too (judge.all)
+	quiet := rng.IntN(8) == 0 // some guarantees hold only without faults, so test those too
 	if quiet {
 		delete(s.Mix, "overwrite")
 	}
@@ -107,10 +106,12 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	return s
 }
 
-// longOperations have many steps each. In every seed they would leave the others little of a user's time.
+// longOperations lists the multi-step operations. Only some seeds enable them, because they would
+// crowd out the others.
 var longOperations = []string{"append", "browse", "collide", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending", "resync", "symlink", "walk"}
 
-// swarmPrograms has clients behave as mounts and operators do.
+// swarmLongOperations enables a random subset of longOperations and, in half of the cases, the
+// metadata cache.
 func (s *Scenario) swarmPrograms(rng *rand.Rand) {
 	s.KeepStatuses = rng.IntN(2) == 0
 	for _, name := range longOperations {
@@ -120,7 +121,8 @@ func (s *Scenario) swarmPrograms(rng *rand.Rand) {
 	}
 }
 
-// swarmJobs has an operator work on the shared files while clients read them. Copies are asked for only where caches have room.
+// swarmJobs adds random jobs on the shared files. It adds a replication policy only if the caches
+// are large.
 func (s *Scenario) swarmJobs(rng *rand.Rand) {
 	for _, j := range []Job{{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Balance}, {Kind: job.Consistency}, {Kind: job.Copy, Target: "/copy"}} {
 		if rng.IntN(2) == 0 {
@@ -133,7 +135,8 @@ func (s *Scenario) swarmJobs(rng *rand.Rand) {
 	}
 }
 
-// SetFaults replaces a scenario's faults by one of each kind (nil: of all), at times that follow from the seed as a swarm's do.
+// SetFaults replaces the scenario's faults with one of each given kind (nil means all), at times
+// derived from seed.
 func (s *Scenario) SetFaults(seed uint64, kinds []string) {
 	if kinds == nil {
 		kinds = swarmFaults()
@@ -145,11 +148,9 @@ func (s *Scenario) SetFaults(seed uint64, kinds []string) {
 	}
 }
 
-// swarmPace has things happen within a run that take minutes or many entries by themselves.
-// Whatever a cluster does once in several minutes would else be done by no seed.
-//
-// Each of these is off in about half of the seeds. Clusters with short times meet rare states often, and others keep
-// what only long times show; one setting for all would lose the one or the other.
+// swarmTiming randomly shortens timeouts and intervals, so that events that normally take minutes
+// occur within a run. Each setting keeps its default in some seeds, because other bugs appear only
+// with long timeouts.
 func (s *Scenario) swarmPace(rng *rand.Rand) {
 	if rng.IntN(2) == 0 {
 		s.SnapshotEntries = 5 + rng.IntN(60)
@@ -168,7 +169,8 @@ func (s *Scenario) swarmPace(rng *rand.Rand) {
 	}
 }
 
-// swarmData chooses what files are like: of half the seeds workers' caches are so small that they evict.
+// swarmData chooses write types and sizes. In half of the seeds, the caches are small enough to
+// force eviction.
 func (s *Scenario) swarmData(rng *rand.Rand) {
 	s.WriteTypes = map[string]int{}
 	for _, t := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteAsyncThrough} {
@@ -179,7 +181,7 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 	if rng.IntN(2) == 0 {
 		s.BlockSize = Size(1+rng.IntN(3)) * dfs.PageSizeBytes
 	}
-	if rng.IntN(3) > 0 { // most of a seed's CPU time would go into the bytes of large files
+	if rng.IntN(3) > 0 { // large files would otherwise dominate the CPU time
 		s.LargeSize = 200 << 10
 	}
 	if rng.IntN(2) == 0 {
@@ -193,13 +195,13 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 	}
 }
 
-// swarmFault places a fault in the first half of the load, so that there is time for what follows from it. In half of the cases
-// it comes again, and never before its last one has ended: what overlaps are faults of different kinds.
+// swarmFault returns a fault that starts in the first half of the workload, which leaves time for
+// its effects. Half of the faults repeat, but never overlap themselves.
 func (s *Scenario) swarmFault(rng *rand.Rand, kind string) Fault {
 	between := func(low, high time.Duration) time.Duration { return low + time.Duration(rng.Int64N(int64(high-low))) }
 	f := Fault{Kind: kind, At: between(4*time.Second, 15*time.Second), For: between(100*time.Millisecond, 6*time.Second)}
 	if rng.IntN(6) == 0 {
-		f.For = between(6*time.Second, 18*time.Second) // longer than a session lives, in some seeds
+		f.For = between(6*time.Second, 18*time.Second) // longer than the session timeout of some seeds
 	}
 	if kind == kindBrownout {
 		f.Slow, f.Errors = 1+20*rng.Float64(), 0.3*rng.Float64()

@@ -11,50 +11,48 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Sweep is what many seeds showed.
+// Sweep summarizes the runs of many seeds.
 type Sweep struct {
 	Seeds      int            `json:"seeds"`
 	Operations int            `json:"operations"`
 	Faults     int            `json:"faults"`
 	Simulated  time.Duration  `json:"simulatedNs"`
-	Wall       time.Duration  `json:"wallNs"`    // of the whole sweep
-	Sometimes  map[string]int `json:"sometimes"` // how many seeds reached what should be reached by some
+	Wall       time.Duration  `json:"wallNs"`    // real time of the whole sweep
+	Sometimes  map[string]int `json:"sometimes"` // number of seeds that reached each coverage target
 	Failed     []uint64       `json:"failedSeeds"`
-	History    string         `json:"history"` // of all seeds: two sweeps that differ in it have met something that no seed decides
-	First      string         `json:"firstFailure,omitempty"`
+	// Hash over all seeds; a difference between equal sweeps indicates nondeterminism.
+	History string `json:"history"`
+	First   string `json:"firstFailure,omitempty"`
 }
 
-// SweepOptions say what is swept.
-//
-// Each seed that runs takes one core and the memory of a cluster.
+// SweepOptions configures a sweep. Each concurrent seed uses one core and the memory of one
+// cluster.
 type SweepOptions struct {
 	First uint64
 	Count int
-	Jobs  int      // seeds at a time; 0: one
-	Kinds []string // of faults; nil: all
-	// KeepStatuses has the clients of all seeds do so. All else in a seed stays the same.
+	Jobs  int      // seeds to run concurrently; 0 means 1
+	Kinds []string // fault kinds; nil means all
+	// MetadataCache enables the clients' metadata cache in every seed, without changing anything
+	// else.
 	KeepStatuses bool
 	// Profile makes all seeds use the named profile. If it is empty, each seed selects one.
 	Profile string
 }
 
-// RunSweep runs many seeds, and goes on after those that fail. told hears of each seed's end, in the order of the seeds.
-// It stops when ctx ends, with what there is so far and ctx's error. Each seed has a world of its own, so that none depends
-// on the others and a failing one can be run alone.
-//
-// Outcomes are told in the order of their seeds, though they end in any: two sweeps of the same seeds then print the
-// same lines, and can be compared by diff.
+// RunSweep runs a range of seeds, each in its own world, and continues after failures. It calls
+// onOutcome in seed order, so that the output of two sweeps can be diffed. If ctx is done, it
+// returns the results so far and ctx.Err().
 func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, error) {
 	sweep := &Sweep{Sometimes: map[string]int{}, Failed: []uint64{}}
 	if _, ok := profileNamed(o.Profile); !ok && o.Profile != "" {
-		return sweep, fmt.Errorf("there is no profile %q: want one of %s", o.Profile, strings.Join(ProfileNames(), ", "))
+		return sweep, fmt.Errorf("unknown profile %q: want one of %s", o.Profile, strings.Join(ProfileNames(), ", "))
 	}
 	for _, name := range o.wanted() {
 		sweep.Sometimes[name] = 0
 	}
 	began := time.Now()
 	defer func() { sweep.Wall = time.Since(began) }()
-	// At most Jobs seeds run or wait to be told: the channel holds those that do, in their order.
+	// The channel holds the seeds in progress, in order, and limits them to Jobs.
 	running := make(chan chan Outcome, max(o.Jobs-1, 0))
 	go func() {
 		defer close(running)
@@ -67,7 +65,7 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 	for one := range running {
 		outcome := <-one
 		if ctx.Err() != nil {
-			continue // half a seed shows nothing
+			continue // discard interrupted runs
 		}
 		sweep.add(outcome)
 		if told != nil {
@@ -77,7 +75,7 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 	return sweep, ctx.Err()
 }
 
-// run runs one seed in a world of its own. It shares nothing with the others but the machine.
+// run runs one seed in its own world.
 func (o SweepOptions) run(ctx context.Context, seed uint64) Outcome {
 	s := Swarm(seed, o.Kinds)
 	if p, ok := profileNamed(o.Profile); ok {
@@ -88,7 +86,7 @@ func (o SweepOptions) run(ctx context.Context, seed uint64) Outcome {
 	return Outcome{Seed: seed, Scenario: s, Report: report, Failure: FailureOf(report, err)}
 }
 
-// add counts a seed's outcome. What has no report could not begin, and has reached nothing.
+// add counts the outcome of a seed. A seed without a report failed to start and adds no coverage.
 func (w *Sweep) add(o Outcome) {
 	w.Seeds++
 	if o.Failure.What != "" {
@@ -109,8 +107,8 @@ func (w *Sweep) add(o Outcome) {
 	}
 }
 
-// reached is what one seed came by. An operation counts when one succeeded, a fault when it was begun: a sweep in which all
-// reads fail has not tested reads.
+// covered returns the coverage targets that a seed reached. An operation counts only if it
+// succeeded at least once, and a fault only if it was injected.
 func (o Outcome) reached() map[string]bool {
 	all := map[string]bool{}
 	for name, k := range o.Report.Kinds {
@@ -138,7 +136,7 @@ func (o Outcome) reached() map[string]bool {
 
 const someFailure = "an operation fails"
 
-// wanted is what some seed has to reach: where none does, the sweep is blind.
+// coverageTargets returns everything that at least one seed of the sweep should reach.
 func (o SweepOptions) wanted() []string {
 	all := []string{someFailure}
 	add := func(kind string, names []string) {
@@ -153,7 +151,7 @@ func (o SweepOptions) wanted() []string {
 	return all
 }
 
-// faults are the kinds that a seed may draw from.
+// faults returns the fault kinds that seeds draw from.
 func (o SweepOptions) faults() []string {
 	if o.Kinds == nil {
 		return swarmFaults()
@@ -161,9 +159,8 @@ func (o SweepOptions) faults() []string {
 	return o.Kinds
 }
 
-// Missed lists what no seed reached, of all that a sweep of this kind should reach. Few seeds miss much.
-//
-// A name that is missed by thousands of seeds is a finding: the code behind it is not tested by any of them.
+// Missed returns the coverage targets that no seed reached. Short sweeps miss many; a target that
+// thousands of seeds miss indicates untested code.
 func (w *Sweep) Missed(o SweepOptions) []string {
 	var missed []string
 	for _, name := range o.wanted() {

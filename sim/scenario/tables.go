@@ -9,13 +9,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Tables are what the operation scan reads: large files in the under store, that nobody changes.
+// Tables describes the large, read-only files in the under store that the scan operation reads.
 type Tables struct {
 	Count int  `yaml:"count"`
 	Size  Size `yaml:"size"`
 }
 
-// What a scan reads: a footer, and columnsOfScan pieces of columns. A table that is smaller than one of them is read whole.
+// Table layout and limits. A scan reads a footer and columnsOfScan column chunks, each capped at
+// the table size.
 const (
 	tablesPerDirectory = 100
 	maxTables          = 100_000
@@ -25,18 +26,18 @@ const (
 	columnsOfScan      = 4
 )
 
-// tablePath must say what the patterns of dataset say.
+// tablePath returns the path of the i-th table. It must match the patterns in dataset.
 func tablePath(i int) dfs.Path {
 	return dfs.Path(fmt.Sprintf("/tables/%04d/table-%05d", i/tablesPerDirectory, i))
 }
 
-// dataset is what the under store holds of them.
+// dataset returns the tables as an under-store dataset.
 func (t Tables) dataset() store.Dataset {
 	return store.Dataset{Dir: "tables/%04d", File: "table-%05d", Files: t.Count, PerDir: tablesPerDirectory, Size: int64(t.Size)}
 }
 
-// scan reads a table as a query on a columnar file does: its footer, which says where the columns are, then a part of each of
-// some columns.
+// scan reads a table like a query on a columnar file: first the footer, then chunks of several
+// columns.
 func (u *user) scan(ctx context.Context) error {
 	t := u.r.s.Tables
 	if t.Count == 0 {
@@ -47,7 +48,7 @@ func (u *user) scan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // its error is of a wait that cannot end
+	defer func() { _ = f.Close() }() // read-only
 	size := int64(t.Size)
 	c := oracle.Content{Name: p, Write: 0, Size: size}
 	read := func(offset, length int64) error {

@@ -8,12 +8,11 @@ import (
 	"github.com/forebay/forebay/system/config"
 )
 
-// MarshalYAML implements yaml.Marshaler: with the largest unit that keeps it exact.
+// MarshalYAML implements yaml.Marshaler. It uses the largest unit that represents the size exactly.
 func (s Size) MarshalYAML() (any, error) { return config.Size(s).String(), nil }
 
-// Text is the scenario as a file that Parse reads back.
-//
-// It is how a swarm's scenario leaves the process: what failed can be cut down by hand and run again.
+// Text returns the scenario as YAML that Parse accepts, so that a generated scenario can be saved,
+// edited and rerun.
 func (s *Scenario) Text() (string, error) {
 	text, err := yaml.Marshal(s)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 )
 
-// TestTotals: sums, peaks and averages of a run's steps; of no steps all is zero, and nothing is divided by it.
+// TestTotals checks the sums, peaks and averages of a series, including an empty one.
 func TestTotals(t *testing.T) {
 	if got := (&Series{}).totals(); got != (Totals{}) {
 		t.Errorf("of nothing: %+v", got)
@@ -23,13 +23,13 @@ func TestTotals(t *testing.T) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 	s.Samples = s.Samples[:1]
-	s.Samples[0].At = warmUp // the load has not begun
+	s.Samples[0].At = warmUp // the workload has not started
 	if got := s.totals(); got.PerSecond != 0 {
-		t.Errorf("%v operations a second before the cluster came up", got.PerSecond)
+		t.Errorf("%v operations per second during the warm-up", got.PerSecond)
 	}
 }
 
-// TestCountersOfNewLives: a counter that is less than it was belongs to a process that began anew, all of whose count is new.
+// TestCounterDelta checks that a decreasing counter is treated as a reset.
 func TestCountersOfNewLives(t *testing.T) {
 	before := map[*world.Node]int64{}
 	a, b := &world.Node{}, &world.Node{}
@@ -43,7 +43,8 @@ func TestCountersOfNewLives(t *testing.T) {
 	}
 }
 
-// TestTrialsInPrint: what was not seen is a dash and no time, and a long list is cut with the number of the rest.
+// TestPrintImpacts checks that unobserved values print as a dash and that a long table is
+// truncated.
 func TestTrialsInPrint(t *testing.T) {
 	var out bytes.Buffer
 	r := &Report{}
@@ -62,14 +63,14 @@ func TestTrialsInPrint(t *testing.T) {
 		t.Errorf("%d lines, the last %q", len(lines), lines[len(lines)-1])
 	}
 	if got := strings.Join(strings.Fields(lines[1]), " "); got != "kill-leader 3s 0s 2 1.5s 0s 700ms 1.23s 9" {
-		t.Errorf("the leader's death: %q", got)
+		t.Errorf("leader crash: %q", got)
 	}
 	if got := strings.Join(strings.Fields(lines[2]), " "); got != "cut-zone 0s 0s 0 - 0s - - -" {
-		t.Errorf("a fault that nobody felt: %q", got)
+		t.Errorf("fault without impact: %q", got)
 	}
 }
 
-// TestTotalsInPrint: caches and under store are told of only where somebody used them.
+// TestPrintTotals checks that the cache and under-store lines appear only if they were used.
 func TestTotalsInPrint(t *testing.T) {
 	for _, tt := range []struct {
 		totals       Totals

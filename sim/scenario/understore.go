@@ -7,16 +7,16 @@ import (
 	"github.com/forebay/forebay/sim/store"
 )
 
-// UnderStore is how fast the under store is and what it bears. Its keys replace those of the model that is named.
-//
-// A key of 0 is one that is not given, so that a limit of the model can be another one and cannot be taken away.
+// UnderStore configures the under store's performance. Nonzero fields override those of the named
+// model, so a limit can be changed but not removed.
 type UnderStore struct {
-	Model           string  `yaml:"model,omitempty"`           // instant, which takes no time, or object: a cloud's object store; empty: instant
-	StreamBandwidth Size    `yaml:"streamBandwidth,omitempty"` // bytes a second of each stream
-	TotalBandwidth  Size    `yaml:"totalBandwidth,omitempty"`  // of all streams
-	Requests        int     `yaml:"requests,omitempty"`        // at a time; more are throttled
-	RequestRate     float64 `yaml:"requestRate,omitempty"`     // a second; more are throttled
-	ErrorRate       float64 `yaml:"errorRate,omitempty"`       // share of the requests that fail
+	// Instant (no latency, the default) or object (a cloud object store).
+	Model           string  `yaml:"model,omitempty"`
+	StreamBandwidth Size    `yaml:"streamBandwidth,omitempty"` // bytes per second per stream
+	TotalBandwidth  Size    `yaml:"totalBandwidth,omitempty"`  // bytes per second in total
+	Requests        int     `yaml:"requests,omitempty"`        // concurrent requests; more are throttled
+	RequestRate     float64 `yaml:"requestRate,omitempty"`     // requests per second; more are throttled
+	ErrorRate       float64 `yaml:"errorRate,omitempty"`       // fraction of requests that fail
 }
 
 const (
@@ -24,7 +24,7 @@ const (
 	storeObject  = "object"
 )
 
-// model is the simulator's, which checks itself.
+// model returns the validated store.Model.
 func (u UnderStore) model() (m store.Model, err error) {
 	switch u.Model {
 	case "", storeInstant:
@@ -60,7 +60,7 @@ const (
 	kindLostReplies = "lost-replies"
 )
 
-// trouble is what a fault of the under store makes of it.
+// storeFaults returns the store.Faults that f injects.
 func (f Fault) trouble() store.Trouble {
 	if f.Kind == kindOutage {
 		return store.Trouble{Down: true}
@@ -71,23 +71,24 @@ func (f Fault) trouble() store.Trouble {
 	return store.Trouble{Slow: f.Slow, Errors: f.Errors, Capacity: f.Capacity}
 }
 
-// checkStore tells what cannot be of the keys that faults of the under store have.
+// checkStore validates the fields of f that apply to the under store.
 func (f Fault) checkStore() error {
 	if f.Kind != kindBrownout {
 		if f.Slow != 0 || f.Errors != 0 || f.Capacity != 0 {
-			return fmt.Errorf("slow, errors and capacity are for %s", kindBrownout)
+			return fmt.Errorf("slow, errors and capacity apply only to %s", kindBrownout)
 		}
 		return nil
 	}
 	if f.Slow == 0 && f.Errors == 0 && f.Capacity == 0 {
-		return errors.New("give slow, errors or capacity: a brownout without them is none")
+		return errors.New("a brownout needs slow, errors or capacity")
 	}
 	return f.trouble().Check()
 }
 
-// troubleStore gives the store a trouble. One at a time: the end of any ends what is there.
+// injectStoreFault injects a fault into the under store. Only one is active at a time, so the first
+// overlapping fault to end clears it.
 func troubleStore(r *run, f Fault, _ int) func() {
 	r.storeTroubleUntil = max(r.storeTroubleUntil, r.w.Sched.Elapsed()+f.For)
-	_ = r.cluster.Store.Set(f.trouble()) // Check has looked
+	_ = r.cluster.Store.Set(f.trouble()) // validated by Check
 	return func() { _ = r.cluster.Store.Set(store.Trouble{}) }
 }

@@ -1,4 +1,4 @@
-// Package scenarios holds the scenarios that come with the simulator, one readable file each. Package scenario reads them.
+// Package scenarios embeds the simulator's built-in scenario files. Package scenario parses them.
 package scenarios
 
 import "embed"

@@ -6,39 +6,40 @@ import (
 	"time"
 )
 
-// Context is context.Context; the name says that one which a task waits on must come from this package.
+// Context is an alias of context.Context. A context that a task waits on must be created by this
+// package.
 type Context = context.Context
 
-// virtual is a context that ends by virtual time or by its cancel function.
-// A context of package context would start a goroutine to watch its parent, or a timer of the machine's clock, and
-// wake in an order that no seed decides. Here an end is a plain walk down the tree on the stack of whoever ends
-// it: waiters first, then callbacks, then children, each in the order in which they came. Waiters are only marked
-// to go on: none runs before the walk is over.
+// virtualContext is a context that ends at a virtual time or when it is canceled.
+//
+// A standard context may use goroutines and real timers, which would wake tasks in a
+// nondeterministic order. Here cancellation walks the tree synchronously: waiters first, then
+// callbacks, then children, each in the order in which they were added. Waiters are only scheduled;
+// none runs until the walk is complete.
 type virtual struct {
 	context.Context // the parent
 	s               *Scheduler
 	deadline        time.Time
 	bounded         bool
-	done            chan struct{} // made when somebody asks
+	done            chan struct{} // created lazily
 	err             error
 	timer           *Timer
 	up              *virtual
-	children        []*virtual // in order, so that cancelling wakes in order
-	// Children and callbacks that are over stay in their lists until there are many: taking each out at once would
-	// cost a walk for each request of a long-lived context.
-	ended       int // of children
+	children        []*virtual // in creation order, which is the order of cancellation
+	// Finished children and callbacks are removed in batches, because removing each one would cost
+	// a scan per request on a long-lived context.
+	ended       int // finished entries in children
 	first, last *contextWaiter
 	after       []*callback
-	taken       int // of after, taken back
+	taken       int // stopped entries in after
 }
 
-// callback is a function that OnDone was given; nil once it was taken back.
-//
-// callback is a pointer's worth, so that taking it back needs no search in the list.
+// callback holds a function passed to OnDone. Stopping it sets f to nil, which avoids searching the
+// list.
 type callback struct{ f func() }
 
-// contextWaiter is a task's place in the list of a context's waiters.
-// It lies in the Task, which waits on one context at most, so that a wait allocates nothing.
+// contextWaiter is a task's entry in a context's list of waiters. It is embedded in the Task, which
+// waits on at most one context, so waiting does not allocate.
 type contextWaiter struct {
 	task        *Task
 	turn        uint64
@@ -48,18 +49,16 @@ type contextWaiter struct {
 
 type virtualKey struct{}
 
-// WithCancel is context.WithCancel in virtual time.
-// The cancel function may be called by anybody, also by timers' callbacks, and more than once. A context that is
-// never cancelled stays in its parent's list until the parent ends.
+// WithCancel is like context.WithCancel. The cancel function may be called repeatedly, from tasks
+// or timer callbacks. A context that is never canceled stays referenced until its parent ends.
 func (s *Scheduler) WithCancel(ctx Context) (Context, context.CancelFunc) {
 	c := s.child(ctx)
 	return c, func() { c.end(context.Canceled) }
 }
 
-// WithTimeout is context.WithTimeout in virtual time. now is what the node's clock shows, on which the deadline is told.
-// An outer deadline that is earlier stays the one that is told, and ends this context through the parent.
-// Deadlines are times of the node's clock and the timer is a span of virtual time: a clock that is skewed
-// afterwards changes what Deadline seems to say, and not when the context ends.
+// WithTimeout is like context.WithTimeout, in virtual time. now is the reading of the node's clock,
+// on which the deadline is based. An earlier deadline of the parent takes precedence. Skewing the
+// node's clock later does not change when the context ends.
 func (s *Scheduler) WithTimeout(ctx Context, now time.Time, d time.Duration) (Context, context.CancelFunc) {
 	c := s.child(ctx)
 	at := now.Add(d)
@@ -73,8 +72,8 @@ func (s *Scheduler) WithTimeout(ctx Context, now time.Time, d time.Duration) (Co
 	return c, func() { c.end(context.Canceled) }
 }
 
-// child hangs a context below the virtual one behind ctx, at the end of its list. Below an ended one it is born
-// ended; below none it ends by itself only.
+// child creates a child of the virtual context underlying ctx, if there is one. The child of a
+// canceled context starts out canceled.
 func (s *Scheduler) child(ctx Context) *virtual {
 	c := &virtual{Context: ctx, s: s}
 	up := contextOf(ctx)
@@ -89,13 +88,13 @@ func (s *Scheduler) child(ctx Context) *virtual {
 	return c
 }
 
-// contextOf finds the virtual context behind ctx; nil when ctx can never end. It panics when ctx can end in a way that the
-// scheduler does not see.
+// contextOf returns the virtual context underlying ctx, or nil if ctx can never be canceled. It
+// panics if ctx can be canceled outside the scheduler's control.
 func contextOf(ctx Context) *virtual {
 	if c, ok := ctx.(*virtual); ok {
 		return c
 	}
-	if ctx.Done() == nil { // background, or context.WithoutCancel of one of ours
+	if ctx.Done() == nil { // context.Background or context.WithoutCancel
 		return nil
 	}
 	c, _ := ctx.Value(virtualKey{}).(*virtual)
@@ -103,14 +102,14 @@ func contextOf(ctx Context) *virtual {
 	case c == nil:
 		panic("sched: waiting on a context of package context: use the host's WithCancel or WithTimeout")
 	case ctx.Done() != c.Done():
-		// Its own end would close a channel that no task waits on, and the wait would outlast it.
-		panic("sched: a context of package context lies between the task and the host's context")
+		// Canceling the standard context would not wake the task.
+		panic("sched: a standard cancelable context wraps the host's context: use the host's WithCancel or WithTimeout")
 	}
 	return c
 }
 
-// OnDone calls f when ctx ends, on the stack of whoever ends it; f must not wait. stop takes it back.
-// When ctx has ended already f is called at once. On a context that can never end it is never called.
+// OnDone arranges for f to be called synchronously when ctx is canceled, or immediately if it
+// already is. f must not block. Calling stop unregisters f.
 func OnDone(ctx Context, f func()) (stop func() bool) {
 	if c := contextOf(ctx); c != nil {
 		return c.AfterFunc(f)
@@ -126,9 +125,8 @@ func (c *virtual) Deadline() (time.Time, bool) {
 	return c.Context.Deadline()
 }
 
-// Done implements context.Context, for code that only compares or passes it on.
-// A task that receives from the channel would stop the process, since the scheduler does not see that it waits;
-// the channel is closed by end all the same, for code that polls it with a default.
+// Done implements context.Context. The channel may be compared or polled, but a task that blocks on
+// it hangs the process, because the scheduler cannot see the wait.
 func (c *virtual) Done() <-chan struct{} {
 	if c.done == nil {
 		c.done = make(chan struct{})
@@ -150,9 +148,9 @@ func (c *virtual) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// AfterFunc is what package context looks for in a parent, so that its children need no goroutine.
-// Unlike context.AfterFunc it calls f on the stack of whoever ends the context, and at once when it has ended
-// already.
+// AfterFunc lets package context derive children without starting a goroutine. Unlike
+// context.AfterFunc, it calls f synchronously on cancellation, or immediately if c is already
+// canceled.
 func (c *virtual) AfterFunc(f func()) (stop func() bool) {
 	if c.err != nil {
 		f()
@@ -171,7 +169,7 @@ func (c *virtual) AfterFunc(f func()) (stop func() bool) {
 	}
 }
 
-// tidy forgets callbacks that were taken back when they are many: a long-lived context has one a request.
+// compactCallbacks removes stopped callbacks once they make up half of the list.
 func (c *virtual) tidy() {
 	if c.taken < worthwhile || c.taken < len(c.after)/2 {
 		return
@@ -180,8 +178,8 @@ func (c *virtual) tidy() {
 	c.taken = 0
 }
 
-// add puts a task at the end of the waiters. It leaves the list when the context ends, or by unlink when something
-// else ends its wait first, so that the list is as long as there are waiters.
+// add appends a task to the waiters. The task is removed on cancellation, or by unlink if its wait
+// ends first.
 func (c *virtual) add(t *Task) {
 	w := &t.waits
 	w.on, w.turn, w.left, w.right = c, t.turn, c.last, nil
@@ -193,8 +191,8 @@ func (c *virtual) add(t *Task) {
 	c.last = w
 }
 
-// unlink takes a waiter out of its context's list, at the same cost however long that is. It is called for every wait that ends, also
-// for one that was on no context, or whose context has ended and emptied its list.
+// unlink removes a waiter from its context's list in constant time. It does nothing if the waiter
+// is not in a list.
 func (w *contextWaiter) unlink() {
 	c := w.on
 	if c == nil {
@@ -213,9 +211,9 @@ func (w *contextWaiter) unlink() {
 	w.on, w.left, w.right = nil, nil, nil
 }
 
-// end ends the context and all below it, in the order in which they were made.
+// cancel cancels the context and its descendants, in creation order.
 func (c *virtual) end(err error) {
-	// A task that is being killed runs its deferred cancels: they must not reach contexts that outlive it.
+	// The deferred cancel calls of a killed task must not affect contexts that outlive it.
 	if c.err != nil || c.s.current != nil && c.s.current.killed {
 		return
 	}
@@ -244,11 +242,12 @@ func (c *virtual) end(err error) {
 	c.leave()
 }
 
-// worthwhile is how many ended children, or callbacks that were taken back, are worth a walk over all.
+// compactThreshold is the minimum number of finished children or stopped callbacks that triggers a
+// compaction.
 const worthwhile = 16
 
-// leave tells the parent, which forgets its ended children when they are many: a server's context has a child a request.
-// The order of those that stay is kept, as it is the order of waking.
+// detach notifies the parent that c has ended. The parent removes finished children in batches and
+// preserves the order of the others.
 func (c *virtual) leave() {
 	up := c.up
 	if up == nil || up.err != nil {

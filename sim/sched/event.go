@@ -1,9 +1,7 @@
 package sched
 
-// Event is a one-shot latch: once set it stays set.
-// It is what every other way of waiting is made of: host.Mutex, semaphores, the journal's conditions, the ends of
-// calls. Waiters go on as events of one instant, in the order of the seed: nothing may rely on the first that came
-// being the first that goes on.
+// Event is a one-shot latch. All other blocking primitives, such as host.Mutex, semaphores and RPC
+// completion, are built on it. Waiters resume in an order chosen by the seed, not in FIFO order.
 type Event struct {
 	s     *Scheduler
 	set   bool
@@ -11,21 +9,21 @@ type Event struct {
 	more  []waiting
 }
 
-// waiting is a task in one of its waits. The turn tells that wait from later ones of the same task, and of other
-// work that the scheduler has given to the same Task value.
+// waiter identifies one wait of a task. The generation distinguishes it from later waits that use
+// the same Task.
 type waiting struct {
 	task *Task
 	turn uint64
 }
 
-// NewEvent makes an event that is not set.
+// NewEvent returns an event that is not set.
 func (s *Scheduler) NewEvent() *Event { return &Event{s: s} }
 
-// IsSet tells without waiting.
+// IsSet reports whether the event is set.
 func (e *Event) IsSet() bool { return e.set }
 
-// Set releases every waiter, present and future. Set by a task that was killed it does nothing.
-// That is so since deferred calls run while a node crashes, and a dead process tells nobody anything.
+// Set releases all current and future waiters. It does nothing when called by a killed task,
+// because the deferred calls of a crashed process must have no effect.
 func (e *Event) Set() {
 	if e.set || e.s.current != nil && e.s.current.killed {
 		return
@@ -40,10 +38,9 @@ func (e *Event) Set() {
 	e.first, e.more = waiting{}, nil
 }
 
-// Wait returns nil once the event is set, or ctx.Err(). A task that gives up stays in the list as a stale entry until the
-// event is set or dropped: entries are counted against the list's length when it grows.
-// When the event and ctx both end before the task goes on, the event wins: what was handed over with it is not
-// lost. Waiting on a context of package context panics, and so does waiting outside of a task.
+// Wait blocks until the event is set or ctx is done, and returns nil or ctx.Err(). If both happen
+// before the task resumes, the event wins, so that a handoff is not lost. Wait panics outside a
+// task or on a standard cancelable context.
 func (e *Event) Wait(ctx Context) error {
 	t := e.s.running()
 	if e.set {
@@ -67,14 +64,14 @@ func (e *Event) Wait(ctx Context) error {
 	return c.err
 }
 
-// add remembers a waiter. The list is walked only before it grows, so that an event which is never set, and on
-// which many give up, costs memory in proportion to those that still wait.
+// add registers a waiter. It removes stale waiters before the list grows, so that memory stays
+// proportional to the number of tasks still waiting.
 func (e *Event) add(w waiting) {
 	if e.first.task == nil || e.first.task.turn != e.first.turn {
 		e.first = w
 		return
 	}
-	if len(e.more) == cap(e.more) { // before it grows
+	if len(e.more) == cap(e.more) { // append would reallocate
 		kept := e.more[:0]
 		for _, old := range e.more {
 			if old.task.turn == old.turn {

@@ -1,18 +1,18 @@
 package sched
 
-// event is a moment at which a timer fires or a task goes on.
-// Exactly one of timer and task is set.
+// event is a scheduled timer callback or task resumption. Exactly one of timer and task is set.
 type event struct {
 	at    int64
-	tie   uint32 // orders events of one instant, by the seed
-	sleep bool   // the end of a Sleep, of which the task knows: see Task.sleeping
-	id    uint64 // orders what even the tie does not
+	tie   uint32 // seeded tiebreaker for simultaneous events
+	sleep bool   // the event ends a Sleep; see Task.sleeping
+	id    uint64 // final tiebreaker
 	timer *Timer
 	task  *Task
-	turn  uint64 // of the task: the wait that this event ends
+	turn  uint64 // the task's generation when the event was scheduled
 }
 
-// stale tells whether the event has nothing left to do. Once stale it stays so, which lets a sweep drop it early.
+// stale reports whether the event is obsolete. A stale event never becomes live again, so it can be
+// dropped early.
 func (e *event) stale() bool {
 	if e.timer != nil {
 		return e.timer.fire == nil
@@ -20,8 +20,8 @@ func (e *event) stale() bool {
 	return e.task.turn != e.turn
 }
 
-// before is a total order, since ids differ. The tie is the seed's, drawn when the event was pushed; the id
-// decides only between equal ties, so that the order never depends on how the heap happens to be laid out.
+// before orders events by time, tiebreaker and ID. The order is total, so it does not depend on the
+// heap's layout.
 func before(a, b *event) bool {
 	if a.at != b.at {
 		return a.at < b.at
@@ -32,23 +32,22 @@ func before(a, b *event) bool {
 	return a.id < b.id
 }
 
-// eventHeap is a heap of four children a node, which has half the levels of a binary one and so fewer cache misses.
-// Stale events are left where they are until they come up, or until half of the heap is stale: then all are swept out.
-// A million retry timers that were stopped would otherwise stay for as long as their timeouts.
+// eventHeap is a 4-ary heap, which has half the levels of a binary heap and so fewer cache misses.
+// Stale events stay until they are popped or make up half of the heap. Without that compaction,
+// millions of stopped timers would remain until their deadlines.
 type eventHeap struct {
 	heap  []event
-	stale int // how many of heap are timers that were stopped and sleeps that ended early
+	stale int // number of stopped timers and interrupted sleeps in heap
 }
 
 const (
 	heapArity     = 4
-	sweepAtLeast  = 4096 // stale events that are worth a sweep
+	sweepAtLeast  = 4096 // minimum number of stale events for a compaction
 	sweepFraction = 2
 )
 
-// push adds an event, and sweeps first when most of the heap is stale: the cost of a sweep is shared by as many
-// pushes as made events stale. Only timers and sleeps are counted, since they alone lie far in the future; other
-// stale events come up soon.
+// push adds an event, first compacting the heap if most of it is stale. Only stale timers and
+// sleeps are counted, because other stale events are popped soon anyway.
 func (h *eventHeap) push(e event) {
 	if h.stale > sweepAtLeast && h.stale > len(h.heap)/sweepFraction {
 		h.sweep()
@@ -66,7 +65,7 @@ func (h *eventHeap) push(e event) {
 	h.heap[i] = e
 }
 
-// pop takes the earliest event. The heap is not empty.
+// pop removes and returns the earliest event. The heap must not be empty.
 func (h *eventHeap) pop() event {
 	first, last := h.heap[0], len(h.heap)-1
 	e := h.heap[last]
@@ -78,7 +77,7 @@ func (h *eventHeap) pop() event {
 	return first
 }
 
-// sift puts e at place i or as far below as it belongs.
+// sift stores e at index i and sifts it down.
 func (h *eventHeap) sift(i int, e event) {
 	for {
 		child := i*heapArity + 1
@@ -100,7 +99,7 @@ func (h *eventHeap) sift(i int, e event) {
 	h.heap[i] = e
 }
 
-// sweep drops stale events. Order depends on the events alone, so that it changes no history.
+// compact drops all stale events. It does not change the order of the others.
 func (h *eventHeap) sweep() {
 	kept := h.heap[:0]
 	for i := range h.heap {

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// waits are the ways in which a task can wait, each for about an hour. begun is told when it is about to.
+// waits lists the ways in which a task can block, each for about an hour. begun is called just
+// before it blocks.
 var waits = []struct {
 	name string
 	wait func(s *Scheduler, g *Group, begun func())
@@ -61,8 +62,8 @@ var waits = []struct {
 	}},
 }
 
-// TestKillAtEveryWait: wherever a task waits, a kill unwinds it there with its deferred calls, nothing of it goes on later,
-// its place in contexts is given back, and another group's task in the same wait goes on as if nothing had been.
+// TestKillAtEveryWait checks that Kill unwinds a task in every kind of wait and runs its deferred
+// calls, without affecting another group's task.
 func TestKillAtEveryWait(t *testing.T) {
 	for _, w := range waits {
 		t.Run(w.name, func(t *testing.T) {
@@ -89,14 +90,14 @@ func TestKillAtEveryWait(t *testing.T) {
 				t.Fatal(err)
 			}
 			if went || !survived {
-				t.Errorf("the victim went on: %v; the other did: %v", went, survived)
+				t.Errorf("victim resumed: %v; other task resumed: %v", went, survived)
 			}
 		})
 	}
 }
 
-// TestSpendBeforeEveryWait: what a task spent is waited for in every kind of wait, by it and not by others, and nothing of
-// it is left for the next wait.
+// TestSpendBeforeEveryWait checks that time charged with Spend delays every kind of wait exactly
+// once, and does not delay other tasks.
 func TestSpendBeforeEveryWait(t *testing.T) {
 	for _, w := range waits {
 		t.Run(w.name, func(t *testing.T) {
@@ -118,16 +119,16 @@ func TestSpendBeforeEveryWait(t *testing.T) {
 			if err := s.Run(4 * time.Hour); err != nil {
 				t.Fatal(err)
 			}
-			// The deadlines were told by a clock that stood at the epoch, but run from the task's own time.
+			// Timeouts are measured from the task's local time.
 			if began < 10*time.Minute || ended < 70*time.Minute || ended > 70*time.Minute+time.Second || second != ended+time.Minute || bystander != time.Second {
-				t.Errorf("began to wait at %v, went on at %v and %v; the bystander at %v", began, ended, second, bystander)
+				t.Errorf("blocked at %v, resumed at %v and %v; the bystander resumed at %v", began, ended, second, bystander)
 			}
 		})
 	}
 }
 
-// TestContextEndsDuringWork: a context that ends while a task's work takes time ends the wait when the work is done, not in
-// the middle of it.
+// TestContextEndsDuringWork checks that cancellation does not wake a task before the time that it
+// charged with Spend has passed.
 func TestContextEndsDuringWork(t *testing.T) {
 	run(t, 1, func(s *Scheduler, g *Group) {
 		for _, wait := range []func(Context) error{
@@ -145,7 +146,7 @@ func TestContextEndsDuringWork(t *testing.T) {
 	})
 }
 
-// TestSpendOutside: outside of tasks, and of no or negative work, Spend charges nobody.
+// TestSpendOutside checks that Spend does nothing outside a task or with a nonpositive duration.
 func TestSpendOutside(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -167,8 +168,8 @@ func TestSpendOutside(t *testing.T) {
 	}
 }
 
-// TestTheDyingReachNobody: what a killed task's deferred calls do has no effect: no event, timer, context or task of theirs
-// is heard of, and they cannot end what others wait under.
+// TestKilledTaskHasNoEffects checks that the deferred calls of a killed task cannot set events,
+// cancel contexts, or start timers or tasks.
 func TestTheDyingReachNobody(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -193,7 +194,7 @@ func TestTheDyingReachNobody(t *testing.T) {
 		ctx, cancel := s.WithTimeout(shared, time.Unix(Epoch, 0), time.Minute)
 		defer cancel()
 		if err := event.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) || s.Elapsed() != time.Minute {
-			t.Errorf("the waiter heard %v at %v", err, s.Elapsed())
+			t.Errorf("Wait returned %v at %v", err, s.Elapsed())
 		}
 	})
 	s.After(time.Second, victim.Kill)
@@ -201,12 +202,12 @@ func TestTheDyingReachNobody(t *testing.T) {
 		t.Error(err)
 	}
 	if len(heard) > 0 || event.IsSet() || shared.Err() != nil {
-		t.Errorf("heard %v, set %v, ended %v", heard, event.IsSet(), shared.Err())
+		t.Errorf("effects %v, event set %v, context error %v", heard, event.IsSet(), shared.Err())
 	}
 }
 
-// TestKillBeforeTheFirstTurn: a task that never ran is not run by its kill, on a fresh coroutine and on one that had another
-// task before.
+// TestKillBeforeStart checks that killing a task that has not started does not run it, on both new
+// and reused coroutines.
 func TestKillBeforeTheFirstTurn(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -219,7 +220,7 @@ func TestKillBeforeTheFirstTurn(t *testing.T) {
 	}
 	victim := s.NewGroup("victim")
 	ran := false
-	for range 5 { // three on old coroutines
+	for range 5 { // three reuse coroutines
 		victim.Go("task", func() { ran = true })
 	}
 	victim.Kill()
@@ -229,7 +230,8 @@ func TestKillBeforeTheFirstTurn(t *testing.T) {
 	}
 }
 
-// TestPanicOfTheDying: a deferred call that panics during a kill ends the run with its name.
+// TestPanicDuringKill checks that a panic in a deferred call during Kill ends the run with the
+// task's name.
 func TestPanicOfTheDying(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -244,11 +246,12 @@ func TestPanicOfTheDying(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if err := s.Run(time.Hour); !errors.As(err, &f) {
-		t.Errorf("a run went on after a fault: %v", err)
+		t.Errorf("Run after a fault = %v, want the fault", err)
 	}
 }
 
-// TestCoroutinesAreReused: many short tasks, one after the other, need as many coroutines as run at a time.
+// TestCoroutinesAreReused checks that the number of coroutines is bounded by the number of
+// concurrent tasks.
 func TestCoroutinesAreReused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -270,8 +273,8 @@ func TestCoroutinesAreReused(t *testing.T) {
 	}
 }
 
-// TestStaleEventsAreCounted: the count on which sweeping depends is exact: of stopped timers, of sleeps that a context or a
-// kill ended, and of events that were woken twice; it ends at zero when the heap is empty.
+// TestStaleEventsAreCounted checks that the count of stale events, which triggers compaction, is
+// exact for stopped timers and interrupted sleeps.
 func TestStaleEventsAreCounted(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -290,7 +293,7 @@ func TestStaleEventsAreCounted(t *testing.T) {
 			ctx, cancel := s.WithCancel(background)
 			s.After(time.Second, func() { e.Set(); cancel() }) // woken twice
 			if err := e.Wait(ctx); err != nil {
-				t.Error("an event that was set lost against the context that ended later")
+				t.Error("Wait returned the context's error although the event was set first")
 			}
 		})
 	}
@@ -318,8 +321,8 @@ func TestStaleEventsAreCounted(t *testing.T) {
 	}
 }
 
-// TestSweepAfterShortSleeps: sleeps that are always cut short leave no events behind that grow without bound, and neither
-// do timers that are stopped meanwhile.
+// TestHeapCompaction checks that interrupted sleeps and stopped timers do not make the heap grow
+// without bound.
 func TestSweepAfterShortSleeps(t *testing.T) {
 	run(t, 1, func(s *Scheduler, _ *Group) {
 		most := 0
@@ -336,8 +339,8 @@ func TestSweepAfterShortSleeps(t *testing.T) {
 	})
 }
 
-// TestCallbacksAreBounded: a long-lived context forgets the callbacks that were taken back, keeps those that were not, in
-// their order, and a stop for one never takes back another.
+// TestCallbacksAreBounded checks that a long-lived context drops stopped callbacks and keeps the
+// others in order.
 func TestCallbacksAreBounded(t *testing.T) {
 	run(t, 1, func(s *Scheduler, _ *Group) {
 		ctx, cancel := s.WithCancel(background)
@@ -345,7 +348,7 @@ func TestCallbacksAreBounded(t *testing.T) {
 		for i := range 10_000 {
 			stop := OnDone(ctx, func() { got = append(got, i) })
 			if i%1000 != 0 && (!stop() || stop()) {
-				t.Fatalf("callback %d was not taken back once", i)
+				t.Fatalf("stop of callback %d did not succeed exactly once", i)
 			}
 		}
 		if n := len(contextOf(ctx).after); n > 64 {
@@ -354,22 +357,23 @@ func TestCallbacksAreBounded(t *testing.T) {
 		late := OnDone(ctx, func() { got = append(got, -1) })
 		cancel()
 		if late() {
-			t.Error("a callback that ran was taken back")
+			t.Error("stop succeeded after the callback ran")
 		}
 		if len(got) != 11 || got[1] != 1000 || got[10] != -1 {
 			t.Errorf("callbacks %v", got)
 		}
 		ran := false
 		if stop := OnDone(ctx, func() { ran = true }); !ran || stop() {
-			t.Error("of an ended context a callback runs at once")
+			t.Error("a callback on a canceled context did not run immediately")
 		}
 		if stop := OnDone(background, func() { t.Error("background ended") }); !stop() {
-			t.Error("a callback that can never run was not taken back")
+			t.Error("stop failed on a context that is never canceled")
 		}
 	})
 }
 
-// TestEventForgetsThoseWhoGaveUp: an event that is never set keeps no more entries than twice those who wait.
+// TestEventDropsStaleWaiters checks that an event that is never set does not accumulate waiters
+// that timed out.
 func TestEventForgetsThoseWhoGaveUp(t *testing.T) {
 	run(t, 1, func(s *Scheduler, g *Group) {
 		e := s.NewEvent()
@@ -392,12 +396,13 @@ func TestEventForgetsThoseWhoGaveUp(t *testing.T) {
 		e.Set()
 		_ = s.Sleep(background, time.Second)
 		if patient != 3 {
-			t.Errorf("%d of 3 who waited all along were woken", patient)
+			t.Errorf("%d of the 3 remaining waiters were woken", patient)
 		}
 	})
 }
 
-// TestDeadlineValues: deadlines, values and errors are seen through contexts of package context that lie above and below.
+// TestDeadlineValues checks that deadlines, values and errors propagate through context.WithValue
+// wrappers.
 func TestDeadlineValues(t *testing.T) {
 	type key struct{}
 	run(t, 1, func(s *Scheduler, _ *Group) {
@@ -412,12 +417,12 @@ func TestDeadlineValues(t *testing.T) {
 		free, end := s.WithCancel(background)
 		defer end()
 		if _, ok := free.Deadline(); ok {
-			t.Error("a deadline out of nothing")
+			t.Error("unexpected deadline")
 		}
 		if free.Err() != nil {
 			t.Error(free.Err())
 		}
-		// A wait under a context of values only is a wait under ours.
+		// Waiting on a value wrapper is the same as waiting on the underlying context.
 		if err := s.Sleep(below, time.Hour); !errors.Is(err, context.DeadlineExceeded) || s.Elapsed() != time.Minute {
 			t.Errorf("%v at %v", err, s.Elapsed())
 		}
@@ -432,7 +437,8 @@ func TestDeadlineValues(t *testing.T) {
 	})
 }
 
-// TestWatchdogLetsWorkersWork: a run whose events go on is not stuck, however long it takes; the watchdog ends with the run.
+// TestWatchdogIgnoresProgress checks that the watchdog does not fire while events are executed, and
+// that it exits with the run.
 func TestWatchdogLetsWorkersWork(t *testing.T) {
 	before, beforeStuck := StuckAfter, onStuck
 	defer func() { StuckAfter, onStuck = before, beforeStuck }()
@@ -444,7 +450,7 @@ func TestWatchdogLetsWorkersWork(t *testing.T) {
 	g := s.NewGroup("g")
 	began := time.Now()
 	g.Go("busy", func() {
-		for time.Since(began) < 4*StuckAfter { // of real time: it is what the watchdog looks at
+		for time.Since(began) < 4*StuckAfter { // the watchdog uses real time
 			_ = s.Sleep(background, time.Second)
 		}
 	})
@@ -453,21 +459,21 @@ func TestWatchdogLetsWorkersWork(t *testing.T) {
 	}
 	s.Teardown()
 	if len(reports) > 0 {
-		t.Errorf("a run that went on was called stuck:\n%.300s", <-reports)
+		t.Errorf("a run that made progress was reported as stuck:\n%.300s", <-reports)
 	}
 	settled(t, goroutines)
 }
 
-// TestStuckInACallback: the report says so when no task runs at all.
+// TestStuckInACallback checks the watchdog's report when no task is running.
 func TestStuckInACallback(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
-	if r := s.stuckReport(); !strings.Contains(r, "timer's callback") {
+	if r := s.stuckReport(); !strings.Contains(r, "timer callback") {
 		t.Errorf("%.100s", r)
 	}
 }
 
-// TestMix: histories tell apart what was mixed in, its order, and runs in which nothing was.
+// TestMix checks that the history hash depends on the seed, the mixed values and their order.
 func TestMix(t *testing.T) {
 	seen := map[uint64]string{}
 	for name, mix := range map[string]func(s *Scheduler){
@@ -485,13 +491,14 @@ func TestMix(t *testing.T) {
 		s := New(1)
 		mix(s)
 		if other, ok := seen[s.History()]; ok {
-			t.Errorf("%q and %q have one history", name, other)
+			t.Errorf("%q and %q have the same history", name, other)
 		}
 		seen[s.History()] = name
 	}
 }
 
-// TestRunOfNothing: a run without events ends at once; one that was stopped by a task ends after its turn.
+// TestEmptyRun checks that Run returns immediately without live events, and that Stop defers
+// deadlock detection to the next Run.
 func TestRunOfNothing(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -507,10 +514,10 @@ func TestRunOfNothing(t *testing.T) {
 		_ = s.NewEvent().Wait(background)
 	})
 	if err := s.Run(time.Hour); err != nil {
-		t.Errorf("a stopped run with a task that waits: %v", err)
+		t.Errorf("stopped run with a blocked task: %v", err)
 	}
 	var d *Deadlock
 	if err := s.Run(time.Hour); !errors.As(err, &d) || !strings.Contains(err.Error(), "g/forever") {
-		t.Errorf("and the next: %v", err)
+		t.Errorf("next Run = %v, want a deadlock", err)
 	}
 }

@@ -11,25 +11,25 @@ import (
 	"time"
 )
 
-// The model test runs random programs of tasks, events, timers and contexts on the scheduler and on the plainest thing that
-// could be one: a list of moments that is sorted again and again. Programs use times that coincide only where one thing wakes
-// many, who part at once, so that the seed decides nothing that matters, and both must tell the same story.
+// This test runs random programs of tasks, events, timers and contexts on the scheduler and on a
+// naive reference implementation, and compares their traces. The programs avoid simultaneous events
+// wherever the order would matter, so the seed has no effect.
 
-// op is one instruction of a program's task.
+// op is one instruction of a task.
 type op struct {
 	kind int
-	d    time.Duration // of a sleep, a timer, a deadline or of work
-	n    int           // which event, context or task
+	d    time.Duration // duration of a sleep, a timer or a Spend
+	n    int           // index of an event, context or timer
 }
 
 const (
-	opSleep  = iota // under the context n
-	opWait          // for event n under the task's context
-	opSet           // event n
-	opSpend         // d of work
-	opCancel        // context n
-	opTimer         // sets event n after d
-	opStop          // stops timer n, if it was set
+	opSleep  = iota // sleep for d under context n
+	opWait          // wait for event n under the task's context
+	opSet           // set event n
+	opSpend         // spend d
+	opCancel        // cancel context n
+	opTimer         // set event n after d
+	opStop          // stop timer n, if it exists
 	opKinds
 )
 
@@ -39,13 +39,14 @@ const (
 	modelContexts = 5
 )
 
-// program is what each task does; its context, of those that are made at the start, is its number.
+// program lists the instructions of each task. Task i waits under context i modulo modelContexts.
 type program struct {
 	tasks     [modelTasks][]op
-	deadlines [modelContexts]time.Duration // 0: none; each but the first is a child of the one before
+	deadlines [modelContexts]time.Duration // 0 means none; each context is a child of the previous one
 }
 
-// randomProgram draws one. Every duration is a distinct multiple of a power that no sum of the others can meet.
+// randomProgram returns a random program. Durations come from so large a range that ties are
+// practically impossible.
 func randomProgram(rng *rand.Rand) program {
 	var p program
 	unique := func() time.Duration { return time.Duration(1 + rng.Int64N(1<<50)) }
@@ -55,11 +56,11 @@ func randomProgram(rng *rand.Rand) program {
 		}
 	}
 	for i := range p.tasks {
-		p.tasks[i] = append(p.tasks[i], op{opSleep, unique(), -1}) // so that they do not begin at one moment
+		p.tasks[i] = append(p.tasks[i], op{opSleep, unique(), -1}) // stagger the starts
 		for range rng.IntN(20) {
 			o := op{rng.IntN(opKinds), unique(), rng.IntN(5)}
 			p.tasks[i] = append(p.tasks[i], o)
-			if o.kind == opSleep || o.kind == opWait { // one cancel wakes many at one moment: they part at once
+			if o.kind == opSleep || o.kind == opWait { // separate tasks that were woken at the same instant
 				p.tasks[i] = append(p.tasks[i], op{opSleep, unique(), -1})
 			}
 		}
@@ -135,14 +136,14 @@ func line(task, at int, now time.Duration, err error) string {
 	return fmt.Sprintf("%020d t%d.%d: %v", now, task, at, err)
 }
 
-// reference is the plain scheduler.
+// reference is the naive reference scheduler.
 type reference struct {
 	p        program
 	now      time.Duration
 	moments  []moment
 	set      [modelEvents]bool
 	ended    [modelContexts]error
-	timers   [modelEvents]int // 0: not set, 1: runs, 2: over
+	timers   [modelEvents]int // 0 unset, 1 pending, 2 fired or stopped
 	tasks    [modelTasks]refTask
 	story    []string
 	sequence int
@@ -151,10 +152,10 @@ type reference struct {
 type refTask struct {
 	at      int
 	debt    time.Duration
-	busy    time.Duration // until when its work before the wait takes
+	busy    time.Duration // earliest time at which it may resume
 	parked  bool
-	event   int // it waits for; -1: a sleep
-	context int // -1: none
+	event   int // the awaited event, or -1 in a sleep
+	context int // -1 if none
 	turn    int
 }
 
@@ -208,7 +209,7 @@ func onReference(p program) []string {
 	return r.story
 }
 
-// end ends a context and those below it, which are those after it.
+// end cancels context n and its descendants.
 func (r *reference) end(n int, err error, at time.Duration) {
 	for c := n; c < modelContexts; c++ {
 		if r.ended[c] == nil {
@@ -243,7 +244,7 @@ func (r *reference) setEvent(n int, at time.Duration) {
 	}
 }
 
-// go_ lets a task go on from its wait, to its next or its end.
+// resume runs a task until it blocks or finishes.
 func (r *reference) go_(i int) {
 	t := &r.tasks[i]
 	t.turn++
@@ -271,7 +272,7 @@ func (r *reference) tell(i int, err error) {
 	t.at++
 }
 
-// do does one instruction, and tells whether the task waits now.
+// do executes one instruction and reports whether the task blocks.
 func (r *reference) do(i int, o op) (waits bool) {
 	t := &r.tasks[i]
 	local := r.now + t.debt
@@ -325,14 +326,15 @@ func (r *reference) do(i int, o op) (waits bool) {
 	return false
 }
 
-// TestAgainstReference: thousands of random programs go alike on the scheduler, whatever its seed, and on the reference.
+// TestAgainstReference checks that thousands of random programs produce the same trace on the
+// scheduler and on the reference.
 func TestAgainstReference(t *testing.T) {
 	lines, ends := 0, map[string]int{}
 	for seed := range uint64(3000) {
 		p := randomProgram(rand.New(rand.NewPCG(seed, 77)))
 		want := onReference(p)
 		got := onScheduler(p, seed)
-		slices.Sort(want) // what is woken at one moment comes in the seed's order
+		slices.Sort(want) // simultaneous wakeups have no fixed order
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
 			for i := range min(len(got), len(want)) {
@@ -352,6 +354,6 @@ func TestAgainstReference(t *testing.T) {
 		}
 	}
 	if lines < 20_000 || ends["canceled"] < 100 || ends["deadline"] < 100 || ends["waiting"] < 50 {
-		t.Errorf("%d lines, %v: the programs are too tame", lines, ends)
+		t.Errorf("%d lines, %v: the programs cover too little", lines, ends)
 	}
 }

@@ -1,24 +1,24 @@
 package sched
 
-// A paused group's tasks do not go on: what would wake them, and the timers of their contexts, is held until Resume, as a
-// process has it that is stopped for a while (SIGSTOP, a long collection, a machine that is moved). What the rest of the
-// world does to the group goes on meanwhile: events are set, contexts are cancelled, messages arrive and start tasks, which
-// is all seen on Resume.
+// Pausing a group models a process that is suspended by SIGSTOP, a long garbage collection or a VM
+// migration. The group's wakeups and context timers are held until Resume. The rest of the world
+// may still set events, cancel contexts and start tasks in the group.
 //
-// Left out: a context that others end while the group is paused runs its callbacks (OnDone) at once.
+// One deviation from a real pause: OnDone callbacks of a context that is canceled from outside run
+// immediately.
 
-// Pause stops the group until Resume. The running task is not stopped before its next wait. Pausing what is paused or
-// dead does nothing.
+// Pause suspends the group until Resume. The running task continues until it next blocks. Pausing a
+// paused or dead group does nothing.
 func (g *Group) Pause() { g.paused = !g.dead }
 
-// Resumes counts the calls of Resume, which tells one pause from the next.
+// Resumes returns the number of calls to Resume, which distinguishes one pause from the next.
 func (g *Group) Resumes() int { return g.resumes }
 
-// Paused tells whether the group is.
+// Paused reports whether the group is paused.
 func (g *Group) Paused() bool { return g.paused }
 
-// Resume lets the group go on. All that was held happens now, in the order that the seed gives: a process that wakes up late
-// knows no order of what it missed.
+// Resume unpauses the group. All held events are rescheduled at the current time, in an order
+// chosen by the seed.
 func (g *Group) Resume() {
 	held := g.held
 	g.paused, g.held = false, nil
@@ -27,12 +27,13 @@ func (g *Group) Resume() {
 		if !e.stale() {
 			g.s.push(event{at: g.s.local(), timer: e.timer, task: e.task, turn: e.turn})
 		} else if e.timer != nil {
-			g.s.events.stale = max(g.s.events.stale-1, 0) // it was counted when it was stopped, and is on no heap
+			// Counted when it was stopped, but no longer in the heap.
+			g.s.events.stale = max(g.s.events.stale-1, 0)
 		}
 	}
 }
 
-// hold keeps an event that came up while its group is paused, and tells whether it did.
+// hold sets e aside if its group is paused, and reports whether it did.
 func (s *Scheduler) hold(e event) bool {
 	g := e.group()
 	if g == nil || !g.paused {
@@ -46,7 +47,7 @@ func (s *Scheduler) hold(e event) bool {
 	return true
 }
 
-// group is whose event it is; nil when it is nobody's.
+// group returns the group that the event belongs to, or nil.
 func (e *event) group() *Group {
 	if e.timer != nil {
 		return e.timer.group
@@ -54,7 +55,7 @@ func (e *event) group() *Group {
 	return e.task.group
 }
 
-// owner is the group of the running task; nil between tasks.
+// currentGroup returns the group of the running task, or nil if no task is running.
 func (s *Scheduler) owner() *Group {
 	if s.current == nil {
 		return nil
@@ -62,7 +63,7 @@ func (s *Scheduler) owner() *Group {
 	return s.current.group
 }
 
-// holds tells whether anything waits for a Resume.
+// hasHeldEvents reports whether any event is waiting for a Resume.
 func (s *Scheduler) holds() bool {
 	for _, g := range s.groups {
 		if len(g.held) > 0 {

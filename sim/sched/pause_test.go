@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestPausedTasksGoOnLate: whatever a task waits for, it goes on when its group is resumed, and not before; one whose wait was
-// longer than the pause does not notice.
+// TestPauseDelaysWakeups checks that no kind of wait ends during a pause, and that a wait that
+// outlasts the pause is unaffected.
 func TestPausedTasksGoOnLate(t *testing.T) {
 	for _, way := range waits {
 		for _, resume := range []time.Duration{time.Minute, 3 * time.Hour} {
@@ -30,18 +30,18 @@ func TestPausedTasksGoOnLate(t *testing.T) {
 				}
 				want := max(resume, time.Hour)
 				if at < want || at > want+time.Second {
-					t.Errorf("the task went on at %v, want %v", at, want)
+					t.Errorf("the task resumed at %v, want %v", at, want)
 				}
 				if otherAt != time.Hour {
-					t.Errorf("another group's task went on at %v", otherAt)
+					t.Errorf("another group's task resumed at %v", otherAt)
 				}
 			})
 		}
 	}
 }
 
-// TestPausedContextsEndLate: a context's callbacks are late as well, when its timer is the paused group's; a timer of nobody's is
-// not.
+// TestPauseDelaysDeadlines checks that a pause delays the group's context deadlines but not plain
+// timers.
 func TestPausedContextsEndLate(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -64,7 +64,7 @@ func TestPausedContextsEndLate(t *testing.T) {
 	}
 }
 
-// TestStartsWhilePaused: tasks that are started in a paused group start when it is resumed, and none is lost.
+// TestStartsWhilePaused checks that tasks created in a paused group all start on Resume.
 func TestStartsWhilePaused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -87,7 +87,8 @@ func TestStartsWhilePaused(t *testing.T) {
 	}
 }
 
-// TestPausedDies: a crash ends a paused group as any other: nothing of it happens later, also after a Resume that comes too late.
+// TestKillWhilePaused checks that Kill terminates a paused group, and that a later Resume has no
+// effect.
 func TestPausedDies(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -105,16 +106,17 @@ func TestPausedDies(t *testing.T) {
 	s.After(time.Second, g.Pause)
 	s.After(2*time.Hour, g.Kill)
 	s.After(3*time.Hour, g.Resume)
-	s.After(3*time.Hour, g.Pause) // of what is dead: nothing
+	s.After(3*time.Hour, g.Pause) // no effect on a dead group
 	if err := s.Run(10 * time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	if went != 0 || unwound != 5 || g.Paused() || g.Tasks() != 0 {
-		t.Errorf("%d went on, %d unwound, paused %v, %d tasks", went, unwound, g.Paused(), g.Tasks())
+		t.Errorf("%d resumed, %d unwound, paused %v, %d tasks", went, unwound, g.Paused(), g.Tasks())
 	}
 }
 
-// TestStoppedWhilePaused: a timer that came up during the pause and was stopped in it does not fire on Resume.
+// TestStoppedWhilePaused checks that a held timer that is stopped during the pause does not fire on
+// Resume.
 func TestStoppedWhilePaused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -138,7 +140,7 @@ func TestStoppedWhilePaused(t *testing.T) {
 	}
 }
 
-// TestDeadlockAfterResume: tasks that wait for nothing are found when nothing is held any more.
+// TestDeadlockAfterResume checks that a deadlock is reported only once no events are held.
 func TestDeadlockAfterResume(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -155,7 +157,7 @@ func TestDeadlockAfterResume(t *testing.T) {
 	}
 }
 
-// TestPausesFollowTheSeed: one seed orders what was held in one way, different seeds in different ones.
+// TestPausesFollowTheSeed checks that the seed determines the order of held events.
 func TestPausesFollowTheSeed(t *testing.T) {
 	run := func(seed uint64) (history uint64, order string) {
 		s := New(seed)
@@ -174,10 +176,10 @@ func TestPausesFollowTheSeed(t *testing.T) {
 	h, o := run(1)
 	for range 3 {
 		if h2, o2 := run(1); h2 != h || o2 != o {
-			t.Errorf("one seed: %x %s, %x %s", h, o, h2, o2)
+			t.Errorf("the same seed gave %x %s and %x %s", h, o, h2, o2)
 		}
 	}
 	if _, o2 := run(2); o2 == o {
-		t.Errorf("two seeds, one order %s", o)
+		t.Errorf("two seeds gave the same order %s", o)
 	}
 }

@@ -1,21 +1,21 @@
-// Package sched is virtual time: a clock that jumps from event to event, and tasks of which exactly one runs at a moment.
-// It owns order: the same seed gives the same sequence of events, on any machine and any GOMAXPROCS. It knows nothing of
-// hosts, networks or file systems, which package world builds on it.
+// Package sched is a deterministic discrete-event scheduler. Its virtual clock jumps from event to
+// event, and it runs exactly one task at a time. The same seed gives the same sequence of events on
+// any machine and with any GOMAXPROCS. Package world builds hosts, networks and disks on top of it.
 //
-// A task is a coroutine (iter.Pull): it runs until it waits in Sleep, Event.Wait or Park, and then the scheduler takes the
-// next event off its heap. Events at one instant have no order of their own, so the seed gives them one: what production
-// code may do in either order is done in both, by different seeds. Where order matters (messages of a connection) the
-// caller gives different times.
+// A task is a simulated goroutine, implemented as a coroutine (iter.Pull). It runs until it blocks
+// in Sleep or Event.Wait, and then the scheduler pops the next event. Simultaneous events are
+// ordered by the seed, so different seeds explore different interleavings. Callers that need an
+// order, such as the messages of one connection, must use distinct times.
 //
-// Work that takes time but cannot wait where it happens (a read of a file under a sync.Mutex) is charged with Spend: the
-// task's own clock runs ahead of the scheduler's, and it catches up when it next waits.
+// Work that takes time but cannot block, such as a file read under a sync.Mutex, is charged with
+// Spend. The task's local clock then runs ahead of the scheduler's until the task next blocks.
 //
-// Rules, which the package enforces:
-//   - A task never waits for anything outside of the scheduler. A sync.Mutex held over a wait would stop the process: the
-//     watchdog (stuck.go) ends the run and names the tasks.
-//   - A context that a task waits on comes from WithCancel or WithTimeout here. One from package context would end by the
-//     machine's clock or by a goroutine that the scheduler does not see: waiting on it panics.
-//   - A panic in a task ends the run with the task's name, the virtual time, and the stack.
+// The package enforces these rules:
+//   - A task must not block outside the scheduler. Holding a sync.Mutex across a wait can hang the
+//     process; the watchdog then exits and names the tasks involved.
+//   - A task may wait only on contexts from this package's WithCancel and WithTimeout. Waiting on a
+//     standard cancelable context panics.
+//   - A panic in a task ends the run with the task's name, the virtual time and the stack.
 package sched
 
 import (
@@ -24,49 +24,49 @@ import (
 	"time"
 )
 
-// Epoch is virtual time zero, as clocks show it.
+// Epoch is the Unix time, in seconds, that corresponds to virtual time zero.
 const Epoch = 1_700_000_000
 
-// Scheduler runs tasks in virtual time. It is used from one goroutine, and by the tasks that it runs.
-// What keeps it deterministic: there is one heap, whose order is total (time, then the seed's tie, then the number
-// of the push); tasks are in lists and slices in the order in which they came, never in maps that are walked; and
-// nothing reads the machine's clock but the watchdog, which changes no state.
+// Scheduler runs tasks in virtual time. It may be used only by one goroutine and the tasks that it
+// runs.
+//
+// It is deterministic because events are totally ordered, tasks are never stored in maps, and only
+// the watchdog reads the real clock.
 type Scheduler struct {
-	now     int64 // nanoseconds since the epoch of the run
+	now     int64 // nanoseconds since the start of the run
 	events  eventHeap
 	order   *rand.Rand // breaks ties between simultaneous events
 	current *Task
-	idle    []*Task // coroutines without a task, for the next one
+	idle    []*Task // coroutines available for reuse
 	groups  []*Group
 	ids     uint64
 	hash    uint64
 	count   uint64
 	fault   error
 	stopped bool
-	// The observers below change nothing of what happens.
+	// The fields below are for observation only and do not affect the run.
 	trace Tracer
 	watch *watchdog
-	stack []byte // of the task that was last asked for it (Task.where)
+	stack []byte // the stack most recently captured by Task.stackTrace
 }
 
-// Tracer hears of every turn of a task before it happens; see Scheduler.Trace.
+// Tracer is called each time a task is about to run; see Scheduler.Trace.
 type Tracer func(now time.Duration, group, task string)
 
-// New makes a scheduler whose order follows from seed.
+// New returns a scheduler whose event order is determined by seed.
 func New(seed uint64) *Scheduler {
 	return &Scheduler{order: rand.New(rand.NewPCG(seed, 0x5eed)), hash: seed ^ 0x9e3779b97f4a7c15}
 }
 
-// Elapsed is the virtual time since the start, as the running task has it: what it spent and did not yet wait for counts.
+// Elapsed returns the virtual time since the start, including the time that the running task has
+// charged with Spend.
 func (s *Scheduler) Elapsed() time.Duration { return time.Duration(s.local()) }
 
-// Reached is the time of the event under way: Elapsed without what the running task spent. Models reserve what others may use
-// before that task's own time comes by it.
+// EventTime returns the time of the current event, which is Elapsed without the time charged by
+// Spend. Resource models use it to make reservations.
 func (s *Scheduler) Reached() time.Duration { return time.Duration(s.now) }
 
-// local is the running task's time, or the scheduler's between tasks.
-//
-// Everything that a task asks or plans goes by it: between two waits its clock may run ahead of the world's.
+// local returns the running task's local time, or the scheduler's time if no task is running.
 func (s *Scheduler) local() int64 {
 	if s.current != nil {
 		return s.now + s.current.debt
@@ -74,24 +74,22 @@ func (s *Scheduler) local() int64 {
 	return s.now
 }
 
-// History is a hash of all events so far: their times, tasks and what Mix was given. Two runs with one history did the
-// same in the same order.
+// History returns a hash of the times and tasks of all events so far, and of the values passed to
+// Mix. Runs with equal hashes executed the same events in the same order.
 func (s *Scheduler) History() uint64 { return s.hash }
 
-// Events is the number of events so far.
+// Events returns the number of events executed so far.
 func (s *Scheduler) Events() uint64 { return s.count }
 
-// Mix adds an outcome to the history.
-// It changes the hash alone and draws nothing from the order's source, so that a caller may add outcomes without
-// disturbing the run. Outcomes are worth adding where two runs could differ in a value while their events have the
-// same times.
+// Mix adds v to the history hash without affecting the run. Use it for results that could differ
+// between two runs with identical event times.
 func (s *Scheduler) Mix(v uint64) {
 	s.hash = (s.hash ^ v) * 0x9e3779b97f4a7c15
 	s.hash ^= s.hash >> 29
 }
 
-// MixText adds a text to the history.
-// By its bytes, not by a hash of the runtime's, which differs between processes.
+// MixText adds text to the history hash. It uses FNV-1a, because the runtime's hash differs between
+// processes.
 func (s *Scheduler) MixText(text string) {
 	h := uint64(14695981039346656037)
 	for i := range len(text) {
@@ -100,25 +98,22 @@ func (s *Scheduler) MixText(text string) {
 	s.Mix(h)
 }
 
-// Trace makes t hear of every turn of a task from now on; nil ends it. It changes nothing of what happens. Timers' callbacks
-// are not told: they have no names.
-// t runs on the scheduler's stack, and must neither wait nor change anything of the world.
+// Trace makes the scheduler call t each time a task is about to run; nil disables tracing. Timer
+// callbacks are not traced. t must not block or modify the simulation.
 func (s *Scheduler) Trace(t Tracer) { s.trace = t }
 
-// Stop ends Run after the event under way.
-// Another Run goes on from there.
+// Stop makes Run return after the current event. A later Run continues from there.
 func (s *Scheduler) Stop() { s.stopped = true }
 
-// Timer is a callback in the future.
-// It belongs to no task: the death of the task that set it does not stop it, and whoever must not hear of it then
-// stops it or asks for the life it was set in.
+// Timer is a scheduled callback. It belongs to no task, so it still fires after the task that
+// created it is killed.
 type Timer struct {
 	s     *Scheduler
-	fire  func() // nil: fired or stopped
-	group *Group // it is late when that is paused; nil: nobody's
+	fire  func() // nil once fired or stopped
+	group *Group // if not nil, pausing this group delays the timer
 }
 
-// Stop makes sure that the callback does not run; nothing happens when it did.
+// Stop cancels the timer. It does nothing if the timer has already fired.
 func (t *Timer) Stop() {
 	if t.fire != nil {
 		t.fire = nil
@@ -126,10 +121,8 @@ func (t *Timer) Stop() {
 	}
 }
 
-// After runs f when d has passed for whoever calls, on the scheduler's own stack: f must not wait. Called by a task that
-// was killed it does nothing.
-// The time is counted from the caller's own clock: a task that has spent time ahead of the scheduler's sets its
-// timers as much later.
+// After schedules f to run after d, measured from the caller's local time. f runs on the
+// scheduler's stack and must not block. After does nothing when called by a killed task.
 func (s *Scheduler) After(d time.Duration, f func()) *Timer {
 	if s.current != nil && s.current.killed {
 		return &Timer{s: s}
@@ -139,9 +132,8 @@ func (s *Scheduler) After(d time.Duration, f func()) *Timer {
 	return t
 }
 
-// push gives an event its place among those of its instant. A draw from the order's source is made for each event,
-// also where there is no tie: whether there is one would depend on what other events are on the heap, and a sweep
-// of stale events must not change the order of the rest.
+// push schedules an event. It always draws a tiebreaker, even without a tie; otherwise the random
+// sequence would depend on the heap's contents, and compaction would change the order.
 func (s *Scheduler) push(e event) {
 	e.tie = s.order.Uint32()
 	s.ids++
@@ -149,17 +141,19 @@ func (s *Scheduler) push(e event) {
 	s.events.push(e)
 }
 
-// Run executes events until none is left, until Stop, or until virtual time reaches limit. It returns a *Fault when a task
-// panicked or hung the process, and a *Deadlock when tasks wait and nothing can ever wake them.
-// It may be called again after a limit or a Stop, and goes on where it ended; after a fault or a deadlock only
-// Teardown is left. An event at limit itself still happens. It must not be called by a task or by a callback.
+// Run executes events until none is left, Stop is called, or the next event is later than limit. It
+// returns a *Fault if a task panicked, and a *Deadlock if tasks are blocked and nothing can wake
+// them.
+//
+// Run may be called again after reaching limit or a Stop; after an error, only Teardown is allowed.
+// It must not be called from a task or a callback.
 func (s *Scheduler) Run(limit time.Duration) error {
 	s.stopped = false
 	s.watch = s.startWatch()
 	defer s.watch.end()
 	for len(s.events.heap) > 0 && !s.stopped {
 		if s.events.heap[0].at > int64(limit) {
-			// The events beyond stay on the heap, for the next Run.
+			// Later events stay in the heap for the next Run.
 			s.now = max(s.now, int64(limit))
 			return s.fault
 		}
@@ -178,9 +172,8 @@ func (s *Scheduler) Run(limit time.Duration) error {
 	return nil
 }
 
-// step makes one event happen, unless it is stale: a timer that was stopped, a wait that something else ended.
-// Stale events leave no trace: they do not count, do not move the clock and are not in the history, so that a
-// sweep which drops them early changes nothing.
+// step executes one event. Stale events do not affect the count, the clock or the history, so
+// dropping them early changes nothing.
 func (s *Scheduler) step(e event) {
 	if e.stale() {
 		if e.timer != nil || e.sleep {
@@ -196,8 +189,8 @@ func (s *Scheduler) step(e event) {
 	if e.timer != nil {
 		s.watch.beat(s.count)
 		s.Mix(uint64(e.at))
-		// Fired before it is called: a callback that stops its own timer does not count a stale event that is not
-		// on the heap.
+		// Mark the timer as fired first, so that a callback that stops its own timer does not count
+		// it as stale.
 		fire := e.timer.fire
 		e.timer.fire = nil
 		fire()
@@ -213,9 +206,8 @@ func (s *Scheduler) step(e event) {
 	s.resume(e.task)
 }
 
-// Fault ends a run: a task panicked, or stopped the process.
-// The world is not to be trusted after it: the task's deferred calls have run, and its locks may guard what is
-// half done.
+// Fault is the error that ends a run when a task panics. The simulation's state may be inconsistent
+// afterwards.
 type Fault struct {
 	At          time.Duration
 	Group, Task string
@@ -223,7 +215,7 @@ type Fault struct {
 	Stack       string
 }
 
-// Error names task and time; the stack follows.
+// Error returns the time, the task, the reason and the stack.
 func (f *Fault) Error() string {
 	return fmt.Sprintf("at %v, task %q of %s: %s\n%s", f.At, f.Task, f.Group, f.Reason, f.Stack)
 }

@@ -15,7 +15,7 @@ import (
 
 var background = context.Background()
 
-// run runs main as a task until nothing is left.
+// run runs main as a task until no events are left.
 func run(t *testing.T, seed uint64, main func(s *Scheduler, g *Group)) *Scheduler {
 	t.Helper()
 	s := New(seed)
@@ -28,7 +28,7 @@ func run(t *testing.T, seed uint64, main func(s *Scheduler, g *Group)) *Schedule
 	return s
 }
 
-// TestSleepOrders: tasks go on in the order of their times, and the clock shows those times exactly.
+// TestSleepOrders checks that sleeping tasks resume in order, at exactly the requested times.
 func TestSleepOrders(t *testing.T) {
 	var got []time.Duration
 	run(t, 1, func(s *Scheduler, g *Group) {
@@ -43,11 +43,11 @@ func TestSleepOrders(t *testing.T) {
 	})
 	want := []time.Duration{1e9, 2e9, 3e9, 4e9, 5e9}
 	if !slices.Equal(got, want) {
-		t.Errorf("went on at %v, want %v", got, want)
+		t.Errorf("resumed at %v, want %v", got, want)
 	}
 }
 
-// storm is many tasks that sleep, wait for each other and cancel each other, at random.
+// storm starts many tasks that randomly sleep, wait for each other and time out.
 func storm(s *Scheduler, g *Group, seed uint64) {
 	const tasks = 200
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -78,7 +78,7 @@ func storm(s *Scheduler, g *Group, seed uint64) {
 	}
 }
 
-// TestSameSeedSameHistory: on any number of processors, and another seed another one.
+// TestSameSeedSameHistory checks that the history depends on the seed but not on GOMAXPROCS.
 func TestSameSeedSameHistory(t *testing.T) {
 	history := func(order uint64) (uint64, uint64) {
 		s := run(t, order, func(s *Scheduler, g *Group) { storm(s, g, 7) })
@@ -100,7 +100,7 @@ func TestSameSeedSameHistory(t *testing.T) {
 	}
 }
 
-// TestTiesFollowTheSeed: what happens at one instant happens in every order, by some seed.
+// TestTiesFollowTheSeed checks that every order of simultaneous events occurs for some seed.
 func TestTiesFollowTheSeed(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(100) {
@@ -117,7 +117,8 @@ func TestTiesFollowTheSeed(t *testing.T) {
 	}
 }
 
-// TestEventReleasesAll: waiters before and after Set go on, each once; a second Set does nothing.
+// TestEventReleasesAll checks that Set releases earlier and later waiters exactly once, and is
+// idempotent.
 func TestEventReleasesAll(t *testing.T) {
 	released := 0
 	run(t, 1, func(s *Scheduler, g *Group) {
@@ -144,7 +145,7 @@ func TestEventReleasesAll(t *testing.T) {
 	}
 }
 
-// TestContexts: which end of a wait comes first, and with which error.
+// TestContexts checks deadline inheritance, cancellation, and the errors that waits return.
 func TestContexts(t *testing.T) {
 	run(t, 1, func(s *Scheduler, g *Group) {
 		now := time.Unix(Epoch, 0)
@@ -169,18 +170,18 @@ func TestContexts(t *testing.T) {
 			t.Errorf("%v at %v", err, s.Elapsed())
 		}
 		if err := s.Sleep(context.WithoutCancel(waiting), time.Second); err != nil {
-			t.Errorf("a wait that nothing ends: %v", err)
+			t.Errorf("Sleep under WithoutCancel: %v", err)
 		}
 		if born, cancel := s.WithTimeout(waiting, now, time.Hour); born.Err() == nil || s.Sleep(born, 1) == nil {
-			t.Error("a child of an ended context lives")
+			t.Error("the child of a canceled context is not canceled")
 		} else {
 			cancel()
 		}
 	})
 }
 
-// TestContextCallbacks: OnDone's functions run once, in order, and not when they were taken back; package context's
-// children follow without a goroutine of their own.
+// TestContextCallbacks checks that OnDone callbacks run once and in order unless stopped, and that
+// standard child contexts are canceled without a goroutine.
 func TestContextCallbacks(t *testing.T) {
 	run(t, 1, func(s *Scheduler, _ *Group) {
 		ctx, cancel := s.WithCancel(background)
@@ -190,7 +191,7 @@ func TestContextCallbacks(t *testing.T) {
 		}
 		stop := OnDone(ctx, func() { got = append(got, 99) })
 		if !stop() || stop() {
-			t.Error("a callback was taken back twice, or never")
+			t.Error("stop did not succeed exactly once")
 		}
 		foreign, end := context.WithCancel(ctx) //nolint: it is what the test is about
 		defer end()
@@ -201,17 +202,18 @@ func TestContextCallbacks(t *testing.T) {
 			t.Errorf("callbacks %v", got)
 		}
 		if foreign.Err() == nil || runtime.NumGoroutine() > before {
-			t.Error("a child of package context did not follow at once")
+			t.Error("a standard child context was not canceled synchronously")
 		}
 		select {
 		case <-ctx.Done():
 		default:
-			t.Error("Done is open after the end")
+			t.Error("Done is not closed after cancellation")
 		}
 	})
 }
 
-// TestManyRequests: a long-lived context forgets its ended children, and stopped timers do not pile up.
+// TestManyRequests checks that a long-lived context does not accumulate finished children or
+// stopped timers.
 func TestManyRequests(t *testing.T) {
 	run(t, 1, func(s *Scheduler, _ *Group) {
 		server, cancel := s.WithCancel(background)
@@ -229,7 +231,8 @@ func TestManyRequests(t *testing.T) {
 	})
 }
 
-// TestSpend: a task's own clock runs ahead, others see its doings at that time, and it waits from there.
+// TestSpend checks that Spend advances the task's local clock and delays its later wakeups and
+// waits.
 func TestSpend(t *testing.T) {
 	run(t, 1, func(s *Scheduler, g *Group) {
 		e := s.NewEvent()
@@ -251,15 +254,16 @@ func TestSpend(t *testing.T) {
 		}
 		s.Spend(time.Second)
 		quick := s.NewEvent()
-		s.After(-time.Second, quick.Set) // at once, which is when the work has ended
+		s.After(-time.Second, quick.Set) // fires at the task's local time
 		_ = quick.Wait(background)
 		if s.Elapsed() != 5*time.Second {
-			t.Errorf("went on at %v, in the middle of the work", s.Elapsed())
+			t.Errorf("resumed at %v, before the spent time had passed", s.Elapsed())
 		}
 	})
 }
 
-// TestKill: tasks end where they wait with their deferred calls, which reach nobody; other groups go on.
+// TestKill checks that Kill unwinds a group's tasks, that their deferred calls have no effect, and
+// that other groups continue.
 func TestKill(t *testing.T) {
 	s := New(1)
 	victim, other := s.NewGroup("victim"), s.NewGroup("other")
@@ -269,10 +273,10 @@ func TestKill(t *testing.T) {
 		victim.Go("worker", func() {
 			defer func() {
 				unwound++
-				last.Set()                                 // nobody hears it
-				victim.Go("heir", func() { never = true }) // nothing starts
-				_ = s.Sleep(background, time.Second)       // nothing waits
-				never = true                               // and so this is not reached
+				last.Set()                                 // ignored
+				victim.Go("heir", func() { never = true }) // does not start
+				_ = s.Sleep(background, time.Second)       // exits the goroutine
+				never = true                               // not reached
 			}()
 			_ = s.Sleep(background, time.Hour)
 			never = true
@@ -297,7 +301,7 @@ func TestKill(t *testing.T) {
 	s.Teardown()
 }
 
-// TestFault: a panic names task and time, keeps its stack, and ends the run.
+// TestFault checks that a panic ends the run with the task's name, the time and the stack.
 func TestFault(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -315,7 +319,7 @@ func TestFault(t *testing.T) {
 
 func panicHere() { panic("boom") }
 
-// TestDeadlock: a run that cannot go on says who waits.
+// TestDeadlock checks that a deadlock error lists the blocked tasks.
 func TestDeadlock(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -332,7 +336,8 @@ func TestDeadlock(t *testing.T) {
 	}
 }
 
-// TestForeignWaits: waiting outside of a task, and on contexts that virtual time does not govern, is refused loudly.
+// TestInvalidWaitsPanic checks that waiting outside a task, waiting on a standard context, and
+// calling Kill from a task all panic.
 func TestForeignWaits(t *testing.T) {
 	refused := func(what string, f func()) {
 		defer func() {
@@ -362,7 +367,8 @@ func TestForeignWaits(t *testing.T) {
 	}
 }
 
-// TestStuck: a sync.Mutex that a waiting task holds stops the process; the watchdog says which task and which may hold it.
+// TestStuck checks that the watchdog detects a task blocked on a sync.Mutex and names the possible
+// holders.
 func TestStuck(t *testing.T) {
 	before, beforeStuck := StuckAfter, onStuck
 	defer func() { StuckAfter, onStuck = before, beforeStuck }()
@@ -371,7 +377,7 @@ func TestStuck(t *testing.T) {
 	report := make(chan string, 1)
 	onStuck = func(r string) {
 		report <- r
-		mu.Unlock() // a test can go on; a process could not
+		mu.Unlock() // lets the test finish
 	}
 	s := New(1)
 	defer s.Teardown()
@@ -393,7 +399,8 @@ func TestStuck(t *testing.T) {
 	}
 }
 
-// TestTeardownLeavesNothing: no goroutine is left of ten thousand tasks, whatever they waited for.
+// TestTeardownLeavesNothing checks that Teardown leaks no goroutines with ten thousand blocked
+// tasks.
 func TestTeardownLeavesNothing(t *testing.T) {
 	before := runtime.NumGoroutine()
 	s := New(1)
@@ -413,7 +420,8 @@ func TestTeardownLeavesNothing(t *testing.T) {
 	settled(t, before)
 }
 
-// settled waits for the goroutines that a run leaves behind for a moment: the coroutines' last steps, and the watchdog.
+// waitForGoroutines waits until at most before goroutines remain, since coroutines and the watchdog
+// exit asynchronously.
 func settled(t *testing.T, before int) {
 	t.Helper()
 	for deadline := time.Now().Add(5 * time.Second); runtime.NumGoroutine() > before; runtime.Gosched() {
@@ -423,7 +431,8 @@ func settled(t *testing.T, before int) {
 	}
 }
 
-// TestRunGoesOn: a run ends at its limit with the clock there, and the next one goes on; Stop ends it earlier.
+// TestRunContinues checks that Run returns at its limit or on Stop, and that the next Run continues
+// from there.
 func TestRunGoesOn(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -448,7 +457,7 @@ func TestRunGoesOn(t *testing.T) {
 	}
 }
 
-// TestTrace: every turn of a task is told with its names; telling changes nothing.
+// TestTrace checks that the tracer sees each scheduled task and does not change the history.
 func TestTrace(t *testing.T) {
 	quiet := run(t, 5, func(s *Scheduler, g *Group) { storm(s, g, 5) })
 	lines := 0
@@ -466,11 +475,12 @@ func TestTrace(t *testing.T) {
 	}
 	s.Teardown()
 	if lines < 1000 || s.History() != quiet.History() {
-		t.Errorf("%d turns, history %x, without a trace %x", lines, s.History(), quiet.History())
+		t.Errorf("%d trace calls, history %x, without a trace %x", lines, s.History(), quiet.History())
 	}
 }
 
-// TestHeapProperty: events come out by time, tie and id, whatever went in and whatever turned stale meanwhile.
+// TestHeapProperty checks that events are popped in order and none is lost, despite stale events
+// and compactions.
 func TestHeapProperty(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 9))
@@ -520,7 +530,7 @@ func TestHeapProperty(t *testing.T) {
 	}
 }
 
-// BenchmarkSwitch is one task that sleeps: an event and two switches of a coroutine.
+// BenchmarkSwitch measures one Sleep, which is one event and two coroutine switches.
 func BenchmarkSwitch(b *testing.B) {
 	s := New(1)
 	defer s.Teardown()

@@ -11,30 +11,30 @@ import (
 	"time"
 )
 
-// Deadlock is a run that cannot go on: tasks wait, and no event is left that could wake one.
-// It is nearly always a lost wake-up in the code under test: an Event that nobody sets, a lock that was not given
-// back. A cluster's background tasks sleep, so that it shows only in worlds without them.
+// Deadlock is the error that ends a run when tasks are blocked and no event is left to wake them.
+// It usually indicates a lost wakeup or an unreleased lock. It is detected only in worlds without
+// periodic background tasks.
 type Deadlock struct {
 	At      time.Duration
-	Waiting []string // "group/task", sorted, with how many wait under that name
-	Stacks  []string // of one task for each of the first maxStacks names
+	Waiting []string // sorted "group/task" names, with counts
+	Stacks  []string // one stack for each of the first maxStacks names
 }
 
 const maxStacks = 20
 
-// where tells who started a task that waits, and its stack, which only the coroutine itself can see. It goes on waiting.
+// stackTrace returns the parent and the stack of a blocked task. It briefly switches to the
+// coroutine to capture the stack; the task stays blocked.
 func (t *Task) where() string {
 	t.next()
 	return fmt.Sprintf("\n\n%s/%s, started by %s: %s", t.group.name, t.name, cmp.Or(t.parent, "no task"), t.s.stack)
 }
 
-// Error lists who waits.
+// Error lists the blocked tasks.
 func (d *Deadlock) Error() string {
-	return fmt.Sprintf("at %v, %d kinds of tasks wait for ever: %s", d.At, len(d.Waiting), strings.Join(d.Waiting, ", ")) + strings.Join(d.Stacks, "")
+	return fmt.Sprintf("at %v, %d kinds of tasks are blocked forever: %s", d.At, len(d.Waiting), strings.Join(d.Waiting, ", ")) + strings.Join(d.Stacks, "")
 }
 
-// deadlock is nil when no task is left.
-// Groups that were retired are not looked at: Kill has ended their tasks.
+// deadlock returns a *Deadlock that lists the remaining tasks, or nil if there are none.
 func (s *Scheduler) deadlock() error {
 	if s.fault != nil {
 		return s.fault
@@ -62,34 +62,34 @@ func (s *Scheduler) deadlock() error {
 	return d
 }
 
-// StuckAfter is how long, on the machine's clock, one task may run before the watchdog calls the process stuck.
+// StuckAfter is how long, in real time, one task may run before the watchdog considers the process
+// hung.
 var StuckAfter = time.Minute
 
-// onStuck ends the process with what the watchdog found: the goroutine that is stuck cannot be ended. Tests replace it.
+// onStuck prints the watchdog's report and exits, because a hung goroutine cannot be killed. Tests
+// replace it.
 var onStuck = func(report string) {
 	fmt.Fprintln(os.Stderr, report)
 	os.Exit(2)
 }
 
-// watchdog looks from outside whether events still happen.
-// It is the one goroutine that runs beside the tasks and the one reader of the machine's clock. It only reads
-// beats, until it decides that the scheduler stands still.
+// watchdog detects a scheduler that makes no progress. It is the only goroutine that runs
+// concurrently with tasks and reads the real clock. It reads only beats until it detects a hang.
 type watchdog struct {
 	beats atomic.Uint64
 	done  chan struct{}
 }
 
-// beat is called before each turn of a task and each callback, so that StuckAfter bounds one of them and not the
-// run.
+// beat signals progress. It is called before each task resumption and each callback.
 func (w *watchdog) beat(n uint64) { w.beats.Store(n) }
 
 func (w *watchdog) end() { close(w.done) }
 
-// looks is how often the watchdog looks within StuckAfter. It counts looks and not the time between them, which passes also while
-// the whole machine stands still.
+// checksPerTimeout is the number of watchdog checks within StuckAfter. The watchdog counts checks
+// instead of measuring time, so that suspending the whole machine does not trigger it.
 const looks = 20
 
-// startWatch begins to watch one Run; end lets the goroutine go, without waiting for it.
+// startWatchdog starts a watchdog for one call of Run. Its end method stops it without waiting.
 func (s *Scheduler) startWatch() *watchdog {
 	w, patience := &watchdog{done: make(chan struct{})}, StuckAfter
 	go func() {
@@ -113,24 +113,24 @@ func (s *Scheduler) startWatch() *watchdog {
 	return w
 }
 
-// stuckReport names the task that runs and does not end, and those of the same node that wait: when the first waits for a
-// sync.Mutex, one of the others holds it. The scheduler stands still, so reading it from outside is safe enough.
+// stuckReport names the hung task and the other tasks of its node, one of which may hold the mutex
+// that it needs. The scheduler is not making progress, so reading its state without synchronization
+// is acceptable.
 func (s *Scheduler) stuckReport() string {
 	var b strings.Builder
 	t := s.current
 	if t == nil {
-		b.WriteString("sched: stuck in a timer's callback\n")
+		b.WriteString("sched: stuck in a timer callback\n")
 	} else {
 		fmt.Fprintf(&b, "sched: stuck at %v: task %q of %s has run for %v without waiting. If its stack ends in sync.Mutex.Lock,\n"+
-			"a task that waits holds that mutex (use host.Mutex), one of:\n", time.Duration(s.now), t.name, t.group.name, StuckAfter)
+			"a blocked task holds that mutex (use host.Mutex), one of:\n", time.Duration(s.now), t.name, t.group.name, StuckAfter)
 		for other := t.group.first; other != nil; other = other.right {
 			if other != t {
 				fmt.Fprintf(&b, "  %s\n", other.name)
 			}
 		}
 	}
-	// The dump of all goroutines is the only way to see where the task is: the scheduler cannot unwind it from
-	// outside.
+	// Dumping all goroutines is the only way to get the hung task's stack.
 	stacks := make([]byte, 4<<20)
 	b.Write(stacks[:runtime.Stack(stacks, true)])
 	return b.String()

@@ -8,20 +8,23 @@ import (
 	"time"
 )
 
-// Task is one coroutine's present work. The scheduler reuses coroutines, and Task values with them.
-// INV-1: at most one event wakes a task from one wait: an event carries the turn in which it was pushed, and each
-// resumption, death and end of work begins another turn. INV-2: a task is in its group's list from Go until its
-// work ends or the group is killed. INV-3: debt is zero while the task is parked.
+// Task is a simulated goroutine. Task values and their coroutines are reused.
+//
+// Invariants:
+//   - At most one event wakes a task from a wait. Each event records the task's generation, which
+//     is incremented whenever the task resumes, finishes or is killed.
+//   - A task is in its group's list from Go until it finishes or the group is killed.
+//   - debt is zero while the task is parked.
 type Task struct {
 	s      *Scheduler
 	id     uint64
 	name   string
-	parent string // the name of the task that started it; "": a timer, or whoever built the world
+	parent string // name of the task that started it, or "" if none did
 	group  *Group
 	work   func()
-	turn   uint64 // counts waits: an event for an earlier turn is stale
-	debt   int64  // nanoseconds spent ahead of the scheduler's clock
-	until  int64  // what it spent before it waited: it goes on no earlier
+	turn   uint64 // events for an earlier generation are stale
+	debt   int64  // nanoseconds by which the local clock is ahead of the scheduler's
+	until  int64  // local time when it parked; it cannot resume earlier
 
 	next  func() (struct{}, bool)
 	stop  func()
@@ -29,14 +32,14 @@ type Task struct {
 
 	parked   bool
 	killed   bool
-	sleeping bool          // in Sleep, whose event is still on the heap
-	waits    contextWaiter // on at most one context at a time
+	sleeping bool          // a Sleep event is still in the heap
+	waits    contextWaiter // a task waits on at most one context
 
-	left, right *Task // in its group's list
+	left, right *Task // links in the group's list
 }
 
-// Group is the tasks of one node: they can be ended together.
-// A group has one life: a node that restarts gets another one.
+// Group is the set of tasks of one process, which can be killed together. A restarted node gets a
+// new group.
 type Group struct {
 	s     *Scheduler
 	name  string
@@ -45,29 +48,28 @@ type Group struct {
 	tasks int
 
 	paused  bool
-	held    []event // what came up meanwhile
+	held    []event // events that became due while paused
 	resumes int
 }
 
-// NewGroup makes an empty group.
+// NewGroup returns an empty group.
 func (s *Scheduler) NewGroup(name string) *Group {
 	g := &Group{s: s, name: name}
 	s.groups = append(s.groups, g)
 	return g
 }
 
-// Dead tells whether Kill was called.
+// Dead reports whether Kill was called.
 func (g *Group) Dead() bool { return g.dead }
 
-// Tasks is the number of tasks that have not ended.
+// Tasks returns the number of unfinished tasks.
 func (g *Group) Tasks() int { return g.tasks }
 
-// Name is the name that NewGroup was given.
+// Name returns the name passed to NewGroup.
 func (g *Group) Name() string { return g.name }
 
-// Go starts a task now, in the order that the seed gives. In a dead group nothing starts.
-// The task goes on at the caller's own time, which is ahead of the scheduler's by what the caller has spent. The
-// name is for reports and traces, and need not be unique.
+// Go schedules a new task to start at the caller's local time. It does nothing in a dead group. The
+// name appears in reports and traces, and need not be unique.
 func (g *Group) Go(name string, work func()) {
 	s := g.s
 	if g.dead || s.current != nil && s.current.killed {
@@ -85,8 +87,7 @@ func (g *Group) Go(name string, work func()) {
 	s.push(event{at: s.local(), task: t, turn: t.turn})
 }
 
-// The list is walked by Kill and by reports: newest first, an order that follows from the seed like everything
-// that starts tasks.
+// add inserts t at the front of the group's list, so Kill and reports visit the newest task first.
 func (g *Group) add(t *Task) {
 	t.left, t.right = nil, g.first
 	if g.first != nil {
@@ -96,7 +97,7 @@ func (g *Group) add(t *Task) {
 	g.tasks++
 }
 
-// remove takes a task from the group's list, which is one of neighbours, so that it costs the same however many there are.
+// remove unlinks t from the group's list in constant time.
 func (g *Group) remove(t *Task) {
 	if t.left != nil {
 		t.left.right = t.right
@@ -110,9 +111,9 @@ func (g *Group) remove(t *Task) {
 	g.tasks--
 }
 
-// Kill ends every task of the group where it waits, as a crash does: their deferred calls run, so that locks in memory are
-// given back, but what those do to the world (events, messages, new tasks) has no effect. Called between tasks only: by
-// After's callbacks, or before Run.
+// Kill terminates all tasks of the group, like a crash. Their deferred calls run, which releases
+// in-memory locks, but cannot set events, send messages or start tasks. Kill must not be called
+// from a task; call it from a timer callback or outside Run.
 func (g *Group) Kill() {
 	if g.s.current != nil {
 		panic("sched: Kill called by a task: use After")
@@ -127,7 +128,7 @@ func (g *Group) Kill() {
 		t.forgetSleep()
 		g.s.current = t
 		ended := make(chan struct{})
-		go func() { // stop hands the coroutine's Goexit on to its caller, which is spared that way
+		go func() { // stop propagates the coroutine's Goexit to its caller, so use a separate goroutine
 			defer close(ended)
 			t.stop()
 		}()
@@ -136,9 +137,8 @@ func (g *Group) Kill() {
 	}
 }
 
-// Retire forgets a dead group, so that many restarts leave nothing behind.
-// A deadlock's report and Teardown do not look at it any more, so that only a dead group may be retired: Teardown
-// would leave the tasks of one that lives.
+// Retire removes a group from the scheduler, so that restarts do not accumulate groups. The group
+// must be dead, because Teardown and deadlock reports no longer see it.
 func (g *Group) Retire() {
 	for i, other := range g.s.groups {
 		if other == g {
@@ -148,9 +148,9 @@ func (g *Group) Retire() {
 	}
 }
 
-// coroutine finds one without work, or makes one.
-// Making one costs a goroutine and its stack: a load of short requests would make millions of them. The last that
-// became idle is taken first, whose stack is warm and large enough.
+// coroutine returns an idle coroutine or creates one. Reuse avoids creating millions of goroutines
+// for short requests. The most recently idle one is preferred, because its stack is already grown
+// and in the CPU cache.
 func (s *Scheduler) coroutine() *Task {
 	if n := len(s.idle); n > 0 {
 		t := s.idle[n-1]
@@ -167,12 +167,11 @@ func (s *Scheduler) coroutine() *Task {
 	return t
 }
 
-// perform runs a task's work to its end, and tells whether the coroutine can take another.
-// After a panic it cannot: the coroutine ends, and the task stays in its group's list, since the run is over in
-// any case.
+// perform runs a task to completion and reports whether the coroutine can be reused. After a panic
+// it cannot, and the task stays in its group because the run is over.
 func (s *Scheduler) perform(t *Task) bool {
 	defer func() {
-		if cause := recover(); cause != nil { // here, since iter.Pull would lose the stack
+		if cause := recover(); cause != nil { // recover here, because iter.Pull would lose the stack
 			s.fault = &Fault{At: time.Duration(s.now), Group: t.group.name, Task: t.name, Reason: fmt.Sprint("panic: ", cause), Stack: string(debug.Stack())}
 		}
 	}()
@@ -184,33 +183,32 @@ func (s *Scheduler) perform(t *Task) bool {
 	return true
 }
 
-// resume lets a task run until it waits or ends.
-// The new turn makes stale whatever else was to wake the task from this wait. A debt from before it parked is in
-// until already, and wake heeds that.
+// resume runs a task until it blocks or finishes. Incrementing the generation makes all other
+// wakeups for this wait stale.
 func (s *Scheduler) resume(t *Task) {
 	s.current = t
 	t.turn++
 	t.parked = false
 	t.debt = 0
-	s.watch.beat(s.count) // after what stuckReport reads was written
+	s.watch.beat(s.count) // publishes the writes that stuckReport reads
 	t.next()
 	s.current = nil
 }
 
-// running is the task that calls. It panics outside of tasks: there, nothing may wait. A killed task goes no further.
+// running returns the calling task. It panics outside a task, and terminates the caller if it was
+// killed.
 func (s *Scheduler) running() *Task {
 	switch {
 	case s.current == nil:
-		panic("sched: waiting outside of a task (in a timer's callback, or on a goroutine that the scheduler does not know)")
+		panic("sched: waiting outside of a task (in a timer callback, or on a goroutine that the scheduler did not start)")
 	case s.current.killed:
 		runtime.Goexit()
 	}
 	return s.current
 }
 
-// park waits until an event for this turn comes up.
-// The scheduler goes on on its own stack meanwhile. What the task has spent is added to the end of its wait: a
-// wait that ends earlier than that is no gain.
+// park blocks the task until an event for its current generation is executed. The task does not
+// resume before the time that it has charged with Spend.
 func (t *Task) park() {
 	t.parked = true
 	t.until = t.s.now + t.debt
@@ -219,33 +217,32 @@ func (t *Task) park() {
 		if !t.parked {
 			return
 		}
-		t.s.stack = debug.Stack() // not resumed, only asked where it is
+		t.s.stack = debug.Stack() // switched to by stackTrace, not resumed
 	}
-	runtime.Goexit() // killed: unwind; recover cannot catch it
+	runtime.Goexit() // killed; unlike a panic, Goexit cannot be recovered
 }
 
-// wake lets a parked task go on now, if it still is in this turn.
-// A task that is woken twice in one turn has two events, of which the second is stale when it comes up.
+// wake schedules a parked task to resume if it is still in the given generation. If it is woken
+// twice, the second event is stale.
 func (s *Scheduler) wake(t *Task, turn uint64) {
 	if t.turn == turn && t.parked {
 		s.push(event{at: max(s.local(), t.until), task: t, turn: turn})
 	}
 }
 
-// Spend charges the running task with work that takes d, without waiting here: its clock runs ahead, and what it does next
-// happens that much later. Outside of tasks, and for nothing, it does nothing.
-// It is for work under a sync.Mutex, over which a task cannot wait. Other tasks see the effects of the call before
-// the time in which it would have ended; what the caller tells them is late by as much, which is what they can
-// observe.
+// Spend advances the running task's local clock by d without blocking, which delays everything that
+// it does next. It does nothing outside a task.
+//
+// Use it for work under a sync.Mutex, where a task must not block. Other tasks may see that work's
+// in-memory effects early, but the task's later messages and wakeups are delayed correctly.
 func (s *Scheduler) Spend(d time.Duration) {
 	if s.current != nil && d > 0 {
 		s.current.debt += int64(d)
 	}
 }
 
-// Sleep waits until d has passed, or returns ctx.Err() when ctx ends first.
-// A sleep of nothing still lets others run: it is an event like any other, among those of its instant. In a
-// timer's callback it panics.
+// Sleep blocks for d, or until ctx is done, in which case it returns ctx.Err(). A zero duration
+// still yields to other tasks. Sleep panics in a timer callback.
 func (s *Scheduler) Sleep(ctx Context, d time.Duration) error {
 	t := s.running()
 	if err := ctx.Err(); err != nil {
@@ -265,8 +262,7 @@ func (s *Scheduler) Sleep(ctx Context, d time.Duration) error {
 	return c.err
 }
 
-// forgetSleep counts the event of a sleep that something else ended among the stale ones.
-// The heap sweeps by that number; other waits have no event on it until they end.
+// cancelSleep counts the event of an interrupted Sleep as stale, for heap compaction.
 func (t *Task) forgetSleep() {
 	if t.sleeping {
 		t.sleeping = false
@@ -274,9 +270,8 @@ func (t *Task) forgetSleep() {
 	}
 }
 
-// Teardown ends all tasks and gives back their coroutines. Nothing of the scheduler may be used afterwards.
-// It must be called between tasks, also after a fault: a coroutine that is not stopped keeps its goroutine for
-// ever.
+// Teardown kills all tasks and releases their coroutines. It must be called outside a task, even
+// after a fault, or the goroutines leak. The scheduler must not be used afterwards.
 func (s *Scheduler) Teardown() {
 	for _, g := range s.groups {
 		g.Kill()

@@ -10,7 +10,8 @@ import (
 
 func waitsInVain(s *Scheduler) { _ = s.NewEvent().Wait(context.Background()) }
 
-// TestDeadlockTellsWhere: the report has the parent and the stack of one of each kind, and asking for them lets no task go on.
+// TestDeadlockStacks checks that a deadlock report has the parent and the stack of one task per
+// name, and that capturing them resumes no task.
 func TestDeadlockTellsWhere(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -19,7 +20,7 @@ func TestDeadlockTellsWhere(t *testing.T) {
 		for range 3 {
 			g.Go("child", func() {
 				waitsInVain(s)
-				t.Error("a task went on")
+				t.Error("a blocked task resumed")
 			})
 		}
 	})

@@ -9,7 +9,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// rounds drops what it can, part by part, until a round drops nothing; false when something ended it before.
+// rounds shrinks each part of the scenario in turn until a round changes nothing. It returns false
+// if the search was cut short.
 func (x *search) rounds() bool {
 	for !x.over() {
 		before := x.best
@@ -38,7 +39,7 @@ func (x *search) rounds() bool {
 	return false
 }
 
-// faults drops faults, and makes what is left happen once and last for less.
+// faults removes faults, and makes the remaining ones shorter and nonrepeating.
 func (x *search) faults() {
 	x.list("faults", len(x.best.Scenario.Faults), func(s *scenario.Scenario, from, to int) {
 		s.Faults = slices.Delete(s.Faults, from, to)
@@ -48,13 +49,13 @@ func (x *search) faults() {
 		if x.try(func(s *scenario.Scenario) { s.Faults[i].Every = 0 }) {
 			x.say("%s happens once", what)
 		}
-		x.number(what+" lasts, in ms", 0, 100, func(s *scenario.Scenario) int { return int(s.Faults[i].For.Milliseconds()) }, func(s *scenario.Scenario, ms int) {
+		x.number(what+" duration in ms", 0, 100, func(s *scenario.Scenario) int { return int(s.Faults[i].For.Milliseconds()) }, func(s *scenario.Scenario, ms int) {
 			s.Faults[i].For = time.Duration(ms) * time.Millisecond
 		})
 	}
 }
 
-// groups drops groups of clients, and operations of those that are left.
+// groups removes client groups and simplifies the remaining ones.
 func (x *search) groups() {
 	x.list("groups", len(x.best.Scenario.Groups), func(s *scenario.Scenario, from, to int) {
 		s.Groups = slices.Delete(s.Groups, from, to)
@@ -69,7 +70,7 @@ func (x *search) groups() {
 	}
 }
 
-// keys drops entries of a map of weights, and makes the weights of what is left alike.
+// keys removes entries from a map of weights and sets the remaining weights to 1.
 func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) {
 	names := func(s *scenario.Scenario) []string { return slices.Sorted(maps.Keys(*of(s))) }
 	x.list(what, len(names(x.best.Scenario)), func(s *scenario.Scenario, from, to int) {
@@ -78,7 +79,7 @@ func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) 
 		}
 	})
 	alike := func(s *scenario.Scenario) {
-		for _, name := range names(s) { // in order, though it does not matter
+		for _, name := range names(s) {
 			(*of(s))[name] = 1
 		}
 	}
@@ -87,7 +88,7 @@ func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) 
 	}
 }
 
-// times cuts the end of the run off. What is looked at after the load goes first: a failure that does not need it is seen sooner.
+// times shortens the run. It removes the settle time first, which speeds up all later runs.
 func (x *search) times() {
 	if x.try(func(s *scenario.Scenario) { s.Settle = 0 }) {
 		x.say("without settling")
@@ -101,11 +102,8 @@ func (x *search) times() {
 	})
 }
 
-// sizes sets to their defaults what can be left out, and makes numbers smaller. Replicas go before workers, of which there are as
-// many.
-//
-// Each key is tried by itself. Clearing several at once would be faster where all of them can go, and tell nothing where
-// one of them cannot.
+// sizes resets optional keys to their defaults, one at a time, and reduces counts. Replicas is
+// reset before Workers is reduced, because it must not exceed Workers.
 func (x *search) sizes() {
 	for _, key := range []struct {
 		name  string
@@ -144,10 +142,9 @@ func (x *search) sizes() {
 	x.number("fileSize", 0, 100, func(s *scenario.Scenario) int { return int(s.FileSize) }, func(s *scenario.Scenario, n int) { s.FileSize = scenario.Size(n) })
 }
 
-// list drops runs of n things, the longest first, and single ones in the end. cut drops those from one to another of a scenario.
-//
-// Long runs go first because most of a scenario has nothing to do with its failure: with a hundred faults of which two
-// matter, halves and quarters drop ninety in a dozen runs.
+// list removes ranges from a list of n elements, from the longest ranges down to single elements.
+// cut removes the range [from, to) from a scenario. Starting with long ranges removes most
+// irrelevant elements in a few runs.
 func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, to int)) {
 	for size := n; size >= 1; size /= 2 {
 		for at := 0; at < n; {
@@ -162,11 +159,11 @@ func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, t
 	}
 }
 
-// number makes a number smaller by bisection, down to least, until it is known to within step. Below a number that holds
-// smaller ones are not tried: what fails need not be one side of a border, and a search that assumes it is short.
+// number bisects for the smallest failing value of at least least, to a precision of step. To save
+// runs, it assumes that the failure is monotonic in the value.
 func (x *search) number(what string, least, step int, get func(*scenario.Scenario) int, set func(*scenario.Scenario, int)) {
 	high := get(x.best.Scenario)
-	low, next := least-1, least // next: the smallest first, then halves
+	low, next := least-1, least // try the minimum first
 	for high-low > max(step, 1) && next < high {
 		if x.try(func(s *scenario.Scenario) { set(s, next) }) {
 			high = next

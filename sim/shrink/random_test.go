@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// TestAnyFailure: whatever a failure needs, what is left still has it (INV-1), and has nothing of the parts that it does not need; the runs
-// stay within their bound, and no scenario is run twice with one seed (INV-2).
+// TestAnyFailure checks, for random failure conditions, that the result keeps exactly what the
+// failure needs and that no scenario is run twice with the same seed.
 func TestAnyFailure(t *testing.T) {
 	operations := []string{"read", "write", "rename", "stat", "list"}
 	for seed := range uint64(25) {
@@ -27,7 +27,7 @@ func TestAnyFailure(t *testing.T) {
 		o := failing(func(s *scenario.Scenario, seed uint64) string {
 			text, err := s.Text()
 			if runs++; err != nil || seen[fmt.Sprint(seed, text)] {
-				t.Errorf("run %d is one that was made before: %v", runs, err)
+				t.Errorf("run %d repeats an earlier run: %v", runs, err)
 			}
 			seen[fmt.Sprint(seed, text)] = true
 			if needs(s) {
@@ -44,12 +44,12 @@ func TestAnyFailure(t *testing.T) {
 		if !needs(s) || len(s.Faults) != 1 || len(s.Mix) != 1 || s.Clients != clients || s.Workers != workers || s.Duration != length ||
 			s.Files != files || s.Settle != 0 || s.Racks != 0 || s.Masters != 1 || len(s.WriteTypes) > 1 {
 			text, _ := s.Text()
-			t.Errorf("seed %d: of %s, %s, %d clients, %d workers, %d files and %v is left\n%s", seed, fault, operation, clients, workers, files, length, text)
+			t.Errorf("seed %d: want only %s, %s, %d clients, %d workers, %d files and %v; got\n%s", seed, fault, operation, clients, workers, files, length, text)
 		}
 	}
 }
 
-// TestBoundOfRuns: a search that may not run for long gives what it has, which fails.
+// TestRunLimit checks that a search stops at its run limit and returns a failing scenario.
 func TestBoundOfRuns(t *testing.T) {
 	for most := 1; most < 40; most += 3 {
 		runs := 0

@@ -1,21 +1,17 @@
-// Package shrink makes a failing scenario small: of what a run that failed had (faults, kinds of operations, clients, workers,
-// files, time) it drops what the failure does not need, and gives a scenario that still fails in the same way. It owns the
-// search; what a run is, and when two failures are of one sort, package scenario says. Package lab's command calls it.
+// Package shrink minimizes a failing scenario. It removes the faults, operations, clients, workers,
+// files and time that the failure does not need, and returns a scenario that still fails with the
+// same scenario.Failure.Kind.
 //
-// # The search
+// # Algorithm
 //
-// It is delta debugging (Zeller and Hildebrandt 2002) on lists, and bisection on numbers, one part after the other, again and
-// again until a whole round drops nothing. The result is small and not the smallest: each part alone cannot be made smaller in
-// the ways that are tried.
+// It applies delta debugging (Zeller and Hildebrandt 2002) to lists and bisection to numbers, one
+// part at a time, until a whole round changes nothing. The result is a local minimum.
 //
-// A change of the scenario changes all that a seed draws, so a failure by chance may be missed with one seed: each candidate
-// is tried with a few seeds, from the present one on, and the first that fails is kept with its seed.
+// Any change to a scenario changes what a seed does, so each candidate is tried with a few
+// consecutive seeds, and the first failing seed is kept. The search is deterministic, and is
+// bounded by a number of runs.
 //
-// The same scenario, seed and bounds give the same result: nothing depends on how long a run takes. The bound is a number of
-// runs; an end of the context gives what there is.
-//
-// A new key of a scenario is dropped by a step of its own in parts.go, or small scenarios keep it for nothing; TestAllKeys has a
-// scenario with every key, and goes on to hold only when the new one is in it.
+// Every scenario key needs a step in parts.go, or it is never removed. Add new keys to TestAllKeys.
 package shrink
 
 import (
@@ -33,27 +29,27 @@ const (
 	DefaultSeeds = 3
 )
 
-// Options bound a search. Zero values mean the defaults.
+// Options configures a search. Zero values select the defaults.
 type Options struct {
-	Runs     int       // at most, the first one included
-	Seeds    int       // that each candidate is tried with
-	Progress io.Writer // a line for each thing that was dropped; nil: none
-	// Run runs a scenario; nil: as scenario.Run. It must not change the scenario.
+	Runs     int       // maximum number of runs, including the first
+	Seeds    int       // seeds to try per candidate
+	Progress io.Writer // if not nil, receives a line for each reduction
+	// Run runs a scenario and must not modify it. The default uses scenario.Run.
 	Run func(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome
 }
 
-// Result is what came of a search.
+// Result is the result of a search.
 type Result struct {
-	First, Last scenario.Outcome // both failed, in the same way
+	First, Last scenario.Outcome // the original and the smallest failing run
 	Runs        int
-	Done        bool // nothing more can be dropped; else the bound or the context ended the search
+	Done        bool // false if the run limit or the context ended the search
 }
 
-// ErrHolds says that what was to be made small does not fail.
-var ErrHolds = errors.New("it does not fail")
+// ErrNoFailure means that the scenario to shrink does not fail.
+var ErrHolds = errors.New("the run does not fail")
 
-// Shrink makes a failing run small. Its error is ErrHolds, or of the context; the result is then what there is, and nil when
-// that is nothing.
+// Shrink minimizes a failing run. It returns ErrNoFailure if the run passes. If ctx is done, it
+// returns ctx.Err() and the best result so far, which may be nil.
 func Shrink(ctx context.Context, s *scenario.Scenario, seed uint64, o Options) (*Result, error) {
 	if o.Runs <= 0 {
 		o.Runs = DefaultRuns
@@ -77,14 +73,14 @@ func Shrink(ctx context.Context, s *scenario.Scenario, seed uint64, o Options) (
 	return &Result{First: first, Last: x.best, Runs: x.runs, Done: done}, ctx.Err()
 }
 
-// run is what a search does without Options.Run: the simulator itself.
+// run is the default for Options.Run.
 func run(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
 	report, err := scenario.Run(ctx, s, scenario.Options{Seed: seed})
 	return scenario.Outcome{Seed: seed, Scenario: s, Report: report, Failure: scenario.FailureOf(report, err)}
 }
 
-// search is one search under way. INV-1: best failed in the way of first. INV-2: seen has the texts of all candidates that were
-// tried since, and none of them is run again: with the same seeds it would hold again.
+// search is the state of one Shrink call. best always fails with the same kind as first. seen holds
+// the candidates already tried with the current seeds, which are not run again.
 type search struct {
 	ctx         context.Context
 	o           Options
@@ -93,11 +89,11 @@ type search struct {
 	seen        map[string]bool
 }
 
-// over tells whether no more may be run.
+// exhausted reports whether the run limit is reached or the context is done.
 func (x *search) over() bool { return x.runs >= x.o.Runs || x.ctx.Err() != nil }
 
-// try has change make a candidate of the best scenario, and takes it when it fails as the first did. A candidate that cannot be
-// a scenario, or was tried, costs no run.
+// try applies change to a copy of the best scenario, and keeps the copy if it fails in the same
+// way. Invalid and previously tried candidates are not run.
 func (x *search) try(change func(s *scenario.Scenario)) bool {
 	s := clone(x.best.Scenario)
 	change(s)
@@ -112,7 +108,7 @@ func (x *search) try(change func(s *scenario.Scenario)) bool {
 		out := x.o.Run(x.ctx, s, x.best.Seed+i)
 		if x.ctx.Err() == nil && out.Failure.Sort == x.first.Failure.Sort {
 			if out.Seed != x.best.Seed {
-				clear(x.seen) // what held with other seeds may fail with the next
+				clear(x.seen) // candidates that passed may fail with the new seeds
 			}
 			x.best = out
 			return true
@@ -121,8 +117,8 @@ func (x *search) try(change func(s *scenario.Scenario)) bool {
 	return false
 }
 
-// fresh tells whether a scenario is another one than the best, and was not tried yet.
-// Candidates are compared as texts, in which a key at its default does not stand: two ways to the same scenario are one.
+// isNew reports whether s differs from the best scenario and from all earlier candidates, and marks
+// it as seen. It compares YAML, which omits default values.
 func (x *search) fresh(s *scenario.Scenario) bool {
 	text, err := s.Text()
 	best, bestErr := x.best.Scenario.Text()
@@ -133,14 +129,14 @@ func (x *search) fresh(s *scenario.Scenario) bool {
 	return true
 }
 
-// say tells what was dropped, with the number of runs that it took: a search of an hour shows that it goes on.
+// logf writes a progress line with the number of runs so far.
 func (x *search) say(format string, args ...any) {
 	if x.o.Progress != nil {
 		fmt.Fprintf(x.o.Progress, "sim: run %d of at most %d: %s\n", x.runs, x.o.Runs, fmt.Sprintf(format, args...))
 	}
 }
 
-// clone shares nothing that a change could reach, whatever keys a scenario has: it is read from what is written of it.
+// clone returns a deep copy of s, made by a round trip through YAML so that it covers all keys.
 func clone(s *scenario.Scenario) *scenario.Scenario {
 	text, err := s.Text()
 	if err != nil {

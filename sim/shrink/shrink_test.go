@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// large is a scenario with much to drop.
+// large returns a scenario with many removable parts.
 func large() *scenario.Scenario {
 	s := &scenario.Scenario{Name: "large", Masters: 5, Workers: 5, Clients: 9, Racks: 3, Duration: 30 * time.Second, Settle: 20 * time.Second, Rate: 2, Files: 50,
 		FileSize: 10_000, Boards: 3, Replicas: 2, WorkerCache: 8 << 20, BlockSize: 1 << 20, LargeSize: 1 << 20,
@@ -25,7 +25,8 @@ func large() *scenario.Scenario {
 	return s
 }
 
-// failing makes a runner of a rule: what it says of a scenario is the failure's sort.
+// failing returns options with a fake runner. rule returns the failure kind of a run, or "" if it
+// passes.
 func failing(rule func(s *scenario.Scenario, seed uint64) string) Options {
 	return Options{Run: func(_ context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
 		o := scenario.Outcome{Seed: seed, Scenario: s}
@@ -40,17 +41,18 @@ func has(s *scenario.Scenario, kind string) bool {
 	return slices.ContainsFunc(s.Faults, func(f scenario.Fault) bool { return f.Kind == kind })
 }
 
-// TestMinimum: of a failure that needs some of each part exactly that is left, and the seed that shows it.
+// TestMinimum checks that the result has exactly the parts that the failure needs, and a seed that
+// reproduces it.
 func TestMinimum(t *testing.T) {
 	rule := func(s *scenario.Scenario, seed uint64) string {
 		long := slices.ContainsFunc(s.Faults, func(f scenario.Fault) bool { return f.Kind == "cut-leader" && f.For >= 1200*time.Millisecond })
 		switch {
 		case !has(s, "cut-zone"):
-			return "another" // a failure of another sort is not this one
+			return "another" // a different kind of failure must not be accepted
 		case !long || s.Mix["rename"] == 0 || s.WriteTypes["MUST_CACHE"] == 0 || s.Clients < 3 || s.Workers < 2 || s.Masters < 3 ||
 			s.Duration < 11*time.Second || s.Settle < 4*time.Second || s.Files < 17 || s.LargeSize == 0:
 			return ""
-		case s.Clients == 3 && seed%5 != 2: // with few clients it takes some luck
+		case s.Clients == 3 && seed%5 != 2: // with few clients, only some seeds fail
 			return ""
 		}
 		return "this"
@@ -67,21 +69,21 @@ func TestMinimum(t *testing.T) {
 	}
 	f := s.Faults
 	if len(f) != 2 || f[0].Kind != "cut-leader" || f[1].Kind != "cut-zone" || f[0].Every+f[1].Every != 0 || f[0].For < 1200*time.Millisecond || f[0].For > 1300*time.Millisecond || f[1].For != 0 {
-		t.Errorf("left are the faults %+v", f)
+		t.Errorf("remaining faults: %+v", f)
 	}
 	if r.Last.Seed%5 != 2 || rule(s, r.Last.Seed) != "this" {
-		t.Errorf("seed %d does not show it", r.Last.Seed)
+		t.Errorf("seed %d does not reproduce the failure", r.Last.Seed)
 	}
 	for _, want := range []string{"2 of 7 faults", "1 of 5 kinds of operations", "1 of 2 write types", "3 of 9 clients", "2 of 5 workers", "3 of 5 masters", "17 of 50 files", "11s of 30s of load",
 		"4s of 20s of settling", fmt.Sprint(r.Runs, " runs, and nothing more can be dropped.")} {
 		if !strings.Contains(r.Words(), want) {
-			t.Errorf("%q does not say %q", r.Words(), want)
+			t.Errorf("%q does not contain %q", r.Words(), want)
 		}
 	}
 }
 
-// TestAllKeys: whatever a scenario has is dropped when nothing needs it, so that no key is forgotten; of groups the one that is needed
-// is left, with what it does.
+// TestAllKeys checks that every scenario key is removed when the failure does not need it, and kept
+// when it does.
 func TestAllKeys(t *testing.T) {
 	s, err := scenario.Parse([]byte(`
 masters: 3
@@ -144,7 +146,7 @@ faults:
 	}
 }
 
-// TestDeterminism: one search, one result, one way to it; the scenario that was given stays as it was.
+// TestDeterminism checks that a search is deterministic and does not modify its input.
 func TestDeterminism(t *testing.T) {
 	given := large()
 	var told [2]bytes.Buffer
@@ -170,7 +172,8 @@ func TestDeterminism(t *testing.T) {
 	}
 }
 
-// TestBounds: no more is run than is allowed, nothing twice, and what was found by then is there.
+// TestBounds checks that a search respects its run limit, reports when it was cut short, and
+// repeats no run.
 func TestBounds(t *testing.T) {
 	always := func(*scenario.Scenario, uint64) string { return "this" }
 	full, err := Shrink(t.Context(), large(), 1, failing(always))
@@ -187,7 +190,7 @@ func TestBounds(t *testing.T) {
 			return inner(ctx, s, seed)
 		}
 		r, err := Shrink(t.Context(), large(), 1, o)
-		if err != nil || runs != bound || r.Runs != bound || r.Done || !strings.Contains(r.Words(), "was not done") {
+		if err != nil || runs != bound || r.Runs != bound || r.Done || !strings.Contains(r.Words(), "was cut short") {
 			t.Errorf("at most %d: %v, %d runs, %+v", bound, err, runs, r)
 		}
 	}
@@ -210,7 +213,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestNothingToShrink: a run that holds is an error, and so is one that is interrupted, which keeps what it has.
+// TestNothingToShrink checks the errors for a passing run and for an interrupted search, which must
+// keep its progress.
 func TestNothingToShrink(t *testing.T) {
 	if r, err := Shrink(t.Context(), large(), 1, failing(func(*scenario.Scenario, uint64) string { return "" })); !errors.Is(err, ErrHolds) || r != nil || !strings.Contains(err.Error(), `"large" with seed 1`) {
 		t.Errorf("%v, %+v", err, r)
@@ -231,13 +235,13 @@ func TestNothingToShrink(t *testing.T) {
 	}
 }
 
-// TestRealRuns: with runs of the simulator and an oracle that does not like leaders to die while somebody writes, what is left is a
-// death, a write and who is needed for them; and it fails again.
+// TestRealRuns shrinks real simulations with an artificial failure that needs a leader crash and a
+// write, and checks that the result is minimal and reproducible.
 func TestRealRuns(t *testing.T) {
 	planted := func(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
 		o := run(ctx, s, seed)
 		if k := o.Report.Kinds["write"]; k != nil && k.Count > 0 && has(s, "kill-leader") && o.Report.Faults > 0 && o.Failure == (scenario.Failure{}) {
-			o.Failure = scenario.Failure{Sort: "planted", What: "a leader died, and somebody wrote"}
+			o.Failure = scenario.Failure{Sort: "planted", What: "a leader crashed and a client wrote"}
 		}
 		return o
 	}
@@ -252,7 +256,7 @@ func TestRealRuns(t *testing.T) {
 		t.Errorf("left is %+v", got)
 	}
 	if again := planted(t.Context(), got, r.Last.Seed); again.Failure.Sort != "planted" || again.Report.History != r.Last.Report.History {
-		t.Errorf("what is left has history %s and %+v", again.Report.History, again.Failure)
+		t.Errorf("the shrunk scenario has history %s and %+v", again.Report.History, again.Failure)
 	}
 	t.Log(r.Words())
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Words is a sentence of what is left of what there was, and of what that took.
+// Summary describes in one sentence how much the scenario shrank and how many runs that took.
 func (r *Result) Words() string {
 	a, b := r.First.Scenario, r.Last.Scenario
 	var parts []string
@@ -33,11 +33,11 @@ func (r *Result) Words() string {
 	length("settling", a.Settle, b.Settle)
 	left := "nothing could be dropped"
 	if len(parts) > 0 {
-		left = "left are " + strings.Join(parts, ", ")
+		left = "kept " + strings.Join(parts, ", ")
 	}
 	end := "nothing more can be dropped"
 	if !r.Done {
-		end = "the search was not done"
+		end = "the search was cut short"
 	}
 	return fmt.Sprintf("%s; %d runs, and %s.", left, r.Runs, end)
 }

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// tick asks for votes when no leader is heard of, and has a leader step down that hears of no majority.
-// The time of the next election is drawn anew each time (section 5.2), and counts from when a leader was last
-// heard of or a vote was given.
+// tick runs the election timer of a follower and the lease check of a leader. The election timeout
+// is randomized for each attempt (section 5.2) and restarts on contact with a leader or after
+// granting a vote.
 func (m *Member) tick() {
 	for !m.over() {
 		if m.role == leader {
@@ -22,7 +22,7 @@ func (m *Member) tick() {
 			if m.node.Sleep(m.ctx, wait) != nil {
 				return
 			}
-			continue // it may have been heard of meanwhile
+			continue // the leader may have made contact meanwhile
 		}
 		m.heard, m.patience = m.now(), m.electionTimeout()
 		if m.mayCampaign() && m.role != leader {
@@ -31,13 +31,13 @@ func (m *Member) tick() {
 	}
 }
 
-// mayCampaign reports whether the member may ask for votes. A learner may do so only to found the
-// cluster, while its log is empty.
+// mayCampaign reports whether the member may request votes. A learner may do so only to bootstrap
+// the cluster, while its log is empty.
 func (m *Member) mayCampaign() bool { return m.isMember() && (!m.s.learner || m.s.last() == 0) }
 
-// checkLease steps down when a majority was not heard of for the length of the lease: they may follow another by now.
-// Section 6.2 of the dissertation: a leader that is cut off stops taking proposals by itself. Safety does not rest
-// on it, since nothing can be committed without a majority and reads ask one (VerifyLeader).
+// checkLease makes a leader step down if it has had no contact with a majority for a whole lease
+// (dissertation, section 6.2). Safety does not depend on this, because commits and VerifyLeader
+// both need a majority.
 func (m *Member) checkLease() {
 	if m.role != leader {
 		return
@@ -49,17 +49,18 @@ func (m *Member) checkLease() {
 	}
 }
 
-// askVotes begins an election. A pre-vote asks whether one could be won, without a new term, so that a member that was cut
-// off does not depose a leader when it comes back.
-// Dissertation, section 9.6. A real election puts term and vote into the store and waits for the sync before
-// anybody is asked (INV-1): a member that crashed and forgot its own candidacy could vote for another in that
-// term. Answers of an earlier election are told by the term, and a later one has a votes map of its own.
+// requestVotes starts an election or, if pre is set, a pre-vote. A pre-vote does not increment the
+// term, so a member that rejoins after a partition does not depose the leader (dissertation,
+// section 9.6).
+//
+// A real election syncs the term and the vote before sending any request; otherwise a member could
+// crash and vote again in the same term.
 func (m *Member) askVotes(pre bool, term uint64) {
 	if !pre {
 		m.s.term, m.s.vote = term, m.id
 		m.role, m.s.learner = candidate, false
 		m.leaderID = ""
-		m.note("asks for votes in term %d", term)
+		m.note("requests votes in term %d", term)
 		m.change()
 		m.sync()
 		if m.over() || m.s.term != term || m.role != candidate {
@@ -73,9 +74,9 @@ func (m *Member) askVotes(pre bool, term uint64) {
 	won := func() {
 		switch {
 		case m.over() || m.role == leader || !m.majority(func(id string) bool { return votes[id] }):
-		case pre && m.s.learner && len(votes) < len(m.members()): // founding takes every member
+		case pre && m.s.learner && len(votes) < len(m.members()): // bootstrap requires every member
 		case pre && m.s.term+1 == term:
-			votes = nil // once
+			votes = nil // ignore further responses
 			m.askVotes(false, term)
 		case !pre && m.s.term == term && m.role == candidate:
 			m.lead()
@@ -102,11 +103,12 @@ func (m *Member) askVotes(pre bool, term uint64) {
 	won()
 }
 
-// vote answers a candidate: yes when its log is no older than ours and we gave our vote to nobody else. Who hears of a
-// leader answers no, unless the leader itself sent the candidate.
-// Up to date is section 5.4.1: a later last term wins, and of equal terms the longer log. A later term makes a
-// follower of whoever hears of it (section 5.1), also when the vote is refused. The vote is synced before it is
-// answered, and is no longer given if the term has moved on meanwhile.
+// vote handles a vote request. It grants the vote if the candidate's log is at least as up to date
+// (section 5.4.1) and the member has not voted for another candidate. It rejects a pre-vote while
+// it has contact with a leader.
+//
+// A higher term makes the member a follower even if it rejects the vote (section 5.1). The vote is
+// synced before the response, and withdrawn if the term changes meanwhile.
 func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm uint64) (granted bool, ours uint64) {
 	if term < m.s.term {
 		return false, m.s.term
@@ -114,7 +116,7 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	mine := m.s.last()
 	myTerm, _ := m.s.termAt(mine)
 	upToDate := lastTerm > myTerm || lastTerm == myTerm && last >= mine
-	upToDate = upToDate && (!m.s.learner || last == 0) // a learner votes only in the founding election
+	upToDate = upToDate && (!m.s.learner || last == 0) // a learner votes only in the bootstrap election
 	if pre {
 		quiet := m.role != leader && m.now()-m.heard >= m.q.timing.Heartbeat*9/10
 		return upToDate && quiet, m.s.term
@@ -131,10 +133,9 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	return m.s.term == term, m.s.term
 }
 
-// lead begins a leadership. Its first entry commits what earlier terms left.
-// Without it reads could not be answered after an election until somebody writes (sections 5.4.2 and 8): what is
-// committed is unknown until an entry of the own term is. Peers count as heard of at the beginning, so that the
-// lease begins whole.
+// becomeLeader starts a term as leader. It appends a no-op entry, which commits the entries of
+// earlier terms so that reads can be served (sections 5.4.2 and 8). All peers start with a full
+// lease.
 func (m *Member) lead() {
 	term := m.s.term
 	m.role, m.leaderID, m.term, m.transferring = leader, m.id, term, false
@@ -147,13 +148,12 @@ func (m *Member) lead() {
 	m.change()
 }
 
-// note tells the world's observer who leads, or wants to.
+// note reports an election event to the world's observer.
 func (m *Member) note(format string, term uint64) {
 	m.q.w.Note(m.id, "leadership", fmt.Sprintf(format, term))
 }
 
-// startPeer begins to replicate to a member.
-// next begins at the last entry, as section 5.3 has it, and goes back from there.
+// startPeer starts replicating to a member, beginning at the last entry (section 5.3).
 func (m *Member) startPeer(id string) {
 	if m.peers[id] != nil {
 		return
@@ -163,10 +163,8 @@ func (m *Member) startPeer(id string) {
 	m.node.Go("journal replicate", func() { m.replicate(id, term) })
 }
 
-// Handing over: the leader sends its follower to an election at once.
-
-// elect makes this member a candidate without asking whether it could win.
-// The pre-vote would fail, since the others hear of the leader that sends it (dissertation, section 3.10).
+// timeoutNow starts an election for a leadership transfer. It skips the pre-vote, which would fail
+// because the other members still have a leader (dissertation, section 3.10).
 func (m *Member) elect(term uint64) {
 	if m.s.term == term && m.role != leader && m.mayCampaign() {
 		m.heard = m.now()
@@ -174,7 +172,7 @@ func (m *Member) elect(term uint64) {
 	}
 }
 
-// mostAdvanced is the follower that has most of the log; "" when there is none.
+// mostAdvanced returns the follower with the longest matching log, or "" if there is none.
 func (m *Member) mostAdvanced() string {
 	best := ""
 	for _, id := range m.others() {
@@ -185,9 +183,9 @@ func (m *Member) mostAdvanced() string {
 	return best
 }
 
-// handOver sends a follower that has the whole log to an election, and waits until somebody else leads.
-// patience bounds each of its two waits. When it fails proposals are taken again, while the other may still win a
-// late election: that is an ordinary change of leaders.
+// transferTo waits for a follower to catch up, makes it start an election, and reports whether this
+// member lost the leadership. timeout bounds each of the two waits. After a failure the leader
+// accepts proposals again, although the follower may still win a late election.
 func (m *Member) handOver(to string, patience time.Duration) bool {
 	term := m.s.term
 	leads := func() bool { return m.role == leader && m.s.term == term }
