@@ -8,8 +8,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// TestAfterClose: whoever still holds a member that was closed, or whose process died, is refused, and what lies on its disk stays as it
-// was: the next life begins there.
+// TestAfterClose checks that a closed member rejects all calls and leaves its store unchanged.
 func TestAfterClose(t *testing.T) {
 	for _, size := range []int{1, 3} {
 		f := newFleet(t, 1, size)

@@ -19,10 +19,10 @@ var (
 	stateInstalled = host.NewProbe("a follower gets a snapshot")
 )
 
-// VerifyLeader implements journal.Journal: a majority answers a message that leaves after the call.
-// It is the read index's proof (dissertation, section 6.4): a round has a number, answers carry the one that was
-// current when their message left, and calls that come during a round share the next message. No lease is trusted,
-// so that skewed or stopped clocks cannot make it lie.
+// VerifyLeader implements journal.Journal. It is the leadership check of a read index
+// (dissertation, section 6.4): a majority must acknowledge a message sent after the call.
+// Concurrent calls share a round of messages. It does not rely on a lease, so clock faults cannot
+// affect it.
 func (m *Member) VerifyLeader(ctx context.Context) error {
 	const op = "verify leader"
 	if m.over() {
@@ -45,14 +45,14 @@ func (m *Member) VerifyLeader(ctx context.Context) error {
 	return err
 }
 
-// Barrier implements journal.Journal.
-// When it returns, all that was committed before the call is applied here.
+// Barrier implements journal.Journal. When it returns, all entries committed before the call are
+// applied locally.
 func (m *Member) Barrier(ctx context.Context) error {
 	return m.commitOwn(ctx, "barrier", entry{})
 }
 
-// commitOwn appends an entry of the journal's own and waits until it is applied here. It is NotLeader when leadership was
-// lost first: the entry may be committed all the same, by the next leader.
+// commitInternal appends an internal entry and waits until it is applied locally. It returns
+// NotLeader if leadership is lost first, although the next leader may still commit the entry.
 func (m *Member) commitOwn(ctx context.Context, op string, e entry) error {
 	if m.over() {
 		return errClosed(op)
@@ -71,9 +71,8 @@ func (m *Member) commitOwn(ctx context.Context, op string, e entry) error {
 	return nil
 }
 
-// CommitIndex implements journal.Journal: of entries that go to the state machine.
-// The journal's own entries never reach the state machine: a reader that waited for one of them would wait for
-// ever.
+// CommitIndex implements journal.Journal. It skips internal entries, because the state machine
+// never sees them and a reader would wait forever.
 func (m *Member) CommitIndex() uint64 {
 	for i := m.commit; i > m.s.trimmed; i-- {
 		if e := m.s.at(i); e != nil && !e.own() {
@@ -83,9 +82,8 @@ func (m *Member) CommitIndex() uint64 {
 	return m.sm.AppliedIndex()
 }
 
-// Leadership implements journal.Journal.
-// A gain and a loss between two calls are not told apart from nothing; the term of a second gain tells that there
-// was a loss. One task calls it.
+// Leadership implements journal.Journal. Changes between two calls are coalesced; a higher term
+// implies an intervening loss. It must be called from a single goroutine.
 func (m *Member) Leadership(ctx context.Context) (uint64, error) {
 	if err := m.until(ctx, "watch leadership", func() bool { return m.term != m.told }); err != nil {
 		return 0, err
@@ -97,8 +95,7 @@ func (m *Member) Leadership(ctx context.Context) (uint64, error) {
 // Leader implements journal.Journal.
 func (m *Member) Leader() string { return m.leaderID }
 
-// Members implements journal.Journal.
-// The answer is this member's own view and may be of an entry that is not committed.
+// Members implements journal.Journal. It returns this member's view, which may be uncommitted.
 func (m *Member) Members(context.Context) ([]journal.Member, error) {
 	if m.over() {
 		return nil, errClosed("list members")
@@ -110,11 +107,10 @@ func (m *Member) Members(context.Context) ([]journal.Member, error) {
 	return all, nil
 }
 
-// Add implements journal.Journal.
-// A member that is known by its id gets the new address. The new one counts for majorities at once, without
-// catching up first as a non-voter: the simulator adds members to short logs.
+// Add implements journal.Journal. Adding an existing ID updates its address. The new member votes
+// immediately, without a learner phase, because simulated logs are short.
 func (m *Member) Add(ctx context.Context, x journal.Member) error {
-	if m.over() { // a lone leader is one still, and its log is the next life's
+	if m.over() { // a closed single member still has the leader role
 		return errClosed("add member")
 	}
 	if m.role != leader {
@@ -125,11 +121,10 @@ func (m *Member) Add(ctx context.Context, x journal.Member) error {
 	return m.changeMembers(ctx, "add member", append(all, x))
 }
 
-// Remove implements journal.Journal.
-// A leader may remove itself: it leads until the entry is committed and steps down when it applies it
-// (dissertation, section 4.2.2).
+// Remove implements journal.Journal. A leader that removes itself steps down when it applies the
+// change (dissertation, section 4.2.2).
 func (m *Member) Remove(ctx context.Context, id string) error {
-	if m.over() { // a lone leader is one still, and its log is the next life's
+	if m.over() { // a closed single member still has the leader role
 		return errClosed("remove member")
 	}
 	if m.role != leader {
@@ -137,18 +132,17 @@ func (m *Member) Remove(ctx context.Context, id string) error {
 	}
 	all := slices.DeleteFunc(slices.Clone(m.members()), func(y journal.Member) bool { return y.ID == id })
 	if len(all) == len(m.members()) {
-		return dfs.Errorf(dfs.InvalidArgument, "remove member", id, "it is not a member")
+		return dfs.Errorf(dfs.InvalidArgument, "remove member", id, "not a member")
 	}
 	return m.changeMembers(ctx, "remove member", all)
 }
 
-// changeMembers changes one member at a time: any majority of the old quorum then shares a member with any of the new one.
-// It refuses while an earlier change is not committed (dissertation, section 4.1). Conflict asks the caller to
-// wait for it and try again.
+// changeMembers commits a membership that differs by one member, so that old and new majorities
+// overlap. It returns Conflict while an earlier change is uncommitted (dissertation, section 4.1).
 func (m *Member) changeMembers(ctx context.Context, op string, all []journal.Member) error {
 	for i := m.commit + 1; i <= m.s.last(); i++ {
 		if m.s.at(i).members != nil {
-			return dfs.Errorf(dfs.Conflict, op, "", "another change of the membership is under way")
+			return dfs.Errorf(dfs.Conflict, op, "", "another membership change is in progress")
 		}
 	}
 	done := m.commitOwnAsync(op, entry{members: all})
@@ -163,9 +157,9 @@ func (m *Member) changeMembers(ctx context.Context, op string, all []journal.Mem
 	return done(ctx)
 }
 
-// commitOwnAsync appends at once, and returns how to wait for the rest: changeMembers acts on the new membership between
-// the two, since it counts from the moment when it is in the log (section 4.1 of Ongaro's dissertation). Unlike commitOwn
-// it goes on when this member stops leading within the term: it may have led itself out.
+// commitInternalAsync appends an internal entry and returns a function that waits for it. This lets
+// changeMembers act on a membership as soon as it is in the log. Unlike commitInternal, the wait
+// continues if the leader steps down within the term, because it may have removed itself.
 func (m *Member) commitOwnAsync(op string, e entry) func(context.Context) error {
 	term := m.s.term
 	index := m.append(e)
@@ -180,9 +174,8 @@ func (m *Member) commitOwnAsync(op string, e entry) func(context.Context) error 
 	}
 }
 
-// Transfer implements journal.Journal.
-// New proposals are refused from its beginning until it has failed or leadership is lost, so that the other can
-// catch up.
+// Transfer implements journal.Journal. Proposals are rejected during the transfer, so that the
+// target can catch up.
 func (m *Member) Transfer(ctx context.Context, id string) error {
 	const op = "transfer leadership"
 	if m.over() {
@@ -198,10 +191,10 @@ func (m *Member) Transfer(ctx context.Context, id string) error {
 		return nil
 	}
 	if !slices.Contains(m.others(), id) {
-		return dfs.Errorf(dfs.InvalidArgument, op, id, "it is not another member of the quorum")
+		return dfs.Errorf(dfs.InvalidArgument, op, id, "not another member of the cluster")
 	}
 	if !m.handOver(id, patienceOf) {
-		return dfs.Errorf(dfs.Unavailable, op, id, "it did not take over in time")
+		return dfs.Errorf(dfs.Unavailable, op, id, "the target did not become the leader in time")
 	}
 	return ctx.Err()
 }
@@ -219,9 +212,9 @@ func (m *Member) Status() journal.Status {
 	return st
 }
 
-// Close implements journal.Journal: a leader hands over first.
-// What is under way is answered Unavailable, with an open outcome. The log counts as synced, as a process that
-// ends in order leaves it. A second Close does nothing.
+// Close implements journal.Journal. A leader first transfers its leadership. Pending proposals fail
+// with Unavailable and have an unknown outcome. The whole log counts as synced. Close is
+// idempotent.
 func (m *Member) Close() error {
 	if m.over() {
 		return nil
@@ -244,8 +237,8 @@ func (m *Member) Close() error {
 	return nil
 }
 
-// takeSnapshots takes one whenever many entries were applied since the last.
-// An error ends it for this life: the log then grows until a restart.
+// takeSnapshots takes a snapshot whenever enough entries have been applied. It stops at the first
+// error, after which the log grows until a restart.
 func (m *Member) takeSnapshots() {
 	taken := uint64(0)
 	if m.s.snap != nil {
@@ -260,10 +253,9 @@ func (m *Member) takeSnapshots() {
 	}
 }
 
-// Snapshot implements journal.Journal.
-// Log compaction of section 7. The checkpoint is taken while entries are applied, so that its state may be ahead
-// of index; those entries are skipped when they come again (applySome). The log keeps what the state machine has
-// not flushed, which it would need after a crash. What is there already is not taken again.
+// Snapshot implements journal.Journal (section 7). Entries are applied concurrently, so the
+// checkpoint may be ahead of the snapshot's index; applyBatch skips those entries later. The log
+// retains entries that the state machine has not flushed.
 func (m *Member) Snapshot(ctx context.Context) (uint64, error) {
 	if m.over() {
 		return 0, errClosed("snapshot")
@@ -299,7 +291,8 @@ func (m *Member) Snapshot(ctx context.Context) (uint64, error) {
 	return index, ctx.Err()
 }
 
-// membersAt is the membership as of an index, which a snapshot must carry: later changes may still be cut off.
+// membersAt returns the membership as of index. A snapshot must not include later changes, which
+// may still be truncated.
 func (m *Member) membersAt(index uint64) []journal.Member {
 	for i := index; i > m.s.trimmed; i-- {
 		if e := m.s.at(i); e.members != nil {
@@ -312,12 +305,11 @@ func (m *Member) membersAt(index uint64) []journal.Member {
 	return m.q.founded
 }
 
-// firstUnflushed is the first entry that the state machine would need again after a crash: the log is trimmed no further.
+// firstUnflushed returns the first entry that the state machine would need after a crash.
 func (m *Member) firstUnflushed() uint64 { return m.firstDataAfter(m.sm.FlushedIndex()) }
 
-// sendSnapshot brings up a peer that needs entries which the log no longer has.
-// It goes as one message of the whole size, and not in chunks as the paper has it: the network's model charges for
-// the bytes all the same.
+// sendSnapshot sends the snapshot to a peer that needs compacted entries. It uses a single message
+// of the full size instead of chunks.
 func (m *Member) sendSnapshot(id string, p *progress, term uint64) {
 	snap := m.s.snap
 	bytes := smallMessage
@@ -330,10 +322,9 @@ func (m *Member) sendSnapshot(id string, p *progress, term uint64) {
 	})
 }
 
-// install replaces a follower's state by the leader's snapshot, unless it has that much already.
-// The whole log is dropped, also what lies behind the snapshot, which section 7 would keep where it agrees. There is
-// nothing of the kind that counts: a leader sends a snapshot only to a peer whose log ends, or parts from its own,
-// before what it still has.
+// installSnapshot replaces a follower's state with the leader's snapshot, unless the follower has
+// already committed that far. Unlike in section 7, it discards the whole log: the leader sends a
+// snapshot only if the follower's log ends or diverges before the leader's first entry.
 func (m *Member) install(term uint64, from string, snap *snapshot) (ok bool, ours uint64) {
 	if term < m.s.term {
 		return false, m.s.term
@@ -346,10 +337,10 @@ func (m *Member) install(term uint64, from string, snap *snapshot) (ok bool, our
 		return false, m.s.term
 	}
 	defer m.applying.Unlock()
-	if snap.index <= m.commit { // it came by the log meanwhile
+	if snap.index <= m.commit { // replicated through the log meanwhile
 		return true, m.s.term
 	}
-	// The store first: a crash between the two must not find a state that is ahead of its log.
+	// Sync the store first, so that a crash cannot leave the state ahead of the log.
 	m.sync()
 	if m.over() {
 		return false, m.s.term
@@ -361,16 +352,15 @@ func (m *Member) install(term uint64, from string, snap *snapshot) (ok bool, our
 	m.cuts++
 	m.commit, m.applied = snap.index, snap.index
 	if err := m.restore(snap); err != nil {
-		panic(fmt.Sprintf("simjournal: restore a snapshot: %v", err)) // in memory
+		panic(fmt.Sprintf("simjournal: restore a snapshot: %v", err)) // the file system is in memory
 	}
 	m.heard = m.now()
 	m.change()
 	return true, m.s.term
 }
 
-// restore gives the state machine a snapshot.
-// The directory is the state machine's to consume. What a crash leaves of it is overwritten by the next restore of
-// that snapshot.
+// restore writes a snapshot to a directory and passes it to the state machine, which consumes it.
+// Leftovers from a crash are overwritten by the next restore.
 func (m *Member) restore(snap *snapshot) error {
 	fs := m.node.FS()
 	dir := fmt.Sprintf("simjournal-restore-%s-%d", m.id, snap.index)
@@ -383,8 +373,8 @@ func (m *Member) restore(snap *snapshot) error {
 		if err != nil {
 			return err
 		}
-		// A copy: a file system in memory may spoil what it was given to write (Pebble's does under the race detector), and
-		// the snapshot is the leader's, too.
+		// Copy the data, because the snapshot is shared with the leader and an in-memory file
+		// system may modify its argument (Pebble's does under the race detector).
 		if _, err := f.Write(slices.Clone(snap.files[name])); err != nil {
 			return err
 		}
@@ -426,7 +416,7 @@ func readTree(fs vfs.FS, dir, below string, into map[string][]byte) error {
 			return err
 		}
 		data, err := io.ReadAll(f)
-		_ = f.Close() // only read from
+		_ = f.Close() // read-only
 		if err != nil {
 			return err
 		}

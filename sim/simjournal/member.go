@@ -12,14 +12,14 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// Bounds, as raftjournal has them.
+// Limits, matching those of raftjournal.
 const (
 	maxInFlight      = 3
-	maxBatch         = 64 // entries in one message and in one call of Apply
+	maxBatch         = 64 // entries per message and per call of Apply
 	maxEntryBytes    = 4 << 20
 	snapshotEntries  = 100_000
 	beatsInHeartbeat = 10
-	smallMessage     = 64 // bytes of a message without entries
+	smallMessage     = 64 // size of a message without entries
 )
 
 type role int
@@ -30,10 +30,8 @@ const (
 	leader
 )
 
-// Member is one member of the quorum, in one life. It implements journal.Journal. Its fields need no lock: one task runs
-// at a time, and between two waits nothing else happens.
-// Locks: applying is held over calls of the state machine and over waits; everything else is safe because code
-// between two waits is atomic.
+// Member is one running Raft member. It implements journal.Journal. Code between two waits is
+// atomic in the simulator, so the only lock is applying.
 type Member struct {
 	q    *Quorum
 	node *world.Node
@@ -48,40 +46,38 @@ type Member struct {
 
 	role     role
 	leaderID string
-	heard    time.Duration // when a leader was last heard of, or a vote was given
-	patience time.Duration // until the next election
-	cuts     int           // how often the log's end was cut off
+	heard    time.Duration // when a leader last made contact or a vote was granted
+	patience time.Duration // current election timeout
+	cuts     int           // number of log truncations
 	commit   uint64
 	applied  uint64
 	applying *host.Mutex // held over calls of the state machine's Apply and Restore
-	waiters  []*waiter   // for conditions on the fields
+	waiters  []*waiter   // goroutines blocked in waitUntil
 	slots    *host.Semaphore
 	pending  map[uint64]*pending
 
 	votes        map[string]bool
-	peers        map[string]*progress // of the leader
-	round        uint64               // of proofs of leadership
+	peers        map[string]*progress // set only on the leader
+	round        uint64               // current round of leadership checks
 	transferring bool
-	term         uint64 // of our leadership; 0: we do not lead
-	told         uint64 // what Leadership last returned
+	term         uint64 // term in which this member leads, or 0
+	told         uint64 // the last value returned by Leadership
 }
 
-// progress is what the leader knows of a peer.
-// INV-1: match is what the peer said it has synced in this term of ours, and so counts for commitment; next is a
-// guess, above match.
+// progress is the leader's view of a peer. match is the last entry that the peer has acknowledged
+// as synced in this term, and counts toward commitment. next is a guess and is greater than match.
 type progress struct {
 	next, match uint64
 	heard       time.Duration
-	round       uint64 // of the last proof that it answered
-	waiting     bool   // for an answer
+	round       uint64 // last leadership check that it acknowledged
+	waiting     bool   // a request is in flight
 }
 
 var _ journal.Journal = (*Member)(nil)
 
-// Open starts a member on a node, on what its store holds.
-// Corrupted says that state and log do not fit together: entries that were acknowledged are missing, and starting
-// would hide that. The member is a follower until it hears of a leader or an election comes. Whoever opened it
-// calls Close, or Quorum.Crashed when its node has died.
+// Open starts a member as a follower on its existing store. It returns Corrupted if the state
+// machine and the log are inconsistent, which means that acknowledged entries are missing. The
+// caller must eventually call Close, or Quorum.Crashed if the node crashes.
 func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Member, error) {
 	s := q.stores[id]
 	if s == nil {
@@ -103,9 +99,9 @@ func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Me
 	return m, nil
 }
 
-// recover sees to it that state, snapshot and log make one chain.
-// What was committed is not remembered, as in Raft (figure 2 has commitIndex volatile): what the state machine has
-// must have been, and the rest is learned from the next leader.
+// recover checks that the state machine, the snapshot and the log are contiguous, and restores the
+// snapshot if necessary. As in Raft, the commit index is volatile: it restarts at the applied
+// index.
 func (m *Member) recover() error {
 	const op = "open journal"
 	s := m.s
@@ -133,7 +129,7 @@ func (m *Member) recover() error {
 	return nil
 }
 
-// firstDataAfter is the index of the first entry for the state machine after index that the log has.
+// firstDataAfter returns the index of the first non-internal entry after index.
 func (m *Member) firstDataAfter(index uint64) uint64 {
 	for i := range m.s.log {
 		if e := &m.s.log[i]; e.index > index && !e.own() {
@@ -143,26 +139,28 @@ func (m *Member) firstDataAfter(index uint64) uint64 {
 	return m.s.last() + 1
 }
 
-// now is the world's time, not the node's clock: a skewed clock does not disturb who leads, as a monotonic one would not.
+// now returns the world's time instead of the node's clock. Like a monotonic clock, it is
+// unaffected by skew.
 func (m *Member) now() time.Duration { return m.q.w.Sched.Elapsed() }
 
-// electionTimeout is one to two heartbeats, at random, so that members do not stand against each other for ever.
+// electionTimeout returns a random duration of one to two heartbeat timeouts, to avoid repeated
+// split votes.
 func (m *Member) electionTimeout() time.Duration {
 	h := m.q.timing.Heartbeat
 	return h + time.Duration(m.node.Rand().Int64N(int64(h)))
 }
 
-// over tells whether this life has ended.
+// stopped reports whether the member was closed or has crashed.
 func (m *Member) over() bool { return m.closed || m.dead }
 
-// waiter is one task that waits for a condition.
+// waiter is a goroutine that waits for a condition.
 type waiter struct {
 	ok    func() bool
 	ready host.Event
 }
 
-// change wakes those who wait for a condition that holds now. Conditions are looked at here and not by their tasks: nearly
-// every change concerns one task, and waking the others to look again would be most of what a quorum does.
+// notify wakes the waiters whose conditions now hold. It evaluates the conditions itself, because
+// waking all waiters on every change would dominate the simulation's cost.
 func (m *Member) change() {
 	over := m.over()
 	left := m.waiters[:0]
@@ -177,9 +175,9 @@ func (m *Member) change() {
 	m.waiters = left
 }
 
-// until waits for a condition on the member's fields. It ends with Unavailable when the member does.
-// ok must not wait and must not change anything: it is called any number of times, by whoever changes a field. When it is
-// true at once nothing is waited for, even if the member is over. It is true again when until returns without an error.
+// waitUntil blocks until ok returns true. It returns Unavailable if the member stops first. ok is
+// called repeatedly from other goroutines, so it must not block or have side effects. If ok is
+// already true, waitUntil succeeds even on a stopped member.
 func (m *Member) until(ctx context.Context, op string, ok func() bool) error {
 	for !ok() {
 		if m.over() {
@@ -197,7 +195,7 @@ func (m *Member) until(ctx context.Context, op string, ok func() bool) error {
 	return nil
 }
 
-// untilOr waits at most d for a condition; it is false when the member has ended.
+// waitUpTo waits at most d for a condition, and reports whether the member is still running.
 func (m *Member) untilOr(d time.Duration, ok func() bool) bool {
 	ctx, cancel := m.node.WithTimeout(m.ctx, d)
 	defer cancel()
@@ -205,14 +203,14 @@ func (m *Member) untilOr(d time.Duration, ok func() bool) bool {
 	return !m.over()
 }
 
-// members is the membership by which this member counts majorities: the last in its log, committed or not.
+// members returns the latest membership in the log, committed or not.
 func (m *Member) members() []journal.Member { return m.s.members(m.q.founded) }
 
 func (m *Member) isMember() bool {
 	return slices.ContainsFunc(m.members(), func(x journal.Member) bool { return x.ID == m.id })
 }
 
-// others are the other members' ids, in the order of the membership.
+// others returns the IDs of the other members, in membership order.
 func (m *Member) others() []string {
 	var ids []string
 	for _, x := range m.members() {
@@ -223,8 +221,7 @@ func (m *Member) others() []string {
 	return ids
 }
 
-// majority tells whether a set of members, counted by ok, is one.
-// It counts by the membership of now, on both sides of a change: see changeMembers.
+// majority reports whether ok is true for a majority of the current members.
 func (m *Member) majority(ok func(id string) bool) bool {
 	n, all := 0, m.members()
 	for _, x := range all {
@@ -235,9 +232,8 @@ func (m *Member) majority(ok func(id string) bool) bool {
 	return n > len(all)/2
 }
 
-// send has a member do something, if it lives and is reached. do runs as a task of the receiver; a message may be lost,
-// come late, or overtake another, so that each carries the term and what else its receiver must check.
-// Nobody hears of a loss. do must not hold on to the sender's mutable state: what it needs is copied before.
+// send runs do in a goroutine on the receiver, if it is running and reachable. Messages may be
+// silently lost, delayed or reordered. do must not refer to the sender's mutable state.
 func (m *Member) send(to, name string, bytes int, do func(p *Member)) {
 	node := m.q.nodes[to]
 	if node == nil || m.over() {
@@ -259,15 +255,15 @@ func (m *Member) cluster() dfs.ClusterID {
 	return 0
 }
 
-// sync waits until what was just put into the store is safe.
+// sync waits for the simulated duration of an fsync.
 func (m *Member) sync() {
 	t := m.q.timing
 	_ = m.node.Sleep(m.ctx, world.Spread(m.node.Rand(), t.Sync, t.Spread))
 }
 
-// follow makes this member a follower in a term that is not behind its own.
-// Within a term it keeps the vote (INV-1); only a later term clears it. It does not wait for a sync: forgetting
-// the term is safe as long as no vote and no answer was given in it, and those sync first.
+// becomeFollower makes the member a follower in term, which must not be less than its own. Only a
+// higher term clears the vote. It need not sync, because every vote and acknowledgement in the new
+// term syncs first.
 func (m *Member) follow(term uint64, leaderID string) {
 	if term > m.s.term {
 		m.s.term, m.s.vote = term, ""
@@ -280,26 +276,25 @@ func (m *Member) follow(term uint64, leaderID string) {
 	m.change()
 }
 
-// lose ends our leadership: what is under way has an open outcome, which the next leader will know.
-// Proposals are answered in the order of their entries, so that their proposers go on in an order that follows
-// from the seed.
+// stepDown ends the leadership. Pending proposals fail with an unknown outcome, in index order for
+// determinism.
 func (m *Member) lose() {
-	m.note("leads term %d no more", m.term)
+	m.note("steps down in term %d", m.term)
 	m.term, m.transferring = 0, false
 	m.peers = nil
 	for _, index := range sortedKeys(m.pending) {
-		m.pending[index].resolve(0, dfs.Errorf(dfs.NotLeader, "propose", "", "leadership was lost meanwhile; whether it takes effect is for the next leader to tell"))
+		m.pending[index].resolve(0, dfs.Errorf(dfs.NotLeader, "propose", "", "leadership was lost; the proposal may or may not take effect"))
 	}
 }
 
 func sortedKeys(all map[uint64]*pending) []uint64 { return slices.Sorted(maps.Keys(all)) }
 
-// errClosed says that this member has ended; another may still serve the caller.
+// errClosed returns the error for a stopped member. The caller may retry on another one.
 func errClosed(op string) error {
 	return dfs.Errorf(dfs.Unavailable, op, "", "the journal is closed")
 }
 
-// notLeader is for what was refused and so had no effect here. Of a proposal under way lose says that it is open.
+// notLeader returns the error for a request that requires the leader.
 func (m *Member) notLeader(op string) error {
-	return dfs.Errorf(dfs.NotLeader, op, "", "another member leads, or none does yet: ask for the leader and retry")
+	return dfs.Errorf(dfs.NotLeader, op, "", "this member is not the leader: find the leader and retry")
 }

@@ -12,14 +12,14 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// TestStoreModel: a log that is written, synced, snapshotted, trimmed, cut and taken back by crashes, against a plain list of all entries
-// that there are. The membership is that of the last change in it, however little of the log is left.
+// TestStoreModel compares a store with a plain list of entries under random appends, syncs,
+// snapshots, trims, truncations and crashes.
 func TestStoreModel(t *testing.T) {
 	founded := []journal.Member{{ID: "founder"}}
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		s := &store{}
-		all := []entry{{members: founded}} // by index; the place of 0 stands for the beginning
+		all := []entry{{members: founded}} // indexed by log index; element 0 is a sentinel
 		changeAt := func(index uint64) []journal.Member {
 			for ; all[index].members == nil; index-- {
 			}
@@ -39,14 +39,14 @@ func TestStoreModel(t *testing.T) {
 				all, s.log = append(all, e), append(s.log, e)
 			case k < 8:
 				s.synced = last
-			case k == 8 && last > taken: // another leader has overruled what was not committed
+			case k == 8 && last > taken: // a new leader overwrites uncommitted entries
 				from := taken + 1 + rng.Uint64N(last-taken)
 				all = all[:from]
 				s.cut(from)
 			case k == 9:
 				s.crash()
 				all = all[:s.synced+1]
-			case k == 10 && s.synced > taken: // only what is applied, and so synced, is in a snapshot
+			case k == 10 && s.synced > taken: // snapshots cover only synced entries
 				index := taken + 1 + rng.Uint64N(s.synced-taken)
 				s.snap = &snapshot{index: index, term: all[index].term, members: changeAt(index)}
 			case k == 11 && taken > 0:
@@ -73,13 +73,14 @@ func TestStoreModel(t *testing.T) {
 	}
 }
 
-// TestLogMatchingModel (5.3, INV-2): messages of one leader arrive late, twice and in any order at a follower that has entries of others. What the
-// follower says that it shares it does share, for good.
+// TestLogMatchingModel checks that entries that a follower has acknowledged always match the
+// leader's, even if requests are delayed, duplicated and reordered (section 5.3).
 func TestLogMatchingModel(t *testing.T) {
 	sharedAll := 0
 	for seed := range uint64(25) {
 		rng := rand.New(rand.NewPCG(seed, 5))
-		log := func(shared []entry, parity uint64) []entry { // no entry behind the shared ones is in two logs
+		// Parity keeps the terms of the two suffixes distinct.
+		log := func(shared []entry, parity uint64) []entry {
 			out, term := slices.Clone(shared), uint64(2+parity)
 			for range 1 + rng.IntN(12) {
 				term += 2 * uint64(rng.IntN(4)/3)
@@ -101,18 +102,18 @@ func TestLogMatchingModel(t *testing.T) {
 				}
 				ok, match, _ := m.accept(50, "m2", uint64(prev), prevTerm, entries, rng.Uint64N(uint64(len(theirs)+1)))
 				if ok && match != uint64(prev+len(entries)) || !ok && match >= uint64(prev) {
-					t.Errorf("seed %d: %d entries behind %d are answered %t, %d", seed, len(entries), prev, ok, match)
+					t.Errorf("seed %d: %d entries after %d got the response %t, %d", seed, len(entries), prev, ok, match)
 				}
 				if ok {
 					agreed = max(agreed, match)
 				}
 				if m.s.last() < agreed || m.s.synced < agreed || m.commit > agreed {
-					t.Errorf("seed %d: %d were agreed on; the log ends at %d, is safe to %d and committed to %d", seed, agreed, m.s.last(), m.s.synced, m.commit)
+					t.Errorf("seed %d: %d were acknowledged; the log ends at %d, is synced to %d and committed to %d", seed, agreed, m.s.last(), m.s.synced, m.commit)
 					return
 				}
 				for i := range agreed {
 					if m.s.log[i].term != theirs[i].term {
-						t.Errorf("seed %d: entry %d of %d that were agreed on is of term %d, want %d", seed, i+1, agreed, m.s.log[i].term, theirs[i].term)
+						t.Errorf("seed %d: entry %d of %d acknowledged ones has term %d, want %d", seed, i+1, agreed, m.s.log[i].term, theirs[i].term)
 						return
 					}
 				}
@@ -123,12 +124,12 @@ func TestLogMatchingModel(t *testing.T) {
 		}
 	}
 	if sharedAll < 10 {
-		t.Errorf("%d followers of 25 came to have all: the test shows little", sharedAll)
+		t.Errorf("only %d of 25 followers caught up, too few for a meaningful test", sharedAll)
 	}
 }
 
-// TestMajorities (5.4.2): of quorums of any size the leader commits the most that more than half of the members have, whoever they are, and
-// counts nobody who is no member.
+// TestMajorities checks that, for any cluster size, the leader commits the highest index that a
+// majority has and ignores non-members (section 5.4.2).
 func TestMajorities(t *testing.T) {
 	f, m := single(t, terms(3, 3, 3, 3, 3, 3, 3, 3, 3), 3)
 	rng := rand.New(rand.NewPCG(1, 8))
@@ -142,7 +143,7 @@ func TestMajorities(t *testing.T) {
 			for i := range rng.IntN(7) {
 				id := fmt.Sprint("p", i)
 				members, have = append(members, journal.Member{ID: id}), append(have, 0)
-				if rng.IntN(5) > 0 { // else it was just added, and nothing is known of it
+				if rng.IntN(5) > 0 { // otherwise it was just added and has no progress
 					have[i+1] = rng.Uint64N(10)
 					m.peers[id] = &progress{match: have[i+1]}
 				}
@@ -177,8 +178,8 @@ func TestMajorities(t *testing.T) {
 	})
 }
 
-// TestCommitIndexIsReached: who waits for the commit index waits for an entry that the state machine gets, and never for one of the journal's
-// own.
+// TestCommitIndexSkipsInternalEntries checks that CommitIndex returns only indexes that reach the
+// state machine.
 func TestCommitIndexIsReached(t *testing.T) {
 	log := terms(1, 1, 1, 1, 1, 1)
 	log[0].data, log[3].data, log[4].data = nil, nil, nil // elections and barriers
@@ -187,15 +188,15 @@ func TestCommitIndexIsReached(t *testing.T) {
 		for commit, want := range map[uint64]uint64{0: 0, 1: 0, 2: 2, 3: 3, 4: 3, 5: 3, 6: 6} {
 			m.commit = commit
 			if got := m.CommitIndex(); got != want {
-				t.Errorf("committed to %d: readers wait for %d, want %d", commit, got, want)
+				t.Errorf("commit %d: CommitIndex = %d, want %d", commit, got, want)
 			}
 		}
 		m.commit = 0
 	})
 }
 
-// TestWhoTakesOver: leadership goes to the follower that lacks least, and of equal ones to the first of the membership: the choice must follow
-// from the seed.
+// TestTransferTarget checks that a transfer picks the most advanced follower, and the first in
+// membership order on a tie.
 func TestWhoTakesOver(t *testing.T) {
 	f, m := single(t, terms(1), 1)
 	f.as(0, func() {
@@ -211,13 +212,13 @@ func TestWhoTakesOver(t *testing.T) {
 				m.peers[id] = &progress{match: match}
 			}
 			if got := m.mostAdvanced(); got != c.want {
-				t.Errorf("%v: %q would take over, want %q", c.match, got, c.want)
+				t.Errorf("%v: target = %q, want %q", c.match, got, c.want)
 			}
 		}
 	})
 }
 
-// stateAt is a state machine of which only is known how much it has applied.
+// stateAt is a stub state machine that has only an applied index.
 type stateAt struct {
 	journal.StateMachine
 	applied uint64
@@ -225,8 +226,8 @@ type stateAt struct {
 
 func (s stateAt) AppliedIndex() uint64 { return s.applied }
 
-// TestRecover: where a member goes on after a crash, by what its state, its log and its snapshot have; what is missing between them was
-// acknowledged, and is told instead of served without.
+// TestRecover checks the applied index after a restart for combinations of state, log and snapshot,
+// and that gaps between them are reported.
 func TestRecover(t *testing.T) {
 	log := terms(1, 1, 1, 1, 1, 1, 1)
 	snap := func(index, state uint64) *snapshot { return &snapshot{index: index, term: 1, state: state} }
@@ -234,17 +235,17 @@ func TestRecover(t *testing.T) {
 		name    string
 		s       store
 		state   uint64
-		applied uint64 // and committed, as far as is known
+		applied uint64 // also the expected commit index
 		says    string
 	}{
 		{"the first start", store{}, 0, 0, ""},
 		{"a state that is behind", store{log: log}, 3, 3, ""},
 		{"a state that has all", store{log: log}, 7, 7, ""},
 		{"a state without its log", store{log: log[:2]}, 3, 0, "acknowledged are missing"},
-		{"behind a snapshot", store{log: log[4:], trimmed: 4, snap: snap(4, 4)}, 6, 6, ""},
+		{"a state after the snapshot", store{log: log[4:], trimmed: 4, snap: snap(4, 4)}, 6, 6, ""},
 		{"at the snapshot", store{log: log[4:], trimmed: 4, snap: snap(4, 4)}, 4, 4, ""},
-		{"a snapshot of which the log was kept", store{log: log, snap: snap(5, 5)}, 5, 5, ""},
-		{"a snapshot that was taken while entries came", store{log: log[:5], snap: snap(4, 6)}, 6, 5, ""},
+		{"a snapshot with an untrimmed log", store{log: log, snap: snap(5, 5)}, 5, 5, ""},
+		{"a snapshot whose state is ahead of its index", store{log: log[:5], snap: snap(4, 6)}, 6, 5, ""},
 		{"a state that is ahead of both", store{log: log[:5], snap: snap(4, 6)}, 7, 0, "acknowledged are missing"},
 		{"a log that begins too late", store{log: log[4:], trimmed: 4}, 2, 0, "the log begins at 5"},
 		{"a log that begins where the state ends", store{log: log[4:], trimmed: 4}, 4, 4, ""},
@@ -260,7 +261,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// TestWaiting: a change wakes those whose condition holds and nobody else; who gives up leaves nothing behind; and the member's end wakes all.
+// TestWaiting checks that notify wakes only the waiters whose condition holds, that a timed-out
+// waiter is removed, and that Close wakes all.
 func TestWaiting(t *testing.T) {
 	f, m := single(t, nil, 1)
 	f.as(0, func() {
@@ -281,7 +283,7 @@ func TestWaiting(t *testing.T) {
 		pause := func() { _ = f.nodes[0].Sleep(background, 10*time.Millisecond) }
 		pause()
 		if err, gone := woken["never"]; len(woken) != 1 || !gone || err == nil || len(m.waiters) != before+3 {
-			t.Errorf("one gave up: %v, %d wait", woken, len(m.waiters)-before)
+			t.Errorf("after a timeout: %v, %d waiting", woken, len(m.waiters)-before)
 		}
 		for value = 1; value <= 2; value++ {
 			m.change()
@@ -299,7 +301,7 @@ func TestWaiting(t *testing.T) {
 		}
 		pause()
 		if !dfs.IsKind(woken["at the end"], dfs.Unavailable) || len(m.waiters) != 0 {
-			t.Errorf("after the end: %v, %d wait", woken["at the end"], len(m.waiters))
+			t.Errorf("after Close: %v, %d waiting", woken["at the end"], len(m.waiters))
 		}
 	})
 }

@@ -1,40 +1,42 @@
-// Package simjournal is a replicated log for the simulator: Raft (Ongaro and Ousterhout 2014: terms, elections with
-// pre-vote, log matching, commitment by majority of the leader's term, leader completeness, single-server membership
-// changes, leadership transfer) on the tasks, clock, network and disks of a simulated world, so that it follows from the
-// seed, which hashicorp/raft, with a clock and randomness of its own, does not. It stands in front of the production state
-// machine in the place of raftjournal and keeps the same contract (package journal).
+// Package simjournal is a deterministic Raft implementation for the simulator. It replaces
+// raftjournal, whose hashicorp/raft uses the real clock and its own randomness, and implements the
+// same journal.Journal contract. It supports pre-vote, snapshots, single-server membership changes
+// and leadership transfer. Section numbers refer to Ongaro and Ousterhout (2014), or to Ongaro's
+// dissertation where noted.
 //
-// What a member must not lose lies in its store, which outlives the process: term, vote, log and snapshot. An append takes
-// effect there when the disk has synced it; a crash takes the store back to what was synced. Everything else is the
-// member's memory and goes with it.
+// Each member's term, vote, log and snapshot are in a store that outlives the process. A crash
+// discards the unsynced part of the log and all other state.
 //
-// # What holds
+// # Invariants
 //
-// INV-1: a term has at most one leader: a vote is in the store, and synced, before it is given. INV-2: two logs that have
-// an entry of one index and term agree up to it: a follower takes entries only behind one that it shares with the leader.
-// INV-3: what is committed stays: a leader counts a majority for entries of its own term only, and a vote goes to nobody
-// whose log is behind. INV-4: the state machine never has an entry that the log, after a crash, could miss: it is given
-// committed entries only, and those only when they are synced here, too. Member.take panics when a committed entry would be overwritten.
+//   - Election safety: a term has at most one leader, because a vote is synced before it is
+//     granted.
+//   - Log matching: two logs with an entry of the same index and term are identical up to that
+//     entry.
+//   - Leader completeness: a committed entry is never overwritten. Member.storeEntry panics if it
+//     would be.
+//   - The state machine receives only entries that are committed and synced locally, so it is never
+//     ahead of the log after a crash.
 //
 // # Empty members and other clusters
 //
-// The rules are raftjournal's. A member that starts on an empty store may have lost entries that it
-// acknowledged, so it is a learner: it neither votes nor campaigns until it has caught up with a
-// leader. Empty members found a cluster only if all founders are reachable and empty. Members ignore
-// messages from another cluster.
+// The rules are those of raftjournal. A member that starts on an empty store may have lost entries
+// that it acknowledged, so it is a learner: it neither votes nor campaigns until it has caught up
+// with a leader. Empty members bootstrap a cluster only if all initial members are reachable and
+// empty. Members ignore messages from another cluster.
 //
-// # The life of a proposal
+// # Proposals
 //
-// Propose waits for one of a few slots, appends to the leader's log, and returns. The sync task makes the log safe, all
-// that has come meanwhile at once, while a replicate task for each peer sends it what it lacks, one message at a time.
-// Each answer and each sync may advance the commit index; the apply task then gives the entries to the state machine and
-// answers their proposers. A leader that steps down answers them NotLeader: the outcome is open.
+// Propose waits for a slot, appends to the leader's log, and returns. One goroutine syncs the log
+// in batches, and one per peer replicates it, a message at a time. Each acknowledgement or sync may
+// advance the commit index, after which the apply goroutine passes the entries to the state machine
+// and completes the proposals.
 //
 // # Waiting
 //
-// A member's tasks wait for conditions on its fields (Member.until): whatever changes a field calls change, which wakes
-// all of them. Whoever has waited looks again at everything it knew: the term, the role and the log may be others, and the
-// member may be over. Code between two waits is atomic, since one task runs at a time.
+// Goroutines wait for conditions on the member's fields with Member.waitUntil, and code that
+// changes a field calls Member.notify. After any wait, the term, the role and the log may have
+// changed, and the member may have stopped.
 package simjournal
 
 import (
@@ -48,16 +50,15 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// Timing is how soon members notice each other's ends, as raftjournal has it.
-// Lease is below Heartbeat, so that a leader that is cut off steps down about when its followers elect another.
-// Safety does not rest on it.
+// Timing holds the journal's timeouts and costs. Lease is shorter than Heartbeat, so that a
+// partitioned leader steps down before its followers elect another. Safety does not depend on that.
 type Timing struct {
-	Heartbeat time.Duration // a follower that hears nothing for this long, and up to twice, asks for votes
-	Lease     time.Duration // a leader that hears of no majority for this long steps down
-	Sync      time.Duration // a write to the log, until it is safe
-	Snapshot  int           // after so many entries one is taken; 0: 100,000
-	Spread    float64       // of Sync, which is the median then; see world.Spread
-	Entry     time.Duration // of a core, for each entry that is written
+	Heartbeat time.Duration // a follower campaigns after one to two times this without a leader
+	Lease     time.Duration // a leader steps down after this long without a majority
+	Sync      time.Duration // duration of a log fsync
+	Snapshot  int           // entries between snapshots; 0 means 100,000
+	Spread    float64       // variability of Sync, which is the median; see world.LogNormal
+	Entry     time.Duration // CPU time per entry written
 }
 
 func (t Timing) snapshot() int {
@@ -67,12 +68,11 @@ func (t Timing) snapshot() int {
 	return snapshotEntries
 }
 
-// DefaultTiming is raftjournal's.
+// DefaultTiming matches the defaults of raftjournal.
 var DefaultTiming = Timing{Heartbeat: 250 * time.Millisecond, Lease: 200 * time.Millisecond, Sync: 300 * time.Microsecond}
 
-// Quorum is the set of stores of one replicated log, and the members that live.
-// It stands for disks and for the wiring: members find each other by id here and talk through the network's Post
-// only. Addresses in the membership are not dialled.
+// Quorum holds the stores and the running members of one Raft cluster. Members look each other up
+// by ID and communicate through Net.SendDatagram; their addresses are unused.
 type Quorum struct {
 	w       *world.World
 	timing  Timing
@@ -82,16 +82,16 @@ type Quorum struct {
 	nodes   map[string]*world.Node
 }
 
-// NewQuorum makes a quorum of the given founders, none of which lives yet.
+// NewQuorum returns a cluster with the given initial members, none of which is running.
 func NewQuorum(w *world.World, founders []journal.Member, timing Timing) *Quorum {
 	return &Quorum{w: w, timing: timing, founded: founders, stores: map[string]*store{}, live: map[string]*Member{}, nodes: map[string]*world.Node{}}
 }
 
-// entry is one record of the log. data is nil in those of the journal's own.
+// entry is one log record. data is nil in internal entries (no-ops and membership changes).
 type entry struct {
 	index, term uint64
 	data        []byte
-	members     []journal.Member // of a change of membership
+	members     []journal.Member // set in a membership change
 }
 
 func (e *entry) own() bool { return e.data == nil }
@@ -100,38 +100,38 @@ const entryOverheadBytes = 32
 
 func (e *entry) size() int { return len(e.data) + entryOverheadBytes }
 
-// snapshot is the state up to an index.
-// It is immutable once made: leader and followers share it.
+// snapshot is the state up to an index. It is immutable and shared between members.
 type snapshot struct {
 	index, term uint64
-	state       uint64 // what the state machine called its index: it may be ahead
+	state       uint64 // the state machine's applied index, which may be ahead of index
 	members     []journal.Member
 	files       map[string][]byte
 }
 
-// store is what a member has on its disk.
-// INV-1: synced is never above last. INV-2: log has no gaps and begins right after trimmed. Term, vote and
-// snapshot are set in memory and then waited for (Member.sync); the model does not take them back at a crash
-// during that wait, which is the luckier of two right outcomes.
+// store is a member's durable state. synced never exceeds last, and log is contiguous from
+// trimmed+1.
+//
+// The term, vote and snapshot become durable as soon as they are set; the model does not lose them
+// in a crash during the following Member.sync.
 type store struct {
 	term    uint64
 	vote    string
 	snap    *snapshot
-	log     []entry // after what was trimmed, without gaps
-	synced  uint64  // the last index that a crash leaves
-	trimmed uint64  // index before the first of log
-	before  uint64  // its term
+	log     []entry // entries after trimmed
+	synced  uint64  // last index that survives a crash
+	trimmed uint64  // index of the last compacted entry
+	before  uint64  // term of that entry
 
-	recovered dfs.Cluster // the identity that Quorum.Recover gave it; zero: the state has the identity
-	learner   bool        // it started empty and has not caught up or taken part in the founding election
+	recovered dfs.Cluster // identity set by Quorum.Recover; if zero, the state machine has it
+	learner   bool        // it started empty and has not caught up or taken part in the bootstrap election
 
-	scanned uint64           // up to where the log was looked through for changes of membership
-	changed []journal.Member // the last of them; nil: none
+	scanned uint64           // last index scanned for membership changes
+	changed []journal.Member // latest membership change found, or nil
 }
 
 func (s *store) last() uint64 { return s.trimmed + uint64(len(s.log)) }
 
-// first is the index of the oldest entry in the log; 0 when it is empty.
+// first returns the index of the oldest entry, or 0 if the log is empty.
 func (s *store) first() uint64 {
 	if len(s.log) == 0 {
 		return 0
@@ -139,7 +139,7 @@ func (s *store) first() uint64 {
 	return s.trimmed + 1
 }
 
-// at is the entry at index; nil when the log does not have it.
+// at returns the entry at index, or nil if the log does not have it.
 func (s *store) at(index uint64) *entry {
 	if index <= s.trimmed || index > s.last() {
 		return nil
@@ -147,9 +147,8 @@ func (s *store) at(index uint64) *entry {
 	return &s.log[index-s.trimmed-1]
 }
 
-// termAt is the term of the entry at index, as far as it is known.
-// Unknown is what was trimmed and what is not there yet. Of the snapshot's own index the term stays known, which
-// the check of section 5.3 needs for the first entry behind it.
+// termAt returns the term of the entry at index, and whether it is known. It stays known for the
+// last compacted entry and the snapshot's index, which the consistency check of section 5.3 needs.
 func (s *store) termAt(index uint64) (uint64, bool) {
 	if e := s.at(index); e != nil {
 		return e.term, true
@@ -163,8 +162,7 @@ func (s *store) termAt(index uint64) (uint64, bool) {
 	return 0, false
 }
 
-// cut drops the entries from index on.
-// What was synced of them does not count any more: entries that take their places must be synced themselves.
+// truncate removes the entries from index on. Their replacements must be synced again.
 func (s *store) cut(index uint64) {
 	if index <= s.last() {
 		s.log = s.log[:index-s.trimmed-1]
@@ -173,8 +171,7 @@ func (s *store) cut(index uint64) {
 	}
 }
 
-// trim drops the entries up to index.
-// A new slice, since the old one would keep all trimmed entries in memory.
+// trim removes the entries up to index. It copies the rest, so that their memory can be freed.
 func (s *store) trim(index uint64) {
 	if index <= s.trimmed {
 		return
@@ -183,18 +180,17 @@ func (s *store) trim(index uint64) {
 	term, _ := s.termAt(index)
 	s.log = append([]entry(nil), s.log[index-s.trimmed:]...)
 	s.trimmed, s.before = index, term
-	s.scanned, s.changed = index, nil // the snapshot has what was trimmed
+	s.scanned, s.changed = index, nil // the snapshot covers the trimmed entries
 }
 
-// crash takes the store back to what was synced.
+// crash discards the unsynced entries.
 func (s *store) crash() { s.cut(s.synced + 1) }
 
-// members is the membership by the last change in the log, whether committed or not, as Raft has it.
-// Section 4.1 of the dissertation: a server uses the newest configuration in its log, since a majority counted by
-// an older one could miss the new members. Each entry is looked at once: a leader asks with every answer that it gets.
+// members returns the latest membership in the log, committed or not (dissertation, section 4.1).
+// It scans each entry only once, because the leader calls it for every response.
 func (s *store) members(founded []journal.Member) []journal.Member {
 	if s.scanned < s.trimmed {
-		s.scanned, s.changed = s.trimmed, nil // a snapshot came, and has what was trimmed
+		s.scanned, s.changed = s.trimmed, nil // a snapshot was installed
 	}
 	for ; s.scanned < s.last(); s.scanned++ {
 		if m := s.at(s.scanned + 1).members; m != nil {
@@ -210,7 +206,7 @@ func (s *store) members(founded []journal.Member) []journal.Member {
 	return founded
 }
 
-// Committed is the last entry that a member which lives knows to be committed.
+// Committed returns the highest commit index of any running member.
 func (q *Quorum) Committed() uint64 {
 	most := uint64(0)
 	for _, id := range slices.Sorted(maps.Keys(q.live)) {
@@ -219,22 +215,23 @@ func (q *Quorum) Committed() uint64 {
 	return most
 }
 
-// Wipe forgets what a dead member has on its disk.
+// Wipe erases the store of a stopped member.
 func (q *Quorum) Wipe(id string) { delete(q.stores, id) }
 
 // Disk is what a member has stored. The zero value is an empty disk.
 type Disk struct{ s *store }
 
-// SwapDisk gives a dead member another disk, and returns the former one.
+// SwapDisk replaces the disk of a stopped member and returns the previous one.
 func (q *Quorum) SwapDisk(id string, d Disk) Disk {
 	former := Disk{q.stores[id]}
 	q.stores[id] = d.s
 	return former
 }
 
-// Recover models the recovery from a lost majority. All founders must be dead. The one with the most
-// recent log survives, so no committed entry is lost, and continues under the identity c. The others
-// get a copy of its log, as if they had been added again. Recover returns the survivor's ID.
+// Recover models the recovery from a lost majority. All initial members must be stopped. The one
+// with the most recent log survives, so no committed entry is lost, and continues under the
+// identity c. The others get a copy of its log, as if they had been added again. Recover returns
+// the survivor's ID.
 func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 	lastTerm := func(s *store) uint64 { term, _ := s.termAt(s.last()); return term }
 	survivor = slices.MaxFunc(q.founded, func(a, b journal.Member) int {
@@ -250,15 +247,16 @@ func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 	return survivor
 }
 
-// HasLearner reports whether some founder has an empty disk or has not caught up since it had one.
+// HasLearner reports whether some initial member has an empty disk or is still catching up from
+// one.
 func (q *Quorum) HasLearner() bool {
 	return slices.ContainsFunc(q.founded, func(m journal.Member) bool {
 		return q.stores[m.ID] == nil || q.stores[m.ID].learner
 	})
 }
 
-// Crashed is called when a member's process has ended without Close.
-// The network's own death is world.Node.Crash, which comes first: no task of the member runs any more.
+// Crashed discards a member's unsynced state after its process has crashed. Call it after
+// world.Node.Crash.
 func (q *Quorum) Crashed(id string) {
 	if m := q.live[id]; m != nil {
 		m.dead = true

@@ -10,9 +10,8 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// append puts an entry of the leader's at the end of its log, and returns its index.
-// It is not safe when this returns: the sync task makes it so, and replication does not wait for that
-// (dissertation, section 10.2.1): the leader's own copy counts only once synced, in advance.
+// append appends an entry to the leader's log and returns its index. The local sync runs in
+// parallel with replication (dissertation, section 10.2.1).
 func (m *Member) append(e entry) uint64 {
 	e.index, e.term = m.s.last()+1, m.s.term
 	m.s.log = append(m.s.log, e)
@@ -20,9 +19,7 @@ func (m *Member) append(e entry) uint64 {
 	return e.index
 }
 
-// syncLog makes the log safe, all that has come since the last time at once.
-// One sync is under way at a time, and takes along what has come before it began. What was appended during it
-// waits for the next.
+// syncLog syncs the log in batches. Entries appended during a sync wait for the next one.
 func (m *Member) syncLog() {
 	for m.until(m.ctx, "", func() bool { return m.s.synced < m.s.last() }) == nil {
 		target, cuts := m.s.last(), m.cuts
@@ -33,7 +30,7 @@ func (m *Member) syncLog() {
 		if m.over() {
 			return
 		}
-		if cuts == m.cuts { // else what was synced is not what is there now
+		if cuts == m.cuts { // a truncation invalidates the sync
 			m.s.synced = max(m.s.synced, target)
 			m.advance()
 			m.change()
@@ -41,10 +38,9 @@ func (m *Member) syncLog() {
 	}
 }
 
-// advance commits what a majority has, if it is of this term: older entries are committed with it (Raft section 5.4.2).
-// An entry of an earlier term that a majority has can still be overwritten by a leader that lacks it (figure 8 of
-// the paper), which is why it is not counted. The leader's own sync is one vote among others and may be the last
-// to come. The membership is that at the end of the log, also for entries before the change.
+// advanceCommit commits the highest entry of the current term that a majority has synced, and with
+// it all earlier ones. Replicas of older terms do not count, because such an entry can still be
+// overwritten (section 5.4.2, figure 8). The leader's own sync counts like any other member's.
 func (m *Member) advance() {
 	if m.role != leader {
 		return
@@ -68,10 +64,9 @@ func (m *Member) advance() {
 	}
 }
 
-// replicate keeps one peer up to date for one term: a message at a time, at least one in each beat. A
-// message is under way until its answer or, since either may be lost, for a heartbeat at most.
-// One message at a time bounds what is under way to a slow peer, and makes batches grow with the delay. It ends
-// with the leadership, the term, or the peer's membership (peers has another progress then, or none).
+// replicate sends entries or heartbeats to one peer until the term, the leadership or the peer's
+// membership ends. It keeps one message in flight, which bounds the backlog of a slow peer and
+// batches entries. It resends after a heartbeat timeout without a response.
 func (m *Member) replicate(id string, term uint64) {
 	p := m.peers[id]
 	beat := m.q.timing.Heartbeat / beatsInHeartbeat
@@ -92,11 +87,11 @@ func (m *Member) replicate(id string, term uint64) {
 	}
 }
 
-// snapshotPatience is how many heartbeats a snapshot may take before it is sent again: it may have been lost.
+// snapshotTimeoutHeartbeats is the number of heartbeat timeouts after which a snapshot is resent.
 const snapshotPatience = 8
 
-// keepAlive waits for the answer to a snapshot, and has the peer hear of its leader meanwhile: it takes long, and a peer
-// that hears nothing asks for votes.
+// keepAlive sends heartbeats while it waits for the response to a snapshot, so that the peer does
+// not start an election.
 func (m *Member) keepAlive(id string, p *progress, term uint64, beat time.Duration) {
 	over := func() bool { return !p.waiting || m.role != leader || m.s.term != term }
 	for range snapshotPatience * beatsInHeartbeat {
@@ -107,10 +102,8 @@ func (m *Member) keepAlive(id string, p *progress, term uint64, beat time.Durati
 	}
 }
 
-// hear notes that a leader lives.
-//
-// A leader of a later term, or of this one, is believed at once (section 5.1): a candidate that hears of one gives
-// up (section 5.2).
+// leaderContact handles a message from the leader of the current or a later term. A candidate
+// reverts to follower (sections 5.1 and 5.2).
 func (m *Member) hear(term uint64, from string) {
 	if term < m.s.term {
 		return
@@ -121,10 +114,8 @@ func (m *Member) hear(term uint64, from string) {
 	m.heard = m.now()
 }
 
-// sendEntries sends what comes after what the peer has, or nothing, as a sign of life and of the commit index.
-// prev and its term are the consistency check of section 5.3. The entries are copied when they leave: the leader's
-// log may be trimmed, and in a later role cut, before they arrive. A heartbeat is the same message without entries
-// and passes the same check, so that it moves the commit index only where the logs agree.
+// sendEntries sends an AppendEntries request (section 5.3), which is a heartbeat if it has no
+// entries. It copies the entries, because the log may change before they arrive.
 func (m *Member) sendEntries(id string, p *progress, term uint64) {
 	prev := p.next - 1
 	prevTerm, _ := m.s.termAt(prev)
@@ -142,9 +133,9 @@ func (m *Member) sendEntries(id string, p *progress, term uint64) {
 	})
 }
 
-// answered takes a follower's answer: how far its log agrees with ours. A later term ends the leadership; answers to an
-// earlier one are ignored. match never goes back, since what a follower has synced stays, while next goes back by at least
-// one with each refusal, so that the search for where the logs agree ends.
+// handleResponse processes a follower's response. A higher term deposes the leader, and responses
+// from earlier terms are ignored. match never decreases, and each rejection decreases next, so the
+// search for the common prefix terminates.
 func (m *Member) answered(p *progress, term uint64, ok bool, match, theirs, round uint64) {
 	if theirs > m.s.term {
 		m.heard = m.now()
@@ -166,12 +157,12 @@ func (m *Member) answered(p *progress, term uint64, ok bool, match, theirs, roun
 	m.change()
 }
 
-// accept is a follower's part: it takes entries that continue its log, and answers when they are safe. When they do not
-// continue it, match says where to try next.
-// Answers to the rules of section 5.3: an older term is refused; entries are taken only behind an entry that both
-// have (INV-2); a follower commits no further than the message's own last entry, behind which its log may hold
-// what the leader never had. It waits for its own sync before it says yes, since the leader counts the answer as
-// safe; when its log was cut or its term moved meanwhile, it does not know any more what it has, and says no.
+// appendEntries handles an AppendEntries request (section 5.3). On rejection, match is a hint for
+// the next attempt.
+//
+// It acknowledges only after syncing, and rejects if the log was truncated or the term changed
+// meanwhile. It commits no further than the request's last entry, because later entries may be from
+// another leader.
 func (m *Member) accept(term uint64, from string, prev, prevTerm uint64, entries []entry, commit uint64) (ok bool, match, ours uint64) {
 	if term < m.s.term {
 		return false, 0, m.s.term
@@ -199,9 +190,9 @@ func (m *Member) accept(term uint64, from string, prev, prevTerm uint64, entries
 	return true, last, m.s.term
 }
 
-// take puts one entry of the leader's in its place. What contradicts it was never committed.
-// An entry that is there already stays, and with it those behind: the message may be an old one that was
-// overtaken, and cutting would lose what a later one brought and was acknowledged.
+// storeEntry adds one of the leader's entries, truncating any conflicting suffix. If the entry is
+// already present, the log is left alone, because a delayed request must not remove acknowledged
+// entries.
 func (m *Member) take(e entry) {
 	have, known := m.s.termAt(e.index)
 	if known && have == e.term || e.index <= m.s.trimmed {
@@ -217,12 +208,13 @@ func (m *Member) take(e entry) {
 	m.s.log = append(m.s.log, e)
 }
 
-// ready is how far the state machine may go: what is committed and safe here. A leader can commit by its followers' syncs
-// before its own, and a state that had such an entry would be ahead of its log after a crash (INV-4).
+// applicable returns the highest index that is both committed and synced locally. Followers can
+// commit an entry before the leader has synced it, and applying it then would leave the state ahead
+// of the log after a crash.
 func (m *Member) ready() uint64 { return min(m.commit, m.s.synced) }
 
-// applyLog hands committed entries to the state machine in order.
-// It holds applying, so that a snapshot from the leader is not installed in the middle of a batch.
+// applyLog applies committed entries in order. It holds applying, so that no snapshot is installed
+// in the middle of a batch.
 func (m *Member) applyLog() {
 	for m.until(m.ctx, "", func() bool { return m.ready() > m.applied }) == nil {
 		if m.applying.Lock(m.ctx) != nil {
@@ -234,16 +226,15 @@ func (m *Member) applyLog() {
 	}
 }
 
-// applySome hands over a batch. Entries that the state has already, as after a restart or from a checkpoint ahead
-// of its index, are skipped and answered without a refusal. A proposal whose place an entry of another term has
-// taken did not happen as proposed: its proposer is told NotLeader.
+// applyBatch applies one batch and completes its proposals. It skips entries that the state machine
+// already has. A proposal whose index was taken by an entry of another term fails with NotLeader.
 func (m *Member) applySome() {
 	var batch []journal.Entry
 	var all []entry
 	have := m.sm.AppliedIndex()
 	for i := m.applied + 1; i <= m.ready() && len(all) < maxBatch; i++ {
 		e := m.s.at(i)
-		if e == nil { // a snapshot came meanwhile
+		if e == nil { // a snapshot was installed meanwhile
 			return
 		}
 		all = append(all, *e)
@@ -269,24 +260,25 @@ func (m *Member) applySome() {
 			p.resolve(e.index, answer)
 		}
 		if e.members != nil && m.role == leader && !m.isMember() {
-			m.follow(m.s.term, "") // it has led itself out
+			m.follow(m.s.term, "") // the leader removed itself
 		}
 	}
 }
 
-// pending is a proposal under way. It holds a slot of Member.slots until it is resolved, once, by whatever ends it first:
-// its application, a loss of leadership, or Close. A crash resolves nothing, since the proposer died with its node.
+// pending is a proposal in progress. It holds a slot of Member.slots until it is applied,
+// leadership is lost, or the member is closed.
 type pending struct {
 	m     *Member
 	term  uint64
-	key   uint64 // in Member.pending
+	key   uint64 // its key in Member.pending
 	slot  bool
 	done  host.Event
 	index uint64
 	err   error
 }
 
-// Its slot goes back before done is set, so that whoever wakes can propose again at once.
+// resolve completes the proposal once. It releases the slot first, so that the woken caller can
+// propose again immediately.
 func (p *pending) resolve(index uint64, err error) {
 	if p.done.IsSet() {
 		return
@@ -309,9 +301,8 @@ func (p *pending) Wait(ctx context.Context) (uint64, error) {
 	return p.index, p.err
 }
 
-// Propose implements journal.Journal.
-// The wait for a slot is the only one here, and ctx bounds it; afterwards the proposal stands, whether anybody
-// waits for it or not. data belongs to the journal from then on.
+// Propose implements journal.Journal. It blocks only to wait for a slot, which ctx bounds. It takes
+// ownership of data.
 func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := &pending{m: m, done: m.node.NewEvent()}
 	if len(data) > maxEntryBytes {
@@ -339,5 +330,5 @@ func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 	return p
 }
 
-// patienceOf bounds what a call without a deadline of its own waits for.
+// transferTimeout bounds each wait of a leadership transfer.
 const patienceOf = 10 * time.Second

@@ -13,9 +13,10 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// Each rule of Raft has a test of its own here, on one member that is asked directly. Sections are the extended paper's.
+// These tests check each rule of Raft by calling the handlers of a single member. Section numbers
+// refer to the extended Raft paper.
 
-// terms makes a log whose entries have these terms, from index 1 on.
+// terms returns a log whose entries, starting at index 1, have the given terms.
 func terms(all ...uint64) []entry {
 	var log []entry
 	for i, term := range all {
@@ -24,7 +25,7 @@ func terms(all ...uint64) []entry {
 	return log
 }
 
-// single is a fleet of three of which only the first is asked: the others are cut off.
+// single returns a three-member cluster in which only the first member is running.
 func single(t *testing.T, log []entry, term uint64) (*fleet, *Member) {
 	t.Helper()
 	f := newFleet(t, 1, 3)
@@ -39,14 +40,14 @@ func single(t *testing.T, log []entry, term uint64) (*fleet, *Member) {
 	return f, m
 }
 
-// as runs something as a task of the member's node, to its end.
+// runOn runs do to completion on the node of member i.
 func (f *fleet) as(i int, do func()) {
 	f.t.Helper()
 	ended := false
 	f.nodes[i].Go("test", func() { do(); ended = true })
 	for at := f.w.Sched.Elapsed(); !ended; at += 10 * time.Millisecond {
 		if at > time.Hour {
-			f.t.Fatal("the task does not end")
+			f.t.Fatal("the goroutine does not finish")
 		}
 		f.run(at)
 	}
@@ -60,7 +61,8 @@ func logTerms(m *Member) []uint64 {
 	return all
 }
 
-// TestVotes (5.2, 5.4.1): who gets a vote, by term, by what was voted before, and by whose log is further.
+// TestVotes checks how the term, the previous vote and the log decide a vote (sections 5.2 and
+// 5.4.1).
 func TestVotes(t *testing.T) {
 	for _, c := range []struct {
 		name              string
@@ -102,8 +104,8 @@ func TestVotes(t *testing.T) {
 	}
 }
 
-// TestVoteIsSynced: a vote is safe before it is given: the answer comes after a sync, and a second candidate of the term
-// that asks meanwhile gets none.
+// TestVoteIsSynced checks that a vote is granted only after a sync, and that a second candidate is
+// rejected meanwhile.
 func TestVoteIsSynced(t *testing.T) {
 	f, m := single(t, terms(1), 1)
 	m.q.timing.Sync = 50 * time.Millisecond
@@ -120,11 +122,12 @@ func TestVoteIsSynced(t *testing.T) {
 	})
 }
 
-// TestPreVotes: a pre-vote changes nothing, and is refused by who leads, who hears of a leader, and whose log is further.
+// TestPreVotes checks that a pre-vote changes no state, and is rejected by a leader, by a member
+// with a leader, and by a member with a more recent log.
 func TestPreVotes(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		heard   time.Duration // ago
+		heard   time.Duration // time since the last leader contact
 		role    role
 		last    uint64
 		asked   uint64
@@ -132,7 +135,7 @@ func TestPreVotes(t *testing.T) {
 	}{
 		{"quiet", 300 * time.Millisecond, follower, 2, 3, true},
 		{"nearly a heartbeat ago", DefaultTiming.Heartbeat * 9 / 10, follower, 2, 3, true},
-		{"a leader was just heard of", 10 * time.Millisecond, follower, 2, 3, false},
+		{"recent leader contact", 10 * time.Millisecond, follower, 2, 3, false},
 		{"it leads", time.Hour, leader, 2, 3, false},
 		{"a shorter log", time.Hour, follower, 1, 3, false},
 		{"an older term", time.Hour, follower, 2, 1, false},
@@ -151,8 +154,8 @@ func TestPreVotes(t *testing.T) {
 	}
 }
 
-// TestLogMatching (5.3): what a follower does with entries, by what it has. A refusal says where to try next; entries that
-// contradict are cut with all behind them, and what is there already is not cut by a message that comes late.
+// TestLogMatching checks how a follower handles entries (section 5.3): a rejection carries a hint,
+// conflicts are truncated, and a delayed request truncates nothing.
 func TestLogMatching(t *testing.T) {
 	all := terms(1, 1, 2, 2, 2)
 	for _, c := range []struct {
@@ -163,17 +166,17 @@ func TestLogMatching(t *testing.T) {
 		entries        []entry
 		ok             bool
 		match          uint64
-		want           []uint64 // terms afterwards
+		want           []uint64 // expected terms of the log
 	}{
 		{"to an empty log", nil, 2, 0, 0, all, true, 5, []uint64{1, 1, 2, 2, 2}},
 		{"that continue it", all[:3], 2, 3, 2, all[3:], true, 5, []uint64{1, 1, 2, 2, 2}},
-		{"behind a gap", all[:2], 2, 4, 2, all[4:], false, 2, []uint64{1, 1}},
+		{"after a gap", all[:2], 2, 4, 2, all[4:], false, 2, []uint64{1, 1}},
 		{"after another term", terms(1, 1, 1), 2, 3, 2, all[3:], false, 2, []uint64{1, 1, 1}},
-		{"that contradict", terms(1, 1, 1, 1), 2, 2, 1, all[2:3], true, 3, []uint64{1, 1, 2}},
-		{"that are there already", all, 2, 1, 1, all[1:3], true, 3, []uint64{1, 1, 2, 2, 2}},
-		{"none, a sign of life", all, 2, 5, 2, nil, true, 5, []uint64{1, 1, 2, 2, 2}},
-		{"none, after less than all", all, 2, 3, 2, nil, true, 3, []uint64{1, 1, 2, 2, 2}},
-		{"of an old leader", all[:2], 3, 2, 1, all[2:], false, 0, []uint64{1, 1}},
+		{"conflicting", terms(1, 1, 1, 1), 2, 2, 1, all[2:3], true, 3, []uint64{1, 1, 2}},
+		{"already present", all, 2, 1, 1, all[1:3], true, 3, []uint64{1, 1, 2, 2, 2}},
+		{"heartbeat", all, 2, 5, 2, nil, true, 5, []uint64{1, 1, 2, 2, 2}},
+		{"heartbeat for a prefix", all, 2, 3, 2, nil, true, 3, []uint64{1, 1, 2, 2, 2}},
+		{"from an old leader", all[:2], 3, 2, 1, all[2:], false, 0, []uint64{1, 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f, m := single(t, c.log, c.term)
@@ -183,7 +186,7 @@ func TestLogMatching(t *testing.T) {
 					t.Errorf("%v, match %d, term %d, log %v", ok, match, term, logTerms(m))
 				}
 				if ok && m.s.synced < match {
-					t.Errorf("it answered for %d, and %d are safe", match, m.s.synced)
+					t.Errorf("it acknowledged %d, but synced only %d", match, m.s.synced)
 				}
 				if follows := m.leaderID == "m2"; follows != (c.term <= 2) {
 					t.Errorf("it follows %q", m.leaderID)
@@ -193,8 +196,8 @@ func TestLogMatching(t *testing.T) {
 	}
 }
 
-// TestFollowersCommit (5.3): a follower commits what the leader has, but no more than what it knows to agree: entries of its
-// own behind that may be of another leader.
+// TestFollowersCommit checks that a follower commits no further than the entries that it has
+// verified against the leader (section 5.3).
 func TestFollowersCommit(t *testing.T) {
 	f, m := single(t, terms(1, 1, 1, 1), 1)
 	f.as(0, func() {
@@ -213,7 +216,8 @@ func TestFollowersCommit(t *testing.T) {
 	})
 }
 
-// TestCommitOfTheOwnTerm (5.4.2): a majority commits only entries of the leader's term, the older ones with them.
+// TestCommitOnlyCurrentTerm checks that a majority commits only entries of the leader's term, and
+// older ones with them (section 5.4.2).
 func TestCommitOfTheOwnTerm(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -227,9 +231,9 @@ func TestCommitOfTheOwnTerm(t *testing.T) {
 		{"with one of its own", terms(1, 2, 3), 3, [2]uint64{3, 0}, leader, 3},
 		{"of two, the other is behind", terms(1, 2, 3, 3), 4, [2]uint64{3, 1}, leader, 3},
 		{"by the others, before its own sync", terms(1, 2, 3), 2, [2]uint64{3, 3}, leader, 3},
-		{"by itself and nobody", terms(1, 2, 3), 3, [2]uint64{0, 0}, leader, 0},
+		{"by the leader alone", terms(1, 2, 3), 3, [2]uint64{0, 0}, leader, 0},
 		{"by one other, before its own sync", terms(1, 2, 3), 2, [2]uint64{3, 0}, leader, 0},
-		{"who does not lead", terms(1, 2, 3), 3, [2]uint64{3, 3}, follower, 0},
+		{"as a follower", terms(1, 2, 3), 3, [2]uint64{3, 3}, follower, 0},
 	} {
 		f, m := single(t, c.log, 3)
 		f.as(0, func() {
@@ -245,8 +249,8 @@ func TestCommitOfTheOwnTerm(t *testing.T) {
 	}
 }
 
-// TestResultOf: a leader moves to what a follower says, by less than it had tried, and follows who has a later term; answers
-// to an earlier leadership of its own change nothing.
+// TestHandleResponse checks how responses update a peer's progress, that a higher term deposes the
+// leader, and that stale responses are ignored.
 func TestAnswers(t *testing.T) {
 	f, m := single(t, terms(1, 1, 1, 1, 1), 2)
 	f.as(0, func() {
@@ -266,9 +270,10 @@ func TestAnswers(t *testing.T) {
 		}{
 			{"agrees", 2, true, 3, 4, 3, false},
 			{"is behind", 2, false, 1, 2, 0, false},
-			{"is far ahead with others' entries", 2, false, 9, 3, 0, false}, // at least one back, else it never ends
+			// Next must decrease, or the search never ends.
+			{"is ahead with conflicting entries", 2, false, 9, 3, 0, false},
 			{"has nothing", 2, false, 0, 1, 0, false},
-			{"an answer to an earlier leadership", 1, true, 5, 4, 0, true},
+			{"a response from an earlier term", 1, true, 5, 4, 0, true},
 		} {
 			p := lead()
 			m.answered(p, c.term, c.ok, c.match, 2, 0)
@@ -279,16 +284,16 @@ func TestAnswers(t *testing.T) {
 		p := lead()
 		p.match = 5
 		if m.answered(p, 2, true, 3, 2, 0); p.match != 5 {
-			t.Errorf("a late answer took the match back to %d", p.match)
+			t.Errorf("a delayed response lowered match to %d", p.match)
 		}
 		m.answered(p, 2, true, 5, 7, 0)
 		if m.role != follower || m.s.term != 7 || m.s.vote != "" {
-			t.Errorf("of a later term: role %d, term %d", m.role, m.s.term)
+			t.Errorf("after a higher term: role %d, term %d", m.role, m.s.term)
 		}
 	})
 }
 
-// TestStore: the log's indexes, before and after trims, cuts and a crash.
+// TestStore checks the log's indexes after trims, truncations and a crash.
 func TestStore(t *testing.T) {
 	s := &store{}
 	if s.last() != 0 || s.first() != 0 || s.at(0) != nil || s.at(1) != nil {
@@ -307,7 +312,7 @@ func TestStore(t *testing.T) {
 	if _, ok := s.termAt(1); ok {
 		t.Error("the term of an entry that was trimmed is known")
 	}
-	s.trim(1) // behind already
+	s.trim(1) // already trimmed
 	s.crash()
 	if s.last() != 4 || s.synced != 4 || s.first() != 3 {
 		t.Errorf("after a crash: %+v", s)
@@ -316,7 +321,7 @@ func TestStore(t *testing.T) {
 	if s.last() != 3 || s.synced != 3 {
 		t.Errorf("after a cut: %+v", s)
 	}
-	s.cut(9) // behind the end
+	s.cut(9) // past the end
 	s.trim(100)
 	if s.last() != 3 || s.first() != 0 || s.before != 2 {
 		t.Errorf("after a trim of all: %+v", s)
@@ -335,8 +340,8 @@ func TestStore(t *testing.T) {
 	}
 }
 
-// TestLease: a leader that hears of no majority steps down within its lease and a check, and what was proposed ends with an
-// open outcome; with one other member it stays.
+// TestLease checks that a leader without a majority steps down soon after its lease expires and
+// fails its proposals, and that one with a majority does not.
 func TestLease(t *testing.T) {
 	for _, cut := range []int{1, 2} {
 		f := newFleet(t, 3, 3)
@@ -359,7 +364,8 @@ func TestLease(t *testing.T) {
 	}
 }
 
-// TestReturnDeposesNobody: a member that was cut off for long comes back without a higher term, so the leader stays.
+// TestRejoinKeepsLeader checks that a member that rejoins after a long partition has not raised its
+// term and does not depose the leader.
 func TestReturnDeposesNobody(t *testing.T) {
 	for seed := range uint64(10) {
 		f := newFleet(t, seed, 3)
@@ -383,7 +389,7 @@ func TestReturnDeposesNobody(t *testing.T) {
 	}
 }
 
-// TestWipedMember: one that lost its disk gets everything back, from the log and from a snapshot.
+// TestWipedMember checks that a wiped member catches up, both from the log and from a snapshot.
 func TestWipedMember(t *testing.T) {
 	for _, snapshots := range []bool{false, true} {
 		f := newFleet(t, 5, 3)
@@ -416,7 +422,8 @@ func TestWipedMember(t *testing.T) {
 	}
 }
 
-// TestSnapshotAtEveryPoint: a snapshot by any member after any number of entries, with crashes right after, loses nothing.
+// TestSnapshotAtEveryPoint checks that no entry is lost when a random member takes a snapshot and
+// crashes around the same time.
 func TestSnapshotAtEveryPoint(t *testing.T) {
 	for seed := range uint64(40) {
 		f := newFleet(t, seed, 3)
@@ -450,8 +457,8 @@ func TestSnapshotAtEveryPoint(t *testing.T) {
 	}
 }
 
-// TestMembershipRules: one change at a time, by the leader only, of members that are there; a leader that leads itself out
-// steps down, and the rest elect another.
+// TestMembershipRules checks that only the leader changes the membership, one change at a time, and
+// that a leader that removes itself is replaced.
 func TestMembershipRules(t *testing.T) {
 	f := newFleet(t, 2, 3)
 	f.run(2 * time.Second)
@@ -470,10 +477,10 @@ func TestMembershipRules(t *testing.T) {
 	})
 	f.as(l, func() {
 		if err := m.Remove(background, "nobody"); !dfs.IsKind(err, dfs.InvalidArgument) {
-			t.Errorf("removing nobody: %v", err)
+			t.Errorf("removing an unknown member: %v", err)
 		}
 		if err := m.Transfer(background, "nobody"); !dfs.IsKind(err, dfs.InvalidArgument) {
-			t.Errorf("transferring to nobody: %v", err)
+			t.Errorf("transferring to an unknown member: %v", err)
 		}
 		if err := m.Transfer(background, m.id); err != nil || m.role != leader {
 			t.Errorf("transferring to itself: %v", err)
@@ -487,13 +494,13 @@ func TestMembershipRules(t *testing.T) {
 		}
 		_ = f.nodes[l].Sleep(background, time.Second)
 		if !done || first != nil || m.role == leader {
-			t.Errorf("leading itself out: %v, done %v, leads %v", first, done, m.role == leader)
+			t.Errorf("removing itself: %v, done %v, leads %v", first, done, m.role == leader)
 		}
 	})
 	f.run(f.w.Sched.Elapsed() + 3*time.Second)
 	now := f.leader()
 	if now < 0 || now == l {
-		t.Fatalf("member %d leads after %d led itself out", now, l)
+		t.Fatalf("member %d leads after %d removed itself", now, l)
 	}
 	all, err := f.live[now].Members(background)
 	if err != nil || len(all) != 2 || slices.ContainsFunc(all, func(x journal.Member) bool { return x.ID == f.ids[l] || x.Leader != (x.ID == f.ids[now]) }) {
@@ -501,8 +508,8 @@ func TestMembershipRules(t *testing.T) {
 	}
 }
 
-// TestBounds: a proposal that is too large is refused at once, no more than so many are under way, and one that waits for
-// its turn heeds its context.
+// TestBounds checks the limits on the size and number of proposals, and that a proposal waiting for
+// a slot honors its context.
 func TestBounds(t *testing.T) {
 	f := newFleet(t, 2, 3)
 	f.run(2 * time.Second)
@@ -539,7 +546,7 @@ func TestBounds(t *testing.T) {
 	})
 }
 
-// TestOpenRefusesLoss: a state that is ahead of its log, or behind its beginning, is an error, not a start.
+// TestOpenRefusesLoss checks that Open fails if the state machine is ahead of the log.
 func TestOpenRefusesLoss(t *testing.T) {
 	f := newFleet(t, 4, 3)
 	f.run(2 * time.Second)
@@ -568,8 +575,8 @@ func TestOpenRefusesLoss(t *testing.T) {
 
 func newRecorder(f *fleet, i int) *journaltest.Recorder { return journaltest.NewRecorder(f.nodes[i]) }
 
-// TestAppliesWhatIsSafe (INV-4): a leader whose followers commit an entry before its own disk has it applies it only then: a
-// state that is ahead of its log could not be opened after a crash.
+// TestAppliesOnlySyncedEntries checks that a leader does not apply a committed entry before it has
+// synced the entry locally.
 func TestAppliesWhatIsSafe(t *testing.T) {
 	f, m := single(t, terms(1, 2, 3), 3)
 	m.q.timing.Sync = 50 * time.Millisecond

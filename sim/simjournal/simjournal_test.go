@@ -15,7 +15,7 @@ import (
 
 var background = context.Background()
 
-// fleet is a quorum with its nodes and state machines.
+// testCluster is a Raft cluster with its nodes and state machines.
 type fleet struct {
 	t     *testing.T
 	w     *world.World
@@ -56,7 +56,7 @@ func (f *fleet) open(i int) {
 	})
 }
 
-// crash ends a member; its state machine goes back to what it had flushed.
+// crash crashes a member and reverts its state machine to the last flush.
 func (f *fleet) crash(i int) {
 	f.nodes[i].Crash()
 	f.q.Crashed(f.ids[i])
@@ -69,7 +69,7 @@ func (f *fleet) restart(i int) {
 	f.open(i)
 }
 
-// run runs the world to a time.
+// run runs the simulation until the given time.
 func (f *fleet) run(to time.Duration) {
 	f.t.Helper()
 	if err := f.w.Sched.Run(to); err != nil {
@@ -81,7 +81,7 @@ func (f *fleet) leader() int {
 	return slices.IndexFunc(f.live, func(m *Member) bool { return m != nil && !m.over() && m.role == leader })
 }
 
-// propose has a member's node propose, and tells by ok whether it was acknowledged.
+// propose proposes data on member i and passes the result to done.
 func (f *fleet) propose(i int, data string, done func(err error)) {
 	m := f.live[i]
 	f.nodes[i].Go("proposer", func() {
@@ -100,7 +100,8 @@ func datas(r *journaltest.Recorder) []string {
 	return all
 }
 
-// TestElectsAndReplicates: one leader within a second, and every member has what was acknowledged.
+// TestElectsAndReplicates checks that a leader is elected and that all members receive every
+// acknowledged entry.
 func TestElectsAndReplicates(t *testing.T) {
 	for _, size := range []int{1, 3, 5} {
 		f := newFleet(t, 1, size)
@@ -129,7 +130,7 @@ func TestElectsAndReplicates(t *testing.T) {
 	}
 }
 
-// TestLeaderDies: another takes over within a second of the death.
+// TestLeaderDies checks that a new leader is elected within a second of a crash.
 func TestLeaderDies(t *testing.T) {
 	for seed := range uint64(20) {
 		f := newFleet(t, seed, 3)
@@ -138,15 +139,15 @@ func TestLeaderDies(t *testing.T) {
 		f.crash(old)
 		for at := 2 * time.Second; f.leader() < 0; at += 10 * time.Millisecond {
 			if at > 3*time.Second {
-				t.Fatalf("seed %d: no leader a second after the death of one", seed)
+				t.Fatalf("seed %d: no leader one second after the crash", seed)
 			}
 			f.run(at)
 		}
 	}
 }
 
-// TestChaos: whatever crashes and is cut off, no acknowledged entry is lost or doubled, members agree on every index, a
-// term has one leader, and when it is over the log goes on.
+// TestChaos checks, under random crashes and partitions, that each term has one leader, that
+// members agree, that no acknowledged entry is lost or duplicated, and that the cluster recovers.
 func TestChaos(t *testing.T) {
 	elections, lost := 0, 0
 	for seed := range uint64(50) {
@@ -182,7 +183,7 @@ func TestChaos(t *testing.T) {
 					})
 				}
 			}
-			if rng.IntN(4) == 0 { // in the middle of it
+			if rng.IntN(4) == 0 { // crash while the proposals are in flight
 				victim := rng.IntN(size)
 				if l := f.leader(); l >= 0 && rng.IntN(2) == 0 {
 					victim = l
@@ -210,11 +211,11 @@ func TestChaos(t *testing.T) {
 		f.run(at + 10*time.Second)
 		l := f.leader()
 		if l < 0 {
-			t.Fatalf("seed %d: no leader when all is well again", seed)
+			t.Fatalf("seed %d: no leader after the faults ended", seed)
 		}
 		f.propose(l, "z", func(err error) {
 			if err != nil {
-				t.Errorf("seed %d: the log does not go on: %v", seed, err)
+				t.Errorf("seed %d: a proposal failed after the faults ended: %v", seed, err)
 			}
 		})
 		f.run(at + 15*time.Second)
@@ -239,11 +240,11 @@ func TestChaos(t *testing.T) {
 		elections += len(leaders)
 	}
 	if elections < 100 || lost == 0 {
-		t.Errorf("%d leaders and %d lost proposals in all: the chaos is too tame", elections, lost)
+		t.Errorf("only %d leaders and %d failed proposals, too few for a meaningful test", elections, lost)
 	}
 }
 
-// mischief does one thing to the quorum, or undoes one.
+// randomFault injects or heals one random fault.
 func (f *fleet) mischief(rng *rand.Rand, size int) {
 	i := rng.IntN(size)
 	switch rng.IntN(10) {

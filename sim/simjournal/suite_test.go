@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// virtual is a cluster of the conformance suite in a world of its own.
+// suiteCluster implements the conformance suite's cluster in a simulated world.
 type virtual struct {
 	w     *world.World
 	q     *Quorum
@@ -43,7 +43,7 @@ func (v *virtual) Host(i int) host.Host {
 	return v.nodes[i]
 }
 
-// Open implements journaltest.Cluster. A member that died is on the disk that it left.
+// Open implements journaltest.Cluster. It restarts a crashed node on its existing disk.
 func (v *virtual) Open(i int, sm journal.StateMachine) (journal.Journal, error) {
 	if !v.nodes[i].Alive() {
 		v.between(v.nodes[i].Restart)
@@ -59,7 +59,7 @@ func (v *virtual) Kill(i int) {
 	})
 }
 
-// between does something between two tasks, where worlds change.
+// inTimer runs f in a timer callback, where crashing and restarting nodes is allowed.
 func (v *virtual) between(f func()) {
 	done := v.test.NewEvent()
 	v.w.Sched.After(0, func() {
@@ -77,8 +77,8 @@ func (v *virtual) Member(i int) journal.Member {
 	return journal.Member{ID: v.id(i), Address: v.id(i) + ":1", Voter: true}
 }
 
-// TestConformance: the simulated journal keeps the contract of the real one, of one, three and five members, in the order
-// of many seeds.
+// TestConformance runs the journal conformance suite with one, three and five members and several
+// seeds.
 func TestConformance(t *testing.T) {
 	for _, members := range []int{1, 3, 5} {
 		for seed := range uint64(2) {

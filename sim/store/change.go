@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// set puts a node at a path whose parent is there, and keeps the parent (INV-1).
-// The way up ends at the first directory that is kept already: a path costs its depth once, and one step from then on.
+// set stores a node at a path whose parent exists. It also materializes any declared ancestors,
+// stopping at the first one that is already in the map.
 func (t *tree) set(path string, n *node) {
 	if path == "" {
 		t.root = n
@@ -24,8 +24,8 @@ func (t *tree) set(path string, n *node) {
 	t.nodes.Set(key(dir, name), n)
 }
 
-// detach takes a node off its path: what was declared there must be said to be gone.
-// A node that says "gone" costs as much as a file, so that removing a whole dataset takes memory until its directory goes.
+// detach removes the node at path. A declared node is replaced by a tombstone, which uses memory
+// until its directory is removed.
 func (t *tree) detach(path string) {
 	dir, name := ufs.Split(path)
 	if parent := t.get(dir); parent.below.child(name) != nil {
@@ -35,7 +35,7 @@ func (t *tree) detach(path string) {
 	t.nodes.Delete(key(dir, name))
 }
 
-// forget drops what is said to be gone below an empty directory (INV-2).
+// dropTombstones removes the tombstones in an empty directory.
 func (t *tree) forget(dir string) {
 	var names []string
 	t.stored(dir, "", func(name string, _ *node) bool { names = append(names, name); return true })
@@ -44,7 +44,7 @@ func (t *tree) forget(dir string) {
 	}
 }
 
-// mkdir makes path and its parents, all with the same mode.
+// mkdir creates path and its parents with the same mode.
 func (t *tree) mkdir(op, path string, mode uint32, now time.Time) error {
 	n, err := t.lookup(op, path)
 	switch {
@@ -63,8 +63,7 @@ func (t *tree) mkdir(op, path string, mode uint32, now time.Time) error {
 	return nil
 }
 
-// put makes a file, or gives it another content.
-// The version makes the fingerprint, and never comes back: a content that is written a second time is another one to Forebay.
+// put creates or replaces a file. Each call yields a new fingerprint, even for identical content.
 func (t *tree) put(op, path string, n *node) error {
 	if old := t.get(path); old != nil && old.dir {
 		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
@@ -79,11 +78,11 @@ func (t *tree) put(op, path string, n *node) error {
 	return nil
 }
 
-// canCreate tells whether a file can be written at path.
-// Missing parents are no obstacle: put makes them, as an object store does.
+// canCreate returns an error if a file cannot be created at path. Missing parents are allowed, as
+// in an object store.
 func (t *tree) canCreate(path string) error {
 	if path == "" {
-		return dfs.Errorf(dfs.IsDirectory, "create", path, "give a name below the root")
+		return dfs.Errorf(dfs.IsDirectory, "create", path, "the path must not be the root")
 	}
 	if err := ufs.CheckPath("create", path); err != nil {
 		return err
@@ -98,7 +97,7 @@ func (t *tree) canCreate(path string) error {
 	return nil
 }
 
-// checkReplace returns an error if a file created with o may not take the place of what is at path.
+// checkReplace returns an error if a file created with o may not replace what is at path.
 func (t *tree) checkReplace(op, path string, o ufs.CreateOptions) error {
 	switch old := t.get(path); {
 	case old == nil:
@@ -118,9 +117,9 @@ func (t *tree) remove(path string) error {
 	case err != nil:
 		return err
 	case path == "":
-		return dfs.Errorf(dfs.InvalidArgument, "remove", path, "the root stays: unmount the store instead")
+		return dfs.Errorf(dfs.InvalidArgument, "remove", path, "cannot remove the root")
 	case n.dir && !t.isEmpty(n, path):
-		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove what it holds first")
+		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
 	}
 	if n.dir {
 		t.forget(path)
@@ -129,12 +128,8 @@ func (t *tree) remove(path string) error {
 	return nil
 }
 
-// rename is one step: nobody sees half of it. A directory of a dataset takes its files along at no cost, under their old
-// contents.
-// Everything is checked before anything is changed, since there is no way back from a half.
-//
-// What was declared below a directory moves with its node, whatever their number: the node carries the declaration, and
-// the files' contents follow from the paths at which they were declared first.
+// rename is atomic: it validates everything before making any change. Declared files move with
+// their directory's node in constant time, and keep the content derived from their original paths.
 func (t *tree) rename(from, to string, now time.Time) error {
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
@@ -168,7 +163,8 @@ func (t *tree) rename(from, to string, now time.Time) error {
 	return nil
 }
 
-// move changes the path of all that lies in the map below from, gone nodes included: they hide what moves along.
+// move rekeys all stored descendants of from, including tombstones, which must keep hiding the
+// declared files.
 func (t *tree) move(from, to string) {
 	type child struct {
 		name string

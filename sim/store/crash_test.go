@@ -10,14 +10,14 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// TestCallerDies: a node that dies during a request leaves the store as it was, or with the whole change: what had arrived is done
-// although nobody hears of it. A writer that dies leaves nothing, however much it had written.
+// TestCallerDies checks that a request whose caller crashes is applied completely if it had reached
+// the store, and otherwise not at all. An unfinished write must leave no file.
 func TestCallerDies(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
-		dies  time.Duration // after the request has begun; it arrives in the middle of 100 ms
+		dies  time.Duration // since the request started; it reaches the store after 50 ms
 		do    func(ctx context.Context, h ufs.Store) error
-		there map[string]bool // afterwards
+		there map[string]bool // whether each path must exist afterwards
 	}{
 		{"before it arrives", 40 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e", ufs.RenameOptions{}) }, map[string]bool{"d/0": true, "e/0": false}},
 		{"after it has arrived", 60 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e", ufs.RenameOptions{}) }, map[string]bool{"d/0": false, "e/0": true}},
@@ -33,7 +33,7 @@ func TestCallerDies(t *testing.T) {
 		n := w.NewNode("client", world.NodeConfig{})
 		n.Go("request", func() {
 			err := tt.do(context.Background(), s.On(n))
-			t.Errorf("%s: a dead node was answered %v", tt.name, err)
+			t.Errorf("%s: a crashed node received the response %v", tt.name, err)
 		})
 		w.Sched.After(tt.dies, n.Crash)
 		if err := w.Sched.Run(10 * time.Second); err != nil {
@@ -47,8 +47,8 @@ func TestCallerDies(t *testing.T) {
 	}
 }
 
-// TestBrokenStreams: a stream breaks as often as the model says, whatever the pieces that it comes in, and gives no byte that it does
-// not count.
+// TestBrokenStreams checks that streams fail at the modeled rate and that the byte counter is
+// exact.
 func TestBrokenStreams(t *testing.T) {
 	const files, size = 400, 2 * pieceBytes
 	s, w := empty(t, Model{Breaks: 0.1})
@@ -74,7 +74,8 @@ func TestBrokenStreams(t *testing.T) {
 			}
 		}
 	})
-	if share := float64(broken) / files; share < 0.12 || share > 0.27 { // 1 - 0.9^2, within about three and a half deviations
+	if share := float64(broken) / files; share < 0.12 || share > 0.27 {
+		// 1 - 0.9^2, within about 3.5 standard deviations.
 		t.Errorf("%d of %d streams broke, want about 19 %%", broken, files)
 	}
 	if c := s.Counts(); c.ReadBytes != got || c.Errors != uint64(broken) {

@@ -11,22 +11,23 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Dataset is files that are in the store before the run: Files of them, all of one size, PerDir to a directory.
+// Dataset describes Files generated files of equal size, with PerDir in each directory.
 //
-// A pattern is a name with one number of fixed width, "%06d", so that the order of names is that of numbers. Dir is a path
-// below the store's root, whose last component is a pattern ("train/%04d"), or without a number: then all files are in that
-// one directory, and PerDir means nothing. Files are numbered through, not anew for each directory.
+// File is a name pattern with one fixed-width number, such as "%06d", so that names sort
+// numerically. Dir is a path whose last component may be such a pattern ("train/%04d"); if it is
+// not, all files are in one directory and PerDir is ignored. File numbers continue across
+// directories.
 type Dataset struct {
 	Dir    string
 	File   string
 	Files  int
-	PerDir int // 0: 1000
+	PerDir int // 0 means 1000
 	Size   int64
 }
 
 const defaultPerDir = 1000
 
-// Path is where the i-th file is.
+// Path returns the path of the i-th file.
 func (d Dataset) Path(i int) string {
 	dir := d.Dir
 	if strings.Contains(dir, "%") {
@@ -35,10 +36,10 @@ func (d Dataset) Path(i int) string {
 	return ufs.Join(dir, fmt.Sprintf(d.File, i))
 }
 
-// Content is what the i-th file holds: the first version of what is at its path.
+// Content returns the content of the i-th file, which is version 0 of its path.
 func (d Dataset) Content(i int) content.ID { return content.Of("/"+d.Path(i), 0) }
 
-// perDir is how many files a numbered directory holds; the last one may hold fewer.
+// perDir returns the number of files in each directory but the last.
 func (d Dataset) perDir() int {
 	if d.PerDir <= 0 {
 		return defaultPerDir
@@ -46,7 +47,7 @@ func (d Dataset) perDir() int {
 	return d.PerDir
 }
 
-// pattern is a name with a number in it.
+// pattern is a parsed name pattern.
 type pattern struct {
 	before, after string
 	width         int
@@ -54,27 +55,27 @@ type pattern struct {
 
 var numbered = regexp.MustCompile(`^([^%]*)%0([1-9])d([^%]*)$`)
 
-// parsePattern refuses what would make names that are not in the order of their numbers. most is the largest number.
+// parsePattern parses a pattern and checks that numbers up to limit fit its width.
 func parsePattern(text string, most int) (pattern, error) {
 	m := numbered.FindStringSubmatch(text)
 	if m == nil {
-		return pattern{}, fmt.Errorf("%q is no pattern: want a name with one number of fixed width, such as file-%%06d", text)
+		return pattern{}, fmt.Errorf("%q is no pattern: want a name with one fixed-width number, such as file-%%06d", text)
 	}
 	p := pattern{before: m[1], after: m[3], width: int(m[2][0] - '0')}
 	if len(strconv.Itoa(most)) > p.width {
-		return pattern{}, fmt.Errorf("%q has no room for the number %d: make it wider", text, most)
+		return pattern{}, fmt.Errorf("%q is too narrow for the number %d: make it wider", text, most)
 	}
 	return p, nil
 }
 
-// name is the name for a number, which must fit the width (parsePattern has looked). It is what fmt would make, and several times
-// as fast: listings and searches make millions.
+// name returns the name for a number, which must fit the width. It avoids package fmt, because
+// listings generate millions of names.
 func (p pattern) name(i int) string {
 	n := strconv.Itoa(i)
 	return p.before + strings.Repeat("0", p.width-len(n)) + n + p.after
 }
 
-// index is the number in a name; -1 when the pattern does not make it.
+// index returns the number in name, or -1 if name does not match.
 func (p pattern) index(name string) int {
 	rest, ok := strings.CutPrefix(name, p.before)
 	if !ok {
@@ -94,15 +95,15 @@ func (p pattern) index(name string) int {
 	return i
 }
 
-// set is a dataset that was checked.
+// set is a validated Dataset.
 type set struct {
 	Dataset
-	parent string  // of the numbered directories; the only directory when there are none
-	dirs   pattern // unset when there is one directory
+	parent string  // parent of the numbered directories, or the only directory
+	dirs   pattern // zero if there is only one directory
 	file   pattern
 }
 
-// content is Content without package fmt, which would cost more than all else of a request.
+// content is a faster Dataset.Content that avoids package fmt.
 func (s *set) content(i int) content.ID {
 	dir := s.parent
 	if s.dirs.width > 0 {
@@ -111,7 +112,7 @@ func (s *set) content(i int) content.ID {
 	return content.Of("/"+ufs.Join(dir, s.file.name(i)), 0)
 }
 
-// check tells all that is wrong with a dataset at once.
+// check validates the dataset and reports all errors at once.
 func (d Dataset) check() (*set, error) {
 	s := &set{Dataset: d, parent: d.Dir}
 	s.PerDir = d.perDir()
@@ -142,14 +143,15 @@ func (d Dataset) check() (*set, error) {
 	return s, nil
 }
 
-// level is what a dataset puts into one directory: the numbered directories, or files [first, first+count) of it.
+// level is the part of a dataset in one directory: either the numbered directories or the files
+// [first, first+count).
 type level struct {
 	set          *set
 	directories  bool
 	first, count int
 }
 
-// top is the level of the directory that a dataset is declared in.
+// top returns the level of the directory in which the dataset is declared.
 func (s *set) top() *level {
 	if s.dirs.width == 0 {
 		return &level{set: s, count: s.Files}
@@ -157,7 +159,7 @@ func (s *set) top() *level {
 	return &level{set: s, directories: true, count: (s.Files + s.PerDir - 1) / s.PerDir}
 }
 
-// pattern is what the names of this level are made by.
+// pattern returns the pattern of the level's names.
 func (l *level) pattern() pattern {
 	if l.directories {
 		return l.set.dirs
@@ -165,8 +167,8 @@ func (l *level) pattern() pattern {
 	return l.set.file
 }
 
-// child is the node that the declaration has under a name; nil when it has none. The node is made for the caller: a tree that
-// changes it keeps it.
+// child returns a new node for the declared entry name, or nil. A caller that modifies the node
+// must store it.
 func (l *level) child(name string) *node {
 	if l == nil {
 		return nil
@@ -178,8 +180,8 @@ func (l *level) child(name string) *node {
 	return l.node(i)
 }
 
-// node makes the node of a number, which must be the level's own. A file's fingerprint follows from its content, so that a
-// declared file has the same one whenever it is asked for.
+// node returns a new node for entry i of the level. A file's fingerprint is derived from its
+// content, so it is stable.
 func (l *level) node(i int) *node {
 	if l.directories {
 		first := i * l.set.PerDir
@@ -190,9 +192,7 @@ func (l *level) node(i int) *node {
 	return &node{id: id, size: l.set.Size, mode: 0o644, modTime: before, print: uint64(id)}
 }
 
-// after is the first number whose name is greater than a name. All names of a level have one length, so that this is where
-// a binary search ends.
-// A name that the level does not make has a place among its names all the same: listings go on from any name.
+// after returns the first number whose name sorts after name, which need not match the pattern.
 func (l *level) after(name string) int {
 	low, high := l.first, l.first+l.count
 	for low < high {

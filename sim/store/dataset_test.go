@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// empty is a store that takes no time, with a world that ends with the test.
+// empty returns an empty store in a new world.
 func empty(t testing.TB, m Model) (*Store, *world.World) {
 	t.Helper()
 	w := world.New(1)
@@ -25,7 +25,7 @@ func empty(t testing.TB, m Model) (*Store, *world.World) {
 	return s, w
 }
 
-// names lists a directory from after on, as its owner sees it.
+// names returns the names in dir that sort after after.
 func names(t testing.TB, s ufs.Store, dir, after string) (all []string) {
 	t.Helper()
 	for e, err := range s.List(context.Background(), dir, after) {
@@ -37,11 +37,12 @@ func names(t testing.TB, s ufs.Store, dir, after string) (all []string) {
 	return all
 }
 
-// TestPatterns: a pattern makes names of one width in the order of their numbers, and knows its own names from all others.
+// TestPatterns checks that a pattern generates fixed-width names in numeric order and matches only
+// those names.
 func TestPatterns(t *testing.T) {
 	for _, text := range []string{"", "file", "%d", "%6d", "%00d", "%010d", "%03d-%03d", "%03x", "a%%03d", "%03d%"} {
 		if p, err := parsePattern(text, 1); err == nil {
-			t.Errorf("%q was taken for %+v", text, p)
+			t.Errorf("%q was parsed as %+v", text, p)
 		}
 	}
 	if _, err := parsePattern("f%02d", 99); err != nil {
@@ -64,13 +65,13 @@ func TestPatterns(t *testing.T) {
 	}
 	for _, foreign := range []string{"", "part-", "part-.tar", "part-01.tar", "part-0001.tar", "part-0x1.tar", "part--01.tar", "part-001.tar ", "Part-001.tar", "part-001tar"} {
 		if i := p.index(foreign); i != -1 {
-			t.Errorf("%q is taken for number %d", foreign, i)
+			t.Errorf("%q matches number %d", foreign, i)
 		}
 	}
 }
 
-// FuzzPattern: no name but the one that the pattern makes of a number is taken for that number. A second name would be a file
-// that is there twice, and that a listing does not show.
+// FuzzPattern checks that a pattern matches only the names that it generates. Otherwise a file
+// would exist under a second, unlisted name.
 func FuzzPattern(f *testing.F) {
 	f.Add("train-%04d.rec", "train-0007.rec")
 	f.Add("%01d", "9")
@@ -89,7 +90,8 @@ func FuzzPattern(f *testing.F) {
 	})
 }
 
-// TestDatasetsThatCannotBe are refused with all that is wrong, before anything is in the store.
+// TestInvalidDatasets checks that Declare reports all errors of an invalid dataset and leaves the
+// store unchanged.
 func TestDatasetsThatCannotBe(t *testing.T) {
 	good := Dataset{Dir: "train/%03d", File: "%04d", Files: 2500, PerDir: 1000, Size: 10}
 	for _, test := range []struct {
@@ -112,11 +114,11 @@ func TestDatasetsThatCannotBe(t *testing.T) {
 			test.change(&d)
 			err := s.Declare(d)
 			if err == nil {
-				t.Fatal("it was declared")
+				t.Fatal("Declare succeeded")
 			}
 			for _, want := range test.want {
 				if !strings.Contains(err.Error(), want) {
-					t.Errorf("%q does not say %q", err, want)
+					t.Errorf("%q does not contain %q", err, want)
 				}
 			}
 			if all := names(t, s, "", ""); len(all) != 0 {
@@ -126,8 +128,8 @@ func TestDatasetsThatCannotBe(t *testing.T) {
 	}
 }
 
-// TestDeclaredFiles: what is declared is there under its path, with its content, and in listings from any name on, whatever
-// remains for the last directory.
+// TestDeclaredFiles checks the paths, contents and listings of declared files, including a partial
+// last directory.
 func TestDeclaredFiles(t *testing.T) {
 	for _, d := range []Dataset{
 		{Dir: "a/b/%02d", File: "%05d.x", Files: 25, PerDir: 10, Size: 100},
@@ -150,7 +152,7 @@ func TestDeclaredFiles(t *testing.T) {
 					t.Fatalf("%s is %+v, %v", path, e, err)
 				}
 				if got := string(read(t, s, path)); got != string(d.Content(i).Make(int(d.Size))) {
-					t.Fatalf("%s holds something else", path)
+					t.Fatalf("%s has the wrong content", path)
 				}
 			}
 			for dir, want := range listed {
@@ -164,16 +166,16 @@ func TestDeclaredFiles(t *testing.T) {
 				}
 			}
 			if _, err := s.Look(d.Path(d.Files)); !dfs.IsKind(err, dfs.NotFound) {
-				t.Errorf("the file behind the last: %v", err)
+				t.Errorf("the file after the last: %v", err)
 			}
 			if err := s.Declare(d); err == nil {
-				t.Error("declared over itself")
+				t.Error("a second Declare succeeded")
 			}
 		})
 	}
 }
 
-// read reads a whole file as the store's owner.
+// read reads a whole file.
 func read(t testing.TB, s ufs.Store, path string) []byte {
 	t.Helper()
 	b, err := readRange(context.Background(), s, path, 0, 1<<30)
@@ -183,8 +185,8 @@ func read(t testing.TB, s ufs.Store, path string) []byte {
 	return b
 }
 
-// TestHugeDatasetCostsNothing: a hundred million files are declared, found and listed at the end at once. Were they made, the test
-// would not end.
+// TestHugeDatasetCostsNothing checks that a hundred million files can be declared, looked up and
+// listed without being materialized.
 func TestHugeDatasetCostsNothing(t *testing.T) {
 	s, _ := empty(t, Model{})
 	d := Dataset{Dir: "big/%06d", File: "%09d", Files: 100_000_000, PerDir: 1000, Size: 1 << 40}
@@ -205,8 +207,8 @@ func TestHugeDatasetCostsNothing(t *testing.T) {
 	}
 }
 
-// TestPutIsAnotherVersion: each change behind Forebay's back has a fingerprint that no earlier content of the path had, also when
-// the same bytes come back.
+// TestPutChangesFingerprint checks that every Put gives a new fingerprint, even for the same
+// content.
 func TestPutIsAnotherVersion(t *testing.T) {
 	s, _ := empty(t, Model{})
 	d := Dataset{Dir: "d", File: "%01d", Files: 2, Size: 50}
@@ -231,7 +233,7 @@ func TestPutIsAnotherVersion(t *testing.T) {
 	}
 }
 
-// TestSetContent: the store's fast way to a file's content agrees with the one that readers check by.
+// TestSetContent checks that set.content agrees with Dataset.Content.
 func TestSetContent(t *testing.T) {
 	for _, dir := range []string{"", "flat", "%03d", "a/b/part-%03d.d"} {
 		d := Dataset{Dir: dir, File: "f%04d.bin", Files: 100, PerDir: 7}

@@ -36,7 +36,7 @@ func writeFile(ctx context.Context, s ufs.Store, path string, data []byte) error
 	return err
 }
 
-// snapshot is every path below dir with what is there: a file's bytes, or "/" for a directory.
+// snapshot maps every path below dir to its content, or to "/" for a directory.
 func snapshot(t *testing.T, s ufs.Store, dir string, into map[string]string) map[string]string {
 	t.Helper()
 	last := ""
@@ -63,8 +63,8 @@ func snapshot(t *testing.T, s ufs.Store, dir string, into map[string]string) map
 	return into
 }
 
-// step does one random thing to both stores, which must answer alike. Paths are of few names, those of the dataset among them, so
-// that things meet.
+// step applies one random operation to both stores and compares the results. It uses few names, so
+// that operations collide.
 func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 	ctx := context.Background()
 	path := func() string {
@@ -98,9 +98,8 @@ func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 	return what
 }
 
-// TestDeclaredIsAsWritten: whatever is done to a dataset, nobody can tell it from files that were written one by one. The model is
-// the in-memory driver, which has no declarations: what is moved takes the declared files along (INV-1 of tree), and what was
-// removed neither comes back nor hides what is made in its place (INV-2).
+// TestDeclaredMatchesWritten checks that, under random operations, a declared dataset behaves like
+// the same files written to the in-memory driver.
 func TestDeclaredIsAsWritten(t *testing.T) {
 	d := Dataset{Dir: "set/%02d", File: "f%02d", Files: 11, PerDir: 4, Size: 5}
 	for seed := range uint64(30) {
@@ -133,14 +132,14 @@ func TestDeclaredIsAsWritten(t *testing.T) {
 	}
 }
 
-// TestWrittenContentIsKeptSmall: bytes of a known content are not stored, others are; whatever the pieces that they come in, and
-// wherever the first wrong byte is, the same bytes are read.
+// TestGeneratedContentIsNotStored checks that a sink stores bytes only if they deviate from
+// generated content, and reads back correctly for any chunking.
 func TestWrittenContentIsKeptSmall(t *testing.T) {
 	id := Dataset{Dir: "d", File: "%01d", Files: 1}.Content(0)
 	const size = 4000
 	for _, test := range []struct {
 		name  string
-		wrong int // the byte that is changed; -1: none
+		wrong int // index of the modified byte, or -1
 		plain bool
 	}{{"as declared", -1, false}, {"first byte", 0, true}, {"within the first words", 9, true}, {"in the middle", 1999, true}, {"last byte", size - 1, true}} {
 		for _, pieces := range [][]int{{size}, {1, 2, 3, 5, 7, 11, 13}, {15, 1}, {1000}} {
@@ -160,13 +159,13 @@ func TestWrittenContentIsKeptSmall(t *testing.T) {
 			}
 			got := make([]byte, size-3)
 			if n.fill(got, 3); !slices.Equal(got, data[3:]) {
-				t.Errorf("%s in pieces of %v: other bytes are read than were written", test.name, pieces)
+				t.Errorf("%s in chunks of %v: the bytes read differ from those written", test.name, pieces)
 			}
 		}
 	}
 	var k sink
 	k.add([]byte("ab"))
 	if n := k.node(); n.size != 2 || string(n.data) != "ab" {
-		t.Errorf("two bytes, too few to tell a content, are kept as %q", n.data)
+		t.Errorf("two bytes, too few to identify a content, are stored as %q", n.data)
 	}
 }

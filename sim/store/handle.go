@@ -12,10 +12,10 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// handle is the store as one node sees it, or as its owner does.
+// handle implements ufs.Store for one node, or for direct access.
 type handle struct {
 	s *Store
-	n *world.Node // nil: the owner
+	n *world.Node // nil for direct access
 }
 
 var (
@@ -23,10 +23,11 @@ var (
 	_ ufs.AttrSetter = (*handle)(nil)
 )
 
-// unreachedAfter is how long a request waits for a store that the network does not reach.
+// unreachableTimeout is how long a request waits during a network partition.
 const unreachedAfter = 5 * time.Second
 
-// reached waits in vain when the network is cut between the node and the store, one way or the other.
+// checkReachable times out if the network between the node and the store is cut in either
+// direction.
 func (h *handle) reached(ctx context.Context, op, path string) error {
 	net := h.s.w.Net
 	if !net.IsCut(h.n.Name(), h.s.name) && !net.IsCut(h.s.name, h.n.Name()) {
@@ -35,10 +36,10 @@ func (h *handle) reached(ctx context.Context, op, path string) error {
 	if err := h.n.Sleep(ctx, unreachedAfter); err != nil {
 		return dfs.Wrap(err, op, path)
 	}
-	return dfs.Errorf(dfs.Unavailable, op, path, "the store is not reached: the request timed out")
+	return dfs.Errorf(dfs.Unavailable, op, path, "the store is unreachable: the request timed out")
 }
 
-// wait is a sleep of the node's. A model without times has no events either.
+// wait sleeps for d. It schedules no event if d is zero.
 func (h *handle) wait(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
@@ -46,9 +47,9 @@ func (h *handle) wait(ctx context.Context, d time.Duration) error {
 	return h.n.Sleep(ctx, d)
 }
 
-// request is one request, which the store does when it has arrived: who gives up or dies after that has had it done.
-// do runs within one turn of the world, so that no other node sees half of a change. An owner's request has no time and no
-// refusals, and is not counted.
+// request simulates one request. It runs do atomically when the request reaches the store, even if
+// the caller later times out or crashes. With direct access, do runs immediately and is not
+// counted.
 func (h *handle) request(ctx context.Context, kind Request, path string, do func() error) error {
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, kind.String(), path)
@@ -71,7 +72,7 @@ func (h *handle) request(ctx context.Context, kind Request, path string, do func
 	}
 	if err == nil && lost {
 		h.s.counts.Errors++
-		return dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store's answer was lost: try again")
+		return dfs.Errorf(dfs.Unavailable, kind.String(), path, "the response was lost: try again")
 	}
 	return err
 }
@@ -84,8 +85,8 @@ func (h *handle) Stat(ctx context.Context, path string) (e ufs.Entry, err error)
 
 const listPage = 1000
 
-// List implements ufs.Store. Each page is a request. Entries made or removed meanwhile may or may not be seen.
-// A page that fails ends the listing: production's wrappers go on from the last name.
+// List implements ufs.Store. Each page is one request, and a failed page ends the listing.
+// Concurrent changes may or may not be visible.
 func (h *handle) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return func(yield func(ufs.Entry, error) bool) {
 		for {
@@ -111,8 +112,8 @@ func (h *handle) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 	}
 }
 
-// Open implements ufs.Store. The reader keeps the content that was there, whatever becomes of the path.
-// A range behind the end is empty, as the contract has it.
+// Open implements ufs.Store. The reader is unaffected by later changes to the path. A range past
+// the end is empty.
 func (h *handle) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	var r *reader
 	err := h.request(ctx, Open, path, func() error {
@@ -137,8 +138,8 @@ func (h *handle) Open(ctx context.Context, path string, offset, length int64) (i
 	return r, nil
 }
 
-// Create implements ufs.Store. It looks whether path can be made now; Commit looks again.
-// Nothing is there before Commit, so that a writer who dies leaves nothing.
+// Create implements ufs.Store. It checks that path can be created, and Commit checks again. The
+// file does not exist before Commit.
 func (h *handle) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	check := func() error { return cmp.Or(h.s.files.checkReplace("create", path, o), h.s.files.canCreate(path)) }
 	if err := h.request(ctx, Create, path, check); err != nil {
@@ -194,7 +195,7 @@ func (h *handle) Symlink(ctx context.Context, path, target string, a ufs.Attribu
 	})
 }
 
-// SetAttr implements ufs.AttrSetter. Nobody checks that owner and group exist anywhere.
+// SetAttr implements ufs.AttrSetter. It does not validate the owner or the group.
 func (h *handle) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error {
 	return h.request(ctx, SetAttr, path, func() error {
 		old, err := h.s.files.lookup("set attributes", path)
@@ -219,5 +220,5 @@ func (h *handle) SetAttr(ctx context.Context, path string, mode *uint32, owner, 
 	})
 }
 
-// Close implements ufs.Store. The files stay, for the other handles.
+// Close implements ufs.Store. It does nothing.
 func (h *handle) Close() error { return nil }

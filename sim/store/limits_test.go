@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// onNode runs f as a task of a node in virtual time, to its end.
+// onNode runs f to completion on a new node.
 func onNode(t *testing.T, w *world.World, s *Store, f func(n *world.Node, h ufs.Store)) {
 	t.Helper()
 	n := w.NewNode("client", world.NodeConfig{})
@@ -24,7 +24,7 @@ func onNode(t *testing.T, w *world.World, s *Store, f func(n *world.Node, h ufs.
 	}
 }
 
-// every is a model in which each request takes exactly d.
+// every returns latencies of exactly d for all requests.
 func every(d time.Duration) (l Latencies) {
 	for i := range l {
 		l[i] = Latency{Median: d}
@@ -32,7 +32,7 @@ func every(d time.Duration) (l Latencies) {
 	return l
 }
 
-// TestModelsThatCannotBe are refused, with the name of each figure that is wrong.
+// TestInvalidModels checks that New rejects an invalid model and names each invalid field.
 func TestModelsThatCannotBe(t *testing.T) {
 	nan := math.NaN()
 	for _, test := range []struct {
@@ -53,7 +53,7 @@ func TestModelsThatCannotBe(t *testing.T) {
 	} {
 		w := world.New(1)
 		if _, err := New(w, "s", test.m); err == nil || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%+v: %v, want word of %q", test.m, err, test.want)
+			t.Errorf("%+v: %v, want an error with %q", test.m, err, test.want)
 		}
 		w.Close()
 	}
@@ -62,7 +62,7 @@ func TestModelsThatCannotBe(t *testing.T) {
 	}
 }
 
-// TestTroublesThatCannotBe are refused, and what was in force before stays.
+// TestInvalidFaults checks that SetFaults rejects invalid faults and keeps the previous ones.
 func TestTroublesThatCannotBe(t *testing.T) {
 	s, _ := empty(t, Model{})
 	was := Trouble{Slow: 3}
@@ -76,7 +76,7 @@ func TestTroublesThatCannotBe(t *testing.T) {
 	}
 }
 
-// TestLatencyIsLognormal: the median and the 99th percentile are those of the model.
+// TestLatencyIsLognormal checks the median and the 99th percentile of a Latency.
 func TestLatencyIsLognormal(t *testing.T) {
 	l := Latency{Median: 10 * time.Millisecond, P99: 90 * time.Millisecond}
 	for z, want := range map[float64]time.Duration{0: l.Median, z99: l.P99, -z99: l.Median * l.Median / l.P99} {
@@ -89,8 +89,8 @@ func TestLatencyIsLognormal(t *testing.T) {
 	}
 }
 
-// TestRequestsTakeTheirTime: a request lasts as long as the model says, times the brownout, and a change is done in the middle of
-// it: who gives up after that has it done.
+// TestRequestsTakeTheirTime checks request latency with and without a brownout, and that a mutation
+// takes effect halfway through it.
 func TestRequestsTakeTheirTime(t *testing.T) {
 	s, w := empty(t, Model{Latency: every(100 * time.Millisecond)})
 	onNode(t, w, s, func(n *world.Node, h ufs.Store) {
@@ -112,13 +112,14 @@ func TestRequestsTakeTheirTime(t *testing.T) {
 			cancel()
 			_, there := s.Look(name)
 			if err == nil || (there == nil) != (name == "late") {
-				t.Errorf("given up after %v: %v, then %v", patience, err, there)
+				t.Errorf("timed out after %v: %v, then %v", patience, err, there)
 			}
 		}
 	})
 }
 
-// TestOutage: nothing is done while the store is down, streams under way break, and all is as before when it is back.
+// TestOutage checks that requests and streams fail without effect during an outage, and resume
+// after it.
 func TestOutage(t *testing.T) {
 	s, w := empty(t, Model{})
 	if err := s.Put("f", 5, 3*pieceBytes); err != nil {
@@ -144,17 +145,17 @@ func TestOutage(t *testing.T) {
 		n, readErr := r.Read(p)
 		taken, writeErr := writing.Write(p)
 		if n != 0 || taken != 0 || !dfs.IsKind(readErr, dfs.Unavailable) || !dfs.IsKind(writeErr, dfs.Unavailable) {
-			t.Errorf("streams of a store that is down: %d, %v; %d, %v", n, readErr, taken, writeErr)
+			t.Errorf("streams during the outage: %d, %v; %d, %v", n, readErr, taken, writeErr)
 		}
 		if err := h.Remove(ctx, "f"); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("remove: %v", err)
 		}
 		_ = s.Set(Trouble{})
 		if n, err := r.Read(p); n != pieceBytes || err != nil {
-			t.Errorf("the stream goes on where it was: %d, %v", n, err)
+			t.Errorf("resumed stream: %d, %v", n, err)
 		}
 		if _, err := h.Stat(ctx, "f"); err != nil {
-			t.Errorf("removed by a store that was down: %v", err)
+			t.Errorf("the file was removed during the outage: %v", err)
 		}
 	})
 	if c := s.Counts(); c.Errors != 3 || c.ReadBytes != 2*pieceBytes || c.WrittenBytes != 0 {
@@ -162,8 +163,8 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-// TestRequestsAtATime: over the limit requests are throttled, at once and without being done, and the place of one that has ended
-// is free again. Half the capacity halves the limit.
+// TestConcurrencyLimit checks that requests over the limit are throttled without effect, and that
+// Capacity scales the limit.
 func TestRequestsAtATime(t *testing.T) {
 	for _, test := range []struct {
 		capacity float64
@@ -198,7 +199,7 @@ func TestRequestsAtATime(t *testing.T) {
 	}
 }
 
-// TestRequestRate: a second's worth may come at once, and no more than that is saved up however long nobody asks.
+// TestRequestRate checks that the rate limit allows a burst of at most one second's requests.
 func TestRequestRate(t *testing.T) {
 	s, w := empty(t, Model{RequestRate: 20})
 	onNode(t, w, s, func(n *world.Node, h ufs.Store) {
@@ -224,13 +225,13 @@ func TestRequestRate(t *testing.T) {
 	})
 }
 
-// TestBandwidth: one stream has its own limit, many have the store's together.
+// TestBandwidth checks the per-stream and total bandwidth limits.
 func TestBandwidth(t *testing.T) {
 	const files, size = 8, 4 << 20
 	for _, test := range []struct {
 		streams int
 		want    time.Duration
-	}{{1, 4 * time.Second}, {files, 16 * time.Second}} { // 1 MiB a second each, 2 together
+	}{{1, 4 * time.Second}, {files, 16 * time.Second}} { // 1 MiB/s per stream, 2 MiB/s in total
 		s, w := empty(t, Model{StreamBytes: 1 << 20, TotalBytes: 2 << 20})
 		if err := s.Declare(Dataset{Dir: "d", File: "%01d", Files: files, Size: size}); err != nil {
 			t.Fatal(err)
@@ -255,8 +256,8 @@ func TestBandwidth(t *testing.T) {
 	}
 }
 
-// TestCutOff: a node that the network does not let through waits, is told Unavailable, and has changed nothing; a cut of one way
-// is enough. Others are served meanwhile.
+// TestPartition checks that a cut in either direction makes a node's requests time out without
+// effect, while other nodes are served.
 func TestCutOff(t *testing.T) {
 	for _, cut := range [][2]string{{"client", "store"}, {"store", "client"}} {
 		s, w := empty(t, Model{})
@@ -282,12 +283,14 @@ func TestCutOff(t *testing.T) {
 	}
 }
 
-// TestLostReplies: a change whose answer is lost is done, and a commit that is tried again tells what the first one made.
+// TestLostReplies checks that a mutation is applied even if its response is lost, and that a
+// retried Commit returns the first result.
 func TestLostReplies(t *testing.T) {
 	s, w := empty(t, Model{LostReplies: 0.999})
 	onNode(t, w, s, func(_ *world.Node, h ufs.Store) {
 		ctx := context.Background()
-		writing, err := h.Create(ctx, "f", ufs.CreateOptions{Mode: 0o600}) // it changes nothing, so that its answer is not lost
+		// Create is not a mutation, so its response is not lost.
+		writing, err := h.Create(ctx, "f", ufs.CreateOptions{Mode: 0o600})
 		if err != nil {
 			t.Error(err)
 			return
@@ -314,7 +317,7 @@ func TestLostReplies(t *testing.T) {
 			t.Errorf("commit after abort: %v", err)
 		}
 		if _, err := s.Look("f"); err != nil {
-			t.Errorf("an abort took back what was committed: %v", err)
+			t.Errorf("Abort undid a commit: %v", err)
 		}
 	})
 }

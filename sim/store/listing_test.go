@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestListingWhileFilesGo: a consumer that removes what it is shown sees every file once, over several pages, and leaves the directory
-// empty; what is made behind the place where it is comes too.
+// TestListWhileRemoving checks that a multi-page listing returns each file once while the caller
+// removes them, and includes a file added ahead of the cursor.
 func TestListingWhileFilesGo(t *testing.T) {
 	s, _ := empty(t, Model{})
 	const files = 2*listPage + 500
@@ -36,12 +36,12 @@ func TestListingWhileFilesGo(t *testing.T) {
 		t.Errorf("%d entries came, %d are left", seen, len(names(t, s, "d", "")))
 	}
 	if err := s.Remove(ctx, "d"); err != nil {
-		t.Errorf("an emptied directory stays: %v", err)
+		t.Errorf("removing the emptied directory: %v", err)
 	}
 }
 
-// TestAttributesOfDeclaredFiles: an attribute that is set stays, the others and the content are as declared, and neighbours are not
-// touched.
+// TestAttributesOfDeclaredFiles checks that SetAttr on a declared file changes only the given
+// attributes of that file.
 func TestAttributesOfDeclaredFiles(t *testing.T) {
 	s, _ := empty(t, Model{})
 	d := Dataset{Dir: "d", File: "%01d", Files: 2, Size: 30}
@@ -67,12 +67,12 @@ func TestAttributesOfDeclaredFiles(t *testing.T) {
 		t.Errorf("%+v, want %+v; %v", now, was, err)
 	}
 	if got := string(read(t, s, "d/0")); got != string(d.Content(0).Make(30)) {
-		t.Error("its content is another one")
+		t.Error("the content changed")
 	}
 	if after, _ := s.Look("d/1"); after != neighbour {
-		t.Errorf("its neighbour is %+v", after)
+		t.Errorf("the neighbor changed to %+v", after)
 	}
 	if err := h.SetAttr(context.Background(), "d/7", new(uint32(0)), nil, nil, nil); !dfs.IsKind(err, dfs.NotFound) {
-		t.Errorf("of what is not there: %v", err)
+		t.Errorf("SetAttr on a missing file: %v", err)
 	}
 }

@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// Request is a kind of request, for which a model has a latency.
+// Request is a kind of request with its own latency.
 type Request int
 
-// The kinds. A listing is a request for each 1000 entries; a file is read by Open and written by Create, its bytes and Commit.
+// Request kinds. A listing takes one List per 1000 entries, and a write takes a Create and a
+// Commit.
 const (
 	Stat Request = iota
 	List
@@ -26,20 +27,20 @@ const (
 
 var requestNames = [requests]string{"stat", "list", "open", "create", "commit", "remove", "rename", "mkdir", "set attributes"}
 
-// String is the name that errors have for it.
+// String returns the operation name used in errors.
 func (r Request) String() string { return requestNames[r] }
 
-// changes tells whether requests of the kind change what is stored. Create only looks: nothing is there before Commit.
+// mutates reports whether the request modifies the store. Create does not; only Commit does.
 func (r Request) changes() bool { return r >= Commit }
 
-// Latency is how long a request takes until its answer, besides the bytes: lognormal, which latencies of object stores are
-// near to. The zero value takes no time.
+// Latency is the lognormal distribution of a request's duration, excluding data transfer. The zero
+// value takes no time.
 type Latency struct{ Median, P99 time.Duration }
 
 // z99 is the 99th percentile of the standard normal distribution.
 const z99 = 2.3263478740408408
 
-// at is the latency of one draw of the standard normal distribution.
+// at returns the latency for a standard normal variate z.
 func (l Latency) at(z float64) time.Duration {
 	if l.Median <= 0 {
 		return 0
@@ -51,26 +52,26 @@ func (l Latency) at(z float64) time.Duration {
 	return time.Duration(float64(l.Median) * math.Exp(sigma*z))
 }
 
-// Latencies are those of all kinds, indexed by Request.
+// Latencies holds the latency of each Request.
 type Latencies [requests]Latency
 
-// Model is how fast a store is and how much it bears. The zero value takes no time and bears everything.
+// Model describes a store's performance and limits. The zero value is instantaneous and unlimited.
 //
-// Left out: that a directory's rename costs an object store a copy of each file, that a prefix has limits of its own, and that
-// a stream begins slowly. Rates and limits are of the whole store, over all nodes.
+// Limits apply to the whole store. Per-prefix limits, slow start, and the per-file cost of renaming
+// a directory in an object store are not modeled.
 type Model struct {
 	Latency     Latencies
-	StreamBytes float64 // a second, of each stream; 0: no limit
-	TotalBytes  float64 // a second, of all streams together; 0: no limit
-	Requests    int     // at a time; more are throttled; 0: no limit
-	RequestRate float64 // a second, of which one second's worth may come at once; more are throttled; 0: no limit
-	ErrorRate   float64 // the share of requests that fail before the store has done anything
-	LostReplies float64 // the share of changes that are done and answered by an error
-	Breaks      float64 // of streams, a MiB
+	StreamBytes float64 // bytes per second per stream; 0 means unlimited
+	TotalBytes  float64 // bytes per second in total; 0 means unlimited
+	Requests    int     // concurrent requests before throttling; 0 means unlimited
+	RequestRate float64 // requests per second, with a one-second burst; 0 means unlimited
+	ErrorRate   float64 // fraction of requests that fail without effect
+	LostReplies float64 // fraction of mutations that are applied but return an error
+	Breaks      float64 // stream failures per MiB
 }
 
-// ObjectStore is a model of a public cloud's object store, as seen from machines in its region. Its numbers are assumptions of
-// the right magnitude, not measured ones.
+// ObjectStore models a public cloud's object store, accessed from the same region. The values are
+// plausible estimates, not measurements.
 var ObjectStore = Model{
 	Latency: Latencies{
 		Stat: {15 * time.Millisecond, 80 * time.Millisecond}, List: {40 * time.Millisecond, 250 * time.Millisecond},
@@ -82,7 +83,7 @@ var ObjectStore = Model{
 	StreamBytes: 90e6, TotalBytes: 50e9, RequestRate: 20_000, ErrorRate: 1e-5, LostReplies: 1e-6, Breaks: 1e-6,
 }
 
-// Check tells what of a model cannot be, all at once.
+// Check validates the model and reports all errors at once.
 func (m Model) Check() error {
 	var err error
 	for kind, l := range m.Latency {
@@ -91,7 +92,7 @@ func (m Model) Check() error {
 		}
 	}
 	limit := func(name string, value float64) {
-		if !(value >= 0) { // not a number either
+		if !(value >= 0) { // also rejects NaN
 			err = errors.Join(err, fmt.Errorf("%s: %v, want 0 (no limit) or more", name, value))
 		}
 	}
@@ -110,18 +111,18 @@ func (m Model) Check() error {
 	return err
 }
 
-// Trouble is what is wrong with the store for a while: all of it at once, and the zero value is nothing.
+// Faults is the set of faults currently injected into the store. The zero value means none.
 type Trouble struct {
-	Down     bool    // an outage: nothing is done, and what streams break
-	Slow     float64 // a brownout: latencies times this, bandwidth by this; 0: 1
-	Errors   float64 // a brownout: further requests that fail
-	Capacity float64 // the share of the limits that is left; 0: 1
+	Down     bool    // outage: all requests and streams fail
+	Slow     float64 // factor on latencies and transfer times; 0 means 1
+	Errors   float64 // additional fraction of requests that fail
+	Capacity float64 // remaining fraction of the request limits; 0 means 1
 
-	LostReplies float64 // the share of further changes that are applied and answered with an error
-	Breaks      float64 // the share of further pieces of streams that fail
+	LostReplies float64 // additional fraction of mutations that are applied but return an error
+	Breaks      float64 // additional fraction of stream chunks that fail
 }
 
-// Check tells what of a trouble cannot be, all at once.
+// Check validates the faults and reports all errors at once.
 func (t Trouble) Check() error {
 	var err error
 	if !(t.Slow == 0 || t.Slow >= 1 && t.Slow <= 1e6) {
@@ -139,11 +140,10 @@ func (t Trouble) Check() error {
 	return err
 }
 
-// slow is the factor, 1 for a store that is well.
+// slow returns the slowdown factor, which is at least 1.
 func (t Trouble) slow() float64 { return max(t.Slow, 1) }
 
-// capacity is the share of the limits that is left. 0 means all of it, so that the zero Trouble is none; a store without any
-// capacity is one that is down.
+// capacity returns the remaining fraction of the request limits.
 func (t Trouble) capacity() float64 {
 	if t.Capacity == 0 {
 		return 1

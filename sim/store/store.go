@@ -1,29 +1,28 @@
-// Package store is the under store of a simulated cluster: one set of files that all nodes see, each through a handle of its
-// own that implements ufs.Store and waits in that node's virtual time. It owns the files, the model of the store's speed and
-// limits, and what is wrong with it at present; it never retries, which is for production's wrappers around a handle.
-// Package cluster wires it; scenarios fill it, switch its troubles, and read its counts.
+// Package store is the under store of a simulated cluster. All nodes share one set of files, each
+// through its own handle, which implements ufs.Store with modeled latency, limits and faults.
+// Handles never retry; the production wrappers do.
 //
 // # Contents
 //
-// Files that are there before the run are declared (Declare) and cost no memory, however many: names, sizes and bytes are
-// computed when somebody asks. Put makes one such file, or changes one behind Forebay's back. What clients write is kept,
-// unless its bytes follow from package content's function: then the store keeps eight of them.
+// Files added with Declare use no memory: their names, sizes and bytes are computed on demand. Put
+// creates or replaces a single generated file, bypassing Forebay. Data written by clients is
+// stored, unless package content generated it, in which case only its ID is.
 //
-// # The life of a request
+// # Requests
 //
-// A request is admitted or refused when it arrives: by an outage, by the limits, by chance. A refusal is dfs.Unavailable, which
-// ufs.Retry knows, and comes after a latency. What is admitted is done at the end of its latency when it only looks, and in
-// the middle when it changes something: a caller that gives up or dies in between does not know whether it was done. Streams wait for each piece of their bytes, at
-// the stream's rate, in the queue of the whole store, and in that of the node's network card.
+// A request may be rejected because of an outage, a limit or a random error; it then fails with
+// dfs.Unavailable after its latency. A read takes effect at the end of its latency and a mutation
+// halfway through, so a caller that times out cannot know whether the mutation was applied. Streams
+// transfer data in chunks, limited by the per-stream rate, the store's total rate and the node's
+// NIC.
 //
-// All randomness is the store's own stream, so that what a node does elsewhere changes nothing here. Nothing in this package
-// waits but in a handle, and it is used by the tasks and timers of one scheduler: there is no lock.
+// The store has its own random source, and needs no lock because the simulator runs one goroutine
+// at a time.
 //
-// # A model's honesty
+// # Choosing a model
 //
-// Its figures decide what a simulated run can show: with the zero Model everything that waits for an under store is instant, which
-// is right for looking for wrong orders and wrong for comparing speeds. ObjectStore is of the right magnitude and measured nowhere;
-// a result that depends on it says so.
+// The zero Model is instantaneous, which suits correctness testing but not performance comparisons.
+// ObjectStore is an unmeasured estimate, and results that depend on it should say so.
 package store
 
 import (
@@ -38,12 +37,12 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Store is one under store. Its own methods of ufs.Store are its owner's, who works at the store itself: they take no time, are
-// neither counted nor refused, and may be called outside of tasks too.
+// Store is a simulated under store. Its embedded ufs.Store gives direct access: calls take no time,
+// are not counted, never hit a fault, and may be made outside a simulated goroutine.
 type Store struct {
 	ufs.Store
 	w       *world.World
-	name    string // of its node: cuts of the network name it
+	name    string // node name, for network partitions
 	files   tree
 	model   Model
 	trouble Trouble
@@ -51,20 +50,20 @@ type Store struct {
 	rng     *rand.Rand
 	counts  Counts
 
-	free   int64   // when the last byte that was asked for will have passed
-	ends   []int64 // of requests under way, when there is a limit of them
-	tokens float64 // requests that may come now
-	filled int64   // when tokens were reckoned
+	free   int64   // when all queued transfers will have finished
+	ends   []int64 // end times of active requests, if they are limited
+	tokens float64 // token bucket for Model.RequestRate
+	filled int64   // when tokens was last refilled
 }
 
-// Counts is what a store was asked so far, by all nodes.
+// Counts holds the store's cumulative counters.
 type Counts struct {
-	Requests, Throttled, Errors uint64 // Errors are those of outages and chance
+	Requests, Throttled, Errors uint64 // Errors counts injected errors
 	ReadBytes, WrittenBytes     uint64
 }
 
-// New makes an empty store, on a node of its own called name: a network cut between that node and another keeps the other from
-// the store. A model that cannot be is an error.
+// New creates an empty store on a new node called name. Partitioning another node from that node
+// makes the store unreachable from it. New fails if the model is invalid.
 func New(w *world.World, name string, m Model) (*Store, error) {
 	if err := m.Check(); err != nil {
 		return nil, fmt.Errorf("under store %s: %w", name, err)
@@ -75,7 +74,7 @@ func New(w *world.World, name string, m Model) (*Store, error) {
 	return s, nil
 }
 
-// Declare puts a dataset into the store, whose directory may hold nothing yet. It takes no time, and may be called at any.
+// Declare adds a dataset. Its directory must be empty or nonexistent. It takes no virtual time.
 func (s *Store) Declare(d Dataset) error {
 	set, err := d.check()
 	if err != nil {
@@ -94,7 +93,8 @@ func (s *Store) Declare(d Dataset) error {
 	return nil
 }
 
-// Put makes a file of size bytes of a content, or replaces one: behind Forebay's back, at no cost of time or memory.
+// Put creates or replaces a file with generated content, bypassing Forebay. It takes no virtual
+// time.
 func (s *Store) Put(path string, id content.ID, size int64) error {
 	if err := s.files.canCreate(path); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (s *Store) Put(path string, id content.ID, size int64) error {
 	return s.files.put("put", path, &node{id: id, size: size, mode: 0o644, modTime: s.clock()})
 }
 
-// Look tells about one path, for those who have no context.
+// Peek returns the entry at path, without latency or faults.
 func (s *Store) Look(path string) (ufs.Entry, error) {
 	n, err := s.files.lookup("look at", path)
 	if err != nil {
@@ -112,11 +112,10 @@ func (s *Store) Look(path string) (ufs.Entry, error) {
 	return n.entry(name), nil
 }
 
-// Set makes t the store's trouble from now on; the zero Trouble ends it.
-// What is under way feels it from its next step on.
+// SetFaults replaces the injected faults. Requests in progress are affected from their next step.
 func (s *Store) Set(t Trouble) error {
 	if err := t.Check(); err != nil {
-		return fmt.Errorf("trouble of the under store: %w", err)
+		return fmt.Errorf("under-store faults: %w", err)
 	}
 	s.trouble = t
 	return nil
@@ -132,7 +131,7 @@ func (s *Store) Break(path string, kind dfs.Kind) (repair func()) {
 	return func() { delete(s.broken, path) }
 }
 
-// Holds reports whether path is a file with exactly the given content.
+// HasContent reports whether path is a file with exactly the given content.
 func (s *Store) Holds(path string, id content.ID, size int64) bool {
 	n := s.files.get(path)
 	if n == nil || n.dir || n.size != size {
@@ -144,19 +143,19 @@ func (s *Store) Holds(path string, id content.ID, size int64) bool {
 	return n.id == id
 }
 
-// Counts tells what was asked so far.
+// Counts returns the store's counters.
 func (s *Store) Counts() Counts { return s.counts }
 
-// On is the store as a node sees it, without wrappers. Nodes may have several; they share everything.
-// It costs nothing to make one, and Close does nothing.
+// On returns a handle through which n accesses the store. Handles are stateless and need not be
+// closed.
 func (s *Store) On(n *world.Node) ufs.Store { return &handle{s: s, n: n} }
 
-// clock is the store's own, which no fault sets apart: entries' times are a file server's and not a client's.
+// clock returns the store's time, which clock faults do not affect.
 func (s *Store) clock() time.Time { return time.Unix(sched.Epoch, 0).Add(s.w.Sched.Elapsed()) }
 
-// admit tells how long a request takes to the store and back, whether its answer will be lost, and what it is refused for.
-// What only looks is done at the end of its time, since until then its answer may change. The same chances are drawn at
-// each request, also when rates are zero: one that is switched on does not shift the latencies.
+// admit decides the fate of a request: the delays before and after it takes effect, whether its
+// response is lost, and any rejection. It always draws the same random numbers, so that enabling a
+// fault does not change later latencies.
 func (s *Store) admit(kind Request, path string) (there, back time.Duration, lost bool, err error) {
 	s.counts.Requests++
 	z, chance, reply := s.rng.NormFloat64(), s.rng.Float64(), s.rng.Float64()
@@ -164,14 +163,14 @@ func (s *Store) admit(kind Request, path string) (there, back time.Duration, los
 	switch {
 	case s.trouble.Down:
 		s.counts.Errors++
-		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store is down: wait until it is back")
+		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store is down: retry later")
 	case s.broken[path] != dfs.Unknown:
 		s.counts.Errors++
 		err = dfs.Errorf(s.broken[path], kind.String(), path, "the store refuses requests for this path")
 	case !s.room(now):
 		s.counts.Throttled++
-		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store is asked too much: reduce the rate of requests")
-		kind = Stat // it is not looked at for longer
+		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "throttled: reduce the request rate")
+		kind = Stat // a throttled request fails quickly
 	case chance < s.model.ErrorRate+s.trouble.Errors:
 		s.counts.Errors++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store had an internal error: try again")
@@ -186,8 +185,8 @@ func (s *Store) admit(kind Request, path string) (there, back time.Duration, los
 	return d / 2, d - d/2, reply < s.model.LostReplies+s.trouble.LostReplies, err
 }
 
-// room takes a request's place among those of this moment and this second, if there is one.
-// A request that is refused takes no place: those that come again and again do not keep the store full by themselves.
+// withinLimits reports whether the concurrency and rate limits allow another request, and takes a
+// token if so. Rejected requests consume nothing.
 func (s *Store) room(now int64) bool {
 	left := s.trouble.capacity()
 	if limit := int(float64(s.model.Requests) * left); s.model.Requests > 0 && len(s.ends) >= limit {
@@ -207,9 +206,8 @@ func (s *Store) room(now int64) bool {
 	return true
 }
 
-// busy counts a request, or the piece of a stream, among those under way until end. An end is a time and no call, since the task
-// that waits for it may die.
-// Without a limit nothing is kept, so that a run of many requests does not grow.
+// busy counts a request or a stream chunk as active until end. It records a time instead of relying
+// on a release call, because the caller may crash.
 func (s *Store) busy(end int64) {
 	if s.model.Requests <= 0 {
 		return
@@ -220,8 +218,8 @@ func (s *Store) busy(end int64) {
 	s.ends = append(s.ends, end)
 }
 
-// prune forgets requests that have ended. It is called when the list is at its bound only, so that a request costs no walk
-// through the others.
+// prune removes finished requests from ends. It is called only when the list is full, to amortize
+// the scan.
 func (s *Store) prune(now int64) {
 	kept := s.ends[:0]
 	for _, end := range s.ends {
@@ -232,8 +230,8 @@ func (s *Store) prune(now int64) {
 	s.ends = kept
 }
 
-// transfer tells how long a piece of a stream takes to or from a node.
-// Streams share TotalBytes first come, first served: a piece waits for all that were asked for before it, by whomever.
+// transfer returns the time to transfer a chunk to or from a node. Chunks share TotalBytes in FIFO
+// order.
 func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 	now := int64(s.w.Sched.Elapsed())
 	bytes, end := float64(size)*s.trouble.slow(), now
@@ -251,8 +249,8 @@ func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 	return time.Duration(end - now)
 }
 
-// breaks tells whether a stream breaks within its next size bytes.
-// The chance grows with the bytes, so that it is nearly the same for a stream however it is cut into pieces.
+// breaks reports whether a stream fails within its next size bytes. The model's probability is
+// proportional to size, so it barely depends on the chunking.
 func (s *Store) breaks(size int) bool {
 	return s.rng.Float64() < s.model.Breaks*float64(size)/(1<<20)+s.trouble.Breaks
 }

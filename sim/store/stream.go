@@ -9,12 +9,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// pieceBytes is how much of a stream one wait is for: streams take turns piece by piece.
+// chunkBytes is the unit in which streams share bandwidth.
 const pieceBytes = 1 << 20
 
-// piece waits for the next size bytes of a stream. It fails, before any of them have passed, in an outage, when the network is
-// cut, and by chance.
-// The card of the node is asked too (transfer), so that a slow machine slows its own streams and nobody else's.
+// transferChunk waits for size bytes to be transferred. The whole chunk fails in an outage, in a
+// partition, or at random.
 func (h *handle) piece(ctx context.Context, op, path string, size int, to bool) error {
 	if h.n == nil {
 		return nil
@@ -27,7 +26,7 @@ func (h *handle) piece(ctx context.Context, op, path string, size int, to bool) 
 	}
 	if h.s.breaks(size) || h.s.trouble.Down {
 		h.s.counts.Errors++
-		return dfs.Errorf(dfs.Unavailable, op, path, "the stream broke: go on where it ended")
+		return dfs.Errorf(dfs.Unavailable, op, path, "the stream broke: resume at the last offset")
 	}
 	if to {
 		h.s.counts.WrittenBytes += uint64(size)
@@ -37,7 +36,7 @@ func (h *handle) piece(ctx context.Context, op, path string, size int, to bool) 
 	return nil
 }
 
-// reader reads one content, which later changes of the path do not touch. One task uses it.
+// reader reads one version of a file. It is not safe for concurrent use.
 type reader struct {
 	h       *handle
 	ctx     context.Context
@@ -46,7 +45,7 @@ type reader struct {
 	at, end int64
 }
 
-// Read implements io.Reader: at most a piece at a time.
+// Read implements io.Reader. It reads at most one chunk.
 func (r *reader) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -69,22 +68,22 @@ func (r *reader) Fingerprint() string { return r.n.fingerprint() }
 // Close implements io.Closer.
 func (r *reader) Close() error { return nil }
 
-// writer gathers one file. One task uses it.
+// writer buffers one file until Commit. It is not safe for concurrent use.
 type writer struct {
 	h    *handle
 	ctx  context.Context
 	path string
 	o    ufs.CreateOptions
 	sink sink
-	done *node // what Commit made
-	over bool  // aborted
+	done *node // set by Commit
+	over bool  // set by Abort
 }
 
-// Write implements io.Writer. When the stream breaks it has taken all pieces before.
-// A stream that broke may be written to again from where it was: what was taken counts.
+// Write implements io.Writer. After an error it returns the number of bytes accepted, and writing
+// may resume from there.
 func (w *writer) Write(p []byte) (int, error) {
 	if w.done != nil || w.over {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer was committed or aborted before")
+		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer was already committed or aborted")
 	}
 	taken := 0
 	for taken < len(p) {
@@ -98,11 +97,12 @@ func (w *writer) Write(p []byte) (int, error) {
 	return taken, nil
 }
 
-// Commit implements ufs.Writer. When the answer of a first one was lost a second tells what that made.
+// Commit implements ufs.Writer. If the response is lost, a second call returns the entry that the
+// first one created.
 func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 	lost := w.done != nil
 	if w.over {
-		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path, "the writer was aborted before")
+		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path, "the writer was already aborted")
 	}
 	err = w.h.request(ctx, Commit, w.path, func() error {
 		if !lost {
@@ -129,20 +129,20 @@ func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 	return e, nil
 }
 
-// Abort implements ufs.Writer. What was committed stays.
+// Abort implements ufs.Writer. It does not undo a Commit.
 func (w *writer) Abort() { w.over, w.sink = true, sink{} }
 
-// sink keeps what is written: as a content's ID for as long as it is one, else as it is.
+// sink accumulates written data, as a content ID for as long as the bytes match one.
 type sink struct {
 	id    content.ID
 	size  int64
-	known bool   // id is that of all bytes so far
-	plain bool   // they are in data
-	data  []byte // all bytes when plain; the first few before there are enough of them to tell the content
+	known bool   // all bytes so far match id
+	plain bool   // the bytes are stored in data
+	data  []byte // all bytes if plain; otherwise a prefix too short to identify
 }
 
-// add takes the next bytes. They are one content for as long as the function of package content makes them; at the first byte
-// that it would not, all that was taken before is made again, and kept with everything that follows.
+// add appends p. At the first byte that does not match the content ID, it regenerates the earlier
+// bytes and switches to storing them.
 func (k *sink) add(p []byte) {
 	switch {
 	case k.plain:
@@ -164,8 +164,7 @@ func (k *sink) add(p []byte) {
 	k.size += int64(len(p))
 }
 
-// node is what was written, which is not to be added to any more.
-// The bytes are copied, since the writer may be aborted and its sink used no more while readers still have the file.
+// node returns a file node with a copy of the written data.
 func (k *sink) node() *node {
 	n := &node{id: k.id, size: k.size}
 	if !k.known {

@@ -14,11 +14,11 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
-// bridge lets goroutines outside of the world call a store inside: each call is a task, for which virtual time runs until it has
-// ended.
+// bridge lets ordinary goroutines call a simulated store. It runs the simulation until each call
+// finishes.
 type bridge struct {
 	ufs.Store
-	mu sync.Mutex // one call at a time
+	mu sync.Mutex // serializes calls
 	w  *world.World
 	n  *world.Node
 	t  testing.TB
@@ -128,8 +128,8 @@ func (b *bridge) SetAttr(ctx context.Context, path string, mode *uint32, owner, 
 	return err
 }
 
-// TestConformance holds a handle to ufs.Store's contract: without time, with a store's latencies, and within the wrappers of
-// production over a store of which every fifth request and many streams fail.
+// TestConformance runs the under-store conformance suite without latency, with latency, and with
+// the production retry wrappers over a store that fails 20% of requests.
 func TestConformance(t *testing.T) {
 	slow := ObjectStore
 	slow.ErrorRate, slow.LostReplies, slow.Breaks = 0, 0, 0
@@ -142,7 +142,9 @@ func TestConformance(t *testing.T) {
 	}{{"without time", Model{}, false}, {"with latency", slow, false}, {"retried", broken, true}} {
 		t.Run(test.name, func(t *testing.T) {
 			ufstest.Run(t, func(t *testing.T) ufs.Store {
-				w := world.New(5) // retries take a second attempt's NotFound for the first one's success, which other seeds show
+				// With some other seeds, a retry mistakes NotFound for the success of its first
+				// attempt.
+				w := world.New(5)
 				t.Cleanup(w.Close)
 				s, err := New(w, "store", test.model)
 				if err != nil {

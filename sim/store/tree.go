@@ -13,26 +13,29 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// tree is the names and contents, without time.
+// tree is the store's namespace. Declared files are computed on demand, and the nodes map overlays
+// later changes.
 //
-// What was declared (Dataset) is computed when it is asked for; what was written, moved or changed since lies over it.
-// INV-1: the parent of every node in the map is the root or a directory in the map, also when it was declared: what is moved
-// finds all that lies below it. INV-2: below a directory that is empty, moved away or
-// removed no gone node is left: it would hide what comes there later.
+// Invariants:
+//   - The parent of every node in the map is the root or is in the map, so that a rename finds all
+//     descendants.
+//   - No tombstones remain under the path of a removed or renamed directory, where they would hide
+//     later entries.
 type tree struct {
-	// nodes are keyed by parent, NUL, name, so that a directory's children lie together in the order of their names.
+	// nodes is keyed by parent, NUL and name, so that a directory's children are adjacent and
+	// sorted.
 	nodes   btree.Map[string, *node]
 	root    *node
-	version uint64 // of contents that were written; it never repeats
+	version uint64 // counter for fingerprints; never repeats
 }
 
-// node is a file or a directory, or says that what was declared there is gone.
+// node is a file, a directory, a symbolic link, or the tombstone of a declared entry.
 type node struct {
 	dir, gone    bool
-	below        *level // what a dataset has in this directory
+	below        *level // the declared entries of this directory
 	id           content.ID
 	size         int64
-	data         []byte // the content, when it is not that of id; never changed
+	data         []byte // immutable content, if it is not generated from id
 	mode         uint32
 	owner, group string
 	modTime      time.Time
@@ -40,16 +43,16 @@ type node struct {
 	symlink      string // the target, if the node is a symbolic link
 }
 
-// before is the time of what was there before the run.
-var before = time.Unix(sched.Epoch, 0).Add(-time.Hour).UTC() // as masters decode it, so that they can share inodes
+// initialTime is the modification time of declared entries.
+// UTC, as masters decode it, so that they can share inodes.
+var before = time.Unix(sched.Epoch, 0).Add(-time.Hour).UTC()
 
 func newTree() tree { return tree{root: &node{dir: true, mode: 0o755, modTime: before}} }
 
-// key sorts a directory's children together, by name: NUL is in no name.
+// key returns the map key of a directory entry. Names never contain NUL.
 func key(dir, name string) string { return dir + "\x00" + name }
 
-// entry describes the node to callers of ufs.Store. Directories have no fingerprint, as in real stores: theirs would change with
-// every file.
+// entry converts the node to a ufs.Entry. As in real stores, directories have no fingerprint.
 func (n *node) entry(name string) ufs.Entry {
 	e := ufs.Entry{Name: name, Dir: n.dir, Size: n.size, ModTime: n.modTime, Mode: n.mode, Owner: n.owner, Group: n.group}
 	if e.Symlink = n.symlink; !n.dir && n.symlink == "" {
@@ -60,7 +63,7 @@ func (n *node) entry(name string) ufs.Entry {
 
 func (n *node) fingerprint() string { return fmt.Sprintf("%x-%d", n.print, n.size) }
 
-// fill makes the node's bytes from offset on, which are there.
+// fill reads len(p) bytes at offset. The range must be within the file.
 func (n *node) fill(p []byte, offset int64) {
 	if n.data != nil {
 		copy(p, n.data[offset:])
@@ -69,7 +72,7 @@ func (n *node) fill(p []byte, offset int64) {
 	n.id.Fill(p, offset)
 }
 
-// child finds a node below dir, whose path is given.
+// child returns the entry name of dir, which is at path, or nil.
 func (t *tree) child(dir *node, path, name string) *node {
 	if n, ok := t.nodes.Get(key(path, name)); ok {
 		if n.gone {
@@ -80,10 +83,8 @@ func (t *tree) child(dir *node, path, name string) *node {
 	return dir.below.child(name)
 }
 
-// lookup finds a node, telling a missing path from one that leads through a file.
-//
-// A path is looked for in the map first and then, from its parent on, in what was declared. The map wins: what was
-// written, removed or renamed since the beginning is in it.
+// lookup returns the node at path, or a NotFound or NotDirectory error. Stored nodes take
+// precedence over declared ones.
 func (t *tree) lookup(op, path string) (*node, error) {
 	if err := ufs.CheckPath(op, path); err != nil {
 		return nil, err
@@ -105,7 +106,7 @@ func (t *tree) lookup(op, path string) (*node, error) {
 	return n, nil
 }
 
-// get is lookup without a reason.
+// get is like lookup, but returns nil on error.
 func (t *tree) get(path string) *node {
 	n, err := t.lookup("look up", path)
 	if err != nil {
@@ -114,7 +115,7 @@ func (t *tree) get(path string) *node {
 	return n
 }
 
-// stored visits the children of dir that lie in the map, gone ones too, whose names are greater than after.
+// stored visits the stored children of dir, including tombstones, whose names sort after after.
 func (t *tree) stored(dir, after string, visit func(name string, n *node) bool) {
 	prefix := key(dir, "")
 	t.nodes.Ascend(prefix+after, func(k string, n *node) bool {
@@ -126,8 +127,8 @@ func (t *tree) stored(dir, after string, visit func(name string, n *node) bool) 
 	})
 }
 
-// children visits the children of a directory whose names are greater than after, in the order of their names: what lies in
-// the map hides what was declared under the same name.
+// children visits the stored and declared children of a directory whose names sort after after, in
+// order.
 func (t *tree) children(n *node, dir, after string, visit func(name string, n *node) bool) {
 	l, next, more := n.below, 0, true
 	if l == nil {
@@ -154,8 +155,8 @@ func (t *tree) children(n *node, dir, after string, visit func(name string, n *n
 	}
 }
 
-// page copies out the next entries of a directory: a consumer may change the store between two of them.
-// What cannot be shown takes no place in the page, so that a page is short only at the end of the directory.
+// page returns a copy of up to limit entries of a directory. Unmappable names do not count, so only
+// the last page is short.
 func (t *tree) page(dir, after string, most int) ([]ufs.Entry, error) {
 	n, err := t.lookup("list", dir)
 	if err != nil {
@@ -174,7 +175,7 @@ func (t *tree) page(dir, after string, most int) ([]ufs.Entry, error) {
 	return entries, nil
 }
 
-// isEmpty looks for one child, so that a directory of a hundred million declared files is as fast as any.
+// isEmpty reports whether a directory is empty. It stops at the first child.
 func (t *tree) isEmpty(n *node, dir string) bool {
 	empty := true
 	t.children(n, dir, "", func(string, *node) bool { empty = false; return false })

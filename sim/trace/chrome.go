@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// A Chrome trace is the JSON object of "Trace Event Format", which Perfetto and chrome://tracing open. Nodes are processes, and
-// rows of things that do not overlap are threads: X events of one thread must nest, and calls of one node do overlap. Arrows
-// lead from a call to its server's end.
+// This file writes the Trace Event Format, which Perfetto and chrome://tracing open. Nodes become
+// processes, and rows of nonoverlapping spans become threads. Flow arrows link the two sides of an
+// RPC.
 
-// chromeEvent is one entry of traceEvents. Times are microseconds.
-// Phase is X for a span, i for an instant, s and f for the two ends of an arrow, M for metadata.
+// chromeEvent is one entry of traceEvents. Phase is X for a span, i for an instant, s and f for the
+// start and end of an arrow, and M for metadata.
 type chromeEvent struct {
 	Name  string         `json:"name"`
 	Cat   string         `json:"cat,omitempty"`
@@ -25,13 +25,13 @@ type chromeEvent struct {
 	Took  *microseconds  `json:"dur,omitempty"`
 	Pid   int            `json:"pid"`
 	Tid   int            `json:"tid"`
-	Scope string         `json:"s,omitempty"`  // of an instant: t, p or g
-	ID    uint64         `json:"id,omitempty"` // of an arrow
+	Scope string         `json:"s,omitempty"`  // scope of an instant: t, p or g
+	ID    uint64         `json:"id,omitempty"` // ID of an arrow
 	Bind  string         `json:"bp,omitempty"`
 	Args  map[string]any `json:"args,omitempty"`
 }
 
-// microseconds are written with the nanoseconds behind the point.
+// microseconds is a duration that is encoded as fractional microseconds.
 type microseconds time.Duration
 
 // MarshalJSON implements json.Marshaler.
@@ -39,8 +39,8 @@ func (m microseconds) MarshalJSON() ([]byte, error) {
 	return fmt.Appendf(nil, "%d.%03d", m/1000, m%1000), nil
 }
 
-// Chrome writes a record as a trace file. origin is put into it under the key "forebay", before everything else, so that a
-// reader finds it without reading all.
+// Chrome writes a record as a trace file. It stores origin under the first key, "forebay", so that
+// it can be read without parsing the rest.
 func Chrome(w io.Writer, r Record, origin any) error {
 	b := bufio.NewWriter(w)
 	head, err := json.Marshal(origin)
@@ -54,14 +54,14 @@ func Chrome(w io.Writer, r Record, origin any) error {
 		if err != nil {
 			return fmt.Errorf("trace event: %w", err)
 		}
-		fmt.Fprintf(b, "%s%s", separator, text) // an error stays with b
+		fmt.Fprintf(b, "%s%s", separator, text) // Flush reports any error
 		separator = ",\n"
 	}
 	fmt.Fprint(b, "\n]}\n")
 	return b.Flush()
 }
 
-// chromeEvents gives the names of processes and threads first, then the events in the order of their times.
+// chromeEvents yields the process and thread names, and then the events in time order.
 func chromeEvents(r Record) func(yield func(chromeEvent) bool) {
 	return func(yield func(chromeEvent) bool) {
 		l := place(r.Events)
@@ -81,28 +81,24 @@ func chromeEvents(r Record) func(yield func(chromeEvent) bool) {
 	}
 }
 
-// thread is where an event is shown.
+// thread identifies a track in the viewer.
 type thread struct{ pid, tid int }
 
-// layout places events on threads.
+// layout assigns events to threads.
 type layout struct {
-	at    []thread // of each event
+	at    []thread // indexed by event
 	names []chromeEvent
 }
 
-// row is what is shown together: as many threads as things of it were under way at once.
+// row is a group of related events on one node. It uses one thread (lane) per concurrent span.
 type row struct {
 	node, name string
 	order      int
-	lanes      []time.Duration // until when each is taken
+	lanes      []time.Duration // when each lane becomes free
 }
 
-// place gives each event, in the order of their begins, the first lane of its row that is free: rows of a process stand in the
-// order of kinds, and processes in that of their names, the run first.
-//
-// Viewers draw the events of one thread as a stack, and lose those that overlap without being inside of each other.
-// Calls of one client do overlap. So each row gets as many threads as it has things under way at once, and each thing
-// goes to the first that is free: a quiet node stays one line.
+// layOut assigns each event to the first free lane of its row, because viewers drop spans that
+// partly overlap on one thread. Rows are sorted by node and then by kind.
 func place(all []Event) layout {
 	rows := map[[2]string]*row{}
 	of := make([]*row, len(all))
@@ -127,9 +123,7 @@ func place(all []Event) layout {
 	return number(sorted, of, lane)
 }
 
-// number gives rows their processes' and threads' numbers.
-// Numbers begin at 1, and a lane's thread is the row's first plus the lane. They say nothing about nodes, and change
-// with the filter.
+// assignIDs numbers the processes and threads from 1. The numbers depend on the filter.
 func number(rows []*row, of []*row, lane []int) layout {
 	l := layout{at: make([]thread, len(of))}
 	first := map[*row]thread{}
@@ -155,14 +149,13 @@ func number(rows []*row, of []*row, lane []int) layout {
 	return l
 }
 
-// metadata is an event that names or orders a process or a thread: it has no time.
+// metadata returns an event that names or orders a process or a thread.
 func metadata(name string, pid, tid int, key string, value any) chromeEvent {
 	return chromeEvent{Name: name, Phase: "M", Pid: pid, Tid: tid, Args: map[string]any{key: value}}
 }
 
-// take is the lane for an event.
-// Instants take no room: they lie on the first lane. Events come in the order of their begins, so the first free lane
-// is enough: nothing has to move later.
+// assignLane returns the first free lane for an event, and lane 0 for an instant. Events must be
+// passed in order of their start times.
 func (r *row) take(e *Event) int {
 	if !e.Span {
 		return 0
@@ -171,12 +164,12 @@ func (r *row) take(e *Event) int {
 	if i < 0 {
 		i, r.lanes = len(r.lanes), append(r.lanes, 0)
 	}
-	// A span without length takes a nanosecond, so that another one at the same moment gets a lane of its own.
+	// An empty span occupies one nanosecond, so that a simultaneous one gets another lane.
 	r.lanes[i] = max(e.End(), e.At+1)
 	return i
 }
 
-// rowOf names the row of an event, and its place among those of its node.
+// rowOf returns the name of an event's row and its sort order within the node.
 func rowOf(e *Event) (name string, order int) {
 	switch e.Kind {
 	case Operation:
@@ -191,13 +184,12 @@ func rowOf(e *Event) (name string, order int) {
 	return "events", 0
 }
 
-// categories are the kinds' names in a trace file.
+// categories maps each kind to its category in a trace file.
 var categories = map[Kind]string{Operation: "operation", Call: "call", Serve: "serve", Fault: "fault", Process: "process", Machine: "machine",
 	Leadership: "leadership", Violation: "violation", Log: "log"}
 
-// events are what the viewer gets of one event: itself, and its end of an arrow.
-// An arrow needs both ends: of a call whose other end was filtered out or dropped there is none, as viewers would draw
-// it to nowhere.
+// events converts an event to its trace entries. It adds an arrow endpoint only if both sides of
+// the RPC were recorded.
 func (l *layout) events(e *Event, at thread, there map[uint64]int) []chromeEvent {
 	self := chromeEvent{Name: oneLine(e.Text()), Cat: categories[e.Kind], Phase: "i", At: microseconds(e.At), Pid: at.pid, Tid: at.tid}
 	if e.Outcome != "" {
@@ -222,8 +214,8 @@ func (l *layout) events(e *Event, at thread, there map[uint64]int) []chromeEvent
 	return []chromeEvent{self, arrow}
 }
 
-// compareNodes orders names as people do: the run first, then by letters, then by number.
-// By number means by length first: c2 stands before c10.
+// compareNodes sorts RunNode first, and other names by prefix and then by number, so that c2
+// precedes c10.
 func compareNodes(a, b string) int {
 	if a == b || a == RunNode || b == RunNode {
 		return cmp.Compare(b2i(b == RunNode), b2i(a == RunNode))
@@ -232,7 +224,7 @@ func compareNodes(a, b string) int {
 	return cmp.Or(strings.Compare(one, other), cmp.Compare(len(a), len(b)), strings.Compare(a, b))
 }
 
-// b2i makes booleans comparable, false before true.
+// b2i returns 1 for true and 0 for false.
 func b2i(b bool) int {
 	if b {
 		return 1

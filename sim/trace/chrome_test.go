@@ -9,7 +9,7 @@ import (
 	"github.com/forebay/forebay/sim/trace"
 )
 
-// viewed is an entry as a viewer reads it.
+// viewed is a decoded trace entry.
 type viewed struct {
 	Name  string
 	Ph    string
@@ -24,8 +24,9 @@ type viewed struct {
 	Other map[string]any `json:"-"`
 }
 
-// validate holds a file to what viewers need: JSON, times in order, spans of a thread that do not overlap, a name for each
-// process and thread, and arrows that have both their ends within a span. It counts entries by phase.
+// validate checks that a trace is well formed: times are sorted, spans on a thread do not overlap,
+// all processes and threads are named, and arrows have both ends. It returns the number of entries
+// by phase.
 func validate(t *testing.T, text []byte) map[string]int {
 	t.Helper()
 	var file struct {
@@ -83,7 +84,8 @@ func validate(t *testing.T, text []byte) map[string]int {
 	return n
 }
 
-// TestChrome: what each event becomes, with the texts of viewers: processes in order, threads for what overlaps.
+// TestChrome checks the entry for each kind of event, the order of processes, and the extra threads
+// for overlapping spans.
 func TestChrome(t *testing.T) {
 	r := trace.New(0, trace.Filter{})
 	begin := func(kind trace.Kind, node, what string, ms int, flow uint64) *trace.Span {

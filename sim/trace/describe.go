@@ -12,22 +12,23 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// methodName is "Data.Read" of "/forebay.v1.Data/Read".
+// methodName shortens "/forebay.v1.Data/Read" to "Data.Read".
 func methodName(full string) string {
 	return serviceName(full) + "." + full[strings.LastIndexByte(full, '/')+1:]
 }
 
-// serviceName is "Data" of "/forebay.v1.Data/Read".
+// serviceName shortens "/forebay.v1.Data/Read" to "Data".
 func serviceName(full string) string {
 	service, _, _ := strings.Cut(strings.TrimPrefix(full, "/"), "/")
 	return service[strings.LastIndexByte(service, '.')+1:]
 }
 
-// mostDescribed is how many operations of a batch are told; the others are counted.
+// maxDescribed is the number of operations of a batch that are described. The rest are only
+// counted.
 const mostDescribed = 3
 
-// describeBatch names the operations of a batch: "create_file /a, get_status /b".
-// Kinds have the names of the protocol, by which they can be searched for in the code.
+// describeBatch summarizes a batch, such as "create_file /a, get_status /b", using the protobuf
+// field names.
 func describeBatch(b *pb.OperationBatch) string {
 	var words []string
 	for _, op := range b.Operations[:min(len(b.Operations), mostDescribed)] {
@@ -45,11 +46,11 @@ func describeBatch(b *pb.OperationBatch) string {
 	return strings.Join(words, ", ")
 }
 
-// told are the fields by which a person knows what a message is about, in this order.
+// describedFields lists the message fields that appear in descriptions, in order.
 var told = []protoreflect.Name{"path", "source", "target", "inode", "version", "ufs_path", "offset", "length"}
 
-// describe is what a message says of what it is about; empty when that is nothing.
-// It reads messages by reflection, so that a new call needs no code here as long as its fields have the usual names.
+// describe summarizes a message, or returns "". It uses reflection, so new RPCs with the usual
+// field names need no code here.
 func describe(m any) string {
 	if p, ok := m.(proto.Message); ok {
 		return fields(p.ProtoReflect())
@@ -57,7 +58,8 @@ func describe(m any) string {
 	return ""
 }
 
-// fields tells those of a message that are in told, and of the file that it names: texts as they are, of numbers the name, too.
+// fields formats the describedFields of m and of its nested file or header. Strings appear as is,
+// and numbers as name=value.
 func fields(m protoreflect.Message) string {
 	var words []string
 	for _, name := range told {
@@ -79,7 +81,8 @@ func fields(m protoreflect.Message) string {
 	return strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), " ")
 }
 
-// resultOutcome tells the first error of a batch's results, and how many there are; empty when all is well.
+// resultOutcome returns the first error of a batch and the number of others, or "" if there is
+// none.
 func resultOutcome(b *pb.ResultBatch) string {
 	if b.Error != nil {
 		return errorText(b.Error)
@@ -99,5 +102,5 @@ func resultOutcome(b *pb.ResultBatch) string {
 	return first
 }
 
-// errorText is an error as a client's user would read it.
+// errorText formats an error as the client would.
 func errorText(e *pb.Error) string { return rpc.ErrorFromProto(e).Error() }

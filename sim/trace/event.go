@@ -6,71 +6,66 @@ import (
 	"time"
 )
 
-// Kind is what sort of thing an event is. It decides the row in which a viewer shows it.
+// Kind classifies an event, and determines its row in a viewer.
 type Kind uint8
 
-// The kinds.
+// Event kinds.
 const (
-	Operation  Kind = iota // of a user, from its begin to its outcome
-	Call                   // at the client
-	Serve                  // the same call at the server
-	Fault                  // from its begin to its end
-	Process                // crashes, starts again, is paused, goes on
-	Machine                // what changes of a node's disk, card or network
-	Leadership             // elections and who leads
-	Violation              // an oracle's
-	Log                    // a warning or an error of production code
+	Operation  Kind = iota // a workload operation
+	Call                   // the client side of an RPC
+	Serve                  // the server side of an RPC
+	Fault                  // an injected fault
+	Process                // a crash, restart, pause or resume
+	Machine                // a change to a node's disk, NIC or connectivity
+	Leadership             // an election or a change of leader
+	Violation              // a violation reported by an oracle
+	Log                    // a warning or error logged by production code
 )
 
-// RunNode stands for the run where no node does something: faults and violations.
+// RunNode is the node name of events that belong to the whole run, such as faults and violations.
 const RunNode = "run"
 
-// Event is one thing that happened.
+// Event is one recorded event.
 type Event struct {
-	At      time.Duration // when it began
-	Took    time.Duration // of a span
+	At      time.Duration // start time
+	Took    time.Duration // duration of a span
 	Span    bool
-	Open    bool // a span that had not ended with the run
+	Open    bool // the span was still in progress when the run ended
 	Kind    Kind
 	Node    string
-	Peer    string // the other end of a call
-	Row     string // of a Serve: the service
+	Peer    string // the other side of an RPC
+	Row     string // the service name, for Serve
 	What    string
-	Outcome string // empty: it went well
-	Flow    uint64 // of both ends of one call; 0: none
-	seq     uint64 // in which they began
-	ended   uint64 // a span: its end's place in the same order
+	Outcome string // empty on success
+	Flow    uint64 // links the two sides of an RPC; 0 if none
+	seq     uint64 // sequence number of the start
+	ended   uint64 // sequence number of a span's end
 }
 
-// End is when it was over.
+// End returns the event's end time.
 func (e *Event) End() time.Duration { return e.At + e.Took }
 
-// DefaultKeep is how many events a Recorder keeps that is told nothing else; each takes about 250 bytes.
+// DefaultKeep is the default number of events that a Recorder keeps. Each takes about 250 bytes.
 const DefaultKeep = 1_000_000
 
-// Recorder keeps what happened. All methods may be called on nil, and then do nothing. It is used by the tasks and timers of
-// one world, one at a time, and needs no lock.
+// Recorder collects events. Its methods do nothing on a nil receiver. It needs no lock, because the
+// simulator runs one goroutine at a time.
 //
-// A run of an hour has tens of millions of events, and the one that explains a violation is among the last before it. So
-// the newest are kept in a ring, and what the filter leaves out never gets there: with a filter for one node the same
-// memory reaches back much further.
-//
-// INV-1: open holds a span from its begin to its end, at the place that the span knows. An end is therefore found
-// without a search, and takes the last one's place.
-//
-// INV-2: an event is judged by the filter when it has ended, since only then its length and its outcome are known.
+// A long run has tens of millions of events, and the last ones before a violation matter most, so
+// they are kept in a ring buffer. The filter is applied when an event ends, before it enters the
+// buffer; a narrow filter therefore covers a longer period.
 type Recorder struct {
 	filter  Filter
 	keep    int
-	kept    []Event // a ring once it is full
+	kept    []Event // ring buffer
 	oldest  int
 	dropped int
 	seq     uint64
 	open    []*Span
-	users   map[string]*Span // a user's operation under way, by node
+	users   map[string]*Span // the current operation of each client node
 }
 
-// New makes a recorder of what passes f. keep 0 means DefaultKeep.
+// New returns a recorder that keeps the last keep events that pass f. Zero selects DefaultKeep.
 func New(keep int, f Filter) *Recorder {
 	if keep <= 0 {
 		keep = DefaultKeep
@@ -78,16 +73,15 @@ func New(keep int, f Filter) *Recorder {
 	return &Recorder{filter: f, keep: keep, users: map[string]*Span{}}
 }
 
-// Span is a thing under way; nil when nothing is recorded.
+// Span is an event in progress. A nil Span is valid and records nothing.
 type Span struct {
 	r     *Recorder
 	e     Event
-	place int // in r.open
+	place int // index in r.open
 	ended bool
 }
 
-// Begin begins a span: e tells all but how it ends.
-// A user has one operation at a time: a second one takes the first one's place in users, and both are recorded.
+// Begin starts a span. An Operation span also becomes its node's current operation.
 func (r *Recorder) Begin(e Event) *Span {
 	if r == nil {
 		return nil
@@ -102,8 +96,8 @@ func (r *Recorder) Begin(e Event) *Span {
 	return s
 }
 
-// End ends a span, once. An empty outcome says that all is well.
-// Later calls do nothing, since a call that ends and the death of its process may both end it.
+// End ends the span; an empty outcome means success. It is idempotent, because both an RPC's
+// completion and a crash may end it.
 func (s *Span) End(at time.Duration, outcome string) {
 	if s == nil || s.ended {
 		return
@@ -121,14 +115,14 @@ func (s *Span) End(at time.Duration, outcome string) {
 	r.add(s.e)
 }
 
-// Says adds to what a span is, once more is known of it.
+// Annotate appends text to the span's description.
 func (s *Span) Says(what string) {
 	if s != nil && what != "" {
 		s.e.What += " " + what
 	}
 }
 
-// Instant records something that takes no time.
+// Instant records an event without a duration.
 func (r *Recorder) Instant(e Event) {
 	if r == nil {
 		return
@@ -138,7 +132,7 @@ func (r *Recorder) Instant(e Event) {
 	r.add(e)
 }
 
-// died ends what a node had under way. The order is that in which things began: open's own changes with every end.
+// endNodeSpans ends all open spans of a crashed node, in the order in which they began.
 func (r *Recorder) died(node string, at time.Duration) {
 	all := slices.DeleteFunc(slices.Clone(r.open), func(s *Span) bool { return s.e.Node != node })
 	slices.SortFunc(all, func(a, b *Span) int { return cmp.Compare(a.e.seq, b.e.seq) })
@@ -147,7 +141,7 @@ func (r *Recorder) died(node string, at time.Duration) {
 	}
 }
 
-// add keeps an event that passes the filter.
+// add stores an event if it passes the filter.
 func (r *Recorder) add(e Event) {
 	if !r.filter.passes(&e) {
 		return
@@ -161,15 +155,15 @@ func (r *Recorder) add(e Event) {
 	r.dropped++
 }
 
-// Record is what a Recorder kept, in the order in which it began.
+// Record holds recorded events in order of their start times.
 type Record struct {
 	Events  []Event
-	Dropped int // events that ended before those kept
+	Dropped int // number of older events that were dropped
 	End     time.Duration
 }
 
-// Record ends the recording at the end of a run: what is under way is told as that.
-// The recorder is not changed by it.
+// Record returns the events so far, with unfinished spans marked Open and cut off at end. It does
+// not modify the recorder.
 func (r *Recorder) Record(end time.Duration) Record {
 	if r == nil {
 		return Record{End: end}

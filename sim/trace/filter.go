@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// Filter chooses events. The zero value takes all.
+// Filter selects events. The zero value selects all.
 type Filter struct {
-	From, To time.Duration  // what was under way at some moment of it; To 0: to the end
-	Nodes    []string       // what is at one of them, or a call of or to one; faults and violations are always told
-	Match    *regexp.Regexp // on the event's text and outcome, as the timeline has them without its columns; nil: everything
+	From, To time.Duration  // events that overlap this interval; a To of 0 means no limit
+	Nodes    []string       // events on these nodes and RPCs to or from them; faults and violations always pass
+	Match    *regexp.Regexp // if not nil, must match the event's text and outcome
 }
 
-// ParseFilter makes a filter of what a person typed, and tells all mistakes at once. nodes is a list with commas, and match a
-// regular expression; both may be empty.
+// ParseFilter builds a filter from command-line values and reports all errors at once. nodes is a
+// comma-separated list and match is a regular expression; both may be empty.
 func ParseFilter(from, to time.Duration, nodes, match string) (f Filter, err error) {
 	f.From, f.To = from, to
 	if from < 0 || to < 0 || to > 0 && to < from {
-		err = fmt.Errorf("from %v to %v is no span of time: want 0 or more, and the end behind the beginning", from, to)
+		err = fmt.Errorf("from %v to %v is not a valid interval: want nonnegative times, with the end after the start", from, to)
 	}
 	for node := range strings.SplitSeq(nodes, ",") {
 		if node = strings.TrimSpace(node); node != "" {
@@ -30,14 +30,13 @@ func ParseFilter(from, to time.Duration, nodes, match string) (f Filter, err err
 	if match != "" {
 		var bad error
 		if f.Match, bad = regexp.Compile(match); bad != nil {
-			err = errors.Join(err, fmt.Errorf("%q is no regular expression: %w", match, bad))
+			err = errors.Join(err, fmt.Errorf("%q is not a regular expression: %w", match, bad))
 		}
 	}
 	return f, err
 }
 
-// passes is asked when an event has ended, since a span is in a time if any moment of it is, and its outcome may be what is
-// looked for.
+// passes reports whether a finished event matches the filter.
 func (f *Filter) passes(e *Event) bool {
 	if e.End() < f.From || f.To > 0 && e.At > f.To {
 		return false
@@ -45,7 +44,7 @@ func (f *Filter) passes(e *Event) bool {
 	return f.atNode(e) && (f.Match == nil || f.Match.MatchString(e.Text()+": "+e.Outcome))
 }
 
-// atNode passes what belongs to no node: a fault or a violation explains what the others show.
+// atNode reports whether an event matches Nodes. Events of RunNode always do.
 func (f *Filter) atNode(e *Event) bool {
 	if len(f.Nodes) == 0 || e.Node == RunNode {
 		return true

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// NodeKey is the attribute by which a log record names its node.
+// NodeKey is the log attribute that holds the node name.
 const NodeKey = "node"
 
-// Logger makes a logger whose warnings and errors are recorded. now is the world's time: the records' own is the machine's.
-// A node's logger is made of it by With(NodeKey, name); what names no node is told of the run.
+// Logger returns a logger that records warnings and errors, with timestamps from now. Records
+// without a NodeKey attribute are attributed to RunNode.
 func (r *Recorder) Logger(now func() time.Duration) *slog.Logger {
 	if r == nil {
 		return slog.New(slog.DiscardHandler)
@@ -20,7 +20,7 @@ func (r *Recorder) Logger(now func() time.Duration) *slog.Logger {
 	return slog.New(&handler{r: r, now: now, node: RunNode})
 }
 
-// handler implements slog.Handler. Groups are left out: production code makes none.
+// handler implements slog.Handler. It ignores groups, which production code does not use.
 type handler struct {
 	r     *Recorder
 	now   func() time.Duration

@@ -14,25 +14,24 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Observe makes r record what happens in w: calls, processes, leadership.
+// Observe makes r record the RPCs, process events and elections in w.
 func (r *Recorder) Observe(w *world.World) {
 	if r != nil {
 		w.Observe(&observer{r: r, now: w.Sched.Elapsed, open: map[end]*Span{}, flows: map[end]uint64{}})
 	}
 }
 
-// observer makes spans of the steps of calls. INV-1: open holds nothing of a dead process, and flows nothing of a call that has
-// ended at its client, or whose client died.
+// observer converts RPC steps to spans. It removes the entries of finished RPCs and crashed
+// processes from its maps.
 type observer struct {
 	r     *Recorder
 	now   func() time.Duration
 	open  map[end]*Span
-	flows map[end]uint64 // by client's ends
+	flows map[end]uint64 // keyed by the client endpoint
 	flow  uint64
 }
 
-// end is one end of a call, or of one batch of a call's.
-// batch is 0 for the call itself.
+// endpoint identifies one side of an RPC or of a batch within it. batch is 0 for the RPC itself.
 type end struct {
 	call, batch uint64
 	server      bool
@@ -50,7 +49,7 @@ func (o *observer) Note(node, kind, text string) {
 	o.r.Instant(Event{At: o.now(), Kind: k, Node: node, What: text})
 	if k == Process && text == "crashes" {
 		o.r.died(node, o.now())
-		for e, s := range o.open { // in any order: nothing but the map changes
+		for e, s := range o.open { // the order does not matter
 			if s.ended {
 				delete(o.open, e)
 				delete(o.flows, e)
@@ -79,12 +78,10 @@ func (o *observer) Call(s world.CallStep) {
 	}
 }
 
-// message reads what a person wants to know of a message: which operations a batch has, which file a stream is about.
-//
-// Batches of a long-lived stream are told apart by their ids. An answer whose batch was never seen, as after a restart
-// of its client, belongs to nobody and is left out.
+// message extracts a description from a message. Each batch on a long-lived stream becomes its own
+// span, matched by batch ID; a response to an unknown batch is ignored.
 func (o *observer) message(e end, s world.CallStep) {
-	asked := (s.Step == world.CallSent) != s.AtServer // on its way to the server
+	asked := (s.Step == world.CallSent) != s.AtServer // the message is a request
 	switch m := s.Message.(type) {
 	case *proto.OperationBatch:
 		if !strings.HasSuffix(s.Method, "/Stream") {
@@ -106,8 +103,8 @@ func (o *observer) message(e end, s world.CallStep) {
 	}
 }
 
-// begin begins one end of a call. The server's end is joined to the client's if that is known.
-// The client's end comes first, and gives the flow; a server's without one has flow 0, and stands for itself.
+// begin starts the span of one endpoint. The client side allocates the flow ID, and the server side
+// reuses it if it is still known.
 func (o *observer) begin(e end, s world.CallStep, what string, at time.Duration) {
 	client := end{call: e.call, batch: e.batch}
 	event := Event{At: at, Kind: Call, Node: s.From, Peer: s.To, What: what}
@@ -121,7 +118,7 @@ func (o *observer) begin(e end, s world.CallStep, what string, at time.Duration)
 	o.open[e] = o.r.Begin(event)
 }
 
-// says adds the first description of what a call is about to it, and to the operation that it is done for.
+// annotate adds the first description of an RPC to its span, and its path to the current operation.
 func (o *observer) says(e end, what string) {
 	s := o.open[e]
 	if s == nil || what == "" || strings.Contains(s.e.What, " ") {
@@ -133,8 +130,7 @@ func (o *observer) says(e end, what string) {
 	}
 }
 
-// path tells a user's operation which path it is about: that of the first call that names one.
-// What an operation is begins as one word: a space in it says that it has its path already.
+// path adds the first path in what to the client's current operation, unless it already has one.
 func (o *observer) path(s world.CallStep, what string) {
 	user := o.r.users[s.From]
 	if user == nil || strings.Contains(user.e.What, " ") {
@@ -148,8 +144,7 @@ func (o *observer) path(s world.CallStep, what string) {
 	}
 }
 
-// finish ends a call at one of its ends. The flow, which joins the two, is forgotten with the client's end: an answer comes after
-// the server is done.
+// finish ends the span of one endpoint. The client side also releases the flow ID.
 func (o *observer) finish(e end, outcome string) {
 	if s := o.open[e]; s != nil {
 		s.End(o.now(), outcome)
@@ -160,8 +155,7 @@ func (o *observer) finish(e end, outcome string) {
 	}
 }
 
-// finishBatches ends the batches that a stream leaves unanswered when it ends at one end. There are as many as are under way on
-// one stream, which its sender bounds.
+// finishBatches ends the batches that were still in flight when their stream ended.
 func (o *observer) finishBatches(e end, outcome string) {
 	if outcome == "" {
 		outcome = "the stream ended"
@@ -171,7 +165,7 @@ func (o *observer) finishBatches(e end, outcome string) {
 	}
 }
 
-// batchesOf lists them in the order in which they began.
+// batchesOf returns the open batches of a stream, sorted by ID.
 func (o *observer) batchesOf(e end) (all []end) {
 	for other := range o.open { // sorted below
 		if other.call == e.call && other.server == e.server && other.batch != 0 {
@@ -182,8 +176,7 @@ func (o *observer) batchesOf(e end) (all []end) {
 	return all
 }
 
-// callOutcome is a status in a few words; empty when it is good.
-// The end of a stream (EOF) is a good one.
+// callOutcome formats an RPC's status, or returns "" for success and io.EOF.
 func callOutcome(err error) string {
 	if err == nil || errors.Is(err, io.EOF) {
 		return ""

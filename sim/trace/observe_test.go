@@ -9,7 +9,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// batch asks for the status of each path.
+// batch returns a batch of GetStatus operations.
 func batch(id uint64, paths ...string) *proto.OperationBatch {
 	b := &proto.OperationBatch{BatchId: id}
 	for _, p := range paths {
@@ -18,8 +18,8 @@ func batch(id uint64, paths ...string) *proto.OperationBatch {
 	return b
 }
 
-// TestBatchesOfOneStream: batches are calls of their own, answered in any order; what a stream leaves unanswered ends with it, at
-// each end by itself, and nothing is remembered of what is over.
+// TestBatchesOfOneStream checks that each batch gets its own span, that unanswered batches end with
+// their stream, and that no state is leaked.
 func TestBatchesOfOneStream(t *testing.T) {
 	now := time.Duration(0)
 	o := &observer{r: New(0, Filter{}), now: func() time.Duration { now++; return now }, open: map[end]*Span{}, flows: map[end]uint64{}}
@@ -52,11 +52,11 @@ func TestBatchesOfOneStream(t *testing.T) {
 		t.Errorf("%v", ends)
 	}
 	if len(o.open)+len(o.flows)+len(o.r.open)+len(o.r.users) > 0 {
-		t.Errorf("%v, %v, %d spans and %d operations are still known", o.open, o.flows, len(o.r.open), len(o.r.users))
+		t.Errorf("leaked %v, %v, %d spans and %d operations", o.open, o.flows, len(o.r.open), len(o.r.users))
 	}
 }
 
-// TestDeath: what a process had under way ends with it, and is remembered no longer; others' goes on.
+// TestCrashEndsSpans checks that a crash ends and releases the spans of that node only.
 func TestDeath(t *testing.T) {
 	o := &observer{r: New(0, Filter{}), now: func() time.Duration { return 5 }, open: map[end]*Span{}, flows: map[end]uint64{}}
 	for id := range uint64(4) {
@@ -82,7 +82,7 @@ func TestDeath(t *testing.T) {
 	}
 }
 
-// TestNames: services and methods, with and without a package.
+// TestNames checks the formatting of method names and messages.
 func TestNames(t *testing.T) {
 	for full, want := range map[string]string{"/forebay.v1.Data/Read": "Data.Read", "/Data/Read": "Data.Read"} {
 		if got := methodName(full); got != want {
@@ -94,6 +94,6 @@ func TestNames(t *testing.T) {
 		t.Errorf("a write is %q", got)
 	}
 	if describe(nil) != "" || describe(&proto.WriteRequest{Data: []byte("x")}) != "" {
-		t.Error("something is told of nothing")
+		t.Error("a message without known fields has a description")
 	}
 }

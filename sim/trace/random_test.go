@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/sim/trace"
 )
 
-// TestAnyRecordCanBeViewed: whatever overlaps, ends in another order than it began, takes no time, or never ends, the file is one that
-// viewers take, and the timeline is in the order of time with each event in it.
+// TestAnyRecordCanBeViewed checks that random overlapping, empty and unfinished spans produce a
+// valid trace and a complete, sorted timeline.
 func TestAnyRecordCanBeViewed(t *testing.T) {
 	for seed := range uint64(60) {
 		rnd := rand.New(rand.NewPCG(seed, 5))
@@ -25,12 +25,13 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 			spans++
 		}
 		for range 200 {
-			now += time.Duration(rnd.IntN(3)) * time.Microsecond * time.Duration(rnd.IntN(200_000)) // often none
+			// Often zero.
+			now += time.Duration(rnd.IntN(3)) * time.Microsecond * time.Duration(rnd.IntN(200_000))
 			node := fmt.Sprintf("c%d", rnd.IntN(12))
 			switch kind := rnd.IntN(6); {
 			case kind == 0:
 				begin(trace.Event{Kind: trace.Operation, Node: node})
-			case kind == 1: // both ends of a call
+			case kind == 1: // both sides of an RPC
 				flow++
 				begin(trace.Event{Kind: trace.Call, Node: node, Peer: "m1", Flow: flow})
 				begin(trace.Event{Kind: trace.Serve, Node: "m1", Peer: node, Row: "Metadata", Flow: flow})
@@ -66,7 +67,7 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 		}
 		for i := range spans {
 			if !strings.Contains(text.String(), fmt.Sprintf("thing-%d | of two lines", i)) && !strings.Contains(file.String(), fmt.Sprintf("thing-%d ", i)) {
-				t.Errorf("seed %d: thing %d is in neither form", seed, i)
+				t.Errorf("seed %d: event %d is in neither output", seed, i)
 			}
 		}
 	}

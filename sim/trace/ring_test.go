@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestRecorderAgainstList: what is kept is the last of what ended, in the order in which it began, beside all that is under way; a
-// dead node's spans end with it. The model is a list of everything.
+// TestRecorderAgainstList checks, against a plain list, that the recorder keeps the most recently
+// finished events and all open ones.
 func TestRecorderAgainstList(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 7))
@@ -27,7 +27,7 @@ func TestRecorderAgainstList(t *testing.T) {
 		}
 		end := func(i int, outcome string) {
 			if under[i].s.End(now, outcome); rng.IntN(4) == 0 {
-				under[i].s.End(now+time.Hour, "twice") // it counts once
+				under[i].s.End(now+time.Hour, "twice") // the second End is ignored
 			}
 			ended = append(ended, under[i].what)
 			under = slices.Delete(under, i, i+1)

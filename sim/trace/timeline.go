@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Text is what happened, without when, where and how it ended.
+// Text describes the event, without its time, node and outcome.
 func (e *Event) Text() string {
 	switch e.Kind {
 	case Call:
@@ -27,11 +27,11 @@ func (e *Event) Text() string {
 	return e.What
 }
 
-// longSpan is how long a thing takes that gets a line for its end, too.
+// longSpan is the minimum duration of a span whose end gets its own line.
 const longSpan = 100 * time.Millisecond
 
-// line is one line of a timeline: the begin of an event, or its end.
-// seq orders what happened at one moment of virtual time, of which there is much: time stands still while tasks run.
+// line is the start or the end of an event in a timeline. seq orders lines with the same virtual
+// time.
 type line struct {
 	at    time.Duration
 	seq   uint64
@@ -39,8 +39,8 @@ type line struct {
 	ends  bool
 }
 
-// Timeline writes a record for people, in the order of time: when, where, how long it took, what. The server's end of a call is
-// told with the client's, in brackets, unless only the server's is there.
+// Timeline writes a record as a chronological table of time, node, duration and description. The
+// server side of an RPC appears in parentheses on the client's line, if both were recorded.
 func Timeline(w io.Writer, r Record) error {
 	width := len("node")
 	for i := range r.Events {
@@ -48,7 +48,7 @@ func Timeline(w io.Writer, r Record) error {
 	}
 	b := bufio.NewWriter(w)
 	if r.Dropped > 0 {
-		fmt.Fprintf(b, "# %d earlier events were dropped: choose a part of the run to see them, or keep more\n", r.Dropped)
+		fmt.Fprintf(b, "# %d earlier events were dropped: narrow the filter or raise --keep to see them\n", r.Dropped)
 	}
 	fmt.Fprintf(b, "%14s  %-*s  %9s  what\n", "seconds", width, "node", "took")
 	there := served(r.Events)
@@ -56,7 +56,7 @@ func Timeline(w io.Writer, r Record) error {
 		e := &r.Events[l.event]
 		server := ""
 		if s, ok := there[e.Flow]; ok && e.Kind == Call {
-			server = " (there " + brief(r.Events[s].Took) + ")"
+			server = " (server " + brief(r.Events[s].Took) + ")"
 		}
 		took, text := l.text(e, server)
 		fmt.Fprintf(b, "%14.6f  %-*s  %9s  %s\n", l.at.Seconds(), width, e.Node, took, oneLine(text))
@@ -64,7 +64,8 @@ func Timeline(w io.Writer, r Record) error {
 	return b.Flush()
 }
 
-// text is the last two columns of a line. How a long thing ended is told at its end only.
+// text returns the last two columns of a line. The outcome of a long span appears only on its end
+// line.
 func (l line) text(e *Event, server string) (took, text string) {
 	outcome := e.Outcome
 	if outcome != "" {
@@ -83,10 +84,10 @@ func (l line) text(e *Event, server string) (took, text string) {
 	return "", e.Text() + outcome
 }
 
-// long tells whether a span's end gets a line of its own.
+// long reports whether a span's end gets its own line.
 func (e *Event) long() bool { return e.Span && !e.Open && e.Took >= longSpan }
 
-// served finds the servers' ends of calls whose clients' ends are there, by flow.
+// served maps each flow ID to the index of its server span, if its client span is also present.
 func served(all []Event) map[uint64]int {
 	calls, out := map[uint64]bool{}, map[uint64]int{}
 	for i := range all {
@@ -102,8 +103,8 @@ func served(all []Event) map[uint64]int {
 	return out
 }
 
-// lines puts events and the ends of long ones into one order. A call that its server's line already tells (there) has no second
-// line; two things of one moment stand in the order in which they happened.
+// lines returns the sorted lines of a timeline. It omits server spans that appear on their client's
+// line.
 func lines(all []Event, there map[uint64]int) (out []line) {
 	for i := range all {
 		e := &all[i]
@@ -119,7 +120,7 @@ func lines(all []Event, there map[uint64]int) (out []line) {
 	return out
 }
 
-// brief is a duration with three or four digits.
+// brief formats a duration with three or four significant digits.
 func brief(d time.Duration) string {
 	switch {
 	case d >= 10*time.Second:
@@ -132,5 +133,5 @@ func brief(d time.Duration) string {
 	return d.Round(100 * time.Nanosecond).String()
 }
 
-// oneLine keeps an error's text from breaking the columns.
+// oneLine replaces the line breaks in text.
 func oneLine(text string) string { return strings.ReplaceAll(text, "\n", " | ") }

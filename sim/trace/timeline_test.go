@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/sim/trace"
 )
 
-// TestTimeline: the text of each kind of event, in the order of time, with the ends of long things where they are.
+// TestTimeline checks the text and order of the lines for each kind of event.
 func TestTimeline(t *testing.T) {
 	r := trace.New(0, trace.Filter{})
 	ms := func(n float64) time.Duration { return time.Duration(n * float64(time.Millisecond)) }
@@ -32,7 +32,7 @@ func TestTimeline(t *testing.T) {
 	r.Begin(trace.Event{At: ms(12_000), Kind: trace.Call, Node: "c3", Peer: "w1", What: "Data.Read /h"})
 	log := r.Logger(func() time.Duration { return ms(13_000) })
 	log.With(slog.String(trace.NodeKey, "w1"), "tier", "SSD").Warn("a disk failed", "error", "EIO")
-	log.Info("nothing to tell")
+	log.Info("not recorded")
 	var out bytes.Buffer
 	if err := trace.Timeline(&out, r.Record(30*time.Second)); err != nil {
 		t.Fatal(err)
@@ -40,12 +40,12 @@ func TestTimeline(t *testing.T) {
 	const want = `
        seconds  node       took  what
       3.001500  c12       1.5ms  write /f
-      3.001600  c12       900µs  -> m1  create_file /f (there 500µs)
+      3.001600  c12       900µs  -> m1  create_file /f (server 500µs)
       3.990000  c12              -> m1  remove /g
       4.000000  run              FAULT kill-leader
       4.000000  m1               crashes
       4.100000  m2               leads term 2
-      4.200000  c12       210ms  ... -> m1  remove /g: Unavailable: reset | by peer (there 5ms)
+      4.200000  c12       210ms  ... -> m1  remove /g: Unavailable: reset | by peer (server 5ms)
       5.000000  m2          1ms  <- c3  list_status /: NotFound: away
       6.000000  c3               list
      10.000000  run          6s  ... FAULT kill-leader ends
@@ -59,7 +59,8 @@ func TestTimeline(t *testing.T) {
 	}
 }
 
-// TestOneMoment: what happens at one moment of virtual time is told in the order in which it happened, ends included.
+// TestSimultaneousEvents checks that starts and ends at the same virtual time appear in the order
+// in which they happened.
 func TestOneMoment(t *testing.T) {
 	r := trace.New(0, trace.Filter{})
 	tell := func(what string) {
@@ -86,14 +87,15 @@ func TestOneMoment(t *testing.T) {
 	}
 }
 
-// TestNothingRecorded: without a recorder everything may be called, and without an event there is a timeline.
+// TestNothingRecorded checks that a nil recorder accepts all calls and produces valid, empty
+// output.
 func TestNothingRecorded(t *testing.T) {
 	var r *trace.Recorder
 	s := r.Begin(trace.Event{})
 	s.Says("x")
 	s.End(0, "")
 	r.Instant(trace.Event{})
-	r.Logger(nil).Error("nobody hears it")
+	r.Logger(nil).Error("discarded")
 	var out bytes.Buffer
 	if err := trace.Timeline(&out, r.Record(0)); err != nil || strings.Count(out.String(), "\n") != 1 {
 		t.Errorf("%v: %q", err, &out)
@@ -105,7 +107,7 @@ func TestNothingRecorded(t *testing.T) {
 	validate(t, out.Bytes())
 }
 
-// TestSpanEndsOnce: a second end changes nothing.
+// TestSpanEndsOnce checks that a second End has no effect.
 func TestSpanEndsOnce(t *testing.T) {
 	r := trace.New(0, trace.Filter{})
 	other := r.Begin(trace.Event{Node: "a", What: "other"})

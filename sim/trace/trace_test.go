@@ -16,7 +16,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// small runs a cluster of three masters: two clients write and read, the leader dies meanwhile, and a client dies in the end.
+// small runs a cluster of three masters and two clients, in which the leader and later a client
+// crash.
 func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) {
 	t.Helper()
 	w := world.New(3)
@@ -68,8 +69,8 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 	return w.Sched.History(), w.Sched.Elapsed()
 }
 
-// record runs the small cluster anew and gives what was kept of it. Each run has the same history, whatever the
-// filter, so that two records can be compared.
+// record runs the small cluster and returns its record. The history does not depend on the filter,
+// so records are comparable.
 func record(t *testing.T, keep int, f trace.Filter) trace.Record {
 	t.Helper()
 	r := trace.New(keep, f)
@@ -77,7 +78,7 @@ func record(t *testing.T, keep int, f trace.Filter) trace.Record {
 	return r.Record(end)
 }
 
-// TestSameHistory: a run that is recorded is the one that is not.
+// TestSameHistory checks that recording does not change the history.
 func TestSameHistory(t *testing.T) {
 	without, _ := small(t, nil)
 	r := trace.New(0, trace.Filter{})
@@ -90,29 +91,30 @@ func TestSameHistory(t *testing.T) {
 	}
 }
 
-// TestWhatIsRecorded: who led, who died, each call at both ends, operations with their paths, and what dead processes left.
+// TestWhatIsRecorded checks that elections, crashes, both sides of RPCs, operation paths and
+// interrupted spans are recorded.
 func TestWhatIsRecorded(t *testing.T) {
 	r := record(t, 0, trace.Filter{})
 	has := func(what string, match func(e *trace.Event) bool) {
 		t.Helper()
 		if !slices.ContainsFunc(r.Events, func(e trace.Event) bool { return match(&e) }) {
-			t.Errorf("nothing tells %s", what)
+			t.Errorf("no event for %s", what)
 		}
 	}
 	leads, joined := 0, map[uint64]int{}
 	for i := range r.Events {
 		e := &r.Events[i]
-		if e.Kind == trace.Leadership && strings.HasPrefix(e.What, "leads term") && !strings.HasSuffix(e.What, "no more") {
+		if e.Kind == trace.Leadership && strings.HasPrefix(e.What, "leads term") {
 			leads++
 		}
 		if e.Flow != 0 {
 			joined[e.Flow]++
 		}
 		if e.Kind == trace.Operation && strings.Count(e.What, "/") > 1 || e.Kind == trace.Call && e.At == 0 {
-			t.Errorf("%+v is more than one thing, or began before the run", e)
+			t.Errorf("%+v has several paths, or began before the run", e)
 		}
 		if e.Took < 0 || e.End() > r.End || i > 0 && e.At < r.Events[i-1].At {
-			t.Errorf("%+v is out of order or of time", e)
+			t.Errorf("%+v is out of order or outside the run", e)
 		}
 	}
 	both := 0
@@ -128,7 +130,7 @@ func TestWhatIsRecorded(t *testing.T) {
 		t.Errorf("%d elections were won, %d calls have both ends", leads, both)
 	}
 	has("the master's death", func(e *trace.Event) bool { return e.Kind == trace.Process && e.Node[0] == 'm' && e.What == "crashes" })
-	has("its return", func(e *trace.Event) bool { return e.Kind == trace.Process && strings.HasPrefix(e.What, "starts again") })
+	has("its return", func(e *trace.Event) bool { return e.Kind == trace.Process && strings.HasPrefix(e.What, "restarts") })
 	has("the fault", func(e *trace.Event) bool {
 		return e.Kind == trace.Fault && e.Took == 3*time.Second && e.At == 6*time.Second
 	})
@@ -159,7 +161,7 @@ func TestWhatIsRecorded(t *testing.T) {
 	has("what is under way at the end", func(e *trace.Event) bool { return e.Open && e.End() == r.End && e.Outcome == "has not ended" })
 }
 
-// TestFilter: each way to choose gives a part of all, and exactly the right one.
+// TestFilter checks that each filter option selects exactly the right events.
 func TestFilter(t *testing.T) {
 	all := record(t, 0, trace.Filter{})
 	for _, test := range []struct {
@@ -206,18 +208,19 @@ func TestFilter(t *testing.T) {
 	}
 }
 
-// TestFiltersThatCannotBe: all mistakes at once.
+// TestInvalidFilters checks that ParseFilter reports all errors at once.
 func TestFiltersThatCannotBe(t *testing.T) {
 	_, err := trace.ParseFilter(3*time.Second, time.Second, "", "a(")
 	if err == nil || !strings.Contains(err.Error(), "from 3s to 1s") || !strings.Contains(err.Error(), `"a("`) {
 		t.Errorf("%v", err)
 	}
 	if _, err := trace.ParseFilter(-1, 0, "", ""); err == nil {
-		t.Error("a time before the run was taken")
+		t.Error("a negative time was accepted")
 	}
 }
 
-// TestBound: the last events are kept, and those dropped are counted and told.
+// TestBound checks that the most recent events are kept and that the dropped ones are counted and
+// reported.
 func TestBound(t *testing.T) {
 	all := record(t, 0, trace.Filter{})
 	some := record(t, 50, trace.Filter{})
@@ -246,7 +249,7 @@ func TestBound(t *testing.T) {
 	}
 }
 
-// TestChromeOfRun holds a whole run's file to the format's rules.
+// TestChromeOfRun checks that the trace of a whole run is valid.
 func TestChromeOfRun(t *testing.T) {
 	r := record(t, 0, trace.Filter{})
 	var out bytes.Buffer

@@ -17,9 +17,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Sizes on the wire besides the messages, and the flow control that host.Real asks for.
-// They decide only how long messages take on the wire and when a sender waits for room. HTTP/2's framing of large
-// messages into several frames, header compression and pings are left out: their bytes are few beside a block's.
+// Wire overheads and the stream window of host.Real. They affect only transfer times and flow
+// control. HTTP/2 frame splitting, header compression and pings are not modeled.
 const (
 	frameBytes  = 13
 	headerBytes = 60
@@ -27,23 +26,23 @@ const (
 	windowBytes = 8 << 20
 )
 
-// half is one direction of a call, as its receiver sees it. queue holds no more than the window and one message, since the
-// sender counts what was not given back: a message larger than the room is sent when there is any.
-// Flow control is per stream: the window of the whole connection, which gRPC has besides, is left out, so that one
-// slow stream never holds up the others. A model without windows would let a sender run ahead without bound, and
-// the back pressure that block streams rely on would never show.
+// direction is one direction of a call, as seen by its receiver. queue holds at most one window
+// plus one message, because a sender may send whenever the window is positive.
+//
+// Flow control is per stream. gRPC's connection window is not modeled, so a slow stream never
+// blocks others.
 type half struct {
 	queue    []frame
-	closed   bool // no more messages come: half-closed, or the status is here
+	closed   bool // half-closed, or the status has arrived
 	err      error
-	ready    host.Event // of a receiver that waits
-	last     int        // bytes of the message that was taken last
-	consumed int        // bytes taken and not yet given back to the sender
+	ready    host.Event // wakes a blocked receiver
+	last     int        // size of the last message received
+	consumed int        // bytes received but not yet returned to the sender's window
 	window   int        // bytes that the sender may still send
-	room     host.Event // of a sender that waits
+	room     host.Event // wakes a blocked sender
 }
 
-// set releases whoever waits for an event, if anybody does.
+// set sets and clears an optional event.
 func set(e *host.Event) {
 	if *e != nil {
 		(*e).Set()
@@ -51,8 +50,8 @@ func set(e *host.Event) {
 	}
 }
 
-// call is one RPC: unary or a stream. Its fields are of both ends; what one end may know of the other came through a pipe.
-// finished is the client's end of it and served the server's, in any order.
+// call holds the client and server state of one unary or streaming RPC. Each side learns about the
+// other only through a pipe.
 type call struct {
 	x      *session
 	id     uint64
@@ -60,13 +59,13 @@ type call struct {
 	opts   []grpc.CallOption
 	codec  codec
 
-	ctx        context.Context // the client's
+	ctx        context.Context // the client's context
 	cancel     context.CancelFunc
 	detach     func() bool
-	server     context.Context // the handler's
+	server     context.Context // the handler's context
 	stop       context.CancelFunc
 	stream     bool
-	givenUp    bool // the client is gone; told before the handler began, too
+	givenUp    bool // the client canceled, possibly before the handler started
 	served     bool // the handler has returned
 	finished   bool // the client has the status
 	fromClient half
@@ -74,14 +73,14 @@ type call struct {
 
 	header, trailer metadata.MD // set by the handler
 	headerSent      bool
-	gotHeader       bool // at the client
+	gotHeader       bool // the client has the header
 	clientHeader    metadata.MD
 	clientTrailer   metadata.MD
 	headerReady     host.Event
 }
 
-// newCall makes a call of the client's that has sent nothing yet. Its end is heard of through detach's callback,
-// on the stack of whoever ends ctx, and not by a task that waits. The caller sees to leave, in every case.
+// newCall returns a call that has sent nothing yet and is aborted when ctx ends. The caller must
+// call release.
 func newCall(ctx context.Context, x *session, method string, opts []grpc.CallOption) (*call, error) {
 	c, err := x.client.w.codecFor(opts)
 	if err != nil {
@@ -96,9 +95,8 @@ func newCall(ctx context.Context, x *session, method string, opts []grpc.CallOpt
 	return k, nil
 }
 
-// abort ends the call at the client, whose context ended, and tells the server.
-// The client does not wait for the server, which may work on for as long as the message takes, or for ever when
-// the connection is lost first (then session.cancel ends it).
+// abort fails the call at the client after its context has ended, and sends a cancellation to the
+// server without waiting for it.
 func (k *call) abort() {
 	if k.finished {
 		return
@@ -107,8 +105,8 @@ func (k *call) abort() {
 	k.x.c2s.send(frameBytes, k.cancelServer)
 }
 
-// cancelServer ends the handler's context.
-// It can come before the handler's task has begun, which then finds givenUp.
+// cancelServer cancels the handler's context, or marks the call so that the handler starts out
+// canceled.
 func (k *call) cancelServer() {
 	k.givenUp = true
 	if k.stop != nil && !k.served {
@@ -116,13 +114,13 @@ func (k *call) cancelServer() {
 	}
 }
 
-// leave ends the client's part.
+// release frees the call's client context.
 func (k *call) leave() {
 	k.detach()
 	k.cancel()
 }
 
-// open carries the header and, of a unary call, the message to the server, where a task begins to serve it.
+// open sends the header, and the request of a unary call, to the server, which starts the handler.
 func (k *call) open(first *frame) {
 	md, _ := metadata.FromOutgoingContext(k.ctx)
 	md = md.Copy()
@@ -140,18 +138,15 @@ func (k *call) open(first *frame) {
 	})
 }
 
-// left is how much time the call still has when it leaves.
-// It goes over the wire as a span and not as a moment, as grpc-timeout does: skewed clocks must not shorten it.
-// The way to the server is not taken off, so that the handler's deadline is later than the client's by the
-// latency.
+// remaining returns the time until the call's deadline. Like grpc-timeout it is sent as a duration,
+// so clock skew has no effect and the handler's deadline is later by the latency.
 func (k *call) left() (time.Duration, bool) {
 	at, bounded := k.ctx.Deadline()
 	return at.Sub(k.x.client.Now()), bounded
 }
 
-// sendStatus ends the call at the server: the status, after what was sent before it.
-// Header and trailer are copied when they leave. One message carries both what a unary handler answered and the
-// status: the client sees both or neither.
+// sendStatus sends the final status with copies of the header and trailer. A unary response travels
+// in the same message, so the client receives both or neither.
 func (k *call) sendStatus(err error, last *frame) {
 	err = asStatus(err)
 	size := statusBytes
@@ -168,7 +163,8 @@ func (k *call) sendStatus(err error, last *frame) {
 	})
 }
 
-// arriveHeader keeps the first header that arrives: a status carries it again, for handlers that never sent one.
+// arriveHeader stores the first header that arrives. The status carries it too, in case the handler
+// never sent one.
 func (k *call) arriveHeader(md metadata.MD) {
 	if !k.gotHeader {
 		k.gotHeader, k.clientHeader = true, md
@@ -176,9 +172,8 @@ func (k *call) arriveHeader(md metadata.MD) {
 	}
 }
 
-// finish gives the client its status, once.
-// A message that comes with an error is dropped: gRPC gives no reply besides an error. It wakes everybody who
-// waits at the client, and takes the call off its session, so that nothing later can end it a second time.
+// finish completes the call at the client, once. It wakes all client-side waiters and removes the
+// call from its session. As in gRPC, a response that accompanies an error is dropped.
 func (k *call) finish(err error, last *frame) {
 	if k.finished {
 		return
@@ -198,7 +193,8 @@ func (k *call) finish(err error, last *frame) {
 	}
 }
 
-// tell fills in what the caller's options ask for.
+// fillCallOptions fills in the header, trailer and peer requested by the call options, and runs
+// OnFinish.
 func (k *call) tell() {
 	for _, o := range k.opts {
 		switch o := o.(type) {
@@ -214,7 +210,7 @@ func (k *call) tell() {
 	}
 }
 
-// asStatus makes of a handler's error what the wire carries: nothing is shared with the client.
+// asStatus converts a handler's error to a status that shares no memory with it.
 func asStatus(err error) error {
 	if err == nil {
 		return nil
@@ -225,9 +221,8 @@ func asStatus(err error) error {
 	return status.FromContextError(err).Err()
 }
 
-// receive takes the next message of h. back is the way by which its bytes return to the sender as room.
-// What has arrived is handed out before the status, an error included. Room goes back in portions of a quarter of
-// the window: one message for each frame taken would double the messages of a stream.
+// receive decodes the next message of h into into. Queued messages are delivered before the status.
+// Window updates go through back in units of a quarter window, to limit the number of messages.
 func (k *call) receive(ctx context.Context, atServer bool, h *half, back *pipe, into any) error {
 	n := k.end(atServer)
 	for len(h.queue) == 0 {
@@ -263,9 +258,8 @@ func (k *call) receive(ctx context.Context, atServer bool, h *half, back *pipe, 
 	return err
 }
 
-// push sends a message, waiting for room in the receiver's window.
-// It is io.EOF when the stream has ended at this end, as gRPC has it for SendMsg; the status is told by a receive.
-// It returns when the message has left, and not when it has arrived.
+// push waits for window space and sends a message, without waiting for its arrival. Like gRPC's
+// SendMsg, it returns io.EOF if the stream has ended.
 func (k *call) push(ctx context.Context, n *Node, h *half, way *pipe, f frame, over func() bool) error {
 	for h.window <= 0 && !over() {
 		if h.room == nil {
@@ -291,7 +285,7 @@ func (k *call) push(ctx context.Context, n *Node, h *half, way *pipe, f frame, o
 	return nil
 }
 
-// address is a node's name as net.Addr.
+// address implements net.Addr for a node name.
 type address string
 
 // Network implements net.Addr.
@@ -300,7 +294,7 @@ func (address) Network() string { return "sim" }
 // String implements net.Addr.
 func (a address) String() string { return string(a) }
 
-// hostOf is the node in "node:port".
+// hostOf returns the node name in "node:port".
 func hostOf(addr string) string {
 	name, _, _ := strings.Cut(addr, ":")
 	return name

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// Card has the node's network card carry size bytes, out or in, to or from something that is no node (an under store), and
-// tells how long it is until the last has passed. It waits for nothing and counts no message.
+// ReserveNIC queues size bytes on the node's NIC, outbound or inbound, and returns the time until
+// they have passed. It is for traffic with something outside Net, such as the under store. It does
+// not block or count a message.
 func (n *Node) Card(size int, out bool) time.Duration {
 	free := &n.nic.receiveFree
 	if out {
@@ -16,15 +17,16 @@ func (n *Node) Card(size int, out bool) time.Duration {
 	return time.Duration(occupy(free, now, size, n.nic.rate) - now)
 }
 
-// CardRate is what the node's network card carries a second, each way; negative: no limit.
+// NICRate returns the NIC's bandwidth in bytes per second in each direction. A negative rate means
+// unlimited.
 func (n *Node) CardRate() float64 { return n.nic.rate }
 
-// SetCardRate makes the network card slower or faster from now on: what queues at it already keeps its time. A card that
-// carries nothing is a cut (Net.Cut), and no rate.
+// SetNICRate changes the NIC's bandwidth for data that is not yet queued. It panics on zero; use
+// Net.Cut instead.
 func (n *Node) SetCardRate(bytesPerSecond float64) {
 	if bytesPerSecond == 0 {
-		panic(fmt.Sprintf("world: node %q with a network card of rate 0: cut the network instead", n.name))
+		panic(fmt.Sprintf("world: node %q with a NIC rate of 0: cut the network instead", n.name))
 	}
 	n.nic.rate = bytesPerSecond
-	n.w.Note(n.name, "card", fmt.Sprintf("its network card carries %.3g bytes a second", bytesPerSecond))
+	n.w.Note(n.name, "nic", fmt.Sprintf("NIC rate is %.3g bytes per second", bytesPerSecond))
 }

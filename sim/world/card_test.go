@@ -10,7 +10,7 @@ import (
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 )
 
-// TestCard: what passes a card queues behind what passed it the same way before, and not behind the other way or another node's.
+// TestReserveNIC checks that transfers queue only behind those of the same node and direction.
 func TestCard(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -33,19 +33,19 @@ func TestCard(t *testing.T) {
 	}
 }
 
-// TestCardIsShared: calls queue behind what goes to an under store, and the reverse: at the sender's card with what goes out, at the
-// receiver's with what comes in.
+// TestNICIsShared checks that RPCs queue behind under-store traffic on the NICs of both the client
+// and the server.
 func TestCardIsShared(t *testing.T) {
 	for _, way := range []struct {
 		name   string
-		server bool // whose card carries a second's worth
+		server bool // whose NIC is busy for a second
 		out    bool
-		slow   bool // whether the call is late by it
+		slow   bool // whether the call must be delayed
 	}{
 		{"the client's, out", false, true, true},
-		{"the client's, in: the answer", false, false, true},
+		{"the client's, in: the response", false, false, true},
 		{"the server's, in", true, false, true},
-		{"the server's, out: the answer", true, true, true},
+		{"the server's, out: the response", true, true, true},
 		{"none", false, false, false},
 	} {
 		p := newPair(t, 1)
@@ -65,16 +65,16 @@ func TestCardIsShared(t *testing.T) {
 				t.Error(err)
 			}
 			if took := p.w.Sched.Elapsed() - began; (took >= time.Second) != way.slow || took > 1100*time.Millisecond {
-				t.Errorf("behind a second on %s card a call took %v", way.name, took)
+				t.Errorf("with a second queued on %s NIC, a call took %v", way.name, took)
 			}
 			if n.Card(0, true) > 0 || n.Card(0, false) > 0 {
-				t.Errorf("%s: the card is still busy", way.name)
+				t.Errorf("%s: the NIC is still busy", way.name)
 			}
 		})
 	}
 }
 
-// TestCardWays: what goes out holds what goes out, and what comes in does not.
+// TestNICDirections checks that a message is delayed only by traffic in the same direction.
 func TestCardWays(t *testing.T) {
 	for _, way := range []struct{ sender, out, late bool }{{true, true, true}, {true, false, false}, {false, true, false}, {false, false, true}} {
 		p := newPair(t, 1)
@@ -91,8 +91,8 @@ func TestCardWays(t *testing.T) {
 	}
 }
 
-// TestCardRates: a rate holds from when it is set; what queues keeps its time; no limit carries all at once, and no rate is a
-// mistake that is told.
+// TestNICRates checks that a new rate applies only to new transfers, that a negative rate is
+// unlimited, and that zero panics.
 func TestCardRates(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -109,18 +109,18 @@ func TestCardRates(t *testing.T) {
 	}
 	n.SetCardRate(-1)
 	if took := n.Card(1<<40, false); took != 0 {
-		t.Errorf("without a limit a card took %v", took)
+		t.Errorf("an unlimited NIC took %v", took)
 	}
 	defer func() {
 		if recover() == nil {
-			t.Error("a rate of 0 was taken")
+			t.Error("a rate of 0 was accepted")
 		}
 	}()
 	n.SetCardRate(0)
 }
 
-// TestCardsAreFair: connections share a card equally, whoever came first with how much, and one that cannot use its share leaves it
-// to the others.
+// TestNICIsFair checks that connections share a NIC equally, and that unused bandwidth goes to the
+// others.
 func TestCardsAreFair(t *testing.T) {
 	const rate = 100e6
 	type flow struct {

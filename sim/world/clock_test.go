@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestDrift: a clock that drifts gains with time, also in what it calls a second, and keeps what it gained when the drift ends; a
-// jump comes on top.
+// TestDrift checks that drift affects Now, sleeps and timeouts, that the skew remains after it
+// ends, and that it combines with a jump.
 func TestDrift(t *testing.T) {
 	for _, rate := range []float64{-0.2, 1e-4, 0.25} {
 		w := New(1)
@@ -45,7 +45,7 @@ func TestDrift(t *testing.T) {
 			_ = n.SetDrift(rate)
 			began = w.Sched.Elapsed()
 			_ = right.Sleep(background, time.Hour)
-			near("a right clock's hour", w.Sched.Elapsed()-began, time.Hour)
+			near("an accurate clock's hour", w.Sched.Elapsed()-began, time.Hour)
 			near("the skew after jump and drift", ahead(), time.Second+time.Duration(rate*float64(time.Hour)))
 		})
 		if err := w.Sched.Run(10 * time.Hour); err != nil {
@@ -55,7 +55,7 @@ func TestDrift(t *testing.T) {
 	}
 }
 
-// TestDriftsThatCannotBe are refused, and change nothing.
+// TestInvalidDrift checks that SetDrift rejects out-of-range rates.
 func TestDriftsThatCannotBe(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -67,7 +67,8 @@ func TestDriftsThatCannotBe(t *testing.T) {
 	}
 }
 
-// TestFastClockMovesOn: who sleeps for what is left of a time, again and again, comes to its end on a clock that is fast.
+// TestFastClockMakesProgress checks that repeatedly sleeping for the remaining time terminates on a
+// fast clock.
 func TestFastClockMovesOn(t *testing.T) {
 	w := New(1)
 	defer w.Close()

@@ -12,32 +12,28 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// connectTimeout is how long a connection is tried when nobody answers, as host.Real has it.
-// A cut is not told from a machine that is away, as on a network: both show by silence.
+// connectTimeout is how long a connection attempt waits for an unreachable peer, as in host.Real.
 const connectTimeout = time.Second
 
-// conn is a client's connection. Like gRPC's it connects at the first call, and again after it broke.
-// Like gRPC's channel it has no state that callers see: each call finds the session that is there or waits for
-// one. The back-off that gRPC keeps between failed connects is left out, since callers retry with their own, and a
-// channel's memory of failures would hide how they do. It is used by tasks of one life of its node; in a later
-// life every call on it is Canceled.
+// conn is a client connection. Like a gRPC channel, it connects on the first call and reconnects
+// after a failure. It does not back off between attempts, so that callers' own retry behavior stays
+// visible. After its node restarts, every call fails with Canceled.
 type conn struct {
 	node   *Node
 	life   int
 	target string
 	now    *session
-	dial   host.Event // set when a connect under way has ended; nil when there is none
+	dial   host.Event // set when the current connection attempt ends; nil if there is none
 	closed bool
 }
 
-// Dial implements host.Host.
-// It never fails and sends nothing: a bad target shows at the first call.
+// Dial implements host.Host. It never fails and sends nothing; a bad target fails the first call.
 func (n *Node) Dial(target string) (host.Conn, error) {
 	return &conn{node: n, life: n.life, target: target}, nil
 }
 
-// Close implements host.Conn: calls under way end.
-// The server hears of it a message later, and ends the handlers' contexts then. A second Close does nothing.
+// Close implements host.Conn. Calls in progress fail immediately, and their handlers are canceled
+// one message later. It is idempotent.
 func (c *conn) Close() error {
 	c.closed = true
 	if x := c.now; x != nil && !x.ended {
@@ -50,9 +46,9 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// session returns the connection, which it makes when there is none. Callers that come meanwhile wait for the same try.
-// Errors are statuses: Unavailable when this try did not connect, which a caller may retry; Canceled when the conn
-// was closed. One whose wait for another's try ends looks again, and may begin a try of its own.
+// session returns the established session, connecting if necessary. Concurrent callers wait for the
+// same attempt, and start their own if it fails. It returns Unavailable if the attempt fails and
+// Canceled if c is closed.
 func (c *conn) session(ctx context.Context) (*session, error) {
 	for {
 		if err := ctx.Err(); err != nil {
@@ -73,7 +69,8 @@ func (c *conn) session(ctx context.Context) (*session, error) {
 	}
 }
 
-// connect takes a round trip; a machine without the server refuses after one, and one that is not reached lets wait.
+// connect establishes a session in one round trip. It is refused after a round trip if no server
+// listens, and times out if the peer is partitioned.
 func (c *conn) connect(ctx context.Context) (*session, error) {
 	c.dial = c.node.NewEvent()
 	defer func() { c.dial.Set(); c.dial = nil }()
@@ -86,8 +83,8 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 		return nil, refused("no such host")
 	}
 	roundTrip := net.latency(c.node.nic, to.nic) + net.latency(to.nic, c.node.nic)
-	// A cut is looked for when the connect begins. One that comes during the round trip is met by the first
-	// message instead, which waits in its pipe as on a broken wire.
+	// Partitions are checked only at the start. One that begins during the round trip delays the
+	// first message instead.
 	if net.isCut(c.node.nic, to.nic) || net.isCut(to.nic, c.node.nic) {
 		if err := c.node.Sleep(ctx, connectTimeout); err != nil {
 			return nil, status.FromContextError(err).Err()
@@ -97,11 +94,10 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 	if err := c.node.Sleep(ctx, roundTrip); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
-	if c.closed { // meanwhile
+	if c.closed { // closed during the round trip
 		return nil, status.Error(codes.Canceled, "the connection is closed")
 	}
-	// Looked up only now: who listens when the request arrives decides, and that may be a later life than when the
-	// connect began.
+	// Look up the server only now, because the node may have restarted during the round trip.
 	s := to.servers[c.target]
 	if s == nil || !s.serving || s.draining || !to.Alive() {
 		return nil, refused("connection refused")
@@ -110,9 +106,8 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 	return c.now, nil
 }
 
-// Invoke implements grpc.ClientConnInterface.
-// The reply is decoded after the call has ended, on the caller's own stack. An end of ctx ends the call at once;
-// its effect at the server is open then, as on a real network.
+// Invoke implements grpc.ClientConnInterface. If ctx ends, it returns immediately, and the server
+// may or may not have executed the request.
 func (c *conn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	k, err := c.begin(ctx, method, opts)
 	if err != nil {
@@ -128,7 +123,7 @@ func (c *conn) Invoke(ctx context.Context, method string, args, reply any, opts 
 	return err
 }
 
-// invoke is the unary call once there is a connection for it.
+// invoke performs a unary call on an established session.
 func (k *call) invoke(args, reply any) error {
 	f, err := k.codec.encode(args)
 	if err != nil {
@@ -139,7 +134,7 @@ func (k *call) invoke(args, reply any) error {
 	k.open(&f)
 	if !k.fromServer.closed {
 		k.fromServer.ready = k.x.client.NewEvent()
-		_ = k.fromServer.ready.Wait(context.Background()) // an end of ctx sets it too
+		_ = k.fromServer.ready.Wait(context.Background()) // also set when ctx ends
 	}
 	k.tell()
 	if k.fromServer.err != nil {
@@ -151,9 +146,9 @@ func (k *call) invoke(args, reply any) error {
 	return err
 }
 
-// NewStream implements grpc.ClientConnInterface.
-// It returns as soon as the header has left: that nobody serves the method is told by the first receive. Whoever
-// opens a stream reads it to its end or ends ctx, else the call stays open at both ends until the session does.
+// NewStream implements grpc.ClientConnInterface. It returns once the header is sent; an unknown
+// method fails the first receive. The caller must read the stream to its end or cancel ctx, or the
+// call stays open until the session ends.
 func (c *conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	k, err := c.begin(ctx, method, opts)
 	if err != nil {
@@ -165,11 +160,10 @@ func (c *conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 	return &clientStream{k: k, desc: desc}, nil
 }
 
-// begin finds or makes the session that a call goes through. A connection does not outlive its process: what a crashed node still
-// holds is of no use to the one that was started in its place.
+// begin starts a call, connecting if necessary. It fails if the node has restarted since Dial.
 func (c *conn) begin(ctx context.Context, method string, opts []grpc.CallOption) (*call, error) {
 	if c.life != c.node.life {
-		return nil, status.Error(codes.Canceled, "the connection is of an earlier life")
+		return nil, status.Error(codes.Canceled, "the connection belongs to an earlier incarnation")
 	}
 	since := c.node.w.Sched.Elapsed()
 	x, err := c.session(ctx)

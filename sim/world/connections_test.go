@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestDialing: how and when a first call fails, by what is there at the other end.
+// TestDialing checks the error and the latency of a first call for each state of the peer.
 func TestDialing(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -23,16 +23,16 @@ func TestDialing(t *testing.T) {
 		target string
 		code   codes.Code
 		text   string
-		took   time.Duration // at least; and less than 10 ms more
+		took   time.Duration // lower bound; the upper bound is 10 ms more
 	}{
 		{"served", func(*pair) {}, "server:1", codes.OK, "", 2 * time.Millisecond},
 		{"no such host", func(*pair) {}, "nobody:1", codes.Unavailable, "no such host", 0},
 		{"no such port", func(*pair) {}, "server:2", codes.Unavailable, "refused", 2 * time.Millisecond},
 		{"dead", func(p *pair) { p.server.Crash() }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
-		{"a new life without a server", func(p *pair) { p.server.Crash(); p.server.Restart() }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
+		{"restarted without a server", func(p *pair) { p.server.Crash(); p.server.Restart() }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
 		{"not serving yet", func(p *pair) { _, _ = p.server.Listen("server:3") }, "server:3", codes.Unavailable, "refused", 2 * time.Millisecond},
-		{"cut there", func(p *pair) { p.w.Net.Cut("client", "server") }, "server:1", codes.Unavailable, "timed out", connectTimeout},
-		{"cut back", func(p *pair) { p.w.Net.Cut("server", "client") }, "server:1", codes.Unavailable, "timed out", connectTimeout},
+		{"outbound cut", func(p *pair) { p.w.Net.Cut("client", "server") }, "server:1", codes.Unavailable, "timed out", connectTimeout},
+		{"inbound cut", func(p *pair) { p.w.Net.Cut("server", "client") }, "server:1", codes.Unavailable, "timed out", connectTimeout},
 		{"dies meanwhile", func(p *pair) { p.w.Sched.After(time.Millisecond, p.server.Crash) }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
 		{"restarts meanwhile", func(p *pair) {
 			p.w.Sched.After(time.Millisecond, func() { p.server.Crash(); p.server.Restart(); p.serve() })
@@ -57,8 +57,8 @@ func TestDialing(t *testing.T) {
 	}
 }
 
-// TestDialingIsShared: calls that come while a connection is made wait for the same try, each no longer than its context;
-// when the one that tries gives up, another goes on.
+// TestDialingIsShared checks that concurrent calls share one connection attempt, and that another
+// call takes over when the first times out.
 func TestDialingIsShared(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Net.Topology = Topology{Far: 100 * time.Millisecond}
@@ -83,8 +83,8 @@ func TestDialingIsShared(t *testing.T) {
 	})
 }
 
-// TestCloseMeanwhile: a connection that is closed while it is made, or while others wait for it, makes no calls; and one
-// that was closed before makes none either.
+// TestCloseWhileDialing checks that calls fail with Canceled if the connection is closed during or
+// before the handshake.
 func TestCloseMeanwhile(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Net.Topology = Topology{Far: 100 * time.Millisecond}
@@ -113,8 +113,8 @@ func TestCloseMeanwhile(t *testing.T) {
 	})
 }
 
-// TestCloseWithCalls: a close ends unary calls and streams at the client at once, their handlers a message later, and the
-// network forgets the connection; a second close does nothing.
+// TestCloseWithCalls checks that Close fails calls immediately, cancels their handlers one message
+// later, and is idempotent.
 func TestCloseWithCalls(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
@@ -135,25 +135,25 @@ func TestCloseWithCalls(t *testing.T) {
 		}
 		_ = p.client.Sleep(background, time.Millisecond)
 		if p.echo.canceled != 2 {
-			t.Errorf("%d handlers of 2 heard of it", p.echo.canceled)
+			t.Errorf("%d of 2 handlers were canceled", p.echo.canceled)
 		}
 		p.quiet()
 	})
 }
 
-// TestLostWordOfTheEnd: the word that a call was given up, or a connection closed, may be lost with the connection. The
-// handlers end all the same, when the server finds that the client is not reached, or dead.
+// TestLostCancellation checks that a handler is canceled by the keepalive or a reset even if the
+// client's cancellation message is lost.
 func TestLostWordOfTheEnd(t *testing.T) {
 	for name, end := range map[string]struct {
 		giveUp func(p *pair, close func() error, cancel func())
 		lost   func(p *pair)
 		within time.Duration
 	}{
-		"given up, then cut off": {func(_ *pair, _ func() error, cancel func()) { cancel() }, func(*pair) {}, brokenAfter},
-		"closed, then cut off":   {func(_ *pair, closed func() error, _ func()) { _ = closed() }, func(*pair) {}, brokenAfter},
-		"given up, then dead": {func(_ *pair, _ func() error, cancel func()) { cancel() },
+		"canceled, then partitioned": {func(_ *pair, _ func() error, cancel func()) { cancel() }, func(*pair) {}, brokenAfter},
+		"closed, then partitioned":   {func(_ *pair, closed func() error, _ func()) { _ = closed() }, func(*pair) {}, brokenAfter},
+		"canceled, then crashed": {func(_ *pair, _ func() error, cancel func()) { cancel() },
 			func(p *pair) { p.w.Net.HealAll(); p.client.Crash() }, time.Second},
-		"closed, then dead": {func(_ *pair, closed func() error, _ func()) { _ = closed() },
+		"closed, then crashed": {func(_ *pair, closed func() error, _ func()) { _ = closed() },
 			func(p *pair) { p.w.Net.HealAll(); p.client.Crash() }, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -178,7 +178,8 @@ func TestLostWordOfTheEnd(t *testing.T) {
 	}
 }
 
-// TestClientDiesWithStreams: every open stream's handler hears of its client's death, those of other clients do not.
+// TestClientDiesWithStreams checks that a client's crash cancels the handlers of its streams and no
+// others.
 func TestClientDiesWithStreams(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
@@ -204,14 +205,15 @@ func TestClientDiesWithStreams(t *testing.T) {
 	})
 	p.w.Sched.After(time.Second, p.client.Crash)
 	if err := p.w.Sched.Run(time.Second + 900*time.Microsecond); err != nil || p.echo.canceled != 0 {
-		t.Errorf("%v; %d handlers heard of it before a message can", err, p.echo.canceled)
+		t.Errorf("%v; %d handlers were canceled before the reset could arrive", err, p.echo.canceled)
 	}
 	if err := p.w.Sched.Run(2 * time.Minute); err != nil || p.echo.canceled != 5 || answers != 1 {
 		t.Errorf("%v; %d handlers of 5 ended, the other client had %d answers", err, p.echo.canceled, answers)
 	}
 }
 
-// TestDeathBehindACut: who cannot hear of a peer's death finds out by its keep-alive; the node's next life is reached.
+// TestCrashDuringPartition checks that the keepalive detects a partitioned peer's crash, and that
+// its restarted server is reachable afterwards.
 func TestDeathBehindACut(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
@@ -227,16 +229,16 @@ func TestDeathBehindACut(t *testing.T) {
 		}
 		p.w.Net.HealAll()
 		if err := p.call(c, time.Second); err != nil {
-			t.Errorf("the next life: %v", err)
+			t.Errorf("after the restart: %v", err)
 		}
 	})
 }
 
-// TestOldLives: a connection and a server of a node's earlier life serve nobody, though the address is the same.
+// TestOldIncarnation checks that a connection created before a restart cannot be used after it.
 func TestOldLives(t *testing.T) {
 	p := newPair(t, 1)
 	var old client
-	p.client.Go("first life", func() {
+	p.client.Go("first incarnation", func() {
 		conn, _ := p.client.Dial("server:1")
 		old = testpb.NewTestServiceClient(conn)
 		_ = p.call(old, time.Second)
@@ -246,7 +248,7 @@ func TestOldLives(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.run(func(c client) {
-		if err := p.call(old, time.Second); status.Code(err) != codes.Canceled || !strings.Contains(err.Error(), "earlier life") {
+		if err := p.call(old, time.Second); status.Code(err) != codes.Canceled || !strings.Contains(err.Error(), "earlier incarnation") {
 			t.Errorf("%v", err)
 		}
 		if err := p.call(c, time.Second); err != nil {
@@ -255,8 +257,8 @@ func TestOldLives(t *testing.T) {
 	})
 }
 
-// TestStopWithStreams: a server that stops waits for streams as long as its context allows, cuts them off then, and its
-// clients connect to who listens next.
+// TestStopWithStreams checks that Stop waits for streams until its context ends and then cancels
+// them, and that clients reconnect to the next server.
 func TestStopWithStreams(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
@@ -272,9 +274,9 @@ func TestStopWithStreams(t *testing.T) {
 			p.serve()
 		})
 		_ = p.client.Sleep(background, time.Second)
-		_ = polite.Send(&testpb.StreamingOutputCallRequest{Payload: payload(1)}) // streams that are open go on
+		_ = polite.Send(&testpb.StreamingOutputCallRequest{Payload: payload(1)}) // open streams continue
 		if _, err := polite.Recv(); err != nil {
-			t.Errorf("a stream under a server that stops: %v", err)
+			t.Errorf("an open stream during Stop: %v", err)
 		}
 		if err := p.call(c, time.Second); status.Code(err) != codes.Unavailable {
 			t.Errorf("a new call: %v", err)
@@ -284,7 +286,7 @@ func TestStopWithStreams(t *testing.T) {
 			t.Errorf("a stream that ends in time: %v", err)
 		}
 		if _, err := rude.Recv(); err == nil || errors.Is(err, io.EOF) || p.w.Sched.Elapsed() < 10*time.Second {
-			t.Errorf("a stream that does not: %v at %v", err, p.w.Sched.Elapsed())
+			t.Errorf("a stream that outlasts Stop: %v at %v", err, p.w.Sched.Elapsed())
 		}
 		_ = p.client.Sleep(background, 2*time.Second)
 		if stopped < 10*time.Second || stopped > 11*time.Second+10*time.Millisecond {
@@ -296,7 +298,8 @@ func TestStopWithStreams(t *testing.T) {
 	})
 }
 
-// TestHandlerThatDoesNotHeed: Stop gives up on handlers that ignore their contexts, and their answers reach nobody.
+// TestHandlerIgnoresContext checks that Stop abandons a handler that ignores cancellation, and that
+// its response is dropped.
 func TestHandlerThatDoesNotHeed(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()

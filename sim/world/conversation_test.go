@@ -22,20 +22,20 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// The conversation test: the same random script of calls runs over real gRPC on loopback and over the simulated network,
-// and both ends must have seen the same. A script leaves nothing to chance that the wire may decide: a client cancels only
-// when the server is known to wait.
+// This differential test runs the same random RPCs over real gRPC on loopback and over the
+// simulated network, and compares what both endpoints observe. Scripts avoid races: a client
+// cancels only when the server is known to be waiting.
 
-// script is one call.
+// script describes one RPC.
 type script struct {
-	Kind     int   // of kinds
+	Kind     int   // unary or a kind of stream
 	Sends    []int // sizes of the client's messages
-	Replies  []int // sizes of the server's
-	Turns    bool  // of a bidirectional stream: one reply for each message, in turn
+	Replies  []int // sizes of the server's messages
+	Turns    bool  // in a bidirectional stream, the server echoes each message
 	Code     codes.Code
-	Header   bool // the server sends a header at once
+	Header   bool // the server sends a header immediately
 	Trailer  bool
-	End      int // how the client ends it: see ends
+	End      int // how the call ends
 	Metadata string
 }
 
@@ -47,11 +47,11 @@ const (
 	kinds
 )
 
-// How a call ends.
+// Values of script.End.
 const (
 	normally = iota
-	canceled // by the client, when the server waits
-	timedOut // by the client's deadline, when the server waits
+	canceled // the client cancels while the server waits
+	timedOut // the deadline expires while the server waits
 	hurried  // the deadline has passed before the call begins
 	ends
 )
@@ -72,13 +72,13 @@ func randomScript(rng *rand.Rand) script {
 	if rng.IntN(3) == 0 {
 		s.End = rng.IntN(ends)
 	}
-	if s.End != normally { // what flies when the call is given up may arrive or not
+	if s.End != normally { // messages in flight during a cancellation may or may not arrive
 		s.Replies, s.Header = nil, false
 	}
 	return s
 }
 
-// sight is what one end saw.
+// transcript records what one endpoint observed.
 type sight struct {
 	mu    sync.Mutex
 	lines []string
@@ -90,19 +90,19 @@ func (s *sight) saw(format string, args ...any) {
 	s.lines = append(s.lines, fmt.Sprintf(format, args...))
 }
 
-// talker serves scripts.
+// scriptServer is the server side of a script.
 type talker struct {
 	testpb.UnimplementedTestServiceServer
 	h       host.Host
 	script  script
 	sight   *sight
-	waits   host.Event // set when the server waits for the client to give up
-	through host.Event // set when the handler has ended
+	waits   host.Event // set when the handler starts waiting for cancellation
+	through host.Event // set when the handler returns
 }
 
 func payload(size int) *testpb.Payload { return &testpb.Payload{Body: bytes.Repeat([]byte{7}, size)} }
 
-// begin notes the request's metadata and sends the header.
+// begin records the request's metadata and sends the header.
 func (s *talker) begin(ctx context.Context) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	_, bounded := ctx.Deadline()
@@ -116,13 +116,13 @@ func (s *talker) begin(ctx context.Context) {
 	}
 }
 
-// end waits for the client to give up, if the script says so, and returns the script's status.
+// end waits for cancellation if the script requires it, and returns the script's status.
 func (s *talker) end(ctx context.Context) error {
 	defer s.through.Set()
 	if s.script.End == canceled || s.script.End == timedOut {
 		s.waits.Set()
 		err := s.h.Sleep(ctx, time.Hour)
-		s.sight.saw("gave up: %v", err != nil) // of a deadline the server hears from its own clock or from the client
+		s.sight.saw("gave up: %v", err != nil) // the error depends on which endpoint's deadline fires first
 		return status.FromContextError(err).Err()
 	}
 	if s.script.Code != codes.OK {
@@ -191,7 +191,7 @@ func (s *talker) FullDuplexCall(stream grpc.BidiStreamingServer[testpb.Streaming
 	return s.end(stream.Context())
 }
 
-// converse runs a script and returns what client and server saw.
+// runScript runs a script and returns the transcripts of the client and the server.
 func converse(client, server host.Host, listen string, sc script) (seen, served []string, err error) {
 	listener, err := server.Listen(listen)
 	if err != nil {
@@ -234,10 +234,11 @@ func converse(client, server host.Host, listen string, sc script) (seen, served 
 	return ours.lines, theirs.lines, err
 }
 
-// errUnheard: the server never heard of the call, as when a real machine stands still until the call's deadline is over.
-var errUnheard = errors.New("the server did not hear of the call in 20 s")
+// errNotReceived means that the server never received the call, which can happen if a real machine
+// stalls past the deadline.
+var errUnheard = errors.New("the server did not receive the call within 20 s")
 
-// speak is the client's part.
+// runClient runs the client side of a script.
 func speak(ctx context.Context, c testpb.TestServiceClient, sc script, saw *sight) {
 	var header, trailer metadata.MD
 	opts := []grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}
@@ -271,10 +272,10 @@ func speak(ctx context.Context, c testpb.TestServiceClient, sc script, saw *sigh
 	}
 	st := status.Convert(err)
 	message, after := st.Message(), trailer.Get("x-trailer")
-	if sc.End == timedOut || sc.End == hurried { // gRPC has several words for it
+	if sc.End == timedOut || sc.End == hurried { // gRPC's message varies
 		message = ""
 	}
-	// Both ends have the same deadline: the server's last word is there before the client's own clock, or it is not.
+	// Both endpoints have the same deadline, so the trailer may or may not arrive.
 	if st.Code() == codes.DeadlineExceeded {
 		after = nil
 	}
@@ -306,7 +307,7 @@ func bidirectional(ctx context.Context, c testpb.TestServiceClient, sc script, s
 	return drain(stream, saw)
 }
 
-// drain reads a stream to its end, whose status it returns.
+// drain reads a stream to its end and returns its status.
 func drain(stream interface {
 	Recv() (*testpb.StreamingOutputCallResponse, error)
 }, saw *sight) error {
@@ -323,7 +324,7 @@ func drain(stream interface {
 	}
 }
 
-// simulated runs a script in a world of its own.
+// simulated runs a script in a new simulated world.
 func simulated(t *testing.T, seed uint64, sc script) (seen, served []string) {
 	t.Helper()
 	w := New(seed)
@@ -340,8 +341,8 @@ func simulated(t *testing.T, seed uint64, sc script) (seen, served []string) {
 	return seen, served
 }
 
-// TestConversations: thousands of random calls have equal outcomes over real gRPC and over the simulated network, at both
-// ends: messages, metadata, headers, trailers, statuses, cancellation and deadlines.
+// TestMatchesRealGRPC checks that thousands of random RPCs produce the same messages, metadata,
+// statuses and cancellations on real gRPC and in the simulator.
 func TestConversations(t *testing.T) {
 	const scripts = 2000
 	scriptsByEnd := map[int]int{}
@@ -360,7 +361,7 @@ func TestConversations(t *testing.T) {
 			t.Fatal(err)
 		}
 		seen, served := simulated(t, seed, sc)
-		if sc.End == hurried { // whether the server hears of it at all is the wire's to decide
+		if sc.End == hurried { // the server may or may not receive the call
 			served, wantServed = nil, nil
 		}
 		if !slices.Equal(seen, wantSeen) || !slices.Equal(served, wantServed) {

@@ -9,34 +9,37 @@ import (
 	"github.com/forebay/forebay/sim/sched"
 )
 
-// Costs is what messages and tasks cost the cores of both ends: a calibrated model (package model) in place of CPUModel. With
-// one, tasks queue for a core when they start and when they wake, as on a machine: which of them are ready together, and so
-// how large a group commit becomes, is decided by how busy the cores are. Costs must follow from their arguments alone.
+// Costs is a calibrated CPU cost model (see package model) that replaces CPUModel. With it,
+// goroutines also queue for a core when they start and wake, so CPU load affects batching as on a
+// real machine. Implementations must be deterministic.
 type Costs interface {
-	// Message is what one end of a call spends on a message.
+	// Message returns the CPU time that one endpoint spends on a message.
 	Message(m Message) time.Duration
-	// Turn is what a task spends on being woken after a wait for an event.
+	// Wakeup returns the CPU time to wake a goroutine that waited for an event.
 	Turn() time.Duration
-	// Start is how much later than its creation a task runs, when a core will be free after queue. It takes no core.
+	// Start returns the delay before a new goroutine runs, given the current wait for a core. It
+	// uses no CPU.
 	Start(queue time.Duration) time.Duration
-	// Idle is what a process that did nothing for a while spends on waking up for a message, before it looks at that.
+	// Idle returns the extra CPU time to receive a message after being idle for the given time.
 	Idle(idle time.Duration) time.Duration
-	// Spread is how much the costs of messages vary: the standard deviation of their logarithm. Their mean does not change.
+	// Spread returns the standard deviation of the logarithm of message costs. It does not change
+	// their mean.
 	Spread() float64
-	// Spin is the share of a message's cost that threads spend on looking for more work. Nobody waits for it, and a busy machine saves it.
+	// Spin returns the fraction of a message's cost that threads spend spinning for more work. It
+	// adds no latency, and is not charged on a busy machine.
 	Spin() float64
 }
 
-// Message is one message at one of its ends, or with a nil Body the beginning of a stream there.
+// Message describes a message at one endpoint. A nil Body denotes the opening of a stream.
 type Message struct {
 	Method string
-	Server bool // the end is the server's
+	Server bool // the endpoint is the server
 	Sends  bool
-	Bytes  int // as it is encoded, its frame included
-	Body   any // it must not be kept
+	Bytes  int // encoded size, including framing
+	Body   any // must not be retained
 }
 
-// end is the node at one end of a call.
+// end returns the server's or the client's node.
 func (k *call) end(server bool) *Node {
 	if server {
 		return k.x.server.node
@@ -44,8 +47,8 @@ func (k *call) end(server bool) *Node {
 	return k.x.client
 }
 
-// charge has one end pay for a message, before it is sent or after it was received, and waits for the core. It heeds no
-// context: a message that was paid for in part is not undone.
+// charge blocks one endpoint for the CPU cost of sending or receiving a message. It cannot be
+// canceled.
 func (k *call) charge(server, sends bool, body any, size int) {
 	n := k.end(server)
 	costs := n.w.Costs
@@ -55,7 +58,7 @@ func (k *call) charge(server, sends bool, body any, size int) {
 	d := costs.Message(Message{Method: k.method, Server: server, Sends: sends, Bytes: size, Body: body})
 	d = n.w.vary(d, costs.Spread())
 	if idle := n.w.Sched.Elapsed() - n.busyUntil; !sends && idle >= 0 {
-		d += costs.Idle(max(idle, n.idle)) // the task that takes the message has had its turn by now
+		d += costs.Idle(max(idle, n.idle)) // n.idle has the idle time from before the receiver's wakeup
 		n.idle = 0
 	}
 	spin := time.Duration(costs.Spin() * float64(d))
@@ -64,7 +67,7 @@ func (k *call) charge(server, sends bool, body any, size int) {
 	}
 }
 
-// vary draws a time whose mean is d; see Spread.
+// vary returns a lognormal random duration with mean d.
 func (w *World) vary(d time.Duration, spread float64) time.Duration {
 	if spread <= 0 {
 		return d
@@ -72,7 +75,7 @@ func (w *World) vary(d time.Duration, spread float64) time.Duration {
 	return time.Duration(float64(Spread(w.costsRand(), d, spread)) * math.Exp(-spread*spread/2))
 }
 
-// costsRand is the stream from which the spread of costs is drawn.
+// costsRand returns the random source for cost variation.
 func (w *World) costsRand() *rand.Rand {
 	if w.costsRng == nil {
 		w.costsRng = w.stream("costs")
@@ -80,28 +83,29 @@ func (w *World) costsRand() *rand.Rand {
 	return w.costsRng
 }
 
-// spend is Compute to its end. A task whose own time is ahead waits for that first: the core is not kept for it until then.
+// spend is like Compute, but cannot be canceled. If the goroutine's local clock is ahead, it first
+// waits for the world to catch up, so that the core is not reserved in the meantime.
 func (n *Node) spend(d time.Duration) {
-	ctx := context.Background() // does not end
+	ctx := context.Background() // never canceled
 	if n.w.Sched.Elapsed() > n.w.Sched.Reached() {
 		_ = n.Sleep(ctx, 0)
 	}
 	_ = n.Compute(ctx, d)
 }
 
-// delayed is a task that begins a little later.
+// delayed wraps task so that it starts after the modeled start delay.
 func (n *Node) delayed(task func()) func() {
 	costs := n.w.Costs
 	if costs == nil {
 		return task
 	}
 	return func() {
-		_ = n.Sleep(context.Background(), costs.Start(n.Queue())) // that context does not end
+		_ = n.Sleep(context.Background(), costs.Start(n.Queue())) // never canceled
 		task()
 	}
 }
 
-// queuedEvent is an event whose waiters wait for a core, too, before they go on.
+// queuedEvent is an event whose waiters also queue for a core when they wake.
 type queuedEvent struct {
 	*sched.Event
 	n *Node

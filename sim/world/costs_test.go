@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// priced notes what was charged, and charges each end its own price.
+// fixedCosts implements Costs with constant values and records the charged messages.
 type priced struct {
 	seen                       []Message
 	send, receive, serve, turn time.Duration
@@ -34,7 +34,8 @@ func (p *priced) Idle(time.Duration) time.Duration        { return p.idle }
 func (p *priced) Spin() float64                           { return p.spin }
 func (p *priced) Spread() float64                         { return p.spread }
 
-// TestCostsOfACall: each end of a call pays for each message, in time and on its own cores, and is told which message it is.
+// TestCostsOfACall checks that each endpoint is charged, on its own cores, for the request and the
+// response.
 func TestCostsOfACall(t *testing.T) {
 	p := newPair(t, 1)
 	costs := &priced{send: 3 * time.Millisecond, receive: 5 * time.Millisecond, serve: 7 * time.Millisecond}
@@ -44,7 +45,8 @@ func TestCostsOfACall(t *testing.T) {
 		if err := p.call(c, time.Minute); err != nil {
 			t.Error(err)
 		}
-		// The client sends and receives, the server does the same at its price; the network takes under a millisecond.
+		// The client and the server each send and receive once. The network adds less than a
+		// millisecond.
 		want := (3 + 5 + 2*7) * time.Millisecond
 		if took := p.w.Sched.Elapsed() - before; took < want || took > want+3*time.Millisecond {
 			t.Errorf("a call took %v, want about %v", took, want)
@@ -64,7 +66,8 @@ func TestCostsOfACall(t *testing.T) {
 	}
 }
 
-// TestCostsOfAStream: a stream's beginning is charged once at each end, without a message, and then each message.
+// TestCostsOfAStream checks that each endpoint is charged once for opening a stream and once per
+// message.
 func TestCostsOfAStream(t *testing.T) {
 	p := newPair(t, 1)
 	costs := &priced{}
@@ -93,7 +96,7 @@ func TestCostsOfAStream(t *testing.T) {
 		}
 	}
 	if begun[false] != 1 || begun[true] != 1 {
-		t.Errorf("beginnings at client and server: %v", begun)
+		t.Errorf("stream openings by endpoint: %v", begun)
 	}
 	for _, end := range [][2]bool{{false, false}, {false, true}, {true, false}, {true, true}} {
 		if messages[end] != 3 {
@@ -102,7 +105,7 @@ func TestCostsOfAStream(t *testing.T) {
 	}
 }
 
-// TestIdle: a message that comes to an idle process waits until it has woken up; one that comes to a busy process does not.
+// TestIdle checks that the idle cost is charged to an idle receiver but not to a busy one.
 func TestIdle(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Costs = &priced{send: time.Millisecond, receive: time.Millisecond, serve: time.Millisecond, idle: 4 * time.Millisecond}
@@ -130,17 +133,18 @@ func TestIdle(t *testing.T) {
 	})
 }
 
-// TestSyncOneAfterTheOther: a transaction that nobody waits for is not written, and one that is over delays nobody.
+// TestSyncTransactions checks that a sync starts a transaction on an idle disk and otherwise joins
+// the next one.
 func TestSyncOneAfterTheOther(t *testing.T) {
 	m := NewMachine(1)
 	for _, c := range []struct{ at, takes, want time.Duration }{
-		{0, 5, 5},   // the first, until 5
-		{1, 5, 9},   // the second begins then, and ends at 10
-		{4, 7, 6},   // shares it
-		{5, 5, 10},  // it has begun: the third ends at 15
-		{12, 5, 8},  // it has begun too: the fourth, until 20
-		{100, 3, 3}, // all are over
-		{103, 4, 4}, // this one as well
+		{0, 5, 5},   // the first transaction ends at 5
+		{1, 5, 9},   // the second runs from 5 to 10
+		{4, 7, 6},   // joins the second
+		{5, 5, 10},  // the second has started, so the third ends at 15
+		{12, 5, 8},  // the third has started, so the fourth ends at 20
+		{100, 3, 3}, // the disk is idle
+		{103, 4, 4}, // idle again
 		{200, 1, 1},
 	} {
 		if got := m.sync(c.at, c.takes); got != c.want {
@@ -149,7 +153,8 @@ func TestSyncOneAfterTheOther(t *testing.T) {
 	}
 }
 
-// TestSpreadOfCosts: with a spread messages cost more and less, and in the mean the same; one seed draws the same.
+// TestSpreadOfCosts checks that the spread varies message costs deterministically without changing
+// their mean.
 func TestSpreadOfCosts(t *testing.T) {
 	used := func(seed uint64, spread float64) time.Duration {
 		p := newPair(t, seed)
@@ -171,11 +176,11 @@ func TestSpreadOfCosts(t *testing.T) {
 		t.Errorf("with a spread %v, want about 2s", one)
 	}
 	if used(1, 0.5) != one || used(2, 0.5) == one {
-		t.Error("the spread does not follow from the seed")
+		t.Error("the spread is not determined by the seed")
 	}
 }
 
-// TestSharedMachine: nodes on one machine queue at its cores, others do not; its disk likewise.
+// TestSharedMachine checks that only nodes on the same machine compete for its cores.
 func TestSharedMachine(t *testing.T) {
 	for _, c := range []struct {
 		on   *Machine
@@ -200,7 +205,8 @@ func TestSharedMachine(t *testing.T) {
 	}
 }
 
-// TestTurns: who wakes waits for a core, and a new task begins later by Start, without a core.
+// TestWakeupAndStartCosts checks that woken goroutines queue for a core, and that new ones are
+// delayed without using one.
 func TestTurns(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -219,12 +225,12 @@ func TestTurns(t *testing.T) {
 	w.Sched.After(20*time.Millisecond, e.Set)
 	n.Go("late", func() {
 		if at := w.Sched.Elapsed(); at != 7*time.Millisecond {
-			t.Errorf("a task that was made at 0 began at %v", at)
+			t.Errorf("a goroutine created at 0 started at %v", at)
 		}
 		_ = n.Sleep(background, 50*time.Millisecond)
 		before := w.Sched.Elapsed()
 		if err := e.Wait(background); err != nil || w.Sched.Elapsed() != before {
-			t.Errorf("a wait for what is there took until %v: %v", w.Sched.Elapsed(), err)
+			t.Errorf("waiting for a set event took until %v: %v", w.Sched.Elapsed(), err)
 		}
 	})
 	if err := w.Sched.Run(time.Second); err != nil {
@@ -232,7 +238,7 @@ func TestTurns(t *testing.T) {
 	}
 	for i, at := range woke {
 		if want := 20*time.Millisecond + time.Duration(i+1)*2*time.Millisecond; at != want {
-			t.Errorf("waiter %d went on at %v, want %v", i, at, want)
+			t.Errorf("waiter %d resumed at %v, want %v", i, at, want)
 		}
 	}
 	if n.Used() != 6*time.Millisecond {
@@ -240,16 +246,17 @@ func TestTurns(t *testing.T) {
 	}
 }
 
-// TestStartWhenBusy: a task that is made while the cores are busy is told how busy they are.
+// TestStartWhenBusy checks that the start delay depends on the current wait for a core.
 func TestStartWhenBusy(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	w.Costs = &priced{start: time.Millisecond}
 	n := w.NewNode("n", NodeConfig{Cores: 1})
-	n.Go("busy", func() { _ = n.Compute(background, 20*time.Millisecond) }) // from 1 ms on
+	n.Go("busy", func() { _ = n.Compute(background, 20*time.Millisecond) }) // starts at 1 ms
 	w.Sched.After(11*time.Millisecond, func() {
 		n.Go("late", func() {
-			if at := w.Sched.Elapsed(); at != 17*time.Millisecond { // 11, 1, and half of the 10 that the core is busy
+			if at := w.Sched.Elapsed(); at != 17*time.Millisecond {
+				// 11 ms + 1 ms + half of the remaining 10 ms.
 				t.Errorf("it began at %v", at)
 			}
 		})
@@ -259,8 +266,8 @@ func TestStartWhenBusy(t *testing.T) {
 	}
 }
 
-// TestSyncsTogether: syncs that are asked for while another one runs share the next, and their bytes queue; what a core does for them
-// is charged too.
+// TestGroupCommit checks that concurrent syncs share a transaction, that their bytes queue, and
+// that their CPU time is charged.
 func TestSyncsTogether(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -290,7 +297,8 @@ func TestSyncsTogether(t *testing.T) {
 	if err := w.Sched.Run(time.Second); err != nil {
 		t.Fatal(err)
 	}
-	// 6 ms of a core each, the bytes at a millisecond each, 5 ms of the first sync, and as much of the one that the others share.
+	// Each node uses 6 ms of CPU and 1 ms for its bytes. The first sync takes 5 ms, and the others
+	// share the next 5 ms.
 	if first, last := ends[0], ends[3]; first < 11*time.Millisecond || first > 13*time.Millisecond || ends[1] != last || last-first != 5*time.Millisecond {
 		t.Errorf("the syncs ended at %v", ends)
 	}
@@ -312,7 +320,7 @@ func TestSyncsTogether(t *testing.T) {
 	}
 }
 
-// TestCrashOnASharedMachine: a crash of one node leaves the machine's disk to the others, with what they asked of it.
+// TestCrashOnASharedMachine checks that a crash does not clear the queue of a shared disk.
 func TestCrashOnASharedMachine(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -332,7 +340,8 @@ func TestCrashOnASharedMachine(t *testing.T) {
 	}
 }
 
-// TestSpread: the median is the median, a tenth is above the 90th percentile, and without a spread nothing is drawn.
+// TestLogNormal checks the median and the 90th percentile, and that a zero spread draws no random
+// number.
 func TestSpread(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -353,18 +362,18 @@ func TestSpread(t *testing.T) {
 	}
 	next := w.Stream("spread")
 	if Spread(next, time.Second, 0) != time.Second || next.Uint64() != w.Stream("spread").Uint64() {
-		t.Error("a time without a spread drew from the stream, or is another")
+		t.Error("a zero spread drew a random number or changed the duration")
 	}
 }
 
-// TestSpin: nobody waits for threads that look for work, and a machine that has work spends nothing on it.
+// TestSpin checks that spinning adds no latency and is not charged on a busy machine.
 func TestSpin(t *testing.T) {
 	for busy, want := range map[bool]time.Duration{false: 200 * time.Millisecond, true: 150 * time.Millisecond} {
 		p := newPair(t, 1)
 		p.w.Costs = &priced{serve: 100 * time.Millisecond, spin: 0.25}
 		if busy {
 			p.server.on = NewMachine(1)
-			p.server.on.Slack = 0.001 // its one core is not free when a piece of work ends
+			p.server.on.Slack = 0.001 // keeps the core busy when the work ends
 		}
 		p.run(func(c client) {
 			before := p.w.Sched.Elapsed()
@@ -376,7 +385,7 @@ func TestSpin(t *testing.T) {
 	}
 }
 
-// TestQueueSpread: some overtake others, and waits are as long as ever on average.
+// TestQueueSpread checks that QueueSpread reorders work without changing the mean wait.
 func TestQueueSpread(t *testing.T) {
 	const pieces = 2000
 	w := New(1)
@@ -397,7 +406,7 @@ func TestQueueSpread(t *testing.T) {
 	}
 }
 
-// TestCostOfNewFiles: workers make their files by opening them.
+// TestCostOfNewFiles checks that OpenReadWrite is charged the create cost only for new files.
 func TestCostOfNewFiles(t *testing.T) {
 	w := New(1)
 	defer w.Close()

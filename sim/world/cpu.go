@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// What requests cost a core, until a calibration of the real binaries says it better. Source: results/first-slice of
-// 2026-11-25, server CPU of a coalesced status with its share of the message, and DESIGN section 14 for a byte of data.
+// Rough CPU costs for uncalibrated runs. They are based on the server CPU time of batched status
+// requests in results/first-slice (2026-11-25).
 const (
-	callCost       = 40 * time.Microsecond // a message over gRPC
+	callCost       = 40 * time.Microsecond // per gRPC message
 	perKiloByte    = 1200 * time.Nanosecond
 	heartbeatCost  = 60 * time.Microsecond
 	blockStreams   = "/forebay.v1.Blocks/"
@@ -16,15 +16,15 @@ const (
 	registerStream = blockStreams + "Register"
 	bytesPerCharge = 1024
 
-	// registerPerKiloByte is for lists of files of one block, 14 bytes each: decoding them and putting them into a block map of
-	// 20 million. Files of more blocks cost less a block, and more a byte: with 16 it is five times this. Source: BenchmarkTakeBatch
-	// of system/master on 2026-11-25, 0.70 us a block, on a machine that was busy otherwise.
+	// registerPerKiloByte is the cost of decoding a block report of single-block files (14 bytes
+	// each) into a map of 20 million blocks. Files with 16 blocks cost five times as much per byte.
+	// It is based on 0.70 µs per block in BenchmarkTakeBatch of system/master (2026-11-25, on a
+	// loaded machine).
 	registerPerKiloByte = 50 * time.Microsecond
 )
 
-// DefaultCPU is the model of a request's cost.
-// Left out are the cost of the answer's bytes, the client's own work, garbage collection and contention for locks:
-// it serves to make queues form at busy nodes, and not to predict a machine's throughput.
+// DefaultCPU is a rough CPUModel. It omits responses, client work, garbage collection and lock
+// contention, so it shows where queues form but does not predict throughput.
 func DefaultCPU(method string, bytes int) time.Duration {
 	d := callCost
 	if method == registerStream {
@@ -36,10 +36,9 @@ func DefaultCPU(method string, bytes int) time.Duration {
 	return d + time.Duration(bytes/bytesPerCharge)*perKiloByte
 }
 
-// chargeMessage charges a message that a stream's handler has taken, before the handler sees it: it waits for a core behind
-// other requests, and what follows it on its stream waits behind it. Messages of the data service are left out, which are
-// many and whose cost is their bytes': their opening is charged as a call. Calibrated costs take the place of these, but for
-// registrations, which no calibration measures.
+// chargeMessage charges World.CPU for a stream message before the handler sees it. Data streams are
+// charged only when they open. With calibrated Costs it applies only to registrations, which
+// calibration does not measure.
 func (k *call) chargeMessage() error {
 	n := k.x.server.node
 	if n.w.CPU == nil || n.w.Costs != nil && k.method != registerStream || strings.HasPrefix(k.method, dataStreams) {

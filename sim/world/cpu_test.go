@@ -10,21 +10,21 @@ import (
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 )
 
-// TestStreamMessagesTakeCores: each message of a stream waits for a core of the server, and the machine tells what it has
-// done and how long the next request would wait.
+// TestStreamMessagesTakeCores checks that each stream message queues for a server core, and that
+// Queue and CPUTime reflect this.
 func TestStreamMessagesTakeCores(t *testing.T) {
 	const messages, cost = 20, 10 * time.Millisecond
 	p := newPair(t, 1)
 	p.w.CPU = func(_ string, bytes int) time.Duration {
 		if bytes == 0 {
-			return 0 // the opening
+			return 0 // opening the stream is free
 		}
 		return cost
 	}
 	if p.server.Queue() != 0 || p.server.Used() != 0 || p.server.Cores() != defaultCores {
 		t.Errorf("at rest: a queue of %v, %v used, %d cores", p.server.Queue(), p.server.Used(), p.server.Cores())
 	}
-	for i := range p.server.on.cores { // other work, for a second
+	for i := range p.server.on.cores { // busy for a second
 		p.server.on.cores[i] = int64(time.Second)
 	}
 	if q := p.server.Queue(); q != time.Second {
@@ -55,7 +55,7 @@ func receive(stream testpb.TestService_FullDuplexCallClient) error {
 	return err
 }
 
-// TestRegistrationsCost: a full batch of 10,000 files with a block each costs what was measured.
+// TestRegistrationsCost checks that a report of 10,000 single-block files costs the measured 7 ms.
 func TestRegistrationsCost(t *testing.T) {
 	const batch = 10_000 * 14
 	if d := DefaultCPU(registerStream, batch); d < 6*time.Millisecond || d > 8*time.Millisecond {
@@ -63,13 +63,14 @@ func TestRegistrationsCost(t *testing.T) {
 	}
 }
 
-// TestDeadServersAreLetGo: a connection that its client keeps does not keep what a dead process had in memory.
+// TestCrashedServersAreCollected checks that a client's connection does not keep a crashed server's
+// services in memory.
 func TestDeadServersAreLetGo(t *testing.T) {
 	p := newPair(t, 1)
 	var gone atomic.Bool
 	p.run(func(c testpb.TestServiceClient) {
 		if _, err := c.EmptyCall(background, &testpb.Empty{}); err == nil {
-			t.Error("answered without a deadline")
+			t.Error("a call without a deadline succeeded")
 		}
 	})
 	runtime.SetFinalizer(p.echo, func(*echoer) { gone.Store(true) })
@@ -77,7 +78,7 @@ func TestDeadServersAreLetGo(t *testing.T) {
 	p.server.Crash()
 	for range 5 {
 		runtime.GC()
-		time.Sleep(10 * time.Millisecond) // on the machine's clock: finalizers run beside
+		time.Sleep(10 * time.Millisecond) // finalizers run in real time
 	}
 	if !gone.Load() {
 		t.Error("the service of a dead process is still in memory")

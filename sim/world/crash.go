@@ -10,65 +10,61 @@ import (
 	"github.com/forebay/forebay/sim/memfs"
 )
 
-// A disk writes what was not synced when it likes: at a crash some of it has reached the platter and some has not. Which
-// is the seed's choice, block by block, and the tree is walked in the order of its names, so that one seed has one outcome.
+// This file computes the contents of a disk after a crash. The seed decides, block by block, which
+// unsynced writes survive. The result satisfies three invariants:
 //
-// INV-1: what was synced is there. INV-2: what is there besides was written by somebody at that place. INV-3: a rename is
-// there or not, whole: a file is never lost between two names, and one that replaces another is never mixed with it.
+//   - Everything that was synced survives.
+//   - Anything else that survives was written at that location.
+//   - Renames are atomic: a file is never lost between two names or mixed with the file it
+//     replaces.
 //
-// Three trees decide. before is what the processes saw. after begins as what was synced: the entries of directories by
-// their syncs, and the files below them by theirs. durable has the entries of before and of each file what was synced of it,
-// under whatever name it has now: from it follows what a disk must hold of a file whose entry was not synced.
+// Three trees are involved. before is what the process saw. after starts as the synced state and
+// becomes the result. durable has the names of before with the synced contents of each file, which
+// determines the contents of a file whose name was not synced.
 //
-// Renames that no sync of a directory confirmed happen up to one of them, in their order, as a file system's journal has
-// it; the rest did not happen, and both their names are left as they were.
+// As in a journaling file system, a prefix of the unsynced renames survives.
 
-// tornBlock is how much a disk writes at once.
-// Writes that cross blocks can be torn between them, and never within one: checksums of smaller records are not
-// put to that test here.
+// tornBlock is the disk's atomic write unit. Writes can be torn only at its boundaries.
 const tornBlock = 4096
 
-// crash takes the disk back to what a crash leaves.
+// crash replaces the disk's contents with a possible post-crash state.
 func (d *disk) crash() {
-	after := d.mem.Synced() // all that was synced and nothing else
+	after := d.mem.Synced() // exactly the synced state
 	c := &crash{d: d, before: d.mem, after: after, luck: d.rng.IntN(101), asWas: map[string]bool{}, fresh: map[string]bool{}}
-	c.syncDirectories(c.before, "") // only now that after is taken: it changes what is synced
+	c.syncDirectories(c.before, "") // changes what is synced, so it must come after the copy
 	c.durable = c.before.Synced()
 	c.rename(d.renames)
 	c.directory("")
-	c.syncDirectories(c.after, "") // what is there now is on the platter: the next crash leaves it
+	c.syncDirectories(c.after, "") // the result must survive the next crash
 	d.mem, d.FS, d.renames = after, after, nil
 	if !d.shared {
 		d.n.on.diskFree = 0
 	}
 }
 
-// crash is one crash under way.
-// Luck is drawn once for each crash: some crashes lose nearly all that was not synced and some nearly nothing,
-// which finds more than a coin for each block would.
+// crash is the state of one crash computation. The survival rate is drawn once per crash, so that
+// some crashes lose almost everything and some almost nothing. That finds more bugs than a fixed
+// rate.
 type crash struct {
 	d       *disk
 	before  *memfs.FS
 	durable *memfs.FS
-	after   *memfs.FS       // what the next life will see
-	luck    int             // percent of what was not synced that is there all the same
-	asWas   map[string]bool // names of renames that did not happen
-	fresh   map[string]bool // names that renames gave to files which had no synced name
+	after   *memfs.FS       // the result
+	luck    int             // percentage of unsynced changes that survive
+	asWas   map[string]bool // names involved in renames that were lost
+	fresh   map[string]bool // targets of surviving renames whose source name was not synced
 }
 
 func (c *crash) lucky() bool { return c.d.rng.IntN(100) < c.luck }
 
-// must is for a file system in memory, whose operations fail only when this file is wrong.
+// must panics on an error, which on an in-memory file system indicates a bug in this file.
 func (c *crash) must(err error) {
 	if err != nil {
 		panic(fmt.Sprintf("world: crash of a disk in memory: %v", err))
 	}
 }
 
-// syncDirectories makes all entries of a tree last, and none of its files' bytes.
-//
-// Of before, which nobody uses any more, that gives durable. Of after it takes in the directories that the walk passes over
-// (asWas), which an earlier rename may have changed all the same.
+// syncDirectories syncs all directories of a tree, but not the contents of its files.
 func (c *crash) syncDirectories(fs *memfs.FS, dir string) {
 	for _, name := range names(fs, dir) {
 		path := fs.PathJoin(dir, name)
@@ -79,12 +75,11 @@ func (c *crash) syncDirectories(fs *memfs.FS, dir string) {
 	c.sync(fs.OpenDir(dir))
 }
 
-// rename does the first of the renames, as many as the seed says, and marks the names of the others.
-// A rename of a file whose old name was never synced cannot be done in after, which has no such file (or another):
-// the new name is marked fresh instead, and entry makes its content from what durable holds. fresh and made move
-// with the file when it is renamed again.
+// rename applies a random prefix of the renames to after, and marks the names of the rest as
+// unchanged. If a source name was never synced, after lacks the file, so the target is marked fresh
+// and entry later builds it from durable.
 func (c *crash) rename(all []renamed) {
-	happened, made := 0, map[string]bool{} // made: names whose file is not the one that after has there
+	happened, made := 0, map[string]bool{} // made holds names that were re-created since the last sync
 	for happened < len(all) && c.lucky() {
 		r := all[happened]
 		if r.from == "" {
@@ -92,7 +87,8 @@ func (c *crash) rename(all []renamed) {
 			happened++
 			continue
 		}
-		if c.after.MkdirAll(c.after.PathDir(r.to), 0o755) != nil { // a file is in the way: it was not removed
+		if c.after.MkdirAll(c.after.PathDir(r.to), 0o755) != nil {
+			// Blocked by a file whose removal was not synced.
 			break
 		}
 		happened++
@@ -120,17 +116,16 @@ func isDir(fs vfs.FS, path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// names lists a directory in the order in which randomness is drawn for its entries, which must not be that of a
-// map.
+// names returns the sorted names in a directory, so that random draws are deterministic.
 func names(fs vfs.FS, dir string) []string {
 	all, err := fs.List(dir)
 	if err != nil {
-		return nil // it is not there
+		return nil // the directory does not exist
 	}
 	return all
 }
 
-// directory decides about each entry that the directory had or has.
+// directory decides the fate of each old and new entry of dir.
 func (c *crash) directory(dir string) {
 	had, has := names(c.before, dir), names(c.after, dir)
 	all := slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(had), has...))))
@@ -145,7 +140,7 @@ func (c *crash) directory(dir string) {
 			if c.lucky() {
 				c.must(c.after.RemoveAll(path))
 			}
-		case is && c.replaced(path): // wholly the one or the other
+		case is && c.replaced(path): // keep either the old or the new entry
 			if c.lucky() {
 				c.must(c.after.RemoveAll(path))
 				c.entry(path, false)
@@ -156,14 +151,14 @@ func (c *crash) directory(dir string) {
 	}
 }
 
-// replaced tells whether the synced entry is of something else than the present one. Two files with the same synced
-// content count as one: nobody can tell them apart.
+// replaced reports whether the synced entry at path is a different file from the current one. Files
+// with the same synced content count as the same.
 func (c *crash) replaced(path string) bool {
 	one, other := isDir(c.after, path), isDir(c.before, path)
 	return one != other || !one && string(read(c.after, path)) != string(read(c.durable, path))
 }
 
-// entry brings an entry that is there after the crash to what the disk holds of it. there tells whether after has it.
+// entry computes the contents of a surviving entry. there reports whether after already has it.
 func (c *crash) entry(path string, there bool) {
 	if isDir(c.before, path) {
 		if !there {
@@ -188,9 +183,8 @@ func (c *crash) sync(f vfs.File, err error) {
 	c.must(f.Close())
 }
 
-// tear mixes the synced content with the written one: a length between the two, and each block from one or the other.
-// A block that both have alike draws no luck. Beyond the synced content there is nothing older than what was
-// written, so that such a block is always the written one.
+// tear mixes the synced and the current content of a file. The length is between the two, and each
+// block comes from one of them. Blocks past the synced length always come from the current content.
 func (c *crash) tear(old, now []byte) []byte {
 	length := len(old)
 	if grown := len(now) - len(old); grown > 0 && c.lucky() {
@@ -214,13 +208,13 @@ func same(a, b []byte, from, to int) bool {
 	return to <= len(a) && to <= len(b) && string(a[from:to]) == string(b[from:to])
 }
 
-// read is a file's content; nil for one that is not there, which a crash may have left so.
+// read returns a file's content, or nil if it does not exist.
 func read(fs vfs.FS, path string) []byte {
 	f, err := fs.Open(path)
 	if err != nil {
 		return nil
 	}
 	defer f.Close()
-	data, _ := io.ReadAll(f) // of memory
+	data, _ := io.ReadAll(f) // cannot fail in memory
 	return data
 }

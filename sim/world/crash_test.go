@@ -13,40 +13,40 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The crash tests do random things to a disk, crash it, and hold what is left against a model of what was synced. Each
-// file's blocks name the file and the version that wrote them, so that of every byte it can be said where it comes from.
+// These tests apply random operations to a disk, crash it, and compare the result with a model.
+// Each block is tagged with its file and version, so the origin of every byte is known.
 
-// inode is the model's file, whatever its name.
+// inode is a file in the model.
 type inode struct {
 	id      uint32
 	version uint32
-	blocks  []uint32 // the version of each, now
+	blocks  []uint32 // current version of each block
 	synced  []uint32
 	open    vfs.File
 }
 
-const blockFill = 8 // bytes of one tag
+const blockFill = 8 // bytes per tag
 
-// tag fills one block.
+// tag returns a block filled with the file's ID and the version.
 func (i *inode) tag(version uint32) []byte {
 	one := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, i.id), version)
 	return slices.Repeat(one, tornBlock/blockFill)
 }
 
-// place is the model's view of one name: what was there at the last sync of its directory, and since.
+// nameState holds the files that a name has referred to since its directory was last synced.
 type place struct {
-	synced  *inode // nil: nothing
-	touched bool   // by a creation, a rename or a removal since then
+	synced  *inode // nil if the name did not exist
+	touched bool   // created, renamed or removed since then
 	since   []*inode
 }
 
-// diskModel is a disk and what is known of it.
+// diskModel pairs a disk with its model.
 type diskModel struct {
 	t      *testing.T
 	fs     vfs.FS
 	rng    *rand.Rand
 	dirs   []string
-	files  map[string]*inode // now
+	files  map[string]*inode // the current files
 	places map[string]*place
 	ids    uint32
 	all    []*inode
@@ -82,7 +82,7 @@ func (m *diskModel) at(path string) *place {
 	return m.places[path]
 }
 
-// touch notes that a name means something else from now on.
+// touch records that a name now refers to another file, or to none.
 func (m *diskModel) touch(path string, now *inode) {
 	p := m.at(path)
 	p.touched = true
@@ -99,7 +99,7 @@ func (m *diskModel) name() string {
 	return strings.TrimPrefix(dir+"/"+string(rune('l'+m.rng.IntN(5))), "/")
 }
 
-// existing is a file that is there; "" when none is.
+// existing returns a random existing file, or "".
 func (m *diskModel) existing() string {
 	var all []string
 	for path := range m.files {
@@ -132,11 +132,11 @@ func parent(path string) string {
 	return ""
 }
 
-// step does one random thing.
+// step performs one random operation.
 func (m *diskModel) step() {
 	path := m.existing()
 	switch op := m.rng.IntN(12); {
-	case op < 3 || path == "": // create, over what is there or not
+	case op < 3 || path == "": // create or replace
 		path = m.name()
 		f, err := m.fs.Create(path, vfs.WriteCategoryUnspecified)
 		m.must(err)
@@ -176,7 +176,7 @@ func (m *diskModel) step() {
 	}
 }
 
-// write changes one block of a file or adds one.
+// write overwrites or appends one block.
 func (m *diskModel) write(i *inode) {
 	at := m.rng.IntN(len(i.blocks) + 1)
 	i.version++
@@ -189,25 +189,25 @@ func (m *diskModel) write(i *inode) {
 	m.note("write block %d of %d", at, i.id)
 }
 
-// found is what a crash left of one file: whose it is and which versions its blocks have.
+// found describes a file after the crash: its inode and the versions of its blocks.
 type found struct {
 	owner    *inode
 	versions []uint32
 	length   int
 }
 
-// look reads a file after the crash. Blocks of two owners, or of none, are a violation of INV-2 or INV-3.
+// decode identifies a file after the crash. All its blocks must be intact and belong to one inode.
 func (m *diskModel) look(path string, data []byte) found {
 	f := found{length: len(data)}
 	for from := 0; from+blockFill <= len(data); from += tornBlock {
 		block := data[from:min(from+tornBlock, len(data))]
 		id, version := binary.BigEndian.Uint32(block), binary.BigEndian.Uint32(block[4:])
 		if id == 0 || int(id) > len(m.all) {
-			m.t.Fatalf("%s: block %d is of no file: %x\n%s", path, from/tornBlock, block[:8], strings.Join(m.log, "\n"))
+			m.t.Fatalf("%s: block %d belongs to no file: %x\n%s", path, from/tornBlock, block[:8], strings.Join(m.log, "\n"))
 		}
 		owner := m.all[id-1]
 		if f.owner != nil && f.owner != owner {
-			m.t.Fatalf("%s: mixed of the files %d and %d\n%s", path, f.owner.id, id, strings.Join(m.log, "\n"))
+			m.t.Fatalf("%s: mixes the files %d and %d\n%s", path, f.owner.id, id, strings.Join(m.log, "\n"))
 		}
 		if want := owner.tag(version)[:len(block)]; string(block) != string(want) {
 			m.t.Fatalf("%s: a block is torn below the disk's unit\n%s", path, strings.Join(m.log, "\n"))
@@ -218,7 +218,7 @@ func (m *diskModel) look(path string, data []byte) found {
 	return f
 }
 
-// check holds what is there after the crash against the model.
+// check compares the disk after a crash with the model, and returns the number of surviving files.
 func (m *diskModel) check(fs vfs.FS) (survivors int) {
 	names := map[*inode]string{}
 	for _, dir := range m.dirs {
@@ -247,10 +247,10 @@ func (m *diskModel) check(fs vfs.FS) (survivors int) {
 			continue
 		}
 		if !p.touched && names[p.synced] == "" {
-			bad("INV-1: %s was synced as file %d and is gone", path, p.synced.id)
+			bad("%s was synced as file %d and is missing", path, p.synced.id)
 		}
 		if m.lives(p.synced) && names[p.synced] == "" {
-			bad("INV-3: file %d, synced as %s and only renamed since, is nowhere", p.synced.id, path)
+			bad("file %d, synced as %s and only renamed since, is missing", p.synced.id, path)
 		}
 	}
 	return survivors
@@ -265,30 +265,30 @@ func (m *diskModel) lives(i *inode) bool {
 	return false
 }
 
-// checkPlace checks one file that is there: that it may have this name, and what it holds.
+// checkName checks that a surviving file may have this name and these contents.
 func (m *diskModel) checkPlace(path string, f found) {
 	bad := func(format string, args ...any) {
 		m.t.Fatalf(path+": "+format+"\n%s", append(args, strings.Join(m.log, "\n"))...)
 	}
 	p := m.at(path)
 	if f.owner == nil {
-		return // of length 0: of a file that was made and not synced
+		return // an empty file that was created but not synced
 	}
 	if f.owner != p.synced && !slices.Contains(p.since, f.owner) {
-		bad("INV-2: file %d never had this name since the directory's last sync", f.owner.id)
+		bad("file %d never had this name since the directory's last sync", f.owner.id)
 	}
 	if !p.touched && f.owner != p.synced {
-		bad("INV-1: file %d is there, %v was synced", f.owner.id, p.synced)
+		bad("found file %d, but %v was synced", f.owner.id, p.synced)
 	}
 	i := f.owner
 	if f.length < len(i.synced)*tornBlock || f.length > len(i.blocks)*tornBlock {
-		bad("INV-1: length %d of file %d: %d blocks were synced, %d written", f.length, i.id, len(i.synced), len(i.blocks))
+		bad("length %d of file %d: %d blocks were synced, %d written", f.length, i.id, len(i.synced), len(i.blocks))
 	}
 	for b, version := range f.versions {
 		if version == i.blocks[b] || b < len(i.synced) && version == i.synced[b] {
 			continue
 		}
-		bad("INV-2: block %d of file %d has version %d: synced %v, written %v", b, i.id, version, i.synced, i.blocks)
+		bad("block %d of file %d has version %d: synced %v, written %v", b, i.id, version, i.synced, i.blocks)
 	}
 }
 
@@ -301,8 +301,8 @@ func (m *diskModel) read(fs vfs.FS, path string) []byte {
 	return data
 }
 
-// TestCrashKeepsWhatWasSynced: INV-1, INV-2 and INV-3 hold after any sequence of creations, writes, syncs, renames within
-// and between directories, removals and syncs of directories; the next life can be crashed at once and loses nothing more.
+// TestCrashKeepsWhatWasSynced checks the invariants of crash.go after random operations, and that
+// an immediate second crash changes nothing.
 func TestCrashKeepsWhatWasSynced(t *testing.T) {
 	lost, kept := 0, 0
 	for seed := range uint64(600) {
@@ -328,11 +328,11 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		w.Close()
 	}
 	if lost < 100 || kept < 1000 {
-		t.Errorf("%d crashes lost something, %d files survived: the test shows nothing", lost, kept)
+		t.Errorf("%d crashes lost something and %d files survived, too few for a meaningful test", lost, kept)
 	}
 }
 
-// tree is every file with its content, for comparing.
+// tree returns the path and checksum of every file.
 func tree(m *diskModel, fs vfs.FS) []string {
 	var all []string
 	for _, dir := range m.dirs {
@@ -347,7 +347,8 @@ func tree(m *diskModel, fs vfs.FS) []string {
 	return all
 }
 
-// TestCrashFollowsTheSeed: one seed has one outcome, another seed another, and a node that crashes elsewhere changes nothing.
+// TestCrashFollowsTheSeed checks that the outcome of a crash depends on the seed but not on crashes
+// of other nodes.
 func TestCrashFollowsTheSeed(t *testing.T) {
 	left := func(seed uint64, others int) string {
 		w := New(seed)
@@ -377,8 +378,8 @@ func TestCrashFollowsTheSeed(t *testing.T) {
 	}
 }
 
-// TestCrashOfDirectories: directories that were made, renamed, removed, or took the place of a file without a sync are as
-// before or as after, and what was synced in one that was renamed goes with it.
+// TestCrashOfDirectories checks the exact set of possible outcomes of unsynced directory operations
+// and renames.
 func TestCrashOfDirectories(t *testing.T) {
 	write := func(fs vfs.FS, path, text string) {
 		f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
@@ -402,7 +403,7 @@ func TestCrashOfDirectories(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(fs vfs.FS)
-		want []string // the outcomes, all of which must occur
+		want []string // all possible outcomes; each must occur
 	}{
 		{"renamed", func(fs vfs.FS) {
 			_ = fs.MkdirAll("old/sub", 0o755)
@@ -416,7 +417,7 @@ func TestCrashOfDirectories(t *testing.T) {
 			_ = fs.Remove("dir")
 		}, []string{"", "dir/"}},
 		{"made", func(fs vfs.FS) { _ = fs.MkdirAll("dir", 0o755) }, []string{"", "dir/"}},
-		{"made in the place of a file", func(fs vfs.FS) {
+		{"replacing a file", func(fs vfs.FS) {
 			write(fs, "x", "file")
 			syncAll(fs, "")
 			_ = fs.Remove("x")
@@ -430,20 +431,20 @@ func TestCrashOfDirectories(t *testing.T) {
 			_ = fs.Remove("x")
 			write(fs, "x", "file")
 		}, []string{"x/", "x=file"}},
-		{"written aside and renamed over", func(fs vfs.FS) {
+		{"temporary file renamed over", func(fs vfs.FS) {
 			write(fs, "x", "old")
 			syncAll(fs, "")
 			write(fs, "x.tmp", "new")
 			_ = fs.Rename("x.tmp", "x")
 		}, []string{"x=old", "x=new"}},
-		{"written aside, renamed over and synced", func(fs vfs.FS) {
+		{"temporary file renamed over and synced", func(fs vfs.FS) {
 			write(fs, "x", "old")
 			syncAll(fs, "")
 			write(fs, "x.tmp", "new")
 			_ = fs.Rename("x.tmp", "x")
 			syncAll(fs, "")
 		}, []string{"x=new"}},
-		{"two files that change their names", func(fs vfs.FS) {
+		{"two files swap names", func(fs vfs.FS) {
 			write(fs, "a", "1")
 			write(fs, "b", "2")
 			syncAll(fs, "")
@@ -451,14 +452,14 @@ func TestCrashOfDirectories(t *testing.T) {
 			_ = fs.Rename("b", "a")
 			_ = fs.Rename("t", "b")
 		}, []string{"a=1 b=2", "b=2 t=1", "a=2 t=1", "a=2 b=1"}},
-		{"into a new directory, of which only the old one was synced", func(fs vfs.FS) {
+		{"into a new directory, with only the source synced", func(fs vfs.FS) {
 			write(fs, "a", "1")
 			syncAll(fs, "")
 			_ = fs.MkdirAll("p/q", 0o755)
 			_ = fs.Rename("a", "p/q/a")
 			syncAll(fs, "")
 		}, []string{"p/ p/q/ p/q/a=1"}},
-		{"into a new directory, of which only that was synced", func(fs vfs.FS) {
+		{"into a new directory, with only the target synced", func(fs vfs.FS) {
 			write(fs, "a", "1")
 			syncAll(fs, "")
 			_ = fs.MkdirAll("p/q", 0o755)
@@ -479,18 +480,18 @@ func TestCrashOfDirectories(t *testing.T) {
 			}
 			for _, want := range c.want {
 				if seen[want] == 0 {
-					t.Errorf("%q never came out: %v", want, seen)
+					t.Errorf("outcome %q never occurred: %v", want, seen)
 				}
 				delete(seen, want)
 			}
 			if len(seen) > 0 {
-				t.Errorf("came out, and must not: %v", seen)
+				t.Errorf("unexpected outcomes: %v", seen)
 			}
 		})
 	}
 }
 
-// walk lists everything below dir with the contents of files.
+// walk returns all paths below dir, with the contents of files.
 func walk(fs vfs.FS, dir string) []string {
 	var all []string
 	list, _ := fs.List(dir)
@@ -509,7 +510,7 @@ func walk(fs vfs.FS, dir string) []string {
 	return all
 }
 
-// TestTear: a length between the two, blocks of one or the other, and nothing that neither has.
+// TestTear checks that a torn file has an intermediate length and whole blocks from either version.
 func TestTear(t *testing.T) {
 	for seed := range uint64(400) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -527,7 +528,7 @@ func TestTear(t *testing.T) {
 				t.Fatalf("seed %d: length %d of %d and %d", seed, len(got), len(old), len(now))
 			}
 			if luck == 0 && string(got) != string(old) {
-				t.Fatalf("seed %d: without luck something changed", seed)
+				t.Fatalf("seed %d: the file changed at a survival rate of 0", seed)
 			}
 			for i, b := range got {
 				if b != 'o' && b != 'n' && (i < len(old) && i < len(now)) {
@@ -541,7 +542,7 @@ func TestTear(t *testing.T) {
 	}
 }
 
-// TestListIsSorted: a directory's names come in one order, whatever order they were made in.
+// TestListIsSorted checks that List returns sorted names.
 func TestListIsSorted(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -556,7 +557,8 @@ func TestListIsSorted(t *testing.T) {
 	}
 }
 
-// TestRenamesAreBounded: a disk that is never synced remembers only so many renames, and a crash of it still works.
+// TestRenamesAreBounded checks that the list of unsynced renames is bounded and is cleared by a
+// crash.
 func TestRenamesAreBounded(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -576,6 +578,6 @@ func TestRenamesAreBounded(t *testing.T) {
 	n.Crash()
 	n.Restart()
 	if len(n.disk.renames) != 0 {
-		t.Error("the next life remembers the renames of the last")
+		t.Error("the renames survived the crash")
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// shuffleTrees makes, links, moves, removes and syncs files and whole directories. Many steps fail, for a name that is missing.
+// shuffleTrees randomly creates, links, renames, removes and syncs files and directories. It
+// ignores errors.
 func shuffleTrees(fs vfs.FS, rng *rand.Rand) {
 	top := func() string { return []string{"d", "e", "f"}[rng.IntN(3)] }
 	sub := func() string { return top() + []string{"/s", "/t"}[rng.IntN(2)] }
@@ -42,8 +43,8 @@ func shuffleTrees(fs vfs.FS, rng *rand.Rand) {
 	}
 }
 
-// TestWhatACrashLeavesLasts: also of directories that were moved about, and over several lives, what one crash has left is on the platter.
-// Else a node would lose what it has found there and relied on, which no disk does.
+// TestCrashResultIsDurable checks that whatever survives one crash also survives the next, even
+// after directory renames.
 func TestWhatACrashLeavesLasts(t *testing.T) {
 	for seed := range uint64(200) {
 		w, rng := New(seed), rand.New(rand.NewPCG(seed, 8))
@@ -56,7 +57,7 @@ func TestWhatACrashLeavesLasts(t *testing.T) {
 		for life := range 3 {
 			shuffleTrees(n.FS(), rng)
 			if first, second := crashed(), crashed(); !slices.Equal(first, second) {
-				t.Fatalf("seed %d, life %d: one crash left\n%v, the next\n%v", seed, life, first, second)
+				t.Fatalf("seed %d, incarnation %d: one crash left\n%v, the next\n%v", seed, life, first, second)
 			}
 		}
 		w.Close()

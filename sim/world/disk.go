@@ -12,18 +12,19 @@ import (
 	"github.com/forebay/forebay/sim/memfs"
 )
 
-// DiskConfig is a disk's speed. Zero values mean the defaults, a data centre's NVMe disk.
+// DiskConfig describes a disk's performance. Zero values select the defaults, which resemble a data
+// center NVMe disk.
 type DiskConfig struct {
-	Rate     float64       // bytes a second, reads and writes
-	ReadRate float64       // of reads, where they are faster: out of the machine's memory; 0: Rate
-	Op       time.Duration // of each read besides its bytes
-	Sync     time.Duration // of each sync besides what it writes
+	Rate     float64       // bytes per second for reads and writes
+	ReadRate float64       // bytes per second for reads, such as from the page cache; 0 means Rate
+	Op       time.Duration // fixed time per read
+	Sync     time.Duration // fixed time per sync
 	CPU      DiskCPU
-	Together bool    // that of syncs at one time is one: the file system commits them together, and only bytes queue
-	Spread   float64 // of a sync's time: the standard deviation of its logarithm; with Together
+	Together bool    // concurrent syncs share the fixed time, and only their bytes queue
+	Spread   float64 // standard deviation of the logarithm of sync times, with GroupCommit
 }
 
-// withDefaults fills in what is zero, with figures of a disk of today's clouds: sequential bytes, one operation, and one sync.
+// withDefaults returns c with defaults for its zero fields.
 func (c DiskConfig) withDefaults() DiskConfig {
 	if c.Rate == 0 {
 		c.Rate = 1.5e9
@@ -37,18 +38,16 @@ func (c DiskConfig) withDefaults() DiskConfig {
 	return c
 }
 
-// DiskCPU is what a disk's work costs a core of the machine: a file system's share of it, and copies.
+// DiskCPU holds the CPU costs of file system operations.
 type DiskCPU struct {
-	Create time.Duration // of a file
-	KiB    time.Duration // of what is written
+	Create time.Duration // per file created
+	KiB    time.Duration // per KiB written
 	Sync   time.Duration
 }
 
-// disk is a node's file system in memory. A crash takes it back to what was synced, and of the rest a part that the seed
-// chooses (crash.go). Its operations take no time where they happen, since callers may hold a lock: they are charged to the task
-// (sched.Spend), after what others had the disk do before.
-// What goes wrong with it besides is in diskfault.go. Left out: a cache of pages (each read is charged as if it came from
-// the disk). Reads and writes share one rate and one queue.
+// disk is a node's simulated file system. Its operations do not block, because callers may hold a
+// lock; their time is charged with sched.Spend instead. Reads and writes share one queue, and there
+// is no page cache. See crash.go for crashes and diskfault.go for faults.
 type disk struct {
 	vfs.FS
 	w      *World
@@ -56,18 +55,18 @@ type disk struct {
 	rng    *rand.Rand
 	cfg    DiskConfig
 	n      *Node
-	shared bool // with other nodes of the machine
+	shared bool // other nodes use the same physical disk
 
 	faults diskFaults
-	// renames and creations that no sync of a directory confirmed, in their order: the last maxRenames of them. Of older ones a crash
-	// treats the two names as if one was removed and another made.
+	// renames lists the last maxRenames unsynced renames and creations, in order. A crash treats an
+	// older rename as an independent removal and creation.
 	renames []renamed
 }
 
-// renamed is one rename or, without from, the creation of a file: it is another than what had that name before.
+// renamed records a rename, or the creation of a file if from is empty.
 type renamed struct{ from, to string }
 
-// A bound, since files may be renamed for hours in a directory that nobody syncs.
+// maxRenames bounds memory when a directory is never synced.
 const maxRenames = 1000
 
 func newDisk(n *Node, cfg DiskConfig, shared bool) *disk {
@@ -76,29 +75,28 @@ func newDisk(n *Node, cfg DiskConfig, shared bool) *disk {
 	return d
 }
 
-// use charges the running task with one operation.
-// The queue is one number: an operation begins when the disk is free, also when a task whose clock runs ahead
-// asked first. A crash frees it, unless other nodes share it.
+// use charges the running goroutine for one operation, which starts when the disk is free.
 func (d *disk) use(fixed time.Duration, bytes int, rate float64) {
 	now, free := int64(d.w.Sched.Elapsed()), &d.n.on.diskFree
 	*free = max(*free, now) + d.faults.slowed(float64(fixed)+float64(bytes)/rate*1e9)
 	d.w.Sched.Spend(time.Duration(*free - now))
 }
 
-// work charges the running task with a core's work, where it cannot wait: under a lock. The core is taken from now on, also for
-// a task whose own time is ahead: else it would stand still for others until then.
+// work charges the running goroutine for CPU time without blocking. It reserves the core from the
+// current event's time, even if the goroutine's local clock is ahead, so that the core does not sit
+// idle until then.
 func (d *disk) work(cpu time.Duration) {
 	if cpu > 0 {
 		d.w.Sched.Spend(max(cpu, d.n.core(d.w.Sched.Reached(), cpu)-d.ahead()))
 	}
 }
 
-// ahead is how far the running task's time is ahead of the world's.
+// ahead returns how far the running goroutine's local clock is ahead of the world's.
 func (d *disk) ahead() time.Duration { return d.w.Sched.Elapsed() - d.w.Sched.Reached() }
 
 func (d *disk) written(n int) { d.work(d.cfg.CPU.KiB * time.Duration(n) / 1024) }
 
-// sync charges for what a handle wrote, and confirms names.
+// sync charges for syncing a handle's writes, and commits the affected renames.
 func (d *disk) sync(f *diskFile) {
 	d.work(d.cfg.CPU.Sync)
 	if d.cfg.Together {
@@ -112,8 +110,8 @@ func (d *disk) sync(f *diskFile) {
 	f.confirm()
 }
 
-// wrap makes the operations on an open file count and charge. Opening itself costs nothing: names are in memory on
-// a machine that runs.
+// wrap adds costs and faults to an open file. Opening is free, because names are assumed to be
+// cached.
 func (d *disk) wrap(name string, f vfs.File, err error) (vfs.File, error) {
 	if err != nil {
 		return nil, err
@@ -121,11 +119,10 @@ func (d *disk) wrap(name string, f vfs.File, err error) (vfs.File, error) {
 	return &diskFile{File: f, d: d, name: name}, nil
 }
 
-// path is a name as crash.go writes it.
+// path normalizes a name to the form used in crash.go.
 func (d *disk) path(name string) string { return strings.TrimPrefix(d.PathJoin("/", name), "/") }
 
-// Rename implements vfs.FS.
-// It is atomic for those who look, and durable once a directory of it was synced: see confirm and crash.go.
+// Rename implements vfs.FS. It is atomic, and becomes durable when either directory is synced.
 func (d *disk) Rename(oldname, newname string) error {
 	err := d.FS.Rename(oldname, newname)
 	if err == nil {
@@ -188,15 +185,14 @@ func (d *disk) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCate
 // Unwrap implements vfs.FS.
 func (d *disk) Unwrap() vfs.FS { return d.FS }
 
-// diskFile charges what is done with one open file.
-// A handle that is used after a crash acts on the tree before it, which nobody sees any more: its task is dead.
+// diskFile adds costs and faults to an open file. After a crash it refers to the discarded tree.
 type diskFile struct {
 	vfs.File
 	d        *disk
 	name     string
 	unsynced int
 
-	directory *string // its path when it was opened; nil: it is a file
+	directory *string // the path of a directory; nil for a file
 }
 
 // Read implements vfs.File.
@@ -221,7 +217,7 @@ func (f *diskFile) ReadAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// Write implements vfs.File: into memory; the disk works when it is synced.
+// Write implements vfs.File. Disk time is charged by the next sync.
 func (f *diskFile) Write(p []byte) (int, error) {
 	p, err := f.d.faults.writing(p, f.name, sequential)
 	if err != nil {
@@ -245,10 +241,9 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// Sync implements vfs.File.
-// The charge is for what this handle wrote since its last sync, while what others wrote to the file is synced with
-// it for nothing. It takes effect at once and is paid for after, so that a crash during the time that it takes
-// finds the content synced: callers lose the acknowledgement, never the reverse.
+// Sync implements vfs.File. It syncs the whole file, but charges only for this handle's writes. It
+// takes effect immediately, so a crash during the sync may lose the acknowledgement but not the
+// data.
 func (f *diskFile) Sync() error {
 	if err := f.syncError(); err != nil {
 		return err
@@ -257,9 +252,9 @@ func (f *diskFile) Sync() error {
 	return f.File.Sync()
 }
 
-// confirm notes that renames from or into a directory are synced with it. When there are any, then so are all others, and
-// both directories of each with the way to them: the journal of a file system writes them in one transaction, else a
-// file could be lost between two names.
+// commitRenames handles the sync of a directory. If a pending rename involves the directory, all
+// pending renames are committed together with their directories, like one journal transaction.
+// Otherwise a file could be lost between two names.
 func (f *diskFile) confirm() {
 	d := f.d
 	here := func(r renamed) bool {
@@ -283,11 +278,11 @@ func (f *diskFile) confirm() {
 
 func (d *disk) parent(path string) string { return d.path(d.PathDir(path)) }
 
-// commit syncs a directory and those above it, in memory: it takes no time of its own.
+// commit syncs a directory and its ancestors at no cost.
 func (d *disk) commit(dir string) {
 	for {
-		if f, err := d.FS.OpenDir(dir); err == nil { // else it was removed meanwhile
-			_ = f.Sync() // in memory
+		if f, err := d.FS.OpenDir(dir); err == nil { // it may have been removed
+			_ = f.Sync() // cannot fail in memory
 			_ = f.Close()
 		}
 		if dir == "" {

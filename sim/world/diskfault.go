@@ -9,23 +9,21 @@ import (
 	"syscall"
 )
 
-// DiskFaults are what is wrong with a node's disk: all of it at once, from when it is set on and over crashes, and the zero value
-// is nothing. Chances are drawn from a stream of their own, so that a fault changes neither what a crash loses nor anything
-// on other nodes.
-//
-// Directory operations, such as rename and remove, never fail.
+// DiskFaults is the set of faults injected into a disk. The zero value means none. Faults persist
+// across crashes and use their own random source. Directory operations, such as rename and remove,
+// never fail.
 type DiskFaults struct {
-	Full        bool    // every write is ENOSPC, also over bytes that are there, as of a file system that copies on write
-	ReadErrors  float64 // the share of reads that are EIO
-	WriteErrors float64 // the share of writes that are EIO and write nothing
-	SyncErrors  float64 // the share of syncs that are EIO and sync nothing
+	Full        bool    // every write, even an overwrite, fails with ENOSPC
+	ReadErrors  float64 // fraction of reads that fail with EIO
+	WriteErrors float64 // fraction of writes that fail with EIO and write nothing
+	SyncErrors  float64 // fraction of syncs that fail with EIO and sync nothing
 	SyncDrops   bool    // a failed sync discards the file's unsynced writes, as Linux may; the next sync succeeds
-	Slow        float64 // operations take that many times as long; 0: 1
-	RotReads    float64 // bits that are read wrong, a MiB; what is stored stays right
-	RotWrites   float64 // bits that are stored wrong, a MiB
+	Slow        float64 // factor on operation times; 0 means 1
+	RotReads    float64 // bits flipped per MiB read; the stored data is unaffected
+	RotWrites   float64 // bits flipped per MiB written
 }
 
-// Check tells what of the faults cannot be, all at once.
+// Check validates the faults and reports all errors at once.
 func (f DiskFaults) Check() error {
 	var err error
 	share := func(name string, value, most float64) {
@@ -44,7 +42,7 @@ func (f DiskFaults) Check() error {
 	return err
 }
 
-// SetDiskFaults makes f what is wrong with the node's disk from now on.
+// SetDiskFaults replaces the faults of the node's disk.
 func (n *Node) SetDiskFaults(f DiskFaults) error {
 	if err := f.Check(); err != nil {
 		return fmt.Errorf("disk faults of node %s: %w", n.name, err)
@@ -54,36 +52,35 @@ func (n *Node) SetDiskFaults(f DiskFaults) error {
 		x.rng = n.w.stream("faults of the disk of " + n.name)
 	}
 	x.DiskFaults = f
-	n.w.Note(n.name, "disk", "its disk "+f.text())
+	n.w.Note(n.name, "disk", "disk "+f.text())
 	return nil
 }
 
-// DiskFaults is what is wrong with the node's disk now.
+// DiskFaults returns the current faults of the node's disk.
 func (n *Node) DiskFaults() DiskFaults { return n.disk.faults.DiskFaults }
 
-// Rotten is how many bits of the node's disk were read or stored wrong so far.
+// FlippedBits returns the number of bits that faults have flipped in reads and writes.
 func (n *Node) Rotten() uint64 { return n.disk.faults.rotten }
 
 // DiskHit describes one disk operation that a fault affected.
 type DiskHit struct {
-	Path   string // under which the file was opened
-	Offset int64  // of a flipped bit; -1 for sequential I/O and for errors
+	Path   string // the path under which the file was opened
+	Offset int64  // offset of a flipped bit; -1 for sequential I/O and for errors
 	Error  bool   // the operation returned EIO; otherwise a bit was flipped
 }
 
 // OnDiskHit registers f to be called for every flipped bit and every EIO of the node's disk.
 func (n *Node) OnDiskHit(f func(DiskHit)) { n.disk.faults.onHit = f }
 
-// diskFaults are those of one disk. They are asked before an operation (reading, writing, syncing), and read has the last
-// word about what was read.
+// diskFaults is the fault state of one disk.
 type diskFaults struct {
 	DiskFaults
-	rng    *rand.Rand // nil until a fault was set
+	rng    *rand.Rand // nil until a fault is set
 	rotten uint64
 	onHit  func(DiskHit) // may be nil
 }
 
-// sequential stands for the offset of Read and Write.
+// sequential is the placeholder offset of Read and Write.
 const sequential = -1
 
 func (x *diskFaults) hit(h DiskHit) {
@@ -96,7 +93,7 @@ func (x *diskFaults) reading(path string) error { return x.fail("read", path, x.
 
 func (x *diskFaults) syncing(path string) error { return x.fail("sync", path, x.SyncErrors) }
 
-// fail is an error as the system gives it, at a chance.
+// fail returns EIO with probability share.
 func (x *diskFaults) fail(op, path string, share float64) error {
 	if share > 0 && x.rng.Float64() < share {
 		x.hit(DiskHit{Path: path, Offset: -1, Error: true})
@@ -105,7 +102,7 @@ func (x *diskFaults) fail(op, path string, share float64) error {
 	return nil
 }
 
-// writing is what is written in place of p, which stays as it is.
+// writing returns the bytes to write instead of p, or an injected error. It does not modify p.
 func (x *diskFaults) writing(p []byte, path string, offset int64) ([]byte, error) {
 	if x.Full {
 		return nil, &os.PathError{Op: "write", Path: "simulated disk", Err: syscall.ENOSPC}
@@ -120,10 +117,10 @@ func (x *diskFaults) writing(p []byte, path string, offset int64) ([]byte, error
 	return p, nil
 }
 
-// read flips bits of what was read.
+// read flips bits in data that was just read.
 func (x *diskFaults) read(p []byte, path string, offset int64) { x.rot(p, path, offset, x.RotReads) }
 
-// rot flips bits of p, perMiB of them in each MiB on average: the gaps between them are exponential.
+// flipBits flips on average perMiB bits per MiB of p, at exponentially distributed intervals.
 func (x *diskFaults) rot(p []byte, path string, offset int64, perMiB float64) {
 	if perMiB <= 0 {
 		return
@@ -140,5 +137,5 @@ func (x *diskFaults) rot(p []byte, path string, offset int64, perMiB float64) {
 	}
 }
 
-// slowed is how long an operation takes that would take d.
+// slowed applies the Slow factor to a duration in nanoseconds.
 func (x *diskFaults) slowed(d float64) int64 { return int64(d * max(x.Slow, 1)) }

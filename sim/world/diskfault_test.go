@@ -18,7 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// bench is a node whose disk is tried by one task.
+// diskTest is a node for testing disk faults.
 type bench struct {
 	t *testing.T
 	w *World
@@ -47,7 +47,7 @@ func (b *bench) fault(f DiskFaults) {
 	}
 }
 
-// file makes a synced file of a content.
+// file creates and syncs a file with the given content.
 func (b *bench) file(name string, content []byte) vfs.File {
 	b.t.Helper()
 	f, err := b.n.FS().Create(name, vfs.WriteCategoryUnspecified)
@@ -62,12 +62,12 @@ func (b *bench) file(name string, content []byte) vfs.File {
 		err = dir.Sync()
 	}
 	if err != nil {
-		panic(err) // the run fails with it, where Fatal would leave a task
+		panic(err) // t.Fatal must not be called from a simulated goroutine
 	}
 	return f
 }
 
-// content is what is in a file by its two ways of reading, which must agree.
+// content returns a file's content, and checks that Read and ReadAt agree.
 func (b *bench) content(name string) []byte {
 	b.t.Helper()
 	f, err := b.n.FS().Open(name)
@@ -89,7 +89,7 @@ func flipped(a, b []byte) (n int) {
 	return n
 }
 
-// gaps tells how near to each other the bytes are that differ, and how far.
+// gaps returns the smallest and largest distance between differing bytes.
 func gaps(a, b []byte) (nearest, widest int) {
 	last := -1
 	for i := range a {
@@ -106,23 +106,23 @@ func gaps(a, b []byte) (nearest, widest int) {
 	return nearest, widest
 }
 
-// TestDiskFaultsThatCannotBe: all that is wrong is told at once, with the node's name, and the faults stay as they were.
+// TestInvalidDiskFaults checks that SetDiskFaults reports all errors and keeps the previous faults.
 func TestDiskFaultsThatCannotBe(t *testing.T) {
 	b := newBench(t, 1)
 	b.fault(DiskFaults{Full: true})
 	wrong := DiskFaults{ReadErrors: -0.1, WriteErrors: 1.1, SyncErrors: math.NaN(), Slow: 0.5, RotReads: -1, RotWrites: 1<<20 + 1}
 	err := b.n.SetDiskFaults(wrong)
 	if err == nil {
-		t.Fatal("impossible faults were taken")
+		t.Fatal("invalid faults were accepted")
 	}
 	for _, want := range []string{"node n", "read errors: -0.1", "write errors: 1.1", "sync errors: NaN", "slow by 0.5", "bits read wrong, a MiB: -1", "bits stored wrong"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q does not tell %q", err, want)
+			t.Errorf("%q does not contain %q", err, want)
 		}
 	}
 	for _, slow := range []float64{-1, 1e7, math.NaN(), math.Inf(1)} {
 		if (DiskFaults{Slow: slow}).Check() == nil {
-			t.Errorf("slow by %v was taken", slow)
+			t.Errorf("Slow %v was accepted", slow)
 		}
 	}
 	most := DiskFaults{Full: true, ReadErrors: 1, WriteErrors: 1, SyncErrors: 1, Slow: 1e6, RotReads: 1 << 20, RotWrites: 1 << 20}
@@ -132,12 +132,13 @@ func TestDiskFaultsThatCannotBe(t *testing.T) {
 	b.run(func() {
 		f, _ := b.n.FS().Create("f", vfs.WriteCategoryUnspecified)
 		if _, err := f.Write([]byte("x")); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("refused faults took the place of those before: %v", err)
+			t.Errorf("rejected faults replaced the previous ones: %v", err)
 		}
 	})
 }
 
-// TestDiskErrors: what fails did nothing, what is not to fail does not, and with the fault gone all goes on from what was there.
+// TestDiskErrors checks that each fault fails exactly the intended operations, and that a failed
+// operation has no effect.
 func TestDiskErrors(t *testing.T) {
 	ways := map[string]func(f vfs.File) error{
 		"read":    func(f vfs.File) error { _, err := f.Read(make([]byte, 1)); return err },
@@ -192,8 +193,8 @@ func TestDiskErrors(t *testing.T) {
 	}
 }
 
-// TestFailedSync: a sync that failed synced nothing, so that a crash may lose it, and the next one that succeeds syncs
-// it all.
+// TestFailedSync checks that a crash can lose data after a failed sync, but not after a later
+// successful one.
 func TestFailedSync(t *testing.T) {
 	lost := 0
 	for seed := range uint64(20) {
@@ -242,7 +243,8 @@ func TestFailedSync(t *testing.T) {
 	}
 }
 
-// TestDiskChances: about the share that is asked for fails, and which ones follows from the seed.
+// TestDiskErrorRates checks that failures occur at the configured rates and are determined by the
+// seed.
 func TestDiskChances(t *testing.T) {
 	const tries = 4000
 	draw := func(seed uint64) (failures string) {
@@ -258,7 +260,7 @@ func TestDiskChances(t *testing.T) {
 				}
 			}
 			for i := range tries {
-				if i == tries/2 { // setting it again does not begin the luck again
+				if i == tries/2 { // setting the faults again must not reseed them
 					b.fault(b.n.disk.faults.DiskFaults)
 					failures += "|"
 				}
@@ -278,17 +280,17 @@ func TestDiskChances(t *testing.T) {
 	}
 	once, again := draw(1), draw(1)
 	if once != again {
-		t.Error("one seed, two sequences of failures")
+		t.Error("the same seed gave different failures")
 	}
 	if one, other, _ := strings.Cut(once, "|"); one[:100] == other[:100] {
 		t.Error("the same failures came again when the fault was set again")
 	}
 	if once == draw(2) {
-		t.Error("two seeds, one sequence of failures")
+		t.Error("two seeds gave the same failures")
 	}
 }
 
-// TestSlowDisk: every operation takes as many times as long, with its bytes, and no longer when the fault is gone.
+// TestSlowDisk checks that Slow multiplies the time of reads and syncs while it is set.
 func TestSlowDisk(t *testing.T) {
 	b := newBench(t, 1)
 	b.n.disk.cfg = DiskConfig{Rate: 1e6, Op: time.Millisecond, Sync: 10 * time.Millisecond}
@@ -327,8 +329,8 @@ func TestSlowDisk(t *testing.T) {
 	}
 }
 
-// TestRot: bits rot at the rate that is asked for, each is counted, and reads rot otherwise each time while what is stored rots
-// once. What the caller gave to be written is left alone.
+// TestBitRot checks the rate and count of flipped bits, that read errors are transient and write
+// errors permanent, and that the caller's buffer is not modified.
 func TestRot(t *testing.T) {
 	const size, rate = 4 << 20, 300
 	b := newBench(t, 1)
@@ -354,43 +356,43 @@ func TestRot(t *testing.T) {
 		}
 	}
 	b.run(func() {
-		b.file("f", slices.Clone(original)) // with -race Pebble's file system now and then spoils what it was given
+		b.file("f", slices.Clone(original)) // with -race, Pebble's file system may modify its argument
 		b.fault(DiskFaults{RotReads: rate})
 		one, counted := read("f"), b.n.Rotten()
 		near("read", flipped(original, one))
 		if nearest, widest := gaps(original, one); nearest > size/(rate*size>>20)/2 || widest < 2*size/(rate*size>>20) {
-			t.Errorf("bits rot in a pattern: %d to %d bytes apart", nearest, widest)
+			t.Errorf("flipped bits are too regular: %d to %d bytes apart", nearest, widest)
 		}
 		if int(counted) != flipped(original, one) {
 			t.Errorf("%d bits were counted, %d are wrong", counted, flipped(original, one))
 		}
 		if bytes.Equal(read("f"), one) {
-			t.Error("a second read rotted like the first")
+			t.Error("a second read flipped the same bits")
 		}
 		f, err := b.n.FS().Open("f")
 		if all, readErr := io.ReadAll(f); err != nil || readErr != nil || bytes.Equal(all, original) {
-			t.Errorf("%v, %v, or what is read in order does not rot", err, readErr)
+			t.Errorf("%v, %v, or a sequential read flipped no bits", err, readErr)
 		}
 		b.fault(DiskFaults{})
 		if before := b.n.Rotten(); !bytes.Equal(read("f"), original) || b.n.Rotten() != before {
-			t.Error("rot of reads reached what is stored, or went on")
+			t.Error("read faults changed the stored data or continued after they were cleared")
 		}
 
 		b.fault(DiskFaults{RotWrites: rate})
 		counted = b.n.Rotten()
 		b.file("g", given)
 		if !bytes.Equal(given, original) {
-			t.Error("what was to be written was changed in the caller's memory")
+			t.Error("the caller's buffer was modified")
 		}
 		stored := read("g")
 		near("stored", flipped(original, stored))
 		if !bytes.Equal(read("g"), stored) || int(b.n.Rotten()-counted) != flipped(original, stored) {
-			t.Errorf("what is stored changes, or %d bits were counted", b.n.Rotten()-counted)
+			t.Errorf("the stored data changed, or %d bits were counted", b.n.Rotten()-counted)
 		}
 	})
 }
 
-// TestRotTouchesAllBits: no bit of a byte and no byte of a buffer is spared.
+// TestBitRotCoversAllBits checks that every bit of a buffer can be flipped.
 func TestRotTouchesAllBits(t *testing.T) {
 	x := diskFaults{rng: rand.New(rand.NewPCG(1, 1))}
 	var seen [16]byte
@@ -402,12 +404,12 @@ func TestRotTouchesAllBits(t *testing.T) {
 		}
 	}
 	if seen != [16]byte(bytes.Repeat([]byte{0xff}, 16)) {
-		t.Errorf("bits that rotted: %x", seen)
+		t.Errorf("flipped bits: %x", seen)
 	}
 }
 
-// TestDiskFaultsAreApart: faults that are drawn for change neither what a crash of the disk loses, nor the node's own randomness, nor
-// what happens to another node's disk.
+// TestDiskFaultsAreIndependent checks that the random draws of disk faults do not affect crashes,
+// the node's random source or other disks.
 func TestDiskFaultsAreApart(t *testing.T) {
 	outcome := func(seed uint64, f DiskFaults) string {
 		w := New(seed)
@@ -418,7 +420,7 @@ func TestDiskFaultsAreApart(t *testing.T) {
 		}
 		var out strings.Builder
 		for _, n := range []*Node{ill, well} {
-			for i := range 10 { // nothing here fails by the fault: it draws for reads
+			for i := range 10 { // the reads consume random numbers, but no write fails
 				file, err := n.FS().Create(fmt.Sprint("f", i), vfs.WriteCategoryUnspecified)
 				if err != nil {
 					t.Fatal(err)

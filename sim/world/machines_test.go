@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestComputeEnds: a wait for a core ends with its context, of no work it takes no time, and the core that was promised
-// stays taken.
+// TestComputeCanceled checks that Compute honors its context, that the core stays reserved
+// afterwards, and that zero work takes no time.
 func TestComputeEnds(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -43,8 +43,7 @@ func TestComputeEnds(t *testing.T) {
 	}
 }
 
-// TestSkew: a clock that is wrong tells wrong stamps, and deadlines all the same take the time that they say; across the
-// network what is left of a deadline is told, not the moment.
+// TestSkew checks that clock skew between a client and a server does not affect RPC deadlines.
 func TestSkew(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, 0, time.Hour} {
 		p := newPair(t, 1)
@@ -66,7 +65,8 @@ func TestSkew(t *testing.T) {
 	}
 }
 
-// TestHistoriesUnderFaults: with each fault, one seed has one history, and another seed or no fault another.
+// TestHistoriesUnderFaults checks that each fault gives a distinct history that is determined by
+// the seed.
 func TestHistoriesUnderFaults(t *testing.T) {
 	faults := map[string]func(p *pair){
 		"none": func(*pair) {},
@@ -97,17 +97,17 @@ func TestHistoriesUnderFaults(t *testing.T) {
 	for name, fault := range faults {
 		one := history(1, fault)
 		if history(1, fault) != one || history(2, fault) == one {
-			t.Errorf("%s: histories do not follow from the seed", name)
+			t.Errorf("%s: the history is not determined by the seed", name)
 		}
 		if other, ok := seen[one]; ok {
-			t.Errorf("%s and %s have one history", name, other)
+			t.Errorf("%s and %s have the same history", name, other)
 		}
 		seen[one] = name
 	}
 }
 
-// TestStreamsOfRandomness: each purpose has its own, so that one more message changes nothing of what others draw; a node's
-// lives differ.
+// TestRandomSources checks that a node's random source is independent of other activity and changes
+// on restart.
 func TestStreamsOfRandomness(t *testing.T) {
 	draw := func(bother func(w *World)) (node, next uint64) {
 		w := New(9)
@@ -127,11 +127,11 @@ func TestStreamsOfRandomness(t *testing.T) {
 		_ = w.Net.latency(m.nic, m.nic)
 	})
 	if one != three || two != four || one == two {
-		t.Errorf("%x %x, with a bother %x %x", one, two, three, four)
+		t.Errorf("%x %x, with other activity %x %x", one, two, three, four)
 	}
 }
 
-// TestRestartOfTheLiving: is a mistake of the caller's; a second crash is not.
+// TestRestartWhileAlive checks that restarting a running node panics and that Crash is idempotent.
 func TestRestartOfTheLiving(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -144,7 +144,7 @@ func TestRestartOfTheLiving(t *testing.T) {
 	n.Restart()
 	defer func() {
 		if recover() == nil || !n.Alive() {
-			t.Error("a node that lives was restarted")
+			t.Error("a running node was restarted")
 		}
 	}()
 	n.Restart()

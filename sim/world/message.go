@@ -11,16 +11,15 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// codec encodes messages as gRPC would: with the codec that the call asks for, into bytes. Nothing is shared between the
-// two ends, so that a change of a message after it was sent is seen here as little as on a wire. Large answers alone are
-// handed over as they are (answer).
+// codec serializes messages with the call's gRPC codec, so that the two endpoints share no memory.
+// Large responses are the exception; see encodeResponse.
 type codec struct {
 	encoding.CodecV2
-	copies bool // World.Copies
+	copies bool // see World.CopyMessages
 }
 
-// codecFor is Internal for a codec that is not registered, as gRPC has it: the call fails before it costs a
-// message.
+// codecFor returns the codec that opts select. Like gRPC, it returns Internal for an unregistered
+// one.
 func (w *World) codecFor(opts []grpc.CallOption) (codec, error) {
 	name := protocodec.Name
 	for _, o := range opts {
@@ -35,15 +34,14 @@ func (w *World) codecFor(opts []grpc.CallOption) (codec, error) {
 	return codec{c, w.Copies}, nil
 }
 
-// frame is one message under way.
-// Whoever takes it off a queue owns its buffers: decode gives them back, and push does when the other end is gone.
+// frame is a message in flight. The code that dequeues or drops it must free its buffers.
 type frame struct {
 	data  mem.BufferSlice
-	whole proto.Message // in place of data: an answer that is handed over
+	whole proto.Message // a response passed by reference, instead of data
 	size  int
 }
 
-// encode makes the bytes that travel, as gRPC would: what a sender changes afterwards the receiver does not see.
+// encode serializes a message.
 func (c codec) encode(m any) (frame, error) {
 	data, err := c.Marshal(m)
 	if err != nil {
@@ -52,12 +50,12 @@ func (c codec) encode(m any) (frame, error) {
 	return frame{data: data, size: data.Len() + frameBytes}, nil
 }
 
-// handOverBytes is the size from which answers are handed over: above all that is not a list of files or of workers.
+// zeroCopyBytes is the minimum size of a response that is passed by reference.
 const handOverBytes = 32 << 10
 
-// answer is encode for what a server sends. Large answers go to the client as they are and not as bytes, with their size on the
-// wire: 30,000 clients that each get a list of 3,000 workers would copy 11 GB. Servers do not change an answer that was sent, as
-// gRPC wants it of them, and clients do not change lists that they got.
+// encodeResponse is like encode, but passes large responses by reference while still charging for
+// their size. Otherwise 30,000 clients that each list 3,000 workers would copy 11 GB. Neither
+// servers nor clients modify such responses.
 func (c codec) answer(m any) (frame, error) {
 	if whole, ok := m.(proto.Message); ok && !c.copies && c.Name() == protocodec.Name {
 		if size := (proto.MarshalOptions{UseCachedSize: true}).Size(whole); size >= handOverBytes {
@@ -67,7 +65,7 @@ func (c codec) answer(m any) (frame, error) {
 	return c.encode(m)
 }
 
-// decode gives the frame's buffers back, also when the bytes are no message of the kind that is asked for.
+// decode deserializes a frame and frees its buffers, even on error.
 func (c codec) decode(f frame, into any) error {
 	if to, ok := into.(proto.Message); ok && f.whole != nil {
 		proto.Reset(to)

@@ -5,52 +5,51 @@ import (
 	"time"
 )
 
-// Topology is the time that a message takes between two nodes besides the sending of its bytes: half a round trip.
-// There is no bandwidth between racks and no congestion: messages queue at the two network cards only.
+// Topology holds the one-way latencies between nodes. Only NICs limit bandwidth; there is no
+// congestion between racks.
 type Topology struct {
 	Rack, Zone, Far time.Duration // within a rack, within a zone, and between zones
-	Jitter          float64       // the share of it that varies, exponentially
+	Jitter          float64       // mean exponential jitter, as a fraction of the latency
 }
 
-// DefaultTopology is a data centre's.
+// DefaultTopology resembles a data center.
 var DefaultTopology = Topology{Rack: 25 * time.Microsecond, Zone: 60 * time.Microsecond, Far: 400 * time.Microsecond, Jitter: 0.2}
 
-// What a connection bears, as TCP and gRPC's keep-alive on a real host (host.Real): what is lost is sent again after a
-// while, and a peer that is not reached for brokenAfter is given up.
-// They are real hosts' numbers because production code has timeouts of its own on top, which must fit them: a run
-// shows which of the two comes first.
+// TCP retransmission delays and the gRPC keepalive timeout. They match host.Real, because
+// production timeouts interact with them.
 const (
 	firstRetransmit = 200 * time.Millisecond
 	maxRetransmit   = 5 * time.Second
 	brokenAfter     = 15 * time.Second
 )
 
-// nic is a node's network card: what leaves it and what arrives queues at its rate.
-// It has no memory of who sent what: a crash leaves the queue as it is, since the card sends what it was given.
+// nic is a node's network interface, with one queue in each direction. A crash does not clear the
+// queues.
 type nic struct {
 	node, rack, zone string
-	rate             float64 // bytes a second; <= 0: no limit
-	sendFree         int64   // when the last byte taken so far will have left
+	rate             float64 // bytes per second; unlimited if not positive
+	sendFree         int64   // when the send queue becomes empty
 	receiveFree      int64
 }
 
-// Net carries messages between nodes. Its faults can be changed at any time, between tasks or by one.
-// A message is a whole: packets, their order and a window of TCP are left out. What is lost on a connection comes
-// later, in order; what is posted is lost for good (Post).
+// Net carries messages between nodes. Its faults may be changed at any time. It models whole
+// messages, not packets. On a connection a lost message is retransmitted in order; a lost datagram
+// is not.
 type Net struct {
 	w        *World
 	rng      *rand.Rand
 	Topology Topology
-	// Loss is the share of messages that must be sent again, which TCP does after a while: it delays, it loses nothing.
+	// Loss is the fraction of messages that are lost. On a connection, a loss only adds a
+	// retransmission delay.
 	Loss float64
-	// Slow multiplies the latency from one node to another; nil: none is slow.
+	// Slow, if not nil, returns a factor for the latency from one node to another.
 	Slow func(from, to string) float64
 
-	cut      map[[2]string]uint64 // from, to -> which cut it was
+	cut      map[[2]string]uint64 // ID of the active cut of each (from, to) link
 	cuts     uint64
 	sessions []*session // open connections, oldest first
-	// pairs are the same by the two nodes, whose names are in order: a cut of many ways looks each of them up.
-	// It is nil until a cut needs it, since 3,000 workers that all call each other have millions.
+	// pairs indexes sessions by their sorted node names. It is built lazily on the first long cut,
+	// because a large cluster has millions of sessions.
 	pairs    map[[2]string][]*session
 	Messages uint64
 	Bytes    uint64
@@ -60,20 +59,19 @@ func newNet(w *World) *Net {
 	return &Net{w: w, rng: w.stream("network"), Topology: DefaultTopology, cut: map[[2]string]uint64{}}
 }
 
-// Cut stops what goes from one node to another, one way. Connections hold on for a while, as they do, and break when it
-// lasts: their keep-alive notices also when nobody sends.
-// Each way is cut by itself: a cut of the way back alone shows requests that took effect and were
-// not answered. Cutting what is cut changes nothing, its age included.
+// Cut drops all traffic from one node to another, in that direction only. Connections between them
+// break if the cut lasts for the keepalive timeout, even when they are idle. Cutting a link that is
+// already cut has no effect.
 func (n *Net) Cut(from, to string) {
 	way := [2]string{from, to}
 	if n.cut[way] != 0 {
 		return
 	}
-	n.notePartition([]string{from}, []string{to}, "what it sends is cut off from")
+	n.notePartition([]string{from}, []string{to}, "cannot send to")
 	n.stop(way)
 }
 
-// stop cuts a way that is not cut.
+// cutLink cuts a link that is not yet cut, and starts its keepalive timer.
 func (n *Net) stop(way [2]string) {
 	n.cuts++
 	mark := n.cuts
@@ -83,17 +81,16 @@ func (n *Net) stop(way [2]string) {
 			return
 		}
 		for _, s := range n.between(way[0], way[1]) {
-			s.broke("the peer was not reached for 15 s")
+			s.broke("the peer was unreachable for 15 s")
 		}
 	})
 }
 
-// Heal undoes Cut.
-// What waits in pipes arrives with its next try, up to maxRetransmit later, as TCP's back-off has it. A cut that
-// comes again is another one: the timer of the first does not break connections for it.
+// Heal undoes Cut. Queued messages arrive with their next retransmission, up to maxRetransmit
+// later. A later cut restarts the keepalive timeout.
 func (n *Net) Heal(from, to string) {
 	if n.IsCut(from, to) {
-		n.notePartition([]string{from}, []string{to}, "what it sends reaches again")
+		n.notePartition([]string{from}, []string{to}, "can send again to")
 	}
 	delete(n.cut, [2]string{from, to})
 }
@@ -101,14 +98,14 @@ func (n *Net) Heal(from, to string) {
 // HealAll undoes all cuts.
 func (n *Net) HealAll() { clear(n.cut) }
 
-// IsCut tells whether what goes from one node to another is stopped.
+// IsCut reports whether the link from one node to another is cut.
 func (n *Net) IsCut(from, to string) bool { return n.cut[[2]string{from, to}] != 0 }
 
 func (n *Net) isCut(from, to *nic) bool { return n.IsCut(from.node, to.node) }
 
 // Partition cuts every node of a from every node of b, both ways.
 func (n *Net) Partition(a, b []string) {
-	n.notePartition(a, b, "is cut off from")
+	n.notePartition(a, b, "is partitioned from")
 	for _, x := range a {
 		for _, y := range b {
 			for _, way := range [][2]string{{x, y}, {y, x}} {
@@ -122,7 +119,7 @@ func (n *Net) Partition(a, b []string) {
 
 // Join undoes Partition, and leaves other cuts as they are.
 func (n *Net) Join(a, b []string) {
-	n.notePartition(a, b, "reaches again")
+	n.notePartition(a, b, "is reconnected to")
 	for _, x := range a {
 		for _, y := range b {
 			delete(n.cut, [2]string{x, y})
@@ -131,9 +128,8 @@ func (n *Net) Join(a, b []string) {
 	}
 }
 
-// latency draws a message's time on the wire.
-// One draw for each message, whatever the way, so that moving a node to another rack changes times and not the
-// later draws. A message to oneself takes a quarter of a rack's latency: the kernel's loopback.
+// latency returns a random one-way latency. It always draws exactly one random number, so that the
+// topology does not affect later draws. Loopback takes a quarter of the rack latency.
 func (n *Net) latency(from, to *nic) time.Duration {
 	base := n.Topology.Far
 	switch {
@@ -151,34 +147,35 @@ func (n *Net) latency(from, to *nic) time.Duration {
 	return time.Duration(d)
 }
 
-// pipe is one direction of a connection: what it carries arrives in the order in which it was sent.
-// INV-1: the first parcel has a timer once the cards have taken all of it; what comes behind never arrives before it
-// (head-of-line blocking, as in TCP). INV-2: after closed nothing arrives. INV-3: at most a quantum of it queues at the cards,
-// so that connections take turns there and share them equally, however much each has to send.
+// pipe is one direction of a connection. It delivers messages in order, with head-of-line blocking
+// as in TCP, and delivers nothing once closed.
+//
+// The first packet has a timer once the NICs have accepted all of it. At most one quantum per pipe
+// is queued at the NICs, so that connections share bandwidth equally.
 type pipe struct {
 	net         *Net
 	from, to    *nic
-	first, last *parcel // the queue: sent and not arrived; the first has a timer
-	unsent      *parcel // the first of them that the cards have not taken whole; then a timer is set for feed
-	passed      int64   // when what the cards have taken will have passed them
-	credit      int32   // bytes that they take before that
-	tries       int16   // of the first
-	closed      bool    // what still flies arrives nowhere
+	first, last *parcel // queue of undelivered messages
+	unsent      *parcel // first message that the NICs have not fully accepted
+	passed      int64   // when the accepted bytes will have passed the NICs
+	credit      int32   // bytes left in the current quantum
+	tries       int16   // retransmissions of the first message
+	closed      bool    // messages in flight are dropped
 }
 
-// quantum is a connection's turn at a network card, in bytes: what Linux hands to one at a time (segmentation offload).
+// quantum is the number of bytes that a connection sends before yielding the NIC. It matches
+// Linux's segmentation offload size.
 const quantum = 64 << 10
 
 type parcel struct {
-	left   int // bytes that the cards have not taken
+	left   int // bytes that the NICs have not accepted
 	at     int64
 	arrive func()
 	next   *parcel
 }
 
-// send carries size bytes and then calls arrive, on the scheduler's stack.
-// It never waits and never fails: what a broken connection drops, its calls are told by session.fail. arrive must
-// not wait.
+// send transmits size bytes and then calls arrive from a timer callback, so arrive must not block.
+// send never blocks or fails; session.fail reports broken connections.
 func (p *pipe) send(size int, arrive func()) {
 	p.net.count(size)
 	sent := &parcel{left: size, arrive: arrive}
@@ -194,8 +191,8 @@ func (p *pipe) send(size int, arrive func()) {
 	}
 }
 
-// feed gives the cards what is unsent, as far as this turn goes, and comes again when that has passed them. Most messages fit
-// into one turn, and cost no event here.
+// feed passes unsent bytes to the NICs, one quantum at a time. Most messages fit in one quantum and
+// need no extra event.
 func (p *pipe) feed() {
 	n := p.net
 	now := int64(n.w.Sched.Elapsed())
@@ -224,15 +221,14 @@ func (p *pipe) feed() {
 	}
 }
 
-// wait sets the timer of the first parcel.
+// wait sets the delivery timer of the first message.
 func (p *pipe) wait(at int64) {
 	s := p.net.w.Sched
 	s.After(time.Duration(at)-s.Elapsed(), p.arrived)
 }
 
-// arrived delivers the first parcel, or tries again later while the way is cut: what comes behind it waits too.
-// The next timer is set before the parcel is handed over, since what arrives may send, close the pipe, or end the
-// session.
+// arrived delivers the first message, or schedules a retransmission if the link is cut. It sets the
+// next timer before delivering, because the callback may send on or close the pipe.
 func (p *pipe) arrived() {
 	if p.closed {
 		p.first, p.last, p.unsent = nil, nil, nil
@@ -254,23 +250,24 @@ func (p *pipe) arrived() {
 	first.arrive()
 }
 
-// count notes a message. Those that are lost or cut off later count, too: they were sent.
+// count adds a sent message to the counters, whether or not it arrives.
 func (n *Net) count(size int) {
 	n.Messages++
 	n.Bytes += uint64(size)
 }
 
-// carry has both cards carry bytes from now on, and tells when the later one is done. Neither waits for the other, nor for the
-// wire: else a slow sender would hold the receiver's card idle, and with it the messages of everybody else.
+// carry queues size bytes on both NICs and returns when the slower one is done. The two queues are
+// independent, so that a slow sender does not block the receiver's other traffic.
 func (n *Net) carry(from, to *nic, size int) int64 {
 	now := int64(n.w.Sched.Elapsed())
-	if from == to { // a message to oneself passes no network card
+	if from == to { // loopback bypasses the NIC
 		return now
 	}
 	return max(occupy(&from.sendFree, now, size, from.rate), occupy(&to.receiveFree, now, size, to.rate))
 }
 
-// occupy sends size bytes through a queue that is free at *free, from at on, and tells when the last has passed.
+// occupy adds size bytes at time at to a queue that is busy until *free, and returns when they are
+// done.
 func occupy(free *int64, at int64, size int, rate float64) int64 {
 	if rate <= 0 {
 		return at

@@ -19,7 +19,7 @@ type (
 	client = testpb.TestServiceClient
 )
 
-// open opens an echo stream and sees one message through it, so that the handler is known to run.
+// open opens an echo stream and completes one round trip, so that the handler is running.
 func (p *pair) open(ctx context.Context, c client) duplex {
 	p.t.Helper()
 	stream, err := c.FullDuplexCall(ctx)
@@ -35,17 +35,17 @@ func (p *pair) open(ctx context.Context, c client) duplex {
 	return stream
 }
 
-// handle has a stream's method do something else.
+// handle replaces the handler of a streaming method.
 func (p *pair) handle(name string, handler grpc.StreamHandler) {
 	p.server.servers["server:1"].methods["/grpc.testing.TestService/"+name] = &method{stream: &grpc.StreamDesc{Handler: handler}}
 }
 
-// steady takes chance out of the network: a message between the pair takes one millisecond.
+// steady sets a constant latency of one millisecond.
 func (p *pair) steady() {
 	p.w.Net.Topology = Topology{Rack: time.Millisecond, Zone: time.Millisecond, Far: time.Millisecond}
 }
 
-// quiet checks that nothing of the pair's calls is left: no handler, no call and no connection.
+// checkIdle checks that no handlers or connections are left.
 func (p *pair) quiet() {
 	p.t.Helper()
 	for addr, s := range p.server.servers {
@@ -58,8 +58,8 @@ func (p *pair) quiet() {
 	}
 }
 
-// TestPipesUnderCuts: whatever cuts come and go, what a pipe carries arrives once, in order, never while the way is cut, and
-// soon after it is healed for good; a closed pipe carries nothing more.
+// TestPipesUnderCuts checks that a pipe delivers each message once and in order, never during a
+// cut, and never after it is closed.
 func TestPipesUnderCuts(t *testing.T) {
 	for seed := range uint64(200) {
 		w := New(seed)
@@ -76,7 +76,7 @@ func TestPipesUnderCuts(t *testing.T) {
 				pipe.send(rng.IntN(100_000), func() {
 					got = append(got, i)
 					if w.Net.isCut(a.nic, b.nic) {
-						t.Fatalf("seed %d: message %d arrived over a cut way", seed, i)
+						t.Fatalf("seed %d: message %d arrived over a cut link", seed, i)
 					}
 				})
 			})
@@ -87,7 +87,7 @@ func TestPipesUnderCuts(t *testing.T) {
 				case 0:
 					w.Net.Cut("a", "b")
 				case 1:
-					w.Net.Cut("b", "a") // the other way: does not matter here
+					w.Net.Cut("b", "a") // the reverse direction must have no effect
 				case 2:
 					w.Net.Heal("a", "b")
 				default:
@@ -112,8 +112,8 @@ func TestPipesUnderCuts(t *testing.T) {
 	}
 }
 
-// TestCutsAreCounted: a cut that was healed and came again breaks connections only when the second has lasted, a cut that is
-// there already is the same one, and only connections on that way break.
+// TestKeepaliveRestartsWithCut checks that the keepalive timeout counts from the start of the
+// current cut, and breaks only the affected connections.
 func TestCutsAreCounted(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
@@ -141,8 +141,8 @@ func TestCutsAreCounted(t *testing.T) {
 	})
 }
 
-// TestFlowControlBothWays: a handler that sends to a client which reads nothing stops at the window; when the client gives
-// up, the handler's send ends. The window is the call's own: others of the connection go on.
+// TestFlowControlBothWays checks that a server's Send blocks at the stream window without blocking
+// other calls, and fails when the client cancels.
 func TestFlowControlBothWays(t *testing.T) {
 	p := newPair(t, 1)
 	sent, ended := 0, error(nil)
@@ -163,7 +163,7 @@ func TestFlowControlBothWays(t *testing.T) {
 		_ = p.client.Sleep(background, time.Minute)
 		full := sent
 		if full < windowBytes>>20 || full > windowBytes>>20+1 {
-			t.Errorf("%d MiB were sent to a reader that takes nothing", full)
+			t.Errorf("%d MiB were sent to a stalled reader", full)
 		}
 		if err := p.call(c, time.Second); err != nil {
 			t.Errorf("another call of the connection: %v", err)
@@ -185,11 +185,12 @@ func TestFlowControlBothWays(t *testing.T) {
 	})
 }
 
-// TestSendIsCanceled: a client that waits for room hears of its own context's end and of the call's.
+// TestSendIsCanceled checks that a Send blocked on flow control returns when its context or the
+// call ends.
 func TestSendIsCanceled(t *testing.T) {
 	p := newPair(t, 1)
 	p.handle("FullDuplexCall", func(_ any, stream grpc.ServerStream) error {
-		_ = p.server.Sleep(stream.Context(), 10*time.Second) // and reads nothing
+		_ = p.server.Sleep(stream.Context(), 10*time.Second) // never reads
 		return status.Error(codes.Aborted, "enough")
 	})
 	p.run(func(c client) {
@@ -218,7 +219,7 @@ func TestSendIsCanceled(t *testing.T) {
 	})
 }
 
-// TestTopology: what a message takes by where the two nodes stand, with what jitter and multipliers do to it.
+// TestTopology checks the latency between racks and zones, and the effects of Jitter and Slow.
 func TestTopology(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -229,7 +230,8 @@ func TestTopology(t *testing.T) {
 	for _, c := range []struct {
 		to   *nic
 		want time.Duration
-	}{{here, top.Rack / 4}, {near, top.Rack}, {zone, top.Zone}, {far, top.Far}, {twin, top.Far}} { // racks of one name in two zones are two
+	}{{here, top.Rack / 4}, {near, top.Rack}, {zone, top.Zone}, {far, top.Far}, {twin, top.Far}} {
+		// Racks in different zones are distinct despite equal names.
 		if got := w.Net.latency(here, c.to); got != c.want {
 			t.Errorf("to %s: %v, want %v", c.to.node, got, c.want)
 		}
@@ -244,7 +246,7 @@ func TestTopology(t *testing.T) {
 		return 1
 	}
 	if out, back := w.Net.latency(here, far), w.Net.latency(far, here); out != 10*top.Far || back != top.Far {
-		t.Errorf("a slow way: %v there, %v back", out, back)
+		t.Errorf("slow link: %v outbound, %v inbound", out, back)
 	}
 	if d := w.Net.latency(here, zone); d != 0 {
 		t.Errorf("a multiplier below zero: %v", d)
@@ -259,19 +261,19 @@ func TestTopology(t *testing.T) {
 		sum += d
 	}
 	if mean := sum / 10_000; mean < 1450*time.Microsecond || mean > 1550*time.Microsecond {
-		t.Errorf("mean latency %v with half of jitter, want 1.5 ms", mean)
+		t.Errorf("mean latency %v with a jitter of 0.5, want 1.5 ms", mean)
 	}
 }
 
-// TestSharingOfCards: what leaves a node, and what arrives at one, queues at its card's rate; the two ways do not disturb
-// each other, a node's messages to itself pass no card, and a card without a limit takes no time.
+// TestNICSharing checks that flows share the sender's and the receiver's NIC, that the two
+// directions are independent, and that loopback and unlimited NICs take no time.
 func TestSharingOfCards(t *testing.T) {
 	const mb = 1_000_000
 	for _, c := range []struct {
 		name  string
 		flows [][2]int // from, to
 		rate  float64
-		want  time.Duration // until the last of 10 messages of 1 MB each a flow has arrived
+		want  time.Duration // until ten 1 MB messages of each flow have arrived
 	}{
 		{"one flow", [][2]int{{0, 1}}, 1e9, 10 * time.Millisecond},
 		{"two senders to one", [][2]int{{0, 2}, {1, 2}}, 1e9, 20 * time.Millisecond},
@@ -307,7 +309,7 @@ func TestSharingOfCards(t *testing.T) {
 	}
 }
 
-// TestSlowWayHoldsNobodyElse: what crawls to a node from one side does not delay what comes from another.
+// TestSlowLinkIsIsolated checks that a slow link to a node does not delay other links to it.
 func TestSlowWayHoldsNobodyElse(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -326,8 +328,7 @@ func TestSlowWayHoldsNobodyElse(t *testing.T) {
 	}
 }
 
-// TestPost: a posted message arrives once as a task of the receiver, or never: lost, cut on arrival, sent by the dead, or to
-// a life that has ended.
+// TestSendDatagram checks the conditions under which a datagram is delivered or dropped.
 func TestPost(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -356,7 +357,8 @@ func TestPost(t *testing.T) {
 		c.setup(w, a, b)
 		w.Net.Post(a, b, "letter", 100, func() {
 			arrived++
-			if err := b.Sleep(background, time.Second); err != nil { // a task can wait
+			if err := b.Sleep(background, time.Second); err != nil {
+				// Arrive runs in a goroutine, so it may block.
 				t.Error(err)
 			}
 		})
@@ -370,7 +372,8 @@ func TestPost(t *testing.T) {
 	}
 }
 
-// TestPostsOvertake: posted messages may overtake each other, take the cards' time, and half are lost at half a loss.
+// TestDatagramsReorder checks that datagrams can be reordered, are lost at the configured rate, and
+// use NIC bandwidth.
 func TestPostsOvertake(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -388,13 +391,13 @@ func TestPostsOvertake(t *testing.T) {
 		w.Net.Post(a, b, "letter", 10, func() { got = append(got, i) })
 	}
 	if err := w.Sched.Run(2 * time.Minute); err != nil || len(got) < 400 || len(got) > 600 {
-		t.Errorf("%v; %d of 1000 arrived at half a loss", err, len(got))
+		t.Errorf("%v; %d of 1000 arrived at 50%% loss", err, len(got))
 	}
 	w.Net.Loss, w.Net.Topology = 0, Topology{}
 	var took time.Duration
 	began := w.Sched.Elapsed()
 	w.Net.Post(a, b, "parcel", 50_000_000, func() { took = w.Sched.Elapsed() - began })
 	if err := w.Sched.Run(time.Hour); err != nil || took != 50*time.Millisecond {
-		t.Errorf("%v; 50 MB at two cards took %v, want 50 ms", err, took)
+		t.Errorf("%v; 50 MB took %v, want 50 ms", err, took)
 	}
 }

@@ -6,21 +6,20 @@ import (
 	"time"
 )
 
-// Observer hears of what happens between nodes and to them, as it happens. It runs on the stack of whoever does it, and must
-// neither wait nor change anything of the world, its messages included, nor keep a message: a run with an observer has the
-// history of one without.
+// Observer receives RPC steps and node events synchronously. It must not block, modify the
+// simulation or retain messages.
 type Observer interface {
 	Call(CallStep)
-	// Note is told what a package says of a node: of its process here, of who leads in package simjournal.
+	// Note reports an event on a node, such as a crash or an election.
 	Note(node, kind, text string)
 }
 
-// Step is where a call is.
+// Step is a stage of an RPC.
 type Step uint8
 
-// The steps. A call has one CallBegan and one CallEnded at its client, unless the client dies first, and one CallArrived
-// and CallAnswered at its server, if it gets there and the server lives. Messages come in between, each when it is sent
-// and when it is taken; those of one way that nobody takes are never CallTook.
+// RPC steps. A client reports CallBegan and CallEnded unless it crashes. A server that receives the
+// call reports CallArrived and CallAnswered unless it crashes. Each message is reported when it is
+// sent and when it is received.
 const (
 	CallBegan Step = iota
 	CallSent
@@ -30,29 +29,29 @@ const (
 	CallEnded
 )
 
-// CallStep is one step of one call.
+// CallStep describes one step of an RPC.
 type CallStep struct {
 	Step     Step
-	ID       uint64 // of the call in this world, from 1
-	From, To string // the client's node and the server's
+	ID       uint64 // unique in this world, starting at 1
+	From, To string // the client and server nodes
 	Method   string
 	AtServer bool
-	Since    time.Duration // CallBegan: when the caller asked, which is before a connection was made
-	Message  any           // CallSent, CallTook; CallEnded of a unary call that succeeded
-	Err      error         // CallAnswered, CallEnded
+	Since    time.Duration // for CallBegan, when the call started, before connecting
+	Message  any           // for CallSent, CallReceived, and the CallEnded of a successful unary call
+	Err      error         // for CallAnswered and CallEnded
 }
 
-// Observe makes o hear of everything from now on; nil ends it.
+// Observe sets the observer, or removes it if o is nil.
 func (w *World) Observe(o Observer) { w.observer = o }
 
-// Note tells the observer, if there is one, about a node. Kinds are words by which a reader may choose.
+// Note passes an event to the observer, if there is one. kind is its category.
 func (w *World) Note(node, kind, text string) {
 	if w.observer != nil {
 		w.observer.Note(node, kind, text)
 	}
 }
 
-// observed tells the observer about a step of k.
+// observed reports a step of k to the observer.
 func (k *call) observed(s CallStep) {
 	o := k.x.client.w.observer
 	if o == nil {
@@ -62,14 +61,14 @@ func (k *call) observed(s CallStep) {
 	o.Call(s)
 }
 
-// message tells the observer about a message that was sent or taken at one end; an error means that none was.
+// message reports a sent or received message to the observer, unless err is set.
 func (k *call) message(step Step, atServer bool, m any, err error) {
 	if err == nil {
 		k.observed(CallStep{Step: step, AtServer: atServer, Message: m})
 	}
 }
 
-// unreached tells the observer about a call that got no connection: it began, and ended with the error.
+// observeDialFailure reports the start and end of a call that could not connect.
 func (c *conn) unreached(method string, since time.Duration, err error) {
 	w := c.node.w
 	if w.observer == nil {
@@ -82,10 +81,10 @@ func (c *conn) unreached(method string, since time.Duration, err error) {
 	w.observer.Call(s)
 }
 
-// mostNoted is how many names a note tells, and how many nodes of a side that is cut off.
+// maxNoted limits the node names per note and the notes per partition.
 const mostNoted = 8
 
-// notePartition tells the observer what becomes of the ways between the nodes of a and those of b.
+// notePartition reports a change in the connectivity between the nodes of a and b.
 func (n *Net) notePartition(a, b []string, what string) {
 	if n.w.observer == nil {
 		return
@@ -96,17 +95,17 @@ func (n *Net) notePartition(a, b []string, what string) {
 	}
 	for i, node := range a {
 		if more := len(a) - mostNoted; i == mostNoted-1 && more > 0 {
-			n.w.Note(node, "network", fmt.Sprintf("%s %s, with %d nodes more", what, others, more))
+			n.w.Note(node, "network", fmt.Sprintf("%s %s, as are %d more nodes", what, others, more))
 			return
 		}
 		n.w.Note(node, "network", what+" "+others)
 	}
 }
 
-// text tells what is wrong with a disk.
+// text describes the faults for a timeline.
 func (f DiskFaults) text() string {
 	if f == (DiskFaults{}) {
-		return "is well"
+		return "is healthy"
 	}
 	var words []string
 	say := func(is bool, format string, args ...any) {
@@ -118,9 +117,9 @@ func (f DiskFaults) text() string {
 	say(f.ReadErrors > 0, "fails %v of reads", f.ReadErrors)
 	say(f.WriteErrors > 0, "fails %v of writes", f.WriteErrors)
 	say(f.SyncErrors > 0, "fails %v of syncs", f.SyncErrors)
-	say(f.SyncDrops, "drops what a failed sync had to write")
+	say(f.SyncDrops, "drops unsynced data when a sync fails")
 	say(f.Slow > 1, "is slow by %v", f.Slow)
-	say(f.RotReads > 0, "reads %v bits of a MiB wrong", f.RotReads)
-	say(f.RotWrites > 0, "stores %v bits of a MiB wrong", f.RotWrites)
+	say(f.RotReads > 0, "flips %v bits per MiB read", f.RotReads)
+	say(f.RotWrites > 0, "flips %v bits per MiB written", f.RotWrites)
 	return strings.Join(words, ", ")
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// listener writes down what it is told.
+// listener is an Observer that records events as text.
 type listener struct {
 	w    *World
 	told []string
@@ -47,7 +47,7 @@ func (l *listener) Note(node, kind, text string) {
 	l.told = append(l.told, kind+" "+node+" "+text)
 }
 
-// observed is what is told of what a client's task does.
+// observed runs task on the client and returns the observed events and the number of calls.
 func observed(t *testing.T, task func(p *pair, c testpb.TestServiceClient)) (told []string, calls int) {
 	p := newPair(t, 1)
 	l := &listener{w: p.w, id: map[uint64]bool{}}
@@ -56,7 +56,7 @@ func observed(t *testing.T, task func(p *pair, c testpb.TestServiceClient)) (tol
 	return l.told, len(l.id)
 }
 
-// TestObserver: every step of unary calls and streams, in order, at both ends.
+// TestObserver checks the order of the steps of unary and streaming calls at both endpoints.
 func TestObserver(t *testing.T) {
 	for _, test := range []struct {
 		name  string
@@ -77,11 +77,11 @@ func TestObserver(t *testing.T) {
 			_ = p.call(c, time.Second)
 			_ = p.client.Sleep(background, time.Second)
 		}, []string{"began at client", "sent at client, 10 bytes", "arrived at server", "took at server, 10 bytes", "ended at client, DeadlineExceeded", "answered at server, Canceled"}, 1},
-		{"nobody there, then again", func(p *pair, c testpb.TestServiceClient) {
+		{"no server after a restart", func(p *pair, c testpb.TestServiceClient) {
 			p.w.Sched.After(0, func() { p.server.Crash(); p.server.Restart() })
 			_ = p.client.Sleep(background, time.Millisecond)
 			_ = p.call(c, time.Second)
-		}, []string{"process server crashes", "process server starts again, life 2", "began at client", "ended at client, Unavailable"}, 1},
+		}, []string{"process server crashes", "process server restarts, incarnation 2", "began at client", "ended at client, Unavailable"}, 1},
 		{"a stream", func(p *pair, c testpb.TestServiceClient) {
 			s, _ := c.FullDuplexCall(background)
 			_ = s.Send(&testpb.StreamingOutputCallRequest{Payload: payload(3)})
@@ -94,7 +94,7 @@ func TestObserver(t *testing.T) {
 			p.server.Pause()
 			p.server.Resume()
 			p.server.Resume()
-		}, []string{"process server is paused", "process server goes on"}, 0},
+		}, []string{"process server is paused", "process server resumes"}, 0},
 	} {
 		got, calls := observed(t, test.do)
 		if !slices.Equal(got, test.want) || calls != test.calls {
@@ -103,7 +103,7 @@ func TestObserver(t *testing.T) {
 	}
 }
 
-// TestObserverChangesNothing: the history is that of a run without one.
+// TestObserverChangesNothing checks that an observer does not change the history.
 func TestObserverChangesNothing(t *testing.T) {
 	history := func(o Observer) uint64 {
 		p := newPair(t, 1)
@@ -123,7 +123,8 @@ func TestObserverChangesNothing(t *testing.T) {
 	}
 }
 
-// TestNotes: what becomes of disks, cards and the network is told where it happens, and a large partition in few words.
+// TestNotes checks the notes for disk, NIC and network changes, and that large partitions are
+// abbreviated.
 func TestNotes(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -145,21 +146,21 @@ func TestNotes(t *testing.T) {
 	w.Net.Partition(names[:1], names[1:3])
 	w.Net.Join(names[:1], names[1:3])
 	want := []string{
-		"disk n0 its disk is full, fails 0.1 of reads, is slow by 2, stores 3 bits of a MiB wrong",
-		"disk n0 its disk is well",
-		"card n0 its network card carries 2e+06 bytes a second",
-		"network n0 what it sends is cut off from n1",
-		"network n0 what it sends reaches again n1",
-		"network n0 is cut off from n1, n2",
-		"network n0 reaches again n1, n2",
+		"disk n0 disk is full, fails 0.1 of reads, is slow by 2, flips 3 bits per MiB written",
+		"disk n0 disk is healthy",
+		"nic n0 NIC rate is 2e+06 bytes per second",
+		"network n0 cannot send to n1",
+		"network n0 can send again to n1",
+		"network n0 is partitioned from n1, n2",
+		"network n0 is reconnected to n1, n2",
 	}
 	if !slices.Equal(l.told, want) {
 		t.Errorf("told\n%q\nwant\n%q", l.told, want)
 	}
 	l.told = nil
 	w.Net.Partition(names, names[:9])
-	if len(l.told) != 8 || l.told[0] != "network n0 is cut off from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more" ||
-		l.told[7] != "network n7 is cut off from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more, with 4 nodes more" {
+	if len(l.told) != 8 || l.told[0] != "network n0 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more" ||
+		l.told[7] != "network n7 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more, as are 4 more nodes" {
 		t.Errorf("told %q", l.told)
 	}
 }

@@ -2,10 +2,12 @@ package world
 
 import "slices"
 
-// Pause stops the node's process without ending it, as SIGSTOP, a long collection or the moving of a virtual machine: none of
-// its tasks runs, its timers are late, and its clock goes on. The machine still takes connections and what is sent on them.
-// Peers notice only what is not answered: their deadlines, and their keep-alive, which breaks connections in the end.
-// Pausing a dead or paused process does nothing. It is called between tasks, or by one of another node.
+// Pause suspends the node's process, like SIGSTOP. Its goroutines and timers stop, but its clock
+// continues and its machine still accepts connections and data. Peers see only timeouts, and
+// eventually keepalive failures.
+//
+// Pausing a crashed or paused node does nothing. Pause must not be called from one of the node's
+// own goroutines.
 func (n *Node) Pause() {
 	if n.Alive() && !n.Paused() {
 		n.group.Pause()
@@ -14,18 +16,19 @@ func (n *Node) Pause() {
 	}
 }
 
-// Resume lets a paused process go on: with all that arrived meanwhile, and all timers that are late, at once.
+// Resume continues a paused process. Queued messages and overdue timers are delivered at once.
 func (n *Node) Resume() {
 	if n.Paused() {
-		n.w.Note(n.name, "process", "goes on")
+		n.w.Note(n.name, "process", "resumes")
 	}
 	n.group.Resume()
 }
 
-// Paused tells whether the process is.
+// Paused reports whether the process is paused.
 func (n *Node) Paused() bool { return n.group.Paused() }
 
-// unanswered breaks the connections of a process that stays paused, again and again: others may be made meanwhile.
+// scheduleKeepalive periodically breaks the connections of a process for as long as it stays
+// paused.
 func (n *Node) unanswered(resumes int) {
 	group := n.group
 	n.w.Sched.After(brokenAfter, func() {
@@ -33,8 +36,8 @@ func (n *Node) unanswered(resumes int) {
 			return
 		}
 		for _, x := range slices.Clone(n.w.Net.sessions) {
-			if (x.client == n) != (x.server.node == n) { // a process that talks to itself sleeps at both ends
-				x.broke("the peer did not answer for 15 s")
+			if (x.client == n) != (x.server.node == n) { // a loopback connection is paused at both ends
+				x.broke("the peer did not respond for 15 s")
 			}
 		}
 		n.unanswered(resumes)

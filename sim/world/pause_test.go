@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestPausedServer: calls of a paused server wait; the deadline ends those that are short, and Resume answers the others, on the
-// same connection. The server's clock went on.
+// TestPausedServer checks that calls to a paused server time out or complete after Resume, and that
+// its clock keeps running.
 func TestPausedServer(t *testing.T) {
 	p := newPair(t, 1)
 	p.run(func(c testpb.TestServiceClient) {
@@ -39,12 +39,13 @@ func TestPausedServer(t *testing.T) {
 			t.Errorf("the long call was answered after %v, want 10 s", took)
 		}
 		if now := p.server.Now().Sub(p.client.Now()); now != 0 {
-			t.Errorf("the clock of what was paused differs by %v", now)
+			t.Errorf("the paused node's clock differs by %v", now)
 		}
 	})
 }
 
-// TestPausedReader: what is sent to a paused process is queued, up to the window, and read in order when it goes on.
+// TestPausedReader checks that messages to a paused process queue up to the window and are read in
+// order after Resume.
 func TestPausedReader(t *testing.T) {
 	p := newPair(t, 1)
 	p.run(func(c testpb.TestServiceClient) {
@@ -78,8 +79,8 @@ func TestPausedReader(t *testing.T) {
 	})
 }
 
-// TestPausedForLong: peers give a process up that does not answer their keep-alive, whichever end it is; it finds the connection
-// broken when it goes on, and connects anew. A pause after that begins its time anew.
+// TestPausedForLong checks that a pause longer than the keepalive timeout breaks the connection, at
+// either end, and that each pause is timed separately.
 func TestPausedForLong(t *testing.T) {
 	for _, end := range []string{"server", "client"} {
 		p := newPair(t, 1)
@@ -106,30 +107,30 @@ func TestPausedForLong(t *testing.T) {
 			p.server.Resume()
 			_ = p.client.Sleep(background, 10*time.Second)
 			if len(p.w.Net.sessions) != 1 || p.w.Net.sessions[0].ended {
-				t.Errorf("%s: a connection broke of a process that was paused for 14 s", end)
+				t.Errorf("%s: a 14 s pause broke the connection", end)
 			}
 		})
 	}
 }
 
-// TestPausedCrashes: a paused process can die, and its next life runs.
+// TestPausedCrashes checks that a paused process can crash and restart.
 func TestPausedCrashes(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Sched.After(time.Second, p.server.Pause)
 	p.w.Sched.After(2*time.Second, func() {
 		p.server.Crash()
-		p.server.Resume() // too late
+		p.server.Resume() // no effect after the crash
 		p.server.Restart()
 		p.serve()
 	})
 	p.run(func(c testpb.TestServiceClient) {
 		_ = p.client.Sleep(background, 1500*time.Millisecond)
 		if err := p.call(c, time.Hour); status.Code(err) != codes.Unavailable {
-			t.Errorf("a call of a paused process that died: %v", err)
+			t.Errorf("a call to a paused server that crashed: %v", err)
 		}
 		_ = p.client.Sleep(background, time.Second)
 		if err := p.call(c, time.Second); err != nil || p.server.Paused() {
-			t.Errorf("the next life: %v, paused %v", err, p.server.Paused())
+			t.Errorf("after the restart: %v, paused %v", err, p.server.Paused())
 		}
 	})
 }

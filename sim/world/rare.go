@@ -2,17 +2,17 @@ package world
 
 import "maps"
 
-// pathOdds: one in so many times a path that the run chose is taken.
+// An enabled buggify point fires once in buggifyOdds calls, on average.
 const pathOdds = 4
 
-// rareRun is what a run has of package host's rare states and paths.
+// hookState holds a run's probe and buggify state.
 type rareRun struct {
 	reached map[string]int
-	paths   map[string]bool // those of this run; nil: none
+	paths   map[string]bool // the enabled buggify points
 	taken   map[string]int
 }
 
-// TakePaths has the run take the given rare paths (package host), each now and then.
+// EnableBuggify enables exactly the named buggify points (see host.NewBuggify).
 func (w *World) TakePaths(paths []string) {
 	w.rare.paths = map[string]bool{}
 	for _, p := range paths {
@@ -21,12 +21,12 @@ func (w *World) TakePaths(paths []string) {
 	w.pathRand = w.stream("rare paths")
 }
 
-// Reached is how often each rare state was reached, and each rare path taken.
+// HookCounts returns how often each probe was reached and each buggify point fired.
 func (w *World) Reached() (states, paths map[string]int) {
 	return maps.Clone(w.rare.reached), maps.Clone(w.rare.taken)
 }
 
-// Reached is called by package host's State.
+// Reached counts a hit of a probe. It is called by host.Probe.
 func (n *Node) Reached(state string) {
 	if n.w.rare.reached == nil {
 		n.w.rare.reached = map[string]int{}
@@ -34,7 +34,8 @@ func (n *Node) Reached(state string) {
 	n.w.rare.reached[state]++
 }
 
-// Take is called by package host's Path. Runs without paths draw nothing.
+// Take reports whether a buggify point fires. It is called by package host, and draws a random
+// number only if the point is enabled.
 func (n *Node) Take(path string) bool {
 	if !n.w.rare.paths[path] || n.w.pathRand.IntN(pathOdds) != 0 {
 		return false

@@ -2,6 +2,6 @@ package world
 
 import "math/rand/v2"
 
-// Stream is a source of randomness for a model outside of this package, which follows from the world's seed and from the
-// purpose alone. Two models must not share a purpose.
+// Stream returns a random source for a model outside this package. It depends only on the world's
+// seed and on purpose, which must be unique.
 func (w *World) Stream(purpose string) *rand.Rand { return w.stream("model: " + purpose) }

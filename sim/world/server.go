@@ -16,22 +16,20 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// CPUModel is how much of a core the server takes for a request before its handler runs. What handlers do besides is
-// charged by the models of what they use.
+// CPUModel returns the CPU time that a server spends on a request before its handler runs.
 type CPUModel func(method string, bytes int) time.Duration
 
-// server is a listening server of one life of a node.
-// Interceptors are left out, since host.Real's own belong to the process (metrics, limits) and not to the
-// protocol; what they refuse for the protocol's sake, a call without deadline, is refused here too.
+// server is a listening RPC server. It does not run interceptors, but rejects unary calls without a
+// deadline, as host.Real does.
 type server struct {
 	node     *Node
 	addr     string
 	methods  map[string]*method
 	serving  bool
-	draining bool // refuses what comes
+	draining bool // Stop was called, so new calls are rejected
 	dead     bool
-	open     []*call    // accepted and not answered, in the order of their arrival
-	idle     host.Event // set when no call is open; nil while nobody waits
+	open     []*call    // calls in progress, in arrival order
+	idle     host.Event // set when open becomes empty; nil if there is no waiter
 }
 
 type method struct {
@@ -40,14 +38,13 @@ type method struct {
 	stream *grpc.StreamDesc
 }
 
-// Listen implements host.Host. The address is the node's name, or empty, with a port; 0 is any.
-// An address is free again once its server was stopped, or with the node's next life. It answers nobody before
-// Serve.
-// Addresses of other nodes are refused, which on a machine the kernel does.
+// Listen implements host.Host. The host part of addr must be the node's name or empty, and port 0
+// picks a free port. The address is released when the server stops or the node crashes. Connections
+// are refused until Serve is called.
 func (n *Node) Listen(addr string) (host.Server, error) {
 	name, port, ok := strings.Cut(addr, ":")
 	if !ok || name != "" && name != n.name {
-		return nil, fmt.Errorf("listen on %s: the address is not of node %q", addr, n.name)
+		return nil, fmt.Errorf("listen on %s: the address does not belong to node %q", addr, n.name)
 	}
 	if port == "0" {
 		n.ports++
@@ -62,8 +59,8 @@ func (n *Node) Listen(addr string) (host.Server, error) {
 	return s, nil
 }
 
-// RegisterService implements grpc.ServiceRegistrar.
-// It is called before Serve. Nothing checks impl against the service's interface, as the generated code does that.
+// RegisterService implements grpc.ServiceRegistrar. It must be called before Serve, and does not
+// check the type of impl.
 func (s *server) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for i := range desc.Methods {
 		s.methods["/"+desc.ServiceName+"/"+desc.Methods[i].MethodName] = &method{impl: impl, unary: desc.Methods[i].Handler}
@@ -79,12 +76,11 @@ func (s *server) Addr() string { return s.addr }
 // Serve implements host.Server.
 func (s *server) Serve() { s.serving = true }
 
-// cutOffGrace is how long calls that were cut off have to end, as host.Real has it.
+// cancelGrace is how long Stop waits for canceled handlers, as in host.Real.
 const cutOffGrace = time.Second
 
-// Stop implements host.Server.
-// New calls are refused from its beginning on. When ctx ends first, the contexts of the calls under way end; after
-// a grace it returns although handlers that do not heed theirs go on.
+// Stop implements host.Server. It rejects new calls and waits for those in progress. If ctx ends
+// first, it cancels them and waits at most cancelGrace longer.
 func (s *server) Stop(ctx context.Context) {
 	s.draining = true
 	delete(s.node.servers, s.addr)
@@ -97,11 +93,11 @@ func (s *server) Stop(ctx context.Context) {
 	}
 	grace, cancel := s.node.WithTimeout(context.Background(), cutOffGrace)
 	defer cancel()
-	_ = s.waitIdle(grace) // those that do not heed their contexts are left
+	_ = s.waitIdle(grace) // abandon handlers that ignore cancellation
 	s.hangUp()
 }
 
-// hangUp ends the connections to this server: clients connect anew, to whoever listens then.
+// closeSessions closes all connections to the server, so that clients reconnect.
 func (s *server) hangUp() {
 	net := s.node.w.Net
 	for _, x := range slices.Clone(net.sessions) {
@@ -111,7 +107,7 @@ func (s *server) hangUp() {
 	}
 }
 
-// waitIdle waits until no call is open; after the wake-up it looks again, since a call can have come in between.
+// waitIdle blocks until no call is in progress.
 func (s *server) waitIdle(ctx context.Context) error {
 	for len(s.open) > 0 {
 		if s.idle == nil {
@@ -124,7 +120,7 @@ func (s *server) waitIdle(ctx context.Context) error {
 	return nil
 }
 
-// accept begins to serve a call that has just arrived.
+// accept starts the handler of a call that has just arrived.
 func (s *server) accept(k *call, md metadata.MD, left time.Duration, bounded bool) {
 	if s.dead || s.draining || !s.node.Alive() {
 		k.x.s2c.send(frameBytes, func() { k.finish(status.Error(codes.Unavailable, "connection to "+s.addr+": closing"), nil) })
@@ -135,9 +131,8 @@ func (s *server) accept(k *call, md metadata.MD, left time.Duration, bounded boo
 	s.node.Go(k.method, func() { s.serve(k, md, left, bounded) })
 }
 
-// serve is the life of a call at the server, as a task of its own. The handler's deadline counts from the arrival.
-// The call leaves open before its status is sent, so that Stop does not wait for the network; an ended session
-// takes no status, whose client has been told already.
+// serve runs a call on the server. The handler's deadline counts from the arrival. The call is
+// removed from open before its status is sent, so that Stop does not wait for the network.
 func (s *server) serve(k *call, md metadata.MD, left time.Duration, bounded bool) {
 	ctx := metadata.NewIncomingContext(context.Background(), md)
 	ctx = peer.NewContext(ctx, &peer.Peer{Addr: address(k.x.client.name)})
@@ -163,8 +158,7 @@ func (s *server) serve(k *call, md metadata.MD, left time.Duration, bounded bool
 	}
 }
 
-// handle charges the request's CPU, which queues behind other requests, and then runs the handler. The message is
-// decoded only by the handler's own call, after the wait, as a copy of its own.
+// handle charges the request's CPU time and then runs the handler.
 func (s *server) handle(k *call, bounded bool) (*frame, error) {
 	m := s.methods[k.method]
 	if m == nil {
@@ -172,7 +166,7 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 	}
 	if model := s.node.w.CPU; model != nil && s.node.w.Costs == nil {
 		size := 0
-		if m.unary != nil { // a stream's messages are charged as it takes them
+		if m.unary != nil { // stream messages are charged as they are received
 			size = k.fromClient.queue[0].size
 		}
 		if err := s.node.Compute(k.server, model(k.method, size)); err != nil {
@@ -183,7 +177,7 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 		k.charge(true, false, nil, 0)
 		return nil, m.stream.Handler(m.impl, &serverStream{k})
 	}
-	if !bounded { // as host.Real refuses it
+	if !bounded { // as in host.Real
 		return nil, status.Errorf(codes.InvalidArgument, "%s: the request has no deadline; set one on the caller's context", k.method)
 	}
 	out, err := m.unary(m.impl, k.server, func(into any) error {

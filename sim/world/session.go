@@ -9,19 +9,19 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// session is one established connection: a client's life talking to a server's life, with all calls between them. It ends
-// with either life, when the peer is not reached for long, or when the client closes it.
+// session is an established connection between two processes. It ends when either one crashes, the
+// keepalive times out, or the client closes it.
 type session struct {
 	client   *Node
 	server   *server
-	lives    [2]int // of the two nodes when it was made
+	lives    [2]int // incarnations of the client and the server
 	c2s, s2c pipe
-	calls    []*call // open ones, in the order in which they began
-	ended    bool    // the client begins no more calls on it
-	gone     bool    // neither end knows it any more
+	calls    []*call // calls in progress, in start order
+	ended    bool    // the client starts no more calls on it
+	gone     bool    // closed at both ends
 }
 
-// connect makes the connection at both ends at once: the round trip that it takes was waited for by conn.connect.
+// connect creates a session. conn.connect has already waited for the handshake.
 func (n *Net) connect(client *Node, s *server) *session {
 	x := &session{client: client, server: s, lives: [2]int{client.life, s.node.life},
 		c2s: pipe{net: n, from: client.nic, to: s.node.nic}, s2c: pipe{net: n, from: s.node.nic, to: client.nic}}
@@ -32,7 +32,7 @@ func (n *Net) connect(client *Node, s *server) *session {
 	return x
 }
 
-// between lists the open connections of two nodes, oldest first.
+// between returns the open sessions between two nodes, oldest first.
 func (n *Net) between(a, b string) []*session {
 	if n.pairs == nil {
 		n.pairs = map[[2]string][]*session{}
@@ -43,13 +43,14 @@ func (n *Net) between(a, b string) []*session {
 	return slices.Clone(n.pairs[pairOf(a, b)])
 }
 
-// pair is the two nodes that the connection is between, in either role.
+// pair returns the session's key in Net.pairs.
 func (x *session) pair() [2]string { return pairOf(x.client.name, x.server.node.name) }
 
-// pairOf is the key of two nodes in Net.pairs.
+// pairOf returns the key of two nodes in Net.pairs.
 func pairOf(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 
-// The two lives end a session's use at one end: what a new life of the node does has nothing to do with it.
+// clientAlive and serverAlive report whether the process at each end is still the one that
+// connected.
 
 func (x *session) clientLives() bool { return x.client.life == x.lives[0] && x.client.Alive() }
 func (x *session) serverLives() bool {
@@ -58,10 +59,11 @@ func (x *session) serverLives() bool {
 
 func (x *session) add(k *call) { x.calls = append(x.calls, k) }
 
-// remove takes off a call that ended at its client. The server may still serve it: server.open knows those.
+// remove removes a call that has finished at the client. Its handler may still be running.
 func (x *session) remove(k *call) { x.calls = without(x.calls, k) }
 
-// without takes k off calls, whose order stays. It looks from the end: streams stay for long, and most calls end soon.
+// without removes k from calls, preserving their order. It searches backward, because most calls
+// are short-lived.
 func without(calls []*call, k *call) []*call {
 	for i := len(calls) - 1; i >= 0; i-- {
 		if calls[i] == k {
@@ -71,8 +73,8 @@ func without(calls []*call, k *call) []*call {
 	return calls
 }
 
-// close forgets the connection and what flies on it.
-// It tells no call: the caller sees to both ends, by fail and cancel.
+// close removes the session and drops its messages in flight. The caller must end its calls with
+// fail and cancel.
 func (x *session) close(n *Net) {
 	x.ended, x.gone = true, true
 	x.c2s.closed, x.s2c.closed = true, true
@@ -86,7 +88,7 @@ func (x *session) close(n *Net) {
 	}
 }
 
-// broke ends the connection at both ends now, each of which has found out by itself.
+// abort closes the session and ends its calls at both ends immediately.
 func (x *session) broke(why string) {
 	if x.gone {
 		return
@@ -96,20 +98,19 @@ func (x *session) broke(why string) {
 	x.cancel()
 }
 
-// fail ends all calls at the client.
-// They are Unavailable: whether they took effect is open, and a caller may repeat only what is safe to repeat.
+// fail ends all calls at the client with Unavailable. Their outcome at the server is unknown.
 func (x *session) fail(why string) {
 	if !x.clientLives() {
 		return
 	}
 	err := status.Error(codes.Unavailable, fmt.Sprintf("connection to %s: %s", x.server.addr, why))
-	for _, k := range slices.Clone(x.calls) { // finishing takes them off
+	for _, k := range slices.Clone(x.calls) { // finish modifies x.calls
 		k.finish(err, nil)
 	}
 }
 
-// cancel ends all calls at the server, also those which the client has given up already: its word of that may have been
-// lost with the connection.
+// cancel cancels all of the session's handlers, including those whose cancellation message was lost
+// with the connection.
 func (x *session) cancel() {
 	if !x.serverLives() {
 		return
@@ -121,8 +122,8 @@ func (x *session) cancel() {
 	}
 }
 
-// reset ends the connections of a node that has just died. Its machine still answers, so peers hear of it after the time
-// that a message takes, unless the way is cut: then their keep-alive must find out.
+// reset closes the sessions of a crashed node. Each peer receives a reset after one network
+// latency, or notices after the keepalive timeout if the link is cut.
 func (n *Net) reset(dead *Node) {
 	for _, x := range slices.Clone(n.sessions) {
 		isClient := x.client == dead

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestBetween: the index by pairs has the connections from before its making and from after it, in either role, until they close.
+// TestBetween checks that the lazy index of sessions covers both roles, and sessions created before
+// and after it was built.
 func TestBetween(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -21,7 +22,7 @@ func TestBetween(t *testing.T) {
 	w.Net.connect(a, &server{node: c})
 	w.Net.connect(a, &server{node: b}).close(w.Net)
 	if w.Net.pairs != nil {
-		t.Error("there is an index that nobody has asked for")
+		t.Error("the index was built before it was needed")
 	}
 	want(early)
 	late := w.Net.connect(b, &server{node: a})
@@ -30,7 +31,8 @@ func TestBetween(t *testing.T) {
 	want(late)
 }
 
-// TestPipeKeepsOrder: parcels arrive in order whatever the jitter, also one that is sent as the queue runs empty.
+// TestPipeKeepsOrder checks that messages arrive in order despite jitter, including one sent as the
+// queue drains.
 func TestPipeKeepsOrder(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -49,6 +51,6 @@ func TestPipeKeepsOrder(t *testing.T) {
 		t.Errorf("arrived: %v", got)
 	}
 	if p.first != nil || p.last != nil {
-		t.Error("an idle pipe keeps a parcel, and with it a call")
+		t.Error("an idle pipe retains a message")
 	}
 }

@@ -11,21 +11,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// clientStream is the client's end of a stream.
-// As in gRPC, one task may send while another receives; two that do the same at once have no defined order.
+// clientStream implements grpc.ClientStream. As in gRPC, one goroutine may send while another
+// receives.
 type clientStream struct {
 	k    *call
 	desc *grpc.StreamDesc
 }
 
-// Header implements grpc.ClientStream: it waits for the header or the end.
+// Header implements grpc.ClientStream. It blocks until the header arrives or the call ends.
 func (s *clientStream) Header() (metadata.MD, error) {
 	k := s.k
 	for !k.gotHeader && !k.finished {
 		if k.headerReady == nil {
 			k.headerReady = k.x.client.NewEvent()
 		}
-		_ = k.headerReady.Wait(context.Background()) // an end of the call sets it too
+		_ = k.headerReady.Wait(context.Background()) // also set when the call ends
 	}
 	return k.clientHeader, nil
 }
@@ -36,9 +36,7 @@ func (s *clientStream) Trailer() metadata.MD { return s.k.clientTrailer }
 // Context implements grpc.ClientStream.
 func (s *clientStream) Context() context.Context { return s.k.ctx }
 
-// CloseSend implements grpc.ClientStream.
-// It takes its place behind what was sent and waits for nothing. It never fails: the stream's own end is told by
-// RecvMsg.
+// CloseSend implements grpc.ClientStream. It never blocks or fails.
 func (s *clientStream) CloseSend() error {
 	k := s.k
 	k.x.c2s.send(frameBytes, func() {
@@ -48,7 +46,8 @@ func (s *clientStream) CloseSend() error {
 	return nil
 }
 
-// SendMsg implements grpc.ClientStream: io.EOF when the stream has ended, whose status RecvMsg has.
+// SendMsg implements grpc.ClientStream. It returns io.EOF if the stream has ended; RecvMsg returns
+// the status.
 func (s *clientStream) SendMsg(m any) error {
 	k := s.k
 	f, err := k.codec.encode(m)
@@ -62,10 +61,8 @@ func (s *clientStream) SendMsg(m any) error {
 	return err
 }
 
-// RecvMsg implements grpc.ClientStream.
-// Any error, io.EOF included, is the call's end: options are filled in and the context is given back, once or
-// more. For a stream with one answer it waits for the status, too, so that a message without success is not taken
-// for an answer.
+// RecvMsg implements grpc.ClientStream. Any error, including io.EOF, ends the call and releases its
+// context. If the server sends a single response, RecvMsg also waits for the status.
 func (s *clientStream) RecvMsg(m any) error {
 	k := s.k
 	err := k.receive(k.ctx, false, &k.fromServer, &k.x.c2s, m)
@@ -73,7 +70,7 @@ func (s *clientStream) RecvMsg(m any) error {
 	if err == nil && s.desc.ServerStreams {
 		return nil
 	}
-	if err == nil { // one message, then the status
+	if err == nil { // the single response is followed by the status
 		err = s.status()
 	} else if errors.Is(err, io.EOF) && !s.desc.ServerStreams {
 		err = status.Error(codes.Internal, "cardinality violation: received no response message from non-server-streaming RPC")
@@ -83,20 +80,19 @@ func (s *clientStream) RecvMsg(m any) error {
 	return err
 }
 
-// status waits for the end of a call that has one message.
+// status waits for the status of a call with a single response.
 func (s *clientStream) status() error {
 	k := s.k
 	for !k.fromServer.closed {
 		if k.fromServer.ready == nil {
 			k.fromServer.ready = k.x.client.NewEvent()
 		}
-		_ = k.fromServer.ready.Wait(context.Background()) // an end of the call sets it too
+		_ = k.fromServer.ready.Wait(context.Background()) // also set when the call ends
 	}
 	return k.fromServer.err
 }
 
-// end gives up the call at the client.
-// The server hears of it a message later.
+// end fails the call at the client and sends a cancellation to the server.
 func (s *clientStream) end(err error) {
 	k := s.k
 	if k.finished {
@@ -107,7 +103,7 @@ func (s *clientStream) end(err error) {
 	k.leave()
 }
 
-// serverStream is the handler's end of a stream.
+// serverStream implements grpc.ServerStream.
 type serverStream struct{ k *call }
 
 // SetHeader implements grpc.ServerStream.
@@ -122,8 +118,8 @@ func (s *serverStream) SetTrailer(md metadata.MD) { _ = transport{s.k}.SetTraile
 // Context implements grpc.ServerStream.
 func (s *serverStream) Context() context.Context { return s.k.server }
 
-// SendMsg implements grpc.ServerStream.
-// It waits for the client's window, and fails once the call's context has ended: the handler should return then.
+// SendMsg implements grpc.ServerStream. It blocks on flow control, and fails once the call's
+// context has ended.
 func (s *serverStream) SendMsg(m any) error {
 	k := s.k
 	if !k.headerSent {
@@ -142,8 +138,7 @@ func (s *serverStream) SendMsg(m any) error {
 	return err
 }
 
-// RecvMsg implements grpc.ServerStream.
-// io.EOF says that the client closed its side; another error that the call is over.
+// RecvMsg implements grpc.ServerStream. It returns io.EOF after the client's CloseSend.
 func (s *serverStream) RecvMsg(m any) error {
 	k := s.k
 	if err := k.receive(k.server, true, &k.fromClient, &k.x.s2c, m); err != nil {
@@ -159,8 +154,7 @@ type transport struct{ k *call }
 // Method implements grpc.ServerTransportStream.
 func (t transport) Method() string { return t.k.method }
 
-// SetHeader implements grpc.ServerTransportStream.
-// It fails once the header has left.
+// SetHeader implements grpc.ServerTransportStream. It fails once the header has been sent.
 func (t transport) SetHeader(md metadata.MD) error {
 	if t.k.headerSent {
 		return status.Error(codes.Internal, "transport: SendHeader called multiple times")
@@ -169,8 +163,7 @@ func (t transport) SetHeader(md metadata.MD) error {
 	return nil
 }
 
-// SendHeader implements grpc.ServerTransportStream.
-// The copy that leaves is not changed by what the handler does to its map afterwards.
+// SendHeader implements grpc.ServerTransportStream. It sends a copy of the header.
 func (t transport) SendHeader(md metadata.MD) error {
 	if err := t.SetHeader(md); err != nil {
 		return err

@@ -1,32 +1,32 @@
-// Package world is the machines of a simulation: each Node is a host.Host, so that masters, workers and clients run on it
-// as they are, with a modelled network between them and a disk that a crash leaves as it would be.
+// Package world simulates machines, their disks and the network between them. Each Node implements
+// host.Host, so masters, workers and clients run on it unmodified.
 //
-// A World has one scheduler (package sched) and any number of nodes. A node's address is its name: it listens on
-// "name:port", and others dial that. Crash ends its tasks, loses what its disk had not synced, and resets its connections;
-// Restart gives it a new life on the disk that is left. Partitions, loss and slow links are the network's (Net).
+// A World has one scheduler (package sched) and any number of nodes. A node listens on "name:port".
+// Net provides partitions, message loss and slow links.
 //
-// # The life of a call
+// # RPCs
 //
-// A conn connects at its first call: a round trip, then a session, which is two pipes, one each way. Each call sends its
-// header through one pipe, in order with all that the connection carries; on arrival a task of the server's node runs the
-// handler, and the status comes back behind the messages. Every message is encoded when it is sent and decoded when it is
-// received, so that the ends share nothing but large answers, which nobody changes. A call ends at its client once, by the first of: its status, its context's
-// end, the connection's end; and at its server when the handler returns, whose context the latter two end as well.
+// A connection is established by its first call, and consists of one ordered pipe in each
+// direction. Each call sends a header, which starts a handler goroutine on the server, and ends
+// with a status. Messages are serialized, so the endpoints share no memory except large, read-only
+// responses. A call ends at the client when its status arrives, its context ends or the connection
+// breaks; the last two also cancel the handler.
 //
-// # What dies how
+// # Crashes
 //
-// A crash ends the node's tasks where they wait, and only then tells anybody: peers hear of it a message later, or when
-// their keep-alive finds out if the way is cut. Nothing of an earlier life acts in a later one: sessions, servers and
-// posted messages know the life that they belong to. Crash and Restart are called between tasks, by timers or between
-// runs; cuts, loss and clocks may be changed by anybody at any time.
+// Crash kills the node's goroutines, discards part of its unsynced writes, and resets its
+// connections. Restart starts a new incarnation of the process on the remaining disk. Sessions,
+// servers and datagrams belong to one incarnation and never affect a later one. Call Crash and
+// Restart from a timer callback or outside Run; network and clock faults may be changed from
+// anywhere.
 //
-// # Time
+// # Time and determinism
 //
-// The disk charges the running task (sched.Spend), since file operations may be called under a lock; the network and the
-// cores make tasks wait. Each has a queue that is a single number: when it is free again.
+// Disk operations are charged with sched.Spend, because they may run under a lock. The network and
+// the cores make goroutines block. Each resource is modeled by the time at which it becomes free.
 //
-// What a run does follows from its seed alone: the scheduler's, and one stream of randomness for each node and for the
-// network, so that one more message somewhere does not change what a disk elsewhere loses.
+// A run depends only on its seed. Each node, each disk and the network has its own random source,
+// so a change in one does not disturb the others.
 package world
 
 import (
@@ -44,35 +44,34 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// World is a set of nodes in one virtual time.
-// Left out: memory that runs out, and processes that slow down. It is used between runs and by the tasks and timers of its scheduler, and so needs no lock.
+// World is a set of nodes that share a virtual clock. It needs no lock, because the scheduler runs
+// one goroutine at a time. Memory exhaustion is not modeled.
 type World struct {
 	Sched    *sched.Scheduler
 	Net      *Net
-	CPU      CPUModel // nil: requests cost no CPU
+	CPU      CPUModel // if nil, requests cost no CPU time
 	costsRng *rand.Rand
-	Costs    Costs // in place of CPU; nil: none. It is set before the first node is made
-	Copies   bool  // also large answers are copied, as on a wire: for tests that show that it makes no difference
+	Costs    Costs // if not nil, replaces CPU; set it before creating nodes
+	Copies   bool  // serialize large responses too; for tests
 	seed     uint64
 	nodes    map[string]*Node
-	order    []*Node // as they were made
+	order    []*Node // in creation order
 
-	observer Observer // nil: nobody; it changes nothing of what happens
+	observer Observer // may be nil
 	calls    uint64
 	rare     rareRun
 	pathRand *rand.Rand
 }
 
-// New makes a world without nodes. Everything in it follows from seed.
+// New returns an empty world whose behavior is determined by seed.
 func New(seed uint64) *World {
 	w := &World{Sched: sched.New(seed), seed: seed, nodes: map[string]*Node{}}
 	w.Net = newNet(w)
 	return w
 }
 
-// stream is a source of randomness of its own for each purpose.
-// It follows from the seed and the purpose alone: how much another stream was drawn from changes nothing here, so
-// that a fault added to one node leaves the luck of the others as it was.
+// stream returns an independent random source derived from the seed and purpose. Changing a purpose
+// string changes the history of every seed.
 func (w *World) stream(purpose string) *rand.Rand {
 	h := uint64(14695981039346656037)
 	for i := range len(purpose) {
@@ -81,36 +80,34 @@ func (w *World) stream(purpose string) *rand.Rand {
 	return rand.New(rand.NewPCG(w.seed, h))
 }
 
-// Close ends all tasks. Nothing of the world may be used afterwards.
-// It is called between runs, also after one that failed; a world that is not closed leaks a goroutine for each
-// task.
+// Close kills all simulated goroutines, which otherwise leak. It must be called outside Run, and
+// the world must not be used afterwards.
 func (w *World) Close() { w.Sched.Teardown() }
 
-// Nodes lists the nodes in the order in which they were made.
+// Nodes returns the nodes in creation order.
 func (w *World) Nodes() []*Node { return w.order }
 
-// Zone is where the node stands.
+// Zone returns the node's zone.
 func (n *Node) Zone() string { return n.nic.zone }
 
-// Node is one machine with one process on it.
-// What belongs to the machine (disk, network card, cores, skew) outlives a crash; group, rng and servers are the
-// process's, and each life has new ones.
+// Node is a machine that runs one process. The disk, NIC, cores and clock survive a crash; group,
+// rng and servers are replaced on restart.
 type Node struct {
 	w         *World
 	name      string
 	nic       *nic
 	disk      *disk
 	on        *Machine
-	used      time.Duration // of cores, since the beginning
-	queue     time.Duration // the longest wait for a core since it was asked for
-	busyUntil time.Duration // of what was charged so far
-	idle      time.Duration // the longest that it did nothing since a message found it so
+	used      time.Duration // total CPU time
+	queue     time.Duration // longest wait for a core since the last call of LongestQueue
+	busyUntil time.Duration // when all charged work is done
+	idle      time.Duration // longest idle period since the last idle cost was charged
 	clock     clock
-	life      int // of the process: a crash begins the next
+	life      int // incremented on each start
 
 	group   *sched.Group
 	rng     *rand.Rand
-	servers map[string]*server // by address; of this life
+	servers map[string]*server // keyed by address
 	ports   int
 }
 
@@ -123,22 +120,21 @@ const (
 	firstEphemeralPort = 40_000
 )
 
-// NodeConfig is a machine. Zero values mean the defaults.
-// Racks and zones are names only: nodes are in one rack when both names are equal, and so two zones may each have
-// a rack of one name.
+// NodeConfig describes a machine. Zero values select the defaults. Two nodes are in the same rack
+// only if both Rack and Zone are equal.
 type NodeConfig struct {
-	Rack  string   // nodes of one rack are near each other; see Topology
-	Zone  string   // and those of one zone nearer than the rest
-	Cores int      // requests that are served at a time
-	On    *Machine // whose cores and disk the node shares with others; nil: Cores and a disk of its own
-	NIC   float64  // bytes a second, each way; negative: no limit
+	Rack  string   // see Topology
+	Zone  string   // see Topology
+	Cores int      // number of CPU cores
+	On    *Machine // if not nil, the shared machine whose cores and disk the node uses
+	NIC   float64  // bytes per second in each direction; negative means unlimited
 	Disk  DiskConfig
 }
 
-// NewNode adds a machine, with a process that runs.
+// NewNode adds a running node. It panics if the name is taken.
 func (w *World) NewNode(name string, cfg NodeConfig) *Node {
 	if w.nodes[name] != nil {
-		panic(fmt.Sprintf("world: a second node %q", name))
+		panic(fmt.Sprintf("world: duplicate node %q", name))
 	}
 	if cfg.Cores <= 0 {
 		cfg.Cores = defaultCores
@@ -159,8 +155,8 @@ func (w *World) NewNode(name string, cfg NodeConfig) *Node {
 	return n
 }
 
-// begin starts a life.
-// Its randomness is named after the life, so that a restart does not repeat the choices of the life before.
+// begin starts a new incarnation, with a new random source so that it does not repeat earlier
+// choices.
 func (n *Node) begin() {
 	n.life++
 	n.group = n.w.Sched.NewGroup(n.name)
@@ -168,10 +164,10 @@ func (n *Node) begin() {
 	n.servers = map[string]*server{}
 }
 
-// Name is the node's name, which is its address without a port.
+// Name returns the node's name, which is the host part of its addresses.
 func (n *Node) Name() string { return n.name }
 
-// Alive tells whether its process runs.
+// Alive reports whether the node's process is running or paused.
 func (n *Node) Alive() bool { return !n.group.Dead() }
 
 // Now implements host.Host.
@@ -212,9 +208,8 @@ func (n *Node) Rand() *rand.Rand { return n.rng }
 // FS implements host.Host.
 func (n *Node) FS() vfs.FS { return n.disk }
 
-// Compute charges the node with CPU time and waits until a core has given it: requests queue at busy cores.
-// A crash ends the wait with the task. When ctx ends first the core stays taken: its queue is one number and
-// cannot be given back in the middle.
+// Compute queues for a core and uses it for d. If ctx ends first, Compute returns early but the
+// core stays reserved.
 func (n *Node) Compute(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
@@ -222,7 +217,8 @@ func (n *Node) Compute(ctx context.Context, d time.Duration) error {
 	return n.Sleep(ctx, n.core(n.w.Sched.Elapsed(), d))
 }
 
-// core takes d of a core of the machine, for work that comes at a moment, and tells how long it is until it is done.
+// core reserves d of CPU time for work that arrives at time at, and returns how long it takes to
+// finish.
 func (n *Node) core(at, d time.Duration) time.Duration {
 	took := d + n.w.vary(n.on.core(at, d)-d, n.on.QueueSpread)
 	n.idle = max(n.idle, at-n.busyUntil)
@@ -232,25 +228,26 @@ func (n *Node) core(at, d time.Duration) time.Duration {
 	return took
 }
 
-// Queue is how long a request that comes now waits for a core.
+// Queue returns how long new work would wait for a core.
 func (n *Node) Queue() time.Duration {
 	return time.Duration(max(0, slices.Min(n.on.cores)-int64(n.w.Sched.Elapsed())))
 }
 
-// LongestQueue is how long the request waited for a core that waited longest since LongestQueue was called last.
+// LongestQueue returns the longest wait for a core since the previous call.
 func (n *Node) LongestQueue() time.Duration {
 	longest := n.queue
 	n.queue = 0
 	return longest
 }
 
-// Cores is how many requests the machine serves at a time.
+// Cores returns the number of cores of the node's machine.
 func (n *Node) Cores() int { return len(n.on.cores) }
 
-// Crash ends the process now, wherever its tasks are: what its disk had not synced may be lost, and peers see their
-// connections reset. It is called between tasks (sched.After), never by one.
-// The order matters: tasks end first, so that none sees its connections break or its disk change; servers and
-// connections next; the disk last, when nothing can write to it any more.
+// Crash kills the node's process, resets its connections, and may lose its unsynced writes. It must
+// not be called from a simulated goroutine; use a timer.
+//
+// Goroutines are killed first, so that none observes the broken connections or writes to the
+// crashed disk.
 func (n *Node) Crash() {
 	if !n.Alive() {
 		return
@@ -259,17 +256,17 @@ func (n *Node) Crash() {
 	n.group.Kill()
 	n.group.Retire()
 	for _, s := range n.servers {
-		s.dead, s.methods = true, nil // who was connected may keep the server for long: not the process behind it
+		s.dead, s.methods = true, nil // peers may retain the server, so let its services be garbage collected
 	}
 	n.w.Net.reset(n)
 	n.servers = map[string]*server{}
 	n.disk.crash()
 }
 
-// Wipe gives a crashed node an empty disk, as a machine that was replaced. What is wrong with the disk stays as it was set.
+// Wipe gives a crashed node an empty disk. Injected disk faults remain.
 func (n *Node) Wipe() { n.SwapDisk(memfs.New()) }
 
-// SwapDisk gives a crashed node other contents of its disk, and returns the former ones.
+// SwapDisk replaces the disk contents of a crashed node and returns the previous contents.
 func (n *Node) SwapDisk(contents *memfs.FS) *memfs.FS {
 	if n.Alive() {
 		panic(fmt.Sprintf("world: node %q is alive, and its disk is in use", n.name))
@@ -277,9 +274,9 @@ func (n *Node) SwapDisk(contents *memfs.FS) *memfs.FS {
 	former := n.disk.mem
 	n.disk.mem, n.disk.FS, n.disk.renames = contents, contents, nil
 	if names, _ := contents.List(""); len(names) == 0 {
-		n.w.Note(n.name, "disk", "its disk is empty")
+		n.w.Note(n.name, "disk", "disk is empty")
 	} else {
-		n.w.Note(n.name, "disk", "its disk is replaced")
+		n.w.Note(n.name, "disk", "disk is replaced")
 	}
 	return former
 }
@@ -287,12 +284,12 @@ func (n *Node) SwapDisk(contents *memfs.FS) *memfs.FS {
 // CopyDisk returns a snapshot of what is synced on the node's disk.
 func (n *Node) CopyDisk() *memfs.FS { return n.disk.mem.Synced() }
 
-// Restart gives a crashed node its next life, on the disk that is left.
-// It starts nothing: the caller builds the node's services anew.
+// Restart starts a new incarnation of a crashed node on its existing disk. The caller must start
+// the node's services again.
 func (n *Node) Restart() {
 	if n.Alive() {
 		panic(fmt.Sprintf("world: node %q is alive", n.name))
 	}
 	n.begin()
-	n.w.Note(n.name, "process", "starts again, life "+strconv.Itoa(n.life))
+	n.w.Note(n.name, "process", "restarts, incarnation "+strconv.Itoa(n.life))
 }

@@ -20,7 +20,7 @@ import (
 
 var background = context.Background()
 
-// echoer answers with what it got, and counts.
+// echoer is a service that echoes requests and counts calls and cancellations.
 type echoer struct {
 	testpb.UnimplementedTestServiceServer
 	h        host.Host
@@ -54,7 +54,7 @@ func (e *echoer) FullDuplexCall(stream grpc.BidiStreamingServer[testpb.Streaming
 	}
 }
 
-// pair is a server that runs and a client's node.
+// pair is a client node and a running server.
 type pair struct {
 	t      *testing.T
 	w      *World
@@ -71,7 +71,7 @@ func newPair(t *testing.T, seed uint64) *pair {
 	return p
 }
 
-// serve starts the service in the server's present life.
+// serve starts the echo service on the server.
 func (p *pair) serve() {
 	p.echo = &echoer{h: p.server}
 	s, err := p.server.Listen("server:1")
@@ -82,7 +82,7 @@ func (p *pair) serve() {
 	s.Serve()
 }
 
-// run runs the client's task to its end.
+// run runs task to completion on the client.
 func (p *pair) run(task func(c testpb.TestServiceClient)) {
 	p.t.Helper()
 	ended := false
@@ -105,12 +105,12 @@ func (p *pair) call(c testpb.TestServiceClient, timeout time.Duration) error {
 	defer cancel()
 	out, err := c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(10)})
 	if err == nil && len(out.Payload.Body) != 10 {
-		p.t.Error("another answer")
+		p.t.Error("wrong response")
 	}
 	return err
 }
 
-// TestLatency: a round trip takes what the topology says, and bytes what the network card says.
+// TestLatency checks that an RPC takes the topology's latency plus the NIC's transfer time.
 func TestLatency(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Net.Topology = Topology{Rack: time.Millisecond, Zone: 2 * time.Millisecond, Far: 5 * time.Millisecond}
@@ -135,8 +135,8 @@ func TestLatency(t *testing.T) {
 	})
 }
 
-// TestCrash: calls under way end as Unavailable soon after the server's crash, later ones are refused, and those after its
-// restart are served; the handlers' contexts ended with them.
+// TestCrash checks that a server crash fails calls in progress, that new calls are refused, and
+// that they succeed after a restart.
 func TestCrash(t *testing.T) {
 	p := newPair(t, 1)
 	p.echo.delay = time.Minute
@@ -145,10 +145,10 @@ func TestCrash(t *testing.T) {
 	p.run(func(c testpb.TestServiceClient) {
 		err := p.call(c, time.Minute)
 		if at := p.w.Sched.Elapsed(); status.Code(err) != codes.Unavailable || at < time.Second || at > time.Second+10*time.Millisecond {
-			t.Errorf("a call of a server that crashes: %v at %v", err, at)
+			t.Errorf("a call during the crash: %v at %v", err, at)
 		}
 		if err := p.call(c, time.Minute); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "refused") {
-			t.Errorf("a call of a dead server: %v", err)
+			t.Errorf("a call after the crash: %v", err)
 		}
 		_ = p.client.Sleep(background, 5*time.Second)
 		if err := p.call(c, time.Minute); err != nil || p.echo.calls != 1 {
@@ -157,7 +157,7 @@ func TestCrash(t *testing.T) {
 	})
 }
 
-// TestClientCrash: a server's handlers hear that their client is gone.
+// TestClientCrash checks that a client's crash cancels its handlers.
 func TestClientCrash(t *testing.T) {
 	p := newPair(t, 1)
 	p.echo.delay = time.Hour
@@ -172,8 +172,8 @@ func TestClientCrash(t *testing.T) {
 	}
 }
 
-// TestPartition: a short cut delays and loses nothing; a long one breaks the connection at both ends, also when nobody sends;
-// a cut one way stops only that way.
+// TestPartition checks that a short partition only delays calls, and that a long one-way cut breaks
+// even an idle connection at both ends.
 func TestPartition(t *testing.T) {
 	p := newPair(t, 1)
 	p.run(func(c testpb.TestServiceClient) {
@@ -197,17 +197,17 @@ func TestPartition(t *testing.T) {
 			t.Error(err)
 		}
 		before = p.w.Sched.Elapsed()
-		p.w.Net.Cut("server", "client") // one way: the request gets through, the answer does not
+		p.w.Net.Cut("server", "client") // drops only responses
 		if _, err := stream.Recv(); status.Code(err) != codes.Unavailable || p.w.Sched.Elapsed()-before != brokenAfter {
 			t.Errorf("a silent stream: %v after %v", err, p.w.Sched.Elapsed()-before)
 		}
 		_ = p.client.Sleep(background, time.Second)
 		if p.echo.canceled != 1 {
-			t.Errorf("%d handlers heard of it", p.echo.canceled)
+			t.Errorf("%d handlers were canceled", p.echo.canceled)
 		}
 		calls := p.echo.calls
 		if err := p.call(c, 3*time.Second); status.Code(err) != codes.Unavailable || p.echo.calls != calls {
-			t.Errorf("dialing over a cut way: %v", err)
+			t.Errorf("dialing over a cut link: %v", err)
 		}
 		p.w.Net.Heal("server", "client")
 		if err := p.call(c, 3*time.Second); err != nil {
@@ -216,7 +216,7 @@ func TestPartition(t *testing.T) {
 	})
 }
 
-// TestOrder: what one connection carries keeps its order, whatever the latencies, losses and cuts.
+// TestOrder checks that a stream keeps its order despite jitter, loss and cuts.
 func TestOrder(t *testing.T) {
 	for seed := range uint64(20) {
 		p := newPair(t, seed)
@@ -245,7 +245,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestFlowControl: a receiver that takes nothing stops its sender at the window, and the rest follows when it reads.
+// TestFlowControl checks that a sender blocks at the window and continues when the receiver reads.
 func TestFlowControl(t *testing.T) {
 	p := newPair(t, 1)
 	p.run(func(c testpb.TestServiceClient) {
@@ -264,7 +264,7 @@ func TestFlowControl(t *testing.T) {
 		})
 		_ = p.client.Sleep(background, time.Minute)
 		if most := 2*windowBytes/size + 4; sent < 8 || sent > most {
-			t.Errorf("%d MiB were sent to readers that take nothing, want 8 to %d", sent, most)
+			t.Errorf("%d MiB were sent to stalled readers, want 8 to %d", sent, most)
 		}
 		for range messages {
 			if _, err := stream.Recv(); err != nil {
@@ -277,7 +277,7 @@ func TestFlowControl(t *testing.T) {
 	})
 }
 
-// TestStop: a server that stops refuses new calls, lets running ones end, and cuts off what takes too long.
+// TestStop checks that Stop rejects new calls, waits for short ones and cancels long ones.
 func TestStop(t *testing.T) {
 	for _, delay := range []time.Duration{time.Second, time.Hour} {
 		p := newPair(t, 1)
@@ -298,7 +298,7 @@ func TestStop(t *testing.T) {
 				t.Errorf("a call of %v: %v", delay, err)
 			}
 			if err := p.call(c, time.Minute); status.Code(err) != codes.Unavailable {
-				t.Errorf("a call of a stopped server: %v", err)
+				t.Errorf("a call to a stopped server: %v", err)
 			}
 			_ = p.client.Sleep(background, time.Minute)
 		})
@@ -308,7 +308,7 @@ func TestStop(t *testing.T) {
 	}
 }
 
-// TestCores: requests queue at a node's cores.
+// TestCores checks that requests queue at a node's cores.
 func TestCores(t *testing.T) {
 	p := newPair(t, 1)
 	p.server.on = NewMachine(2)
@@ -327,7 +327,8 @@ func TestCores(t *testing.T) {
 	})
 }
 
-// TestDiskCrash: what was synced survives a crash byte for byte; what was not is there up to some point or is gone.
+// TestDiskCrash checks that synced data always survives a crash and that unsynced data sometimes
+// does.
 func TestDiskCrash(t *testing.T) {
 	kept := 0
 	for seed := range uint64(40) {
@@ -378,11 +379,11 @@ func TestDiskCrash(t *testing.T) {
 		w.Close()
 	}
 	if kept == 0 || kept == 40 {
-		t.Errorf("what was not synced was kept %d times of 40: the seed decides nothing", kept)
+		t.Errorf("unsynced data survived %d of 40 crashes, want some but not all", kept)
 	}
 }
 
-// TestDiskTime: reads and syncs take the disk's time, one after the other.
+// TestDiskTime checks that syncs take the modeled time and queue at the disk.
 func TestDiskTime(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -404,7 +405,8 @@ func TestDiskTime(t *testing.T) {
 	}
 }
 
-// TestSkewAndNames: a node's clock is its own; addresses and names that cannot be are refused.
+// TestSkewAndNames checks that skew is per node, and that invalid addresses and duplicate node
+// names are rejected.
 func TestSkewAndNames(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -429,7 +431,7 @@ func TestSkewAndNames(t *testing.T) {
 	}
 	defer func() {
 		if recover() == nil {
-			t.Error("two nodes have one name")
+			t.Error("a duplicate node name was accepted")
 		}
 	}()
 	w.NewNode("a", NodeConfig{})

@@ -1,10 +1,9 @@
-// Package content is what simulated files hold: bytes that follow from a file's path and version, of which any range can be
-// made or checked without the rest and without keeping any. It owns the function and nothing else. The under store makes
-// its files by it (package store), and the load of a scenario writes and checks by it.
+// Package content generates the bytes of simulated files from their path and version. Any range can
+// be generated or verified on its own, without storing anything.
 //
-// Each eight bytes are a hash of the file's ID and of their place, so that bytes of another file, of an older version, or from
-// another place of the same file are found out as surely as damaged ones. The hash has an inverse: the first eight bytes of a file
-// name the only ID that it can have, which lets a store find out that what is written to it need not be kept.
+// Each eight-byte word is a hash of the file's ID and the word's position, so bytes from another
+// file, version or offset are detected like corruption. The hash is invertible: the first word
+// determines the ID, which lets the under store recognize generated data and avoid storing it.
 package content
 
 import (
@@ -12,7 +11,7 @@ import (
 	"math/bits"
 )
 
-// ID is one content of any length. Two files with one ID hold the same bytes as far as both go.
+// ID identifies an unbounded byte sequence. A file's content is a prefix of it.
 type ID uint64
 
 const (
@@ -23,7 +22,7 @@ const (
 	wordBytes          = 8
 )
 
-// Of is the content of one version of the file that was first written at path, which begins with a slash.
+// Of returns the content ID for a version of the file first written at the absolute path.
 func Of(path string, version uint64) ID {
 	h := uint64(14695981039346656037) // FNV-1a
 	for i := range len(path) {
@@ -35,14 +34,14 @@ func Of(path string, version uint64) ID {
 	return ID(bits.RotateLeft64(h, 17) * golden)
 }
 
-// Make is the first size bytes of the content.
+// Bytes returns the first size bytes of the content.
 func (id ID) Make(size int) []byte {
 	data := make([]byte, size)
 	id.Fill(data, 0)
 	return data
 }
 
-// Fill makes the bytes from offset on, as many as p holds.
+// Fill fills p with the bytes starting at offset.
 func (id ID) Fill(p []byte, offset int64) {
 	i := uint64(offset) / wordBytes
 	if skip := offset % wordBytes; skip > 0 {
@@ -58,7 +57,8 @@ func (id ID) Fill(p []byte, offset int64) {
 	copy(p, w[:])
 }
 
-// Wrong is the place in p of the first byte that is not the content's from offset on; -1 when all are.
+// FirstMismatch returns the index of the first byte of p that differs from the content at offset,
+// or -1.
 func (id ID) Wrong(p []byte, offset int64) int {
 	i, at := uint64(offset)/wordBytes, 0
 	if skip := int(offset % wordBytes); skip > 0 {
@@ -85,8 +85,8 @@ func (id ID) Wrong(p []byte, offset int64) int {
 	return -1
 }
 
-// Begins is the only content that begins with p, of which it looks at eight bytes; whether what follows is of it, too, Wrong
-// tells. ok is false when p is shorter.
+// FromPrefix returns the only ID whose content starts with the first eight bytes of p. It does not
+// check the remaining bytes. ok is false if p is too short.
 func Begins(p []byte) (id ID, ok bool) {
 	if len(p) < wordBytes {
 		return 0, false
@@ -94,7 +94,7 @@ func Begins(p []byte) (id ID, ok bool) {
 	return ID(unmix(binary.LittleEndian.Uint64(p))), true
 }
 
-// word is the i-th eight bytes. Word 0 is the hash of the ID itself, which Begins undoes.
+// word returns the i-th word. Word 0 is the hash of the ID alone, which FromPrefix inverts.
 func (id ID) word(i uint64) uint64 { return mix(uint64(id) + i*golden) }
 
 func (id ID) bytes(i uint64) (w [wordBytes]byte) {
@@ -109,7 +109,7 @@ func mix(z uint64) uint64 {
 	return z ^ z>>31
 }
 
-// unmix is the inverse of mix: each of its steps is undone, the last first.
+// unmix is the inverse of mix.
 func unmix(z uint64) uint64 {
 	z = (z ^ z>>31 ^ z>>62) * inverseB
 	z = (z ^ z>>27 ^ z>>54) * inverseA

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestRanges: any range is the same bytes as that part of the whole, whatever its alignment, and checks as such.
+// TestRanges checks that ranges of any alignment match the whole content.
 func TestRanges(t *testing.T) {
 	id := Of("a/b", 3)
 	whole := id.Make(100)
@@ -25,7 +25,7 @@ func TestRanges(t *testing.T) {
 	}
 }
 
-// TestEachWrongBitIsFound: one flipped bit is found at its place, in ranges of all alignments.
+// TestEachWrongBitIsFound checks that FirstMismatch locates any flipped bit at any alignment.
 func TestEachWrongBitIsFound(t *testing.T) {
 	id := Of("f", 0)
 	for from := range int64(9) {
@@ -41,7 +41,7 @@ func TestEachWrongBitIsFound(t *testing.T) {
 	}
 }
 
-// TestContentsDiffer: files, versions and places share no eight bytes, so that none is taken for another.
+// TestContentsDiffer checks that no word repeats across files, versions or offsets.
 func TestContentsDiffer(t *testing.T) {
 	seen := map[string]string{}
 	for _, path := range []string{"", "a", "b", "ab", "a/b", "ba", "a\x00"} {
@@ -58,7 +58,7 @@ func TestContentsDiffer(t *testing.T) {
 	}
 }
 
-// TestBegins: the first eight bytes tell the content; fewer tell none.
+// TestFromPrefix checks that eight bytes identify a content and seven do not.
 func TestBegins(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
@@ -68,7 +68,7 @@ func TestBegins(t *testing.T) {
 		}
 	}
 	if _, ok := Begins(ID(1).Make(7)); ok {
-		t.Error("seven bytes told a content")
+		t.Error("FromPrefix accepted seven bytes")
 	}
 }
 
