@@ -77,7 +77,7 @@ func (s *simulation) now() int64 { return int64(s.World.Sched.Elapsed()) }
 func (s *simulation) run(ctx context.Context, cfg Config, schedule *nemesis.Schedule) {
 	hasLeader := func() bool { return s.Leader() >= 0 }
 	s.await(ctx, "no leader", hasLeader)
-	n := s.World.NewNode("clients", s.Place(0))
+	n := s.World.NewNode("clients", s.NodeConfig(0))
 	loadCtx, stop := n.WithCancel(context.Background())
 	ended := n.NewEvent()
 	var loadErr error

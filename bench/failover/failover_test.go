@@ -148,7 +148,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestJudge: what a writer did is found, and what is not as it left it is told.
+// TestFinalCheck: what a writer did is found, and what is not as it left it is told.
 func TestJudge(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

@@ -23,8 +23,8 @@ func inSimulator(t *testing.T, f func(ctx context.Context, s *simulation)) {
 	w := world.New(1)
 	defer w.Close()
 	c := cluster.New(w, cluster.Config{Masters: 1, Workers: 1, Model: known(), OneMachine: true})
-	n := w.NewNode("client", c.Place(0))
-	s := &simulation{cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, neighbours: w.NewNode("neighbours", c.Place(0))}
+	n := w.NewNode("client", c.NodeConfig(0))
+	s := &simulation{cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, neighbours: w.NewNode("neighbours", c.NodeConfig(0))}
 	s.originals = s.put
 	n.Go("driver", func() {
 		defer w.Sched.Stop()
@@ -131,13 +131,13 @@ func TestNeighbours(t *testing.T) {
 		inSimulator(t, func(ctx context.Context, s *simulation) {
 			s.others = share
 			s.disturb()
-			began, before := s.node.Now(), s.neighbours.Used()
+			began, before := s.node.Now(), s.neighbours.CPUTime()
 			work := job{4000, func(context.Context, int) error { return s.node.Compute(ctx, time.Millisecond) }}
 			if _, err := s.run(ctx, 4, work); err != nil {
 				t.Error(err)
 			}
 			wall := s.node.Now().Sub(began)
-			if got := float64(s.neighbours.Used()-before) / float64(wall) / 2; got < share-0.02 || got > share+0.02 {
+			if got := float64(s.neighbours.CPUTime()-before) / float64(wall) / 2; got < share-0.02 || got > share+0.02 {
 				t.Errorf("neighbours had %.3f of the machine, want %v", got, share)
 			}
 			want := time.Duration(2 * float64(time.Second) / (1 - share)) // 4 s of work on 2 cores

@@ -84,7 +84,7 @@ func TestModelDecides(t *testing.T) {
 		slows func(m *model.Model)
 	}{
 		{"latency", status, func(m *model.Model) { m.LatencyNs *= 10 }},
-		{"turn", status, func(m *model.Model) { m.TurnNs *= 10 }},
+		{"turn", status, func(m *model.Model) { m.WakeupNs *= 10 }},
 		{"start", status, func(m *model.Model) { m.StartNs *= 100 }},
 		// Not status: all callers of one client ask together, so that client and master take turns whatever the cores.
 		{"one core", Workload{Op: opWarm, Callers: 8, Workers: 1, Bytes: 64 * kib, Ops: 64}, func(m *model.Model) { m.Cores = 1 }},

@@ -79,7 +79,7 @@ func first(cores int) *model.Model {
 	stream := model.End{CallNs: 50e3, KiBNs: 300}
 	method := func(e model.End) model.Method { return model.Method{Client: e, Server: e} }
 	return &model.Model{
-		Version: model.Version, Cores: cores, LatencyNs: 10e3, TurnNs: 1e3, StartNs: 2e3,
+		Version: model.Version, Cores: cores, LatencyNs: 10e3, WakeupNs: 1e3, StartNs: 2e3,
 		Methods: map[string]model.Method{model.Other: method(plain), streamMethod: method(plain), executeMethod: method(plain),
 			readMethod: method(stream), writeMethod: method(stream)},
 		Operations: map[string]model.Operation{model.Other: {ServerNs: 5e3}, model.Status: {}, model.List: {}, model.Mkdir: {},
@@ -218,7 +218,7 @@ func (f *fitting) turns(turns, starts, shares []float64) {
 					return
 				}
 				f.m = copyOf(bestModel)
-				f.m.TurnNs, f.m.StartNs, f.m.StartShare = turn, start, share
+				f.m.WakeupNs, f.m.StartNs, f.m.StartShare = turn, start, share
 				f.costs()
 				if e := f.distance(); e < best {
 					best, bestModel = e, f.m
@@ -227,7 +227,7 @@ func (f *fitting) turns(turns, starts, shares []float64) {
 		}
 	}
 	f.m = bestModel
-	f.told(fmt.Sprintf("turns: %v, start %v and %v of the queue, latency %v, idle %v, spread %.2f", time.Duration(f.m.TurnNs), time.Duration(f.m.StartNs),
+	f.told(fmt.Sprintf("turns: %v, start %v and %v of the queue, latency %v, idle %v, spread %.2f", time.Duration(f.m.WakeupNs), time.Duration(f.m.StartNs),
 		f.m.StartShare, time.Duration(f.m.LatencyNs), time.Duration(f.m.IdleNs), f.m.MessageSpread))
 }
 

@@ -77,8 +77,8 @@ func TestCopiesAreApart(t *testing.T) {
 	before, operation := m.Methods[streamMethod], m.Operations[model.Mkdir]
 	c := copyOf(m)
 	c.Methods[streamMethod], c.Operations[model.Mkdir] = model.Method{}, model.Operation{ServerNs: 1}
-	c.TurnNs++
-	if m.Methods[streamMethod] != before || m.Operations[model.Mkdir] != operation || m.TurnNs == c.TurnNs {
+	c.WakeupNs++
+	if m.Methods[streamMethod] != before || m.Operations[model.Mkdir] != operation || m.WakeupNs == c.WakeupNs {
 		t.Error("the copy shares what it was made of")
 	}
 }

@@ -70,9 +70,9 @@ func TestCopyOf(t *testing.T) {
 	b := copyOf(a)
 	x := b.Methods[streamMethod]
 	x.Client.MessageNs++
-	b.Methods[streamMethod], b.TurnNs = x, b.TurnNs+1
+	b.Methods[streamMethod], b.WakeupNs = x, b.WakeupNs+1
 	delete(b.Operations, "status")
-	if want := known(); a.Methods[streamMethod] != want.Methods[streamMethod] || a.TurnNs != want.TurnNs || len(a.Operations) != len(want.Operations) {
+	if want := known(); a.Methods[streamMethod] != want.Methods[streamMethod] || a.WakeupNs != want.WakeupNs || len(a.Operations) != len(want.Operations) {
 		t.Error("a change of the copy is one of the model")
 	}
 }

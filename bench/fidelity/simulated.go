@@ -35,8 +35,8 @@ func predict(m *model.Model, w Workload, others float64, seed uint64) (*predicte
 	wd := world.New(seed)
 	defer wd.Close()
 	c := cluster.New(wd, cluster.Config{Masters: 1, Workers: w.Workers, WorkerBytes: 2 << 30, Model: m, OneMachine: true})
-	n := wd.NewNode("client", c.Place(0))
-	s := &simulation{cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, neighbours: wd.NewNode("neighbours", c.Place(0)), others: min(others, mostOthers/(1+m.Slack))}
+	n := wd.NewNode("client", c.NodeConfig(0))
+	s := &simulation{cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, neighbours: wd.NewNode("neighbours", c.NodeConfig(0)), others: min(others, mostOthers/(1+m.Slack))}
 	s.originals = s.put
 	n.Go("driver", func() {
 		s.err = s.work(w)
@@ -152,12 +152,12 @@ func (s *simulation) work(w Workload) error {
 //
 // The machine's own figure stays 0: here the share of others is given and not measured.
 func (s *simulation) usedNow() used {
-	u := used{client: s.node.Used()}
+	u := used{client: s.node.CPUTime()}
 	for _, n := range s.cluster.Masters {
-		u.master += n.Used()
+		u.master += n.CPUTime()
 	}
 	for _, n := range s.cluster.Workers {
-		u.worker += n.Used()
+		u.worker += n.CPUTime()
 	}
 	return u
 }

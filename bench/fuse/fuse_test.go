@@ -59,7 +59,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestSame: a difference anywhere, a byte too many or too few is seen, and named with the file.
+// TestStoreConsistency: a difference anywhere, a byte too many or too few is seen, and named with the file.
 func TestSame(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456789"), 250_000) // more than two pieces
 	other := bytes.Clone(want)

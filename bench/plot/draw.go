@@ -207,7 +207,7 @@ func (t ticks) step(least float64) float64 {
 // the same.
 func (f *figure) mark(p *plot.Plot, r *scenario.Report) error {
 	var named plotter.XYLabels
-	for i, t := range r.Trials {
+	for i, t := range r.Impacts {
 		if i == mostMarked {
 			break
 		}
@@ -226,7 +226,7 @@ func (f *figure) mark(p *plot.Plot, r *scenario.Report) error {
 		}
 		edge.Color, edge.Width, edge.Dashes = faultEdge, vg.Points(1), []vg.Length{vg.Points(4), vg.Points(3)}
 		p.Add(shade, edge)
-		if len(r.Trials) <= mostNamed {
+		if len(r.Impacts) <= mostNamed {
 			named.XYs, named.Labels = append(named.XYs, plotter.XY{X: from, Y: p.Y.Max}), append(named.Labels, t.Kind)
 		}
 	}

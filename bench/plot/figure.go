@@ -95,10 +95,10 @@ func figures(r *scenario.Report) []*figure {
 		}},
 		{name: "blocks", title: "Blocks that the leader knows", unit: blockUnit, lines: []line{
 			over(r, "blocks in its map", every(func(s *scenario.Sample) float64 { return float64(s.Blocks) / blocks })),
-			over(r, "copies on workers", every(func(s *scenario.Sample) float64 { return float64(s.BlockCopies) / blocks })),
+			over(r, "copies on workers", every(func(s *scenario.Sample) float64 { return float64(s.BlockReplicas) / blocks })),
 		}},
 		{name: "copies", title: "Workers that have the first of the shared files, which is the hottest one", unit: "workers", lines: []line{
-			over(r, "copies", every(func(s *scenario.Sample) float64 { return float64(s.Copies) })),
+			over(r, "copies", every(func(s *scenario.Sample) float64 { return float64(s.HotFileReplicas) })),
 		}},
 		{name: "moved", title: "Cold tables that a policy has moved", unit: "files", lines: []line{
 			over(r, "moved", every(func(s *scenario.Sample) float64 { return float64(s.Moved) })),

@@ -113,12 +113,12 @@ var columns = []column{
 	{"store_read_bytes", func(s *scenario.Sample) float64 { return float64(s.StoreReadBytes) }},
 	{"store_written_bytes", func(s *scenario.Sample) float64 { return float64(s.StoreWriteBytes) }},
 	{"store_requests", func(s *scenario.Sample) float64 { return float64(s.StoreRequests) }},
-	{"store_refused", func(s *scenario.Sample) float64 { return float64(s.StoreRefused) }},
+	{"store_refused", func(s *scenario.Sample) float64 { return float64(s.StoreFailed) }},
 	{"leader", func(s *scenario.Sample) float64 { return float64(s.Leader) }},
 	{"registered_workers", func(s *scenario.Sample) float64 { return float64(s.Registered) }},
 	{"blocks", func(s *scenario.Sample) float64 { return float64(s.Blocks) }},
-	{"block_copies", func(s *scenario.Sample) float64 { return float64(s.BlockCopies) }},
-	{"copies", func(s *scenario.Sample) float64 { return float64(s.Copies) }},
+	{"block_copies", func(s *scenario.Sample) float64 { return float64(s.BlockReplicas) }},
+	{"copies", func(s *scenario.Sample) float64 { return float64(s.HotFileReplicas) }},
 	{"moved", func(s *scenario.Sample) float64 { return float64(s.Moved) }},
 }
 

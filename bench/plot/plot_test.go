@@ -19,9 +19,9 @@ import (
 
 // report is of a run of a minute with a fault in the middle, without hits.
 func report() *scenario.Report {
-	r := &scenario.Report{Scenario: "test", Workers: 2, Clients: 3, Kinds: map[string]*scenario.Timing{
+	r := &scenario.Report{Scenario: "test", Workers: 2, Clients: 3, Kinds: map[string]*scenario.OperationStats{
 		"write": {Count: 7, Failed: 2, Median: time.Millisecond, P99: 20 * time.Millisecond, Max: time.Second}, "read": {Count: 5}},
-		Trials: []*scenario.Trial{{Kind: "outage", At: 30 * time.Second, For: 10 * time.Second}}}
+		Impacts: []*scenario.FaultImpact{{Kind: "outage", At: 30 * time.Second, For: 10 * time.Second}}}
 	r.Series.Step = time.Second
 	for i := range 60 {
 		r.Series.Samples = append(r.Series.Samples, scenario.Sample{At: time.Duration(i+1) * time.Second, Operations: 100 + i, Failed: 3,
@@ -117,7 +117,7 @@ func TestFaultsAreMarked(t *testing.T) {
 		t.Errorf("%.3f of the picture is shaded; the line is there: %v", share, lined)
 	}
 	calm := report()
-	calm.Trials = nil
+	calm.Impacts = nil
 	if share, _ := shaded(calm); share > 0.001 {
 		t.Errorf("%.3f of the picture of a run without faults is shaded", share)
 	}

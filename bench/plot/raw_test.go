@@ -87,9 +87,9 @@ func TestRawNumbers(t *testing.T) {
 
 // TestOperationsInOrder: kinds come by name, so that two runs can be compared line by line.
 func TestOperationsInOrder(t *testing.T) {
-	r := &scenario.Report{Kinds: map[string]*scenario.Timing{}}
+	r := &scenario.Report{Kinds: map[string]*scenario.OperationStats{}}
 	for _, name := range []string{"write", "append", "read", "list"} {
-		r.Kinds[name] = &scenario.Timing{Count: len(name)}
+		r.Kinds[name] = &scenario.OperationStats{Count: len(name)}
 	}
 	var names []string
 	for _, row := range operationRows(r)[1:] {

@@ -13,13 +13,13 @@ import (
 )
 
 // jumpToDay sets all clocks to day n of the run, without simulating the time in between.
-func (b *bed) day(n int) {
+func (b *testCluster) jumpToDay(n int) {
 	for _, nodes := range [][]*world.Node{b.c.Masters, b.c.Workers, {b.n}} {
 		for _, node := range nodes {
 			node.SetSkew(time.Duration(n) * 24 * time.Hour)
 		}
 	}
-	b.pass(5 * time.Second)
+	b.advance(5 * time.Second)
 }
 
 // TestUnreadFilesMove checks that a policy moves exactly the files that were not read for three
@@ -27,46 +27,50 @@ func (b *bed) day(n int) {
 // exists.
 func TestUnreadFilesMove(t *testing.T) {
 	const files, days = 40, 8
-	b := newBed(t, 17, Config{Masters: 3, Workers: 3, Jobs: true})
+	b := newTestCluster(t, 17, Config{Masters: 3, Workers: 3, Jobs: true})
 	set := store.Dataset{Dir: "data/%04d", File: "f%06d", Files: files, PerDir: 20, Size: 1000}
 	if err := b.c.Store.Declare(set); err != nil {
 		t.Fatal(err)
 	}
-	b.step("mount", func(ctx context.Context) error { return b.k.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}) })
+	b.step("mount", func(ctx context.Context) error {
+		return b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI})
+	})
 	b.step("add policy", func(ctx context.Context) error {
-		_, err := b.k.PutPolicy(ctx, &proto.Policy{Name: "unread", Pattern: "/data", UnreadNs: int64(3 * 24 * time.Hour), MoveTo: "/cold/archive"}, "")
+		_, err := b.client.PutPolicy(ctx, &proto.Policy{
+			Name: "unread", Pattern: "/data", UnreadNs: int64(3 * 24 * time.Hour), MoveTo: "/cold/archive",
+		}, "")
 		return err
 	})
 	for today := range days {
-		b.day(today)
+		b.jumpToDay(today)
 		b.step("read every other file", func(ctx context.Context) error {
 			for i := 0; i < files; i += 2 {
-				if _, err := b.k.ReadFile(ctx, dfs.Path("/"+set.Path(i))); err != nil {
+				if _, err := b.client.ReadFile(ctx, dfs.Path("/"+set.Path(i))); err != nil {
 					return err
 				}
 			}
 			return nil
 		})
-		b.pass(3 * time.Second)
+		b.advance(3 * time.Second)
 		if today%3 == 2 {
 			leader := b.c.Leader()
 			b.c.CrashMaster(leader)
-			b.pass(5 * time.Second)
+			b.advance(5 * time.Second)
 			b.restart(leader)
-			b.day(today)
+			b.jumpToDay(today)
 		}
 		var id uint64
 		b.step("run policies", func(ctx context.Context) error {
-			all, err := b.k.RunPolicies(ctx)
+			all, err := b.client.RunPolicies(ctx)
 			id = all.GetJob()
 			return err
 		})
-		if j := b.ended(id); j.State != proto.JobState_JOB_DONE {
+		if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE {
 			t.Fatalf("day %d: policy job = %v, want it done", today, j)
 		}
 		b.step("look", func(ctx context.Context) error {
 			for i := range files {
-				s, err := b.k.Stat(ctx, dfs.Path("/"+set.Path(i)), client.WithAccess())
+				s, err := b.client.Stat(ctx, dfs.Path("/"+set.Path(i)), client.WithAccess())
 				if err != nil {
 					return err
 				}

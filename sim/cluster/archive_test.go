@@ -20,7 +20,7 @@ import (
 // crash, and the under store fails 10% of requests.
 func TestArchiveWhileRead(t *testing.T) {
 	const files = 400
-	b := newBed(t, 11, Config{Masters: 3, Workers: 4, Jobs: true})
+	b := newTestCluster(t, 11, Config{Masters: 3, Workers: 4, Jobs: true})
 	set := store.Dataset{Dir: "data/%04d", File: "f%06d", Files: files, PerDir: 100, Size: 1000}
 	if err := b.c.Store.Declare(set); err != nil {
 		t.Fatal(err)
@@ -28,17 +28,19 @@ func TestArchiveWhileRead(t *testing.T) {
 	same := func(ctx context.Context, c *client.Client, i int) error {
 		p := dfs.Path("/" + set.Path(i))
 		got, err := c.ReadFile(ctx, p)
-		if err == nil && !bytes.Equal(got, set.Content(i).Make(int(set.Size))) {
+		if err == nil && !bytes.Equal(got, set.Content(i).Bytes(int(set.Size))) {
 			err = dfs.Errorf(dfs.Corrupted, "compare", string(p), "read %d bytes with the wrong content", len(got))
 		}
 		return err
 	}
-	b.step("mount", func(ctx context.Context) error { return b.k.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}) })
-	if err := b.c.Store.Set(store.Trouble{Errors: 0.1}); err != nil {
+	b.step("mount", func(ctx context.Context) error {
+		return b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI})
+	})
+	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.1}); err != nil {
 		t.Fatal(err)
 	}
 	b.step("add policy", func(ctx context.Context) error {
-		_, err := b.k.PutPolicy(ctx, &proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
+		_, err := b.client.PutPolicy(ctx, &proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
 		return err
 	})
 	reads, stop := 0, false
@@ -60,20 +62,20 @@ func TestArchiveWhileRead(t *testing.T) {
 			}
 		})
 	}
-	b.pass(300 * time.Millisecond)
+	b.advance(300 * time.Millisecond)
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
-	b.pass(2 * time.Second)
+	b.advance(2 * time.Second)
 	b.c.Workers[1].Crash()
-	b.pass(2 * time.Second)
+	b.advance(2 * time.Second)
 	b.restart(leader, 1)
 	moved := 0
 	for range 100 {
-		b.pass(10 * time.Second)
+		b.advance(10 * time.Second)
 		moved = 0
 		b.step("count", func(ctx context.Context) error {
 			for i := range files {
-				s, err := b.k.Stat(ctx, dfs.Path("/"+set.Path(i)))
+				s, err := b.client.Stat(ctx, dfs.Path("/"+set.Path(i)))
 				if err != nil {
 					return err
 				}
@@ -88,22 +90,22 @@ func TestArchiveWhileRead(t *testing.T) {
 		}
 	}
 	stop = true
-	if err := b.c.Store.Set(store.Trouble{}); err != nil {
+	if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 		t.Fatal(err)
 	}
 	b.step("check", func(ctx context.Context) error {
 		for i := range files {
-			if err := same(ctx, b.k, i); err != nil {
+			if err := same(ctx, b.client, i); err != nil {
 				return err
 			}
-			if _, err := b.c.Store.Look(set.Path(i)); err == nil {
+			if _, err := b.c.Store.Peek(set.Path(i)); err == nil {
 				return fmt.Errorf("%s still exists at its old path", set.Path(i))
 			}
 		}
 		return nil
 	})
 	b.step("check for duplicate copies", func(ctx context.Context) error {
-		return b.k.WalkDir(ctx, "/cold/archive", func(p dfs.Path, _ *dfs.FileStatus, err error) error {
+		return b.client.WalkDir(ctx, "/cold/archive", func(p dfs.Path, _ *dfs.FileStatus, err error) error {
 			if strings.Contains(p.Name(), "~") {
 				t.Errorf("found duplicate %s", p)
 			}
@@ -117,19 +119,20 @@ func TestArchiveWhileRead(t *testing.T) {
 
 // TestReadContinuesAfterArchive checks that an open file stays readable after a policy moves it,
 // and that the read fails with Stale if the archived copy has changed.
-func TestReadOnInTheArchive(t *testing.T) {
-	b := newBed(t, 12, Config{Masters: 1, Workers: 2, Jobs: true})
+func TestReadContinuesAfterArchive(t *testing.T) {
+	b := newTestCluster(t, 12, Config{Masters: 1, Workers: 2, Jobs: true})
 	content := bytes.Repeat([]byte("0123456789abcdef"), 3<<16) // 3 MiB
 	files := map[dfs.Path]*client.File{"/data/kept": nil, "/data/changed": nil}
 	b.step("start reading", func(ctx context.Context) error {
-		if err := b.k.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}); err != nil {
+		if err := b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}); err != nil {
 			return err
 		}
 		for p := range files {
-			if err := b.k.WriteFile(ctx, p, content, client.WithParents(), client.WithWriteType(dfs.WriteThrough)); err != nil {
+			if err := b.client.WriteFile(ctx, p, content, client.WithParents(),
+				client.WithWriteType(dfs.WriteThrough)); err != nil {
 				return err
 			}
-			f, err := b.k.Open(context.Background(), p)
+			f, err := b.client.Open(context.Background(), p)
 			if err != nil {
 				return err
 			}
@@ -138,12 +141,12 @@ func TestReadOnInTheArchive(t *testing.T) {
 				return err
 			}
 		}
-		_, err := b.k.PutPolicy(ctx, &proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
+		_, err := b.client.PutPolicy(ctx, &proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
 		return err
 	})
-	b.pass(20 * time.Second)
+	b.advance(20 * time.Second)
 	b.step("read on", func(ctx context.Context) error {
-		if err := b.k.WriteFile(ctx, "/cold/archive/data/changed", content[:1<<20]); err != nil {
+		if err := b.client.WriteFile(ctx, "/cold/archive/data/changed", content[:1<<20]); err != nil {
 			return err
 		}
 		rest := make([]byte, len(content)-10)

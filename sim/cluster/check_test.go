@@ -19,18 +19,21 @@ import (
 
 // runCheckJob runs a consistency job across a leader failover and verifies its state, counts and
 // problem messages.
-func (b *bed) checks(spec *proto.JobSpec, state proto.JobState, done, failed, mended int64, texts ...string) {
+func (b *testCluster) runCheckJob(
+	spec *proto.JobSpec, state proto.JobState, done, failed, repaired int64, texts ...string,
+) {
 	b.t.Helper()
 	if spec.Kind = job.Consistency; len(spec.Paths) == 0 {
 		spec.Paths = []string{"/data"}
 	}
-	id := b.submitted(spec)
-	b.pass(time.Second)
+	id := b.submitJob(spec)
+	b.advance(time.Second)
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
 	b.restart(leader)
-	j := b.ended(id)
-	if n := j.Counts; j.State != state || n.Done != done || n.Failed != failed || n.Repaired != mended || len(j.Problems) != len(texts) {
+	j := b.waitForJob(id)
+	if n := j.Counts; j.State != state || n.Done != done || n.Failed != failed || n.Repaired != repaired ||
+		len(j.Problems) != len(texts) {
 		b.t.Errorf("%v ended as %v", spec, j)
 	}
 	slices.Sort(j.Problems)
@@ -41,10 +44,10 @@ func (b *bed) checks(spec *proto.JobSpec, state proto.JobState, done, failed, me
 	}
 }
 
-func (b *bed) submitted(spec *proto.JobSpec) (id uint64) {
+func (b *testCluster) submitJob(spec *proto.JobSpec) (id uint64) {
 	b.t.Helper()
 	b.step("submit", func(ctx context.Context) error {
-		j, err := b.k.SubmitJob(ctx, spec)
+		j, err := b.client.SubmitJob(ctx, spec)
 		id = j.GetId()
 		return err
 	})
@@ -55,53 +58,60 @@ func (b *bed) submitted(spec *proto.JobSpec) (id uint64) {
 // exactly once, despite a leader crash and a 20% under-store error rate. Repair must fix every
 // difference except for a file whose only remaining copy is on a worker.
 func TestCheckJob(t *testing.T) {
-	b := newBed(t, 11, Config{Masters: 3, Workers: 3, Jobs: true})
+	b := newTestCluster(t, 11, Config{Masters: 3, Workers: 3, Jobs: true})
 	if err := b.c.Store.Declare(jobData); err != nil {
 		t.Fatal(err)
 	}
 	b.step("write", func(ctx context.Context) error {
-		if err := b.k.WriteFile(ctx, "/data/own/f", data(1), client.WithWriteType(dfs.WriteMustCache), client.WithParents()); err != nil {
+		if err := b.client.WriteFile(ctx, "/data/own/f", data(1), client.WithWriteType(dfs.WriteMustCache),
+			client.WithParents()); err != nil {
 			return err
 		}
-		return b.k.Symlink(ctx, "own/f", "/data/link")
+		return b.client.Symlink(ctx, "own/f", "/data/link")
 	})
-	b.ended(b.submitted(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}))
-	b.pass(2 * time.Second) // wait for block reports
-	if err := b.c.Store.Set(store.Trouble{Errors: 0.2}); err != nil {
+	b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}))
+	b.advance(2 * time.Second) // wait for block reports
+	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.2}); err != nil {
 		t.Fatal(err)
 	}
 	const all = jobFiles + 2
-	b.checks(&proto.JobSpec{Data: true}, proto.JobState_JOB_DONE, all, 0, 0)
+	b.runCheckJob(&proto.JobSpec{Data: true}, proto.JobState_JOB_DONE, all, 0, 0)
 
 	lost, gone, changed := jobData.Path(3), jobData.Path(4), jobData.Path(900)
 	b.step("free", func(ctx context.Context) error {
-		_, err := b.k.Free(ctx, dfs.Path("/"+gone), false, false)
+		_, err := b.client.Free(ctx, dfs.Path("/"+gone), false, false)
 		return err
 	})
-	b.pass(2 * time.Second)
+	b.advance(2 * time.Second)
 	for _, err := range []error{
-		b.c.Store.Remove(t.Context(), lost), b.c.Store.Remove(t.Context(), gone), b.c.Store.Put(changed, content.Of("/x", 1), 1000),
-		b.c.Store.Put("data/0001/new", content.Of("/x", 2), 10), b.c.Store.Mkdir(t.Context(), "data/newdir", ufs.Attributes{Mode: 0o755}),
+		b.c.Store.Remove(t.Context(), lost), b.c.Store.Remove(t.Context(), gone),
+		b.c.Store.Put(changed, content.Of("/x", 1), 1000),
+		b.c.Store.Put("data/0001/new", content.Of("/x", 2), 10),
+		b.c.Store.Mkdir(t.Context(), "data/newdir", ufs.Attributes{Mode: 0o755}),
 	} {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	b.checks(&proto.JobSpec{Data: true}, proto.JobState_JOB_FAILED, all-3, 5, 0, lost+": the under store does not have it", gone+": the under store does not",
-		"new: the namespace does not know it", changed+": the under store has another content", "newdir: the namespace does not")
-	b.checks(&proto.JobSpec{Paths: []string{"/" + lost}}, proto.JobState_JOB_FAILED, 0, 1, 0, lost)
-	b.checks(&proto.JobSpec{Paths: []string{"/data/*/f00000[3-5]"}}, proto.JobState_JOB_FAILED, 1, 2, 0, lost, gone)
-	b.checks(&proto.JobSpec{Repair: true}, proto.JobState_JOB_FAILED, all-1, 1, 4, "/"+lost+": the under store does not have it, and [worker-",
+	b.runCheckJob(&proto.JobSpec{Data: true}, proto.JobState_JOB_FAILED, all-3, 5, 0,
+		lost+": the under store does not have it", gone+": the under store does not",
+		"new: the namespace does not know it", changed+": the under store has another content",
+		"newdir: the namespace does not")
+	b.runCheckJob(&proto.JobSpec{Paths: []string{"/" + lost}}, proto.JobState_JOB_FAILED, 0, 1, 0, lost)
+	b.runCheckJob(&proto.JobSpec{Paths: []string{"/data/*/f00000[3-5]"}}, proto.JobState_JOB_FAILED,
+		1, 2, 0, lost, gone)
+	b.runCheckJob(&proto.JobSpec{Repair: true}, proto.JobState_JOB_FAILED, all-1, 1, 4,
+		"/"+lost+": the under store does not have it, and [worker-",
 		"repaired: /data/0000/", "repaired: /data/0001/new", "repaired: /"+changed, "repaired: /data/newdir")
 	b.step("read the last copy, and remove it", func(ctx context.Context) error {
-		if got, err := b.k.ReadFile(ctx, dfs.Path("/"+lost)); err != nil || len(got) != 1000 {
+		if got, err := b.client.ReadFile(ctx, dfs.Path("/"+lost)); err != nil || len(got) != 1000 {
 			t.Errorf("the last copy has %d bytes, %v", len(got), err)
 		}
-		return b.k.Remove(ctx, dfs.Path("/"+lost), client.RemoveOptions{})
+		return b.client.Remove(ctx, dfs.Path("/"+lost), client.RemoveOptions{})
 	})
-	b.checks(&proto.JobSpec{Repair: true, Data: true}, proto.JobState_JOB_DONE, all-1, 0, 0)
+	b.runCheckJob(&proto.JobSpec{Repair: true, Data: true}, proto.JobState_JOB_DONE, all-1, 0, 0)
 	b.step("read the unpersisted file", func(ctx context.Context) error {
-		if got, err := b.k.ReadFile(ctx, "/data/own/f"); err != nil || !bytes.Equal(got, data(1)) {
+		if got, err := b.client.ReadFile(ctx, "/data/own/f"); err != nil || !bytes.Equal(got, data(1)) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
 		return nil
@@ -110,9 +120,10 @@ func TestCheckJob(t *testing.T) {
 
 // TestCheckConcurrentChanges checks that a consistency job does not report changes that clients
 // make through Forebay while it runs.
-func TestCheckBesideChanges(t *testing.T) {
-	b := newBed(t, 12, Config{Masters: 1, Workers: 3, Jobs: true, Store: store.Model{Latency: store.Latencies{
-		store.List: {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond}, store.Commit: {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond}}}})
+func TestCheckConcurrentChanges(t *testing.T) {
+	b := newTestCluster(t, 12, Config{Masters: 1, Workers: 3, Jobs: true, Store: store.Model{Latency: store.Latencies{
+		store.List:   {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond},
+		store.Commit: {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond}}}})
 	stop, changes := false, 0
 	for writer := range 8 {
 		b.n.Go("change", func() {
@@ -120,27 +131,31 @@ func TestCheckBesideChanges(t *testing.T) {
 			for i := 0; !stop; i++ {
 				p := name(writer*10 + i%10)
 				how := []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough}[i%3]
-				if err := b.k.WriteFile(ctx, p, data(i % 200)[:1000+i], client.WithWriteType(how), client.WithOverwrite()); err != nil {
+				if err := b.client.WriteFile(ctx, p, data(i % 200)[:1000+i], client.WithWriteType(how),
+					client.WithOverwrite()); err != nil {
 					t.Errorf("%s: %v", p, err)
 				}
 				if i%4 == 3 {
-					_ = b.k.Rename(ctx, p, p+"x")
+					_ = b.client.Rename(ctx, p, p+"x")
 				}
 				if i%5 == 4 {
-					_ = b.k.Remove(ctx, p+"x", client.RemoveOptions{})
+					_ = b.client.Remove(ctx, p+"x", client.RemoveOptions{})
 				}
 				changes++
 			}
 		})
 	}
-	b.pass(time.Second)
+	b.advance(time.Second)
 	for i := range 10 {
-		if j := b.ended(b.submitted(&proto.JobSpec{Kind: job.Consistency, Paths: []string{"/"}, Data: true, Repair: i%2 == 1})); j.State != proto.JobState_JOB_DONE || j.Counts.Repaired != 0 {
+		if j := b.waitForJob(
+			b.submitJob(&proto.JobSpec{
+				Kind: job.Consistency, Paths: []string{"/"}, Data: true, Repair: i%2 == 1,
+			})); j.State != proto.JobState_JOB_DONE || j.Counts.Repaired != 0 {
 			t.Errorf("job = %v, want it done with no repairs", j)
 		}
 	}
 	if stop = true; changes < 100 {
 		t.Errorf("only %d changes", changes)
 	}
-	b.pass(5 * time.Second)
+	b.advance(5 * time.Second)
 }

@@ -26,9 +26,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"path"
 	"slices"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/sim/memfs"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/simjournal"
 	"github.com/forebay/forebay/sim/store"
@@ -62,15 +66,15 @@ const (
 // Config describes a cluster. Zero values select the defaults. The cluster does not model TLS,
 // authentication (every client is the superuser), or reads between workers.
 type Config struct {
-	Masters     int
-	Workers     int
-	WorkerBytes int64 // cache capacity of each worker
-	Listed      int   // blocks that each worker reports without holding them
-	Racks       int   // number of racks that nodes are distributed over
-	Store       store.Model
-	Jobs        bool // run a job executor on each worker
-	Pebble      bool // masters use the Pebble inode store; the caller must call Close
-	Log         *slog.Logger
+	Masters         int
+	Workers         int
+	WorkerBytes     int64 // cache capacity of each worker
+	SyntheticBlocks int   // blocks that each worker reports without holding them
+	Racks           int   // number of racks that nodes are distributed over
+	Store           store.Model
+	Jobs            bool // run a job executor on each worker
+	Pebble          bool // masters use the Pebble inode store; the caller must call Close
+	Log             *slog.Logger
 
 	SyncInterval time.Duration // metadata sync interval of the root mount; 0 disables sync
 
@@ -114,7 +118,7 @@ type Cluster struct {
 	Masters    []*world.Node
 	masters    []*master.Master
 	stores     inodestore.Heaps
-	pebbles    pebbles
+	pebbles    pebbleStores
 	recoveries uint64
 	pin        rpc.ClusterPin // shared by all clients, unless ClientOn overrides it
 	// Misconfigured makes workers that refuse to start retry, instead of ending the run.
@@ -130,14 +134,14 @@ type Cluster struct {
 // New panics if Config.Store is invalid; the caller must validate it first.
 func New(w *world.World, cfg Config) *Cluster {
 	c := &Cluster{World: w, cfg: cfg.withDefaults()}
-	c.calibrate()
-	var founders []journal.Member
+	c.installModel()
+	var members []journal.Member
 	for i := range c.cfg.Masters {
 		id := fmt.Sprintf("m%d", i+1)
-		founders = append(founders, journal.Member{ID: id, Address: id + ":" + journalPort, Voter: true})
-		c.Masters = append(c.Masters, w.NewNode(id, c.Place(i)))
+		members = append(members, journal.Member{ID: id, Address: id + ":" + journalPort, Voter: true})
+		c.Masters = append(c.Masters, w.NewNode(id, c.NodeConfig(i)))
 	}
-	c.quorum = simjournal.NewQuorum(w, founders, c.timing())
+	c.quorum = simjournal.NewQuorum(w, members, c.timing())
 	c.masters = make([]*master.Master, c.cfg.Masters)
 	var err error
 	if c.Store, err = store.New(w, storeNode, c.cfg.Store); err != nil {
@@ -148,7 +152,7 @@ func New(w *world.World, cfg Config) *Cluster {
 	}
 	c.workers = make([]*worker.Worker, c.cfg.Workers)
 	for i := range c.cfg.Workers {
-		n := w.NewNode(fmt.Sprintf("w%d", i+1), c.Place(i))
+		n := w.NewNode(fmt.Sprintf("w%d", i+1), c.NodeConfig(i))
 		c.Workers = append(c.Workers, n)
 		c.StartWorker(i)
 	}
@@ -157,10 +161,10 @@ func New(w *world.World, cfg Config) *Cluster {
 
 // NodeConfig returns the configuration of the i-th master, worker or client. Nodes are assigned to
 // racks, and racks to three zones, in round-robin order, so that every zone has nodes of each kind.
-func (c *Cluster) Place(i int) world.NodeConfig {
+func (c *Cluster) NodeConfig(i int) world.NodeConfig {
 	rack := i % c.cfg.Racks
 	cfg := world.NodeConfig{Rack: fmt.Sprintf("r%d", rack), Zone: fmt.Sprintf("z%d", rack%3)}
-	return c.modelled(cfg)
+	return c.withModel(cfg)
 }
 
 // mustStart panics if a service failed to start. The scheduler turns the panic into a sched.Fault,
@@ -173,7 +177,7 @@ func (c *Cluster) mustStart(name string, err error) {
 
 // openStore returns the under store as seen from n, with the production wrappers applied.
 func (c *Cluster) openStore(n *world.Node) ufs.Store {
-	return node.WrapStore(n, c.charged(n, c.Store.On(n)), &ufs.Counters{})
+	return node.WrapStore(n, c.withLocalCosts(n, c.Store.On(n)), &ufs.Counters{})
 }
 
 // StartMaster starts the i-th master on its existing disk and journal. The node must be alive and
@@ -213,8 +217,9 @@ func (c *Cluster) startMaster(i int) error {
 	m, err := master.New(master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
 		OpenStore: func(context.Context, string, map[string]string) (ufs.Store, error) { return c.openStore(n), nil },
-		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, RootSyncInterval: new(cmp.Or(c.cfg.SyncInterval, dfs.SyncNever)),
-		SessionTimeout: c.cfg.SessionTimeout, WorkerLostAfter: c.cfg.WorkerLostAfter,
+		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI,
+		RootSyncInterval: new(cmp.Or(c.cfg.SyncInterval, dfs.SyncNever)),
+		SessionTimeout:   c.cfg.SessionTimeout, WorkerLostAfter: c.cfg.WorkerLostAfter,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return c.quorum.Open(n, n.Name(), sm) },
 	})
 	if err != nil {
@@ -260,8 +265,10 @@ func (c *Cluster) StartWorker(i int) {
 // that data it persists on their behalf is not cached locally.
 func (c *Cluster) startWorker(i int, server host.Server) error {
 	n := c.Workers[i]
-	peers, err := client.New(client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
-		KeepAlive: c.cfg.SessionTimeout / 2})
+	peers, err := client.New(client.Config{
+		Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
+		KeepAlive: c.cfg.SessionTimeout / 2,
+	})
 	if err != nil {
 		return err
 	}
@@ -300,10 +307,106 @@ func (c *Cluster) Client(n *world.Node) (*client.Client, error) { return c.Clien
 
 // ClientOn is like Client, but first calls change, if it is not nil, to adjust the configuration.
 func (c *Cluster) ClientOn(n *world.Node, change func(*client.Config)) (*client.Client, error) {
-	cfg := client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Timeout: 30 * time.Second, Pin: &c.pin}
+	cfg := client.Config{
+		Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Timeout: 30 * time.Second, Pin: &c.pin,
+	}
 	cfg.KeepAlive = c.cfg.SessionTimeout / 2 // 0 selects the client's default
 	if change != nil {
 		change(&cfg)
 	}
 	return client.New(cfg)
 }
+
+// Master returns the i-th master, or nil while it is down.
+func (c *Cluster) Master(i int) *master.Master { return c.masters[i] }
+
+// Worker returns the service on the i-th worker's node, or nil while it is down or starting. Each
+// restart creates a new one.
+func (c *Cluster) Worker(i int) *worker.Worker {
+	if !c.Workers[i].Alive() {
+		return nil
+	}
+	return c.workers[i]
+}
+
+// WorkerAddress returns the address under which the i-th worker registers.
+func (c *Cluster) WorkerAddress(i int) string { return c.Workers[i].Name() + ":" + workerPort }
+
+// ParseBackingFile returns the file version that a path on a worker's disk belongs to. data reports
+// whether the path is the data file, which stores each byte at its file offset.
+func ParseBackingFile(name string) (f dfs.FileVersion, data, ok bool) {
+	var suffix string
+	if _, err := fmt.Sscanf(path.Base(name), "%16x-%8x.%s", &f.Inode, &f.Version, &suffix); err != nil {
+		return dfs.FileVersion{}, false, false
+	}
+	return f, suffix == "data", true
+}
+
+// OnDisk lists the file versions that have a data file on the i-th worker's disk. The worker need
+// not be running.
+func (c *Cluster) OnDisk(i int) (files []dfs.FileVersion) {
+	fs := c.Workers[i].FS()
+	dirs, _ := fs.List(tierDir) // a missing directory holds nothing
+	for _, dir := range dirs {
+		names, _ := fs.List(fs.PathJoin(tierDir, dir))
+		for _, name := range names {
+			if f, data, _ := ParseBackingFile(name); data {
+				files = append(files, f)
+			}
+		}
+	}
+	return files
+}
+
+// MasterDirs is a master's journal and inode store. The zero value stands for empty directories.
+type MasterDirs struct {
+	disk    *memfs.FS
+	pebble  *vfs.MemFS
+	journal simjournal.Disk
+}
+
+// SwapMasterDirs replaces the directories of a crashed master and returns the previous ones.
+func (c *Cluster) SwapMasterDirs(i int, dirs MasterDirs) (previous MasterDirs) {
+	n := c.Masters[i]
+	if dirs.disk == nil {
+		dirs.disk = memfs.New()
+	}
+	previous = MasterDirs{n.SwapDisk(dirs.disk), c.pebbles.disks[n], c.quorum.SwapDisk(n.Name(), dirs.journal)}
+	if c.pebbles.disks != nil {
+		c.pebbles.disks[n] = dirs.pebble
+	}
+	return previous
+}
+
+// SwapTiers exchanges the tier directories of two crashed workers.
+func (c *Cluster) SwapTiers(i, j int) {
+	a, b := c.Workers[i].SwapDisk(memfs.New()), c.Workers[j].SwapDisk(memfs.New())
+	memfs.Exchange(a, b, tierDir)
+	c.Workers[i].SwapDisk(a)
+	c.Workers[j].SwapDisk(b)
+}
+
+// HasLearner reports whether a master that started on empty directories is still catching up.
+func (c *Cluster) HasLearner() bool { return c.quorum.HasLearner() }
+
+// Identity returns the cluster that the clients are bound to, or the zero value if no client has
+// received a response yet.
+func (c *Cluster) Identity() dfs.Cluster { return c.pin.Cluster() }
+
+// Recover crashes all masters, empties the directories of all but the most advanced one, and starts
+// a new generation of the cluster from it. The caller restarts the masters.
+func (c *Cluster) Recover() {
+	for i := range c.Masters {
+		c.CrashMaster(i)
+	}
+	c.recoveries++
+	survivor := c.quorum.Recover(dfs.Cluster{ID: c.Identity().ID, Generation: 1 + c.recoveries})
+	for i, n := range c.Masters {
+		if n.Name() != survivor {
+			c.SwapMasterDirs(i, MasterDirs{journal: c.quorum.SwapDisk(n.Name(), simjournal.Disk{})})
+		}
+	}
+}
+
+// Recovered reports whether Recover has been called.
+func (c *Cluster) Recovered() bool { return c.recoveries > 0 }

@@ -15,29 +15,29 @@ import (
 
 // testCluster is a cluster with one client. Tests run client code with step and crash nodes between
 // steps.
-type bed struct {
-	t *testing.T
-	w *world.World
-	c *Cluster
-	n *world.Node
-	k *client.Client
+type testCluster struct {
+	t      *testing.T
+	w      *world.World
+	c      *Cluster
+	n      *world.Node
+	client *client.Client
 }
 
-func newBed(t *testing.T, seed uint64, cfg Config) *bed {
-	b := &bed{t: t, w: world.New(seed)}
+func newTestCluster(t *testing.T, seed uint64, cfg Config) *testCluster {
+	b := &testCluster{t: t, w: world.New(seed)}
 	t.Cleanup(b.w.Close)
 	b.c = New(b.w, cfg)
 	b.n = b.w.NewNode("c1", world.NodeConfig{Rack: "r0", Zone: "z0"})
-	b.pass(3 * time.Second)
+	b.advance(3 * time.Second)
 	b.step("client", func(context.Context) (err error) {
-		b.k, err = b.c.Client(b.n)
+		b.client, err = b.c.Client(b.n)
 		return err
 	})
 	return b
 }
 
 // advance runs the simulation for d.
-func (b *bed) pass(d time.Duration) {
+func (b *testCluster) advance(d time.Duration) {
 	b.t.Helper()
 	if err := b.w.Sched.Run(b.w.Sched.Elapsed() + d); err != nil {
 		b.t.Fatal(err)
@@ -45,7 +45,7 @@ func (b *bed) pass(d time.Duration) {
 }
 
 // step runs do on the client's node and fails the test unless it succeeds within a minute.
-func (b *bed) step(what string, do func(ctx context.Context) error) {
+func (b *testCluster) step(what string, do func(ctx context.Context) error) {
 	b.t.Helper()
 	err, ended := error(nil), false
 	b.n.Go(what, func() {
@@ -58,7 +58,7 @@ func (b *bed) step(what string, do func(ctx context.Context) error) {
 		if ended {
 			break
 		}
-		b.pass(100 * time.Millisecond)
+		b.advance(100 * time.Millisecond)
 	}
 	if !ended || err != nil {
 		b.t.Fatalf("%s at %v: finished = %v, error = %v", what, b.w.Sched.Elapsed(), ended, err)
@@ -69,11 +69,11 @@ func data(i int) []byte { return bytes.Repeat([]byte{byte(i + 1)}, 50_000) }
 
 func name(i int) dfs.Path { return dfs.Path(fmt.Sprintf("/f%d", i)) }
 
-func (b *bed) write(from, to int) {
+func (b *testCluster) write(from, to int) {
 	b.t.Helper()
 	b.step("write", func(ctx context.Context) error {
 		for i := from; i < to; i++ {
-			if err := b.k.WriteFile(ctx, name(i), data(i)); err != nil {
+			if err := b.client.WriteFile(ctx, name(i), data(i)); err != nil {
 				return fmt.Errorf("%s: %w", name(i), err)
 			}
 		}
@@ -82,11 +82,11 @@ func (b *bed) write(from, to int) {
 }
 
 // read reads files 0 to to-1 and verifies their contents.
-func (b *bed) read(to int) {
+func (b *testCluster) read(to int) {
 	b.t.Helper()
 	b.step("read", func(ctx context.Context) error {
 		for i := range to {
-			if got, err := b.k.ReadFile(ctx, name(i)); err != nil || !bytes.Equal(got, data(i)) {
+			if got, err := b.client.ReadFile(ctx, name(i)); err != nil || !bytes.Equal(got, data(i)) {
 				return fmt.Errorf("%s: %d bytes, %w", name(i), len(got), err)
 			}
 		}
@@ -95,15 +95,15 @@ func (b *bed) read(to int) {
 }
 
 // TestSingleMasterRestart checks that a single master keeps all files across repeated crashes.
-func TestMasterComesBack(t *testing.T) {
-	b := newBed(t, 1, Config{Workers: 2})
+func TestSingleMasterRestart(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 2})
 	for round := range 4 {
 		b.write(round*3, round*3+3)
 		b.c.CrashMaster(0)
 		if b.c.Leader() != -1 {
 			t.Errorf("master %d is serving after it crashed", b.c.Leader())
 		}
-		b.pass(time.Second)
+		b.advance(time.Second)
 		b.c.Masters[0].Restart()
 		b.c.StartMaster(0)
 		b.read(round*3 + 3)
@@ -114,7 +114,7 @@ func TestMasterComesBack(t *testing.T) {
 // rejoins as a follower, or when all three masters crash at once.
 func TestThreeMastersFailOver(t *testing.T) {
 	for seed := range uint64(5) {
-		b := newBed(t, seed, Config{Masters: 3, Workers: 2, Racks: 3})
+		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 2, Racks: 3})
 		led := map[int]bool{}
 		for round := range 4 {
 			b.write(round*2, round*2+2)
@@ -130,7 +130,7 @@ func TestThreeMastersFailOver(t *testing.T) {
 			}
 			b.c.Masters[l].Restart()
 			b.c.StartMaster(l)
-			b.pass(2 * time.Second)
+			b.advance(2 * time.Second)
 		}
 		if len(led) < 2 {
 			t.Errorf("seed %d: only %v were ever the leader", seed, led)
@@ -138,7 +138,7 @@ func TestThreeMastersFailOver(t *testing.T) {
 		for i := range b.c.Masters {
 			b.c.CrashMaster(i)
 		}
-		b.pass(time.Second)
+		b.advance(time.Second)
 		for i := range b.c.Masters {
 			b.c.Masters[i].Restart()
 			b.c.StartMaster(i)
@@ -150,14 +150,14 @@ func TestThreeMastersFailOver(t *testing.T) {
 // TestWorkerDies checks that reads succeed while each worker in turn is down, and after it restarts
 // on its disk.
 func TestWorkerDies(t *testing.T) {
-	b := newBed(t, 2, Config{Workers: 3, Racks: 3})
+	b := newTestCluster(t, 2, Config{Workers: 3, Racks: 3})
 	b.write(0, 12)
 	for i, n := range b.c.Workers {
 		n.Crash()
 		b.read(12)
 		n.Restart()
 		b.c.StartWorker(i)
-		b.pass(time.Second)
+		b.advance(time.Second)
 		b.read(12)
 	}
 	b.write(12, 14)
@@ -167,7 +167,7 @@ func TestWorkerDies(t *testing.T) {
 // TestAllWorkersDie checks that a read never returns wrong data while all workers are down, and
 // succeeds once they restart.
 func TestAllWorkersDie(t *testing.T) {
-	b := newBed(t, 3, Config{Workers: 2})
+	b := newTestCluster(t, 3, Config{Workers: 2})
 	b.write(0, 3)
 	for _, n := range b.c.Workers {
 		n.Crash()
@@ -175,7 +175,7 @@ func TestAllWorkersDie(t *testing.T) {
 	b.step("read without workers", func(ctx context.Context) error {
 		short, cancel := b.n.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
-		if got, err := b.k.ReadFile(short, name(0)); err == nil && !bytes.Equal(got, data(0)) {
+		if got, err := b.client.ReadFile(short, name(0)); err == nil && !bytes.Equal(got, data(0)) {
 			return fmt.Errorf("%d wrong bytes", len(got))
 		}
 		return nil
@@ -184,13 +184,13 @@ func TestAllWorkersDie(t *testing.T) {
 		n.Restart()
 		b.c.StartWorker(i)
 	}
-	b.pass(2 * time.Second)
+	b.advance(2 * time.Second)
 	b.read(3)
 }
 
 // TestNodePlacement checks the assignment of nodes to racks and zones, and the configuration
 // defaults.
-func TestPlaces(t *testing.T) {
+func TestNodePlacement(t *testing.T) {
 	w := world.New(1)
 	defer w.Close()
 	c := New(w, Config{Masters: 3, Workers: 7, Racks: 6})
@@ -201,13 +201,14 @@ func TestPlaces(t *testing.T) {
 			t.Errorf("worker %d is %s", i, n.Name())
 		}
 	}
-	if zones["z0"] != 3 || zones["z1"] != 2 || zones["z2"] != 2 || c.Place(0) != c.Place(6) {
+	if zones["z0"] != 3 || zones["z1"] != 2 || zones["z2"] != 2 || c.NodeConfig(0) != c.NodeConfig(6) {
 		t.Errorf("zones %v", zones)
 	}
 	if got := strings.Join(c.Addresses(), " "); got != "m1:19998 m2:19998 m3:19998" {
 		t.Errorf("addresses %s", got)
 	}
-	if d := (Config{}).withDefaults(); d.Masters != 1 || d.Workers != 1 || d.Racks != 1 || d.WorkerBytes != 1<<30 || d.Log == nil {
+	if d := (Config{}).withDefaults(); d.Masters != 1 || d.Workers != 1 || d.Racks != 1 ||
+		d.WorkerBytes != 1<<30 || d.Log == nil {
 		t.Errorf("defaults %+v", d)
 	}
 }

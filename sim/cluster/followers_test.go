@@ -13,7 +13,7 @@ import (
 )
 
 // followerReads returns the total number of reads served by followers.
-func (b *bed) followerReads() (n int) {
+func (b *testCluster) followerReads() (n int) {
 	for _, m := range b.c.masters {
 		if m != nil {
 			n += int(m.Gauges()["follower_reads_total"]())
@@ -23,12 +23,12 @@ func (b *bed) followerReads() (n int) {
 }
 
 // chmodAndStat changes a file's mode n times and checks that a follower read sees each change.
-func (b *bed) changeAndLook(n uint32) {
+func (b *testCluster) chmodAndStat(n uint32) {
 	b.t.Helper()
-	reader := b.k.Reading(client.Followers)
+	reader := b.client.Reading(client.Followers)
 	b.step("chmod and stat", func(ctx context.Context) error {
 		for mode := range n {
-			if err := b.k.SetAttr(ctx, name(0), client.Attributes{Mode: &mode}); err != nil {
+			if err := b.client.SetAttr(ctx, name(0), client.Attributes{Mode: &mode}); err != nil {
 				return err
 			}
 			if s, err := reader.Stat(ctx, name(0)); err != nil || s.Mode != mode {
@@ -42,18 +42,18 @@ func (b *bed) changeAndLook(n uint32) {
 // TestFollowerReads checks that follower reads see all acknowledged changes, and that a
 // partitioned, paused or crashed master causes only a short delay.
 func TestFollowerReads(t *testing.T) {
-	for fault, inflict := range map[string]func(b *bed, leader, follower int){
-		"partitioned": func(b *bed, leader, follower int) {
+	for fault, inflict := range map[string]func(b *testCluster, leader, follower int){
+		"partitioned": func(b *testCluster, leader, follower int) {
 			b.w.Net.Partition([]string{b.c.Masters[leader].Name()}, []string{b.c.Masters[follower].Name()})
 		},
-		"paused":      func(b *bed, _, follower int) { b.c.Masters[follower].Pause() },
-		"dead":        func(b *bed, _, follower int) { b.c.CrashMaster(follower) },
-		"dead leader": func(b *bed, leader, _ int) { b.c.CrashMaster(leader) },
+		"paused":      func(b *testCluster, _, follower int) { b.c.Masters[follower].Pause() },
+		"dead":        func(b *testCluster, _, follower int) { b.c.CrashMaster(follower) },
+		"dead leader": func(b *testCluster, leader, _ int) { b.c.CrashMaster(leader) },
 	} {
 		t.Run(fault, func(t *testing.T) {
-			b := newBed(t, 1, Config{Masters: 3, Workers: 1})
+			b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
 			b.write(0, 1)
-			if b.changeAndLook(20); b.followerReads() != 20 {
+			if b.chmodAndStat(20); b.followerReads() != 20 {
 				t.Fatalf("followers served %d of 20 reads", b.followerReads())
 			}
 			for i, m := range b.c.masters {
@@ -63,12 +63,12 @@ func TestFollowerReads(t *testing.T) {
 				}
 			}
 			begun := b.w.Sched.Elapsed()
-			if b.changeAndLook(20); b.w.Sched.Elapsed()-begun > 5*time.Second {
+			if b.chmodAndStat(20); b.w.Sched.Elapsed()-begun > 5*time.Second {
 				t.Errorf("20 reads took %v", b.w.Sched.Elapsed()-begun)
 			}
-			b.pass(3 * time.Second)
+			b.advance(3 * time.Second)
 			before := b.followerReads()
-			if b.changeAndLook(20); b.followerReads() == before {
+			if b.chmodAndStat(20); b.followerReads() == before {
 				t.Error("the client did not switch to the remaining follower")
 			}
 		})
@@ -77,10 +77,10 @@ func TestFollowerReads(t *testing.T) {
 
 // TestLeaderOnlyReads checks that the leader serves the reads that need the block map or the under
 // store, even for a client that prefers followers.
-func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
-	b := newBed(t, 1, Config{Masters: 3, Workers: 1})
+func TestLeaderOnlyReads(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
 	b.write(0, 1)
-	reader := b.k.Reading(client.Followers)
+	reader := b.client.Reading(client.Followers)
 	b.step("ask", func(ctx context.Context) error {
 		if s, err := reader.Stat(ctx, name(0), client.WithLocations()); err != nil || s.CachedBytes == 0 {
 			return fmt.Errorf("with locations: %+v, %v", s, err)
@@ -88,7 +88,7 @@ func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
 		if _, err := reader.Stat(ctx, name(0), client.WithSyncInterval(0)); err != nil || b.followerReads() != 0 {
 			return fmt.Errorf("with a metadata sync: %v; followers served %d", err, b.followerReads())
 		}
-		for range b.k.List(ctx, "/") { // loads the complete directory
+		for range b.client.List(ctx, "/") { // loads the complete directory
 		}
 		for s, err := range reader.List(ctx, "/") {
 			if err != nil || s.Path != name(0) {
@@ -104,20 +104,24 @@ func TestWhatFollowersLeaveToTheLeader(t *testing.T) {
 
 // TestFollowersMatchLeader checks that followers and the leader return the same statuses, listings
 // and errors, for both the owner and an unprivileged user.
-func TestFollowersAnswerAsTheLeader(t *testing.T) {
-	b := newBed(t, 1, Config{Masters: 3, Workers: 1})
+func TestFollowersMatchLeader(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
 	b.step("make a tree", func(ctx context.Context) error {
 		err := errors.Join(
-			b.k.Mkdir(ctx, "/open"), b.k.Mkdir(ctx, "/open/below"), b.k.Mkdir(ctx, "/closed", client.WithMode(0o700)),
-			b.k.WriteFile(ctx, "/closed/f", data(0), client.WithMode(0o600)),
-			b.k.SetXattr(ctx, "/closed/f", "user.secret", []byte("1"), client.XattrAny),
-			b.k.Symlink(ctx, "hard", "/open/soft"),
+			b.client.Mkdir(ctx, "/open"), b.client.Mkdir(ctx, "/open/below"),
+			b.client.Mkdir(ctx, "/closed", client.WithMode(0o700)),
+			b.client.WriteFile(ctx, "/closed/f", data(0), client.WithMode(0o600)),
+			b.client.SetXattr(ctx, "/closed/f", "user.secret", []byte("1"), client.XattrAny),
+			b.client.Symlink(ctx, "hard", "/open/soft"),
 		)
-		_, linked := b.k.Link(ctx, "/closed/f", "/open/hard")
+		_, linked := b.client.Link(ctx, "/closed/f", "/open/hard")
 		return errors.Join(err, linked)
 	})
-	paths := []dfs.Path{"/", "/open", "/open/below", "/open/hard", "/open/soft", "/open/absent", "/open/hard/below", "/closed", "/closed/f"}
-	look := func(ctx context.Context, c *client.Client, p dfs.Path) (seen []any) {
+	paths := []dfs.Path{
+		"/", "/open", "/open/below", "/open/hard", "/open/soft", "/open/absent", "/open/hard/below",
+		"/closed", "/closed/f",
+	}
+	observe := func(ctx context.Context, c *client.Client, p dfs.Path) (seen []any) {
 		for s, err := range c.List(ctx, p) {
 			seen = append(seen, s, fmt.Sprint(err))
 		}
@@ -125,9 +129,10 @@ func TestFollowersAnswerAsTheLeader(t *testing.T) {
 		return append(seen, s, fmt.Sprint(err))
 	}
 	b.step("compare", func(ctx context.Context) error {
-		for _, c := range []*client.Client{b.k, b.k.As(dfs.Identity{User: "guest"})} {
+		for _, c := range []*client.Client{b.client, b.client.As(dfs.Identity{User: "guest"})} {
 			for _, p := range paths {
-				if want, got := look(ctx, c, p), look(ctx, c.Reading(client.Followers), p); !reflect.DeepEqual(got, want) {
+				if want, got := observe(ctx, c, p),
+					observe(ctx, c.Reading(client.Followers), p); !reflect.DeepEqual(got, want) {
 					t.Errorf("%s sees %s at a follower as %+v, at the leader as %+v", c.Identity().User, p, got, want)
 				}
 			}
@@ -143,7 +148,7 @@ func TestFollowersAnswerAsTheLeader(t *testing.T) {
 // master serves follower reads as the leader.
 func TestClientsSpreadOverFollowers(t *testing.T) {
 	for _, masters := range []int{1, 5} {
-		b := newBed(t, 1, Config{Masters: masters, Workers: 1})
+		b := newTestCluster(t, 1, Config{Masters: masters, Workers: 1})
 		b.step("ask", func(ctx context.Context) error {
 			for range 40 {
 				c, err := b.c.Client(b.n)

@@ -27,100 +27,117 @@ var jobCases = []struct {
 	// brief marks jobs that use few executors and would finish before any crash. For them, the test
 	// slows down listings and crashes all workers.
 	brief  bool
-	before func(b *bed)
-	check  func(ctx context.Context, b *bed, i int, source dfs.Path) error
+	before func(b *testCluster)
+	check  func(ctx context.Context, b *testCluster, i int, source dfs.Path) error
 }{
-	{spec: &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, Replicas: 2}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
-		return b.twice(ctx, p)
+	{spec: &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, Replicas: 2}, check: func(
+		ctx context.Context, b *testCluster, _ int, p dfs.Path,
+	) error {
+		return b.checkTwoReplicas(ctx, p)
 	}},
-	{name: "repairing check", spec: &proto.JobSpec{Kind: job.Consistency, Paths: []string{"/data"}, Repair: true, Data: true}, before: func(b *bed) {
-		b.ended(b.submitted(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}))
+	{name: "repairing check", spec: &proto.JobSpec{
+		Kind: job.Consistency, Paths: []string{"/data"}, Repair: true, Data: true,
+	}, before: func(b *testCluster) {
+		b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}))
 		for i := checkEvery; i < jobFiles; i += checkEvery {
 			if err := b.c.Store.Put(jobData.Path(i), content.Of("/x", 1), 7); err != nil {
 				b.t.Fatal(err)
 			}
 		}
-	}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
-		s, err := b.k.Stat(ctx, p, client.WithoutSync())
+	}, check: func(ctx context.Context, b *testCluster, i int, p dfs.Path) error {
+		s, err := b.client.Stat(ctx, p, client.WithoutSync())
 		if err == nil && (s.Length == 7) != (i > 0 && i%checkEvery == 0) {
 			return fmt.Errorf("%s has %d bytes", p, s.Length)
 		}
 		return err
 	}},
-	{name: "verified copy", spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy", Verify: true}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
-		return b.same(ctx, i, "/cold/copy"+p[len("/data"):])
-	}},
-	{spec: &proto.JobSpec{Kind: job.Consistency, Paths: []string{"/data"}, Data: true}, check: func(context.Context, *bed, int, dfs.Path) error {
+	{name: "verified copy",
+		spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy", Verify: true},
+		check: func(ctx context.Context, b *testCluster, i int, p dfs.Path) error {
+			return b.checkCopy(ctx, i, "/cold/copy"+p[len("/data"):])
+		}},
+	{spec: &proto.JobSpec{Kind: job.Consistency, Paths: []string{"/data"}, Data: true}, check: func(
+		context.Context, *testCluster, int, dfs.Path,
+	) error {
 		return nil // the job succeeds only if it finds no difference
 	}},
-	{spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy"}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
-		if _, err := b.k.Stat(ctx, p); err != nil {
+	{spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy"}, check: func(
+		ctx context.Context, b *testCluster, i int, p dfs.Path,
+	) error {
+		if _, err := b.client.Stat(ctx, p); err != nil {
 			return err
 		}
-		return b.same(ctx, i, "/cold/copy"+p[len("/data"):])
+		return b.checkCopy(ctx, i, "/cold/copy"+p[len("/data"):])
 	}},
-	{spec: &proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/cold/moved"}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
-		if there, err := b.k.Exists(ctx, p); there || err != nil {
+	{spec: &proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/cold/moved"}, check: func(
+		ctx context.Context, b *testCluster, i int, p dfs.Path,
+	) error {
+		if there, err := b.client.Exists(ctx, p); there || err != nil {
 			return fmt.Errorf("%s still exists, %v", p, err)
 		}
-		return b.same(ctx, i, "/cold/moved"+p[len("/data"):])
+		return b.checkCopy(ctx, i, "/cold/moved"+p[len("/data"):])
 	}},
-	{spec: &proto.JobSpec{Kind: job.Replicate, Paths: []string{"/data"}, Replicas: 2}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
-		return b.twice(ctx, p)
+	{spec: &proto.JobSpec{Kind: job.Replicate, Paths: []string{"/data"}, Replicas: 2}, check: func(
+		ctx context.Context, b *testCluster, _ int, p dfs.Path,
+	) error {
+		return b.checkTwoReplicas(ctx, p)
 	}},
-	{spec: &proto.JobSpec{Kind: job.Free, Paths: []string{"/data"}}, brief: true, before: func(b *bed) {
+	{spec: &proto.JobSpec{Kind: job.Free, Paths: []string{"/data"}}, brief: true, before: func(b *testCluster) {
 		// Write the files instead of loading them: only written data is guaranteed to survive a
 		// worker crash.
 		b.step("write", func(ctx context.Context) (err error) {
 			for i := checkEvery; i < jobFiles && err == nil; i += checkEvery {
-				err = b.k.WriteFile(ctx, dfs.Path("/"+jobData.Path(i)), data(i), client.WithWriteType(dfs.WriteAsyncThrough))
+				err = b.client.WriteFile(ctx, dfs.Path("/"+jobData.Path(i)), data(i),
+					client.WithWriteType(dfs.WriteAsyncThrough))
 			}
 			return err
 		})
-		b.pass(20 * time.Second)
-	}, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
-		if p == marked { // its minimum replication restores the replicas
+		b.advance(20 * time.Second)
+	}, check: func(ctx context.Context, b *testCluster, _ int, p dfs.Path) error {
+		if p == fileWithAttrs { // its minimum replication restores the replicas
 			return nil
 		}
-		return b.heldBy(ctx, p, 0)
+		return b.checkReplicas(ctx, p, 0)
 	}},
-	{name: "metadata", spec: &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MetadataOnly: true}, brief: true, check: func(ctx context.Context, b *bed, _ int, p dfs.Path) error {
-		if p != marked {
-			return b.heldBy(ctx, p, 0)
-		}
-		if known := b.c.Master(b.c.Leader()).Gauges()["inodes"](); known < jobFiles {
-			return fmt.Errorf("the leader has %v inodes", known)
-		}
-		return nil
-	}},
-	{name: "sync", spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy", Delete: true}, before: func(b *bed) {
-		if err := b.c.Store.Declare(extraneous); err != nil {
-			b.t.Fatal(err)
-		}
-	}, check: func(ctx context.Context, b *bed, i int, p dfs.Path) error {
-		extra := extraneous.Path(i / checkEvery)
-		if _, err := b.c.Store.Look(extra); err == nil {
-			return fmt.Errorf("%s still exists", extra)
-		}
-		return b.same(ctx, i, "/cold/copy"+p[len("/data"):])
-	}},
+	{name: "metadata", spec: &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MetadataOnly: true},
+		brief: true, check: func(ctx context.Context, b *testCluster, _ int, p dfs.Path) error {
+			if p != fileWithAttrs {
+				return b.checkReplicas(ctx, p, 0)
+			}
+			if known := b.c.Master(b.c.Leader()).Gauges()["inodes"](); known < jobFiles {
+				return fmt.Errorf("the leader has %v inodes", known)
+			}
+			return nil
+		}},
+	{name: "sync", spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy", Delete: true},
+		before: func(b *testCluster) {
+			if err := b.c.Store.Declare(extraneous); err != nil {
+				b.t.Fatal(err)
+			}
+		}, check: func(ctx context.Context, b *testCluster, i int, p dfs.Path) error {
+			extra := extraneous.Path(i / checkEvery)
+			if _, err := b.c.Store.Peek(extra); err == nil {
+				return fmt.Errorf("%s still exists", extra)
+			}
+			return b.checkCopy(ctx, i, "/cold/copy"+p[len("/data"):])
+		}},
 }
 
 // checkTwoReplicas returns an error unless p has two replicas.
-func (b *bed) twice(ctx context.Context, p dfs.Path) error {
-	blocks, err := b.k.Locate(ctx, p)
+func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
+	blocks, err := b.client.Locate(ctx, p)
 	if err != nil || len(blocks[0].Workers) >= 2 {
 		return err
 	}
 	// Cached data is not fsynced, so the crashed worker may have lost its replica. No other replica
 	// may be missing.
-	s, err := b.k.Stat(ctx, p)
+	s, err := b.client.Stat(ctx, p)
 	if err != nil {
 		return err
 	}
 	died := b.c.Worker(1).Store()
 	had := died.Blocks()
-	if _, err = b.k.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.Blocks()-had != 2 {
+	if _, err = b.client.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.Blocks()-had != 2 {
 		return fmt.Errorf("%s is only on %v", p, blocks[0].Workers)
 	}
 	return err
@@ -136,51 +153,52 @@ var extraneous = store.Dataset{Dir: "copy/%04d", File: "old%06d", Files: 36, Per
 var jobData = store.Dataset{Dir: "data/%04d", File: "f%06d", Files: jobFiles, PerDir: 200, Size: 1000}
 
 // fileWithAttrs is the first file of jobData. Tests give it non-default attributes.
-var marked = dfs.Path("/" + jobData.Path(0))
+var fileWithAttrs = dfs.Path("/" + jobData.Path(0))
 
 // checkCopy returns an error unless p is a persisted copy of the i-th file of jobData.
-func (b *bed) same(ctx context.Context, i int, p dfs.Path) error {
-	have, err := b.c.Store.Look(string(p[len("/cold/"):]))
+func (b *testCluster) checkCopy(ctx context.Context, i int, p dfs.Path) error {
+	have, err := b.c.Store.Peek(string(p[len("/cold/"):]))
 	if err != nil {
 		return err
 	}
-	s, err := b.k.Stat(ctx, p)
+	s, err := b.client.Stat(ctx, p)
 	if err != nil {
 		return err
 	}
-	if strings.HasSuffix(string(p), string(marked[len("/data"):])) &&
-		(s.Owner != "ann" || s.Mode != 0o4711 || string(s.Xattr["user.kept"]) != "yes" || (s.ReplicationMin == 2) != strings.HasPrefix(string(p), "/cold/moved")) {
+	if strings.HasSuffix(string(p), string(fileWithAttrs[len("/data"):])) &&
+		(s.Owner != "ann" || s.Mode != 0o4711 || string(s.Xattr["user.kept"]) != "yes" ||
+			(s.ReplicationMin == 2) != strings.HasPrefix(string(p), "/cold/moved")) {
 		return fmt.Errorf("%s is %+v", p, s)
 	}
 	if s.Length != jobData.Size || have.Size != jobData.Size || s.Persist != dfs.Persisted {
 		return fmt.Errorf("%s has %d bytes, %d in the under store, %v", p, s.Length, have.Size, s.Persist)
 	}
-	got, err := b.k.ReadFile(ctx, p, client.WithReadType(dfs.ReadNoCache))
-	if err == nil && !bytes.Equal(got, jobData.Content(i).Make(int(jobData.Size))) {
+	got, err := b.client.ReadFile(ctx, p, client.WithReadType(dfs.ReadNoCache))
+	if err == nil && !bytes.Equal(got, jobData.Content(i).Bytes(int(jobData.Size))) {
 		return fmt.Errorf("%s differs from its source", p)
 	}
 	return err
 }
 
 // waitForJob waits for a job to finish, across failovers, and returns it.
-func (b *bed) ended(id uint64) (j *proto.Job) {
+func (b *testCluster) waitForJob(id uint64) (j *proto.Job) {
 	b.t.Helper()
 	for range 60 {
 		b.step("get job", func(ctx context.Context) (err error) {
-			j, err = b.k.Job(ctx, id)
+			j, err = b.client.Job(ctx, id)
 			return err
 		})
 		if j.Finished != 0 {
 			return j
 		}
-		b.pass(5 * time.Second)
+		b.advance(5 * time.Second)
 	}
 	b.t.Fatalf("job not finished at %v: %v", b.w.Sched.Elapsed(), j)
 	return nil
 }
 
 // restart restarts a crashed master and workers. Pass -1 to restart no master.
-func (b *bed) restart(master int, workers ...int) {
+func (b *testCluster) restart(master int, workers ...int) {
 	if master >= 0 {
 		b.c.Masters[master].Restart()
 		b.c.StartMaster(master)
@@ -196,59 +214,69 @@ func (b *bed) restart(master int, workers ...int) {
 func TestJobsSurvive(t *testing.T) {
 	for _, test := range jobCases {
 		t.Run(cmp.Or(test.name, test.spec.Kind), func(t *testing.T) {
-			latency, dying := store.Latencies{store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond}}, []int{1}
+			latency, dying := store.Latencies{
+				store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond},
+			}, []int{1}
 			if test.brief {
-				latency[store.List], dying = store.Latency{Median: 2 * time.Second, P99: 3 * time.Second}, []int{0, 1, 2, 3}
+				latency[store.List], dying = store.Latency{
+					Median: 2 * time.Second, P99: 3 * time.Second,
+				}, []int{0, 1, 2, 3}
 			}
-			b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: latency}})
+			b := newTestCluster(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: latency}})
 			if err := b.c.Store.Declare(jobData); err != nil {
 				t.Fatal(err)
 			}
-			b.step("mount", func(ctx context.Context) error { return b.k.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}) })
+			b.step("mount", func(ctx context.Context) error {
+				return b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI})
+			})
 			b.step("set attributes", func(ctx context.Context) error {
-				if err := b.k.SetXattr(ctx, marked, "user.kept", []byte("yes"), client.XattrAny); err != nil {
+				if err := b.client.SetXattr(ctx, fileWithAttrs, "user.kept", []byte("yes"),
+					client.XattrAny); err != nil {
 					return err
 				}
-				return b.k.SetAttr(ctx, marked, client.Attributes{Owner: new("ann"), Mode: new(uint32(0o4711)), ReplicationMin: new(int32(2))})
+				return b.client.SetAttr(ctx, fileWithAttrs,
+					client.Attributes{Owner: new("ann"), Mode: new(uint32(0o4711)), ReplicationMin: new(int32(2))})
 			})
 			if test.before != nil {
 				test.before(b)
 			}
-			// Unlike the real drivers, this store does not retry, and an overwrite takes about ten requests.
+			// Unlike the real drivers, this store does not retry, and an overwrite takes about ten
+			// requests.
 			errorRate := 0.2
 			if test.spec.Verify { // each retry of a task verifies its files again
 				errorRate = 0.04
 			} else if test.spec.Target != "" {
 				errorRate = 0.1
 			}
-			if err := b.c.Store.Set(store.Trouble{Errors: errorRate}); err != nil {
+			if err := b.c.Store.SetFaults(store.Faults{Errors: errorRate}); err != nil {
 				t.Fatal(err)
 			}
 			var id uint64
 			b.step("submit", func(ctx context.Context) error {
-				j, err := b.k.SubmitJob(ctx, test.spec)
+				j, err := b.client.SubmitJob(ctx, test.spec)
 				id = j.GetId()
 				return err
 			})
-			b.pass(1500 * time.Millisecond)
+			b.advance(1500 * time.Millisecond)
 			leader := b.c.Leader()
 			b.c.CrashMaster(leader)
-			b.pass(3 * time.Second)
+			b.advance(3 * time.Second)
 			died := b.n.Now()
 			for _, i := range dying {
 				b.c.Workers[i].Crash()
 			}
-			b.pass(2 * time.Second)
+			b.advance(2 * time.Second)
 			b.restart(leader, dying...)
-			j := b.ended(id)
+			j := b.waitForJob(id)
 			if j.Finished < died.UnixNano() {
 				t.Errorf("the job finished before the worker crashed: %v", j)
 			}
-			b.pass(3 * time.Second) // wait for block reports
-			if j.State != proto.JobState_JOB_DONE || j.Counts.Done != jobFiles || j.Counts.Found != jobFiles || j.Counts.Failed != 0 {
+			b.advance(3 * time.Second) // wait for block reports
+			if j.State != proto.JobState_JOB_DONE || j.Counts.Done != jobFiles || j.Counts.Found != jobFiles ||
+				j.Counts.Failed != 0 {
 				t.Fatalf("job = %v, want it done", j)
 			}
-			if err := b.c.Store.Set(store.Trouble{}); err != nil {
+			if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 				t.Fatal(err)
 			}
 			b.step("check", func(ctx context.Context) (err error) {
@@ -259,7 +287,7 @@ func TestJobsSurvive(t *testing.T) {
 			})
 			if test.spec.Kind != job.Move && !test.spec.Verify && !test.spec.Data {
 				// A move has no source left, and verification rereads everything.
-				b.nothingLeft(test.spec)
+				b.wantNoWorkOnRerun(test.spec)
 			}
 		})
 	}
@@ -267,12 +295,13 @@ func TestJobsSurvive(t *testing.T) {
 
 // wantNoWorkOnRerun runs a job again and checks that it transfers nothing. It ignores the probe
 // that is written when the job is submitted.
-func (b *bed) nothingLeft(spec *proto.JobSpec) {
+func (b *testCluster) wantNoWorkOnRerun(spec *proto.JobSpec) {
 	b.t.Helper()
-	id := b.submitted(spec)
+	id := b.submitJob(spec)
 	before := b.c.Store.Counts()
-	j := b.ended(id)
-	if now := b.c.Store.Counts(); j.State != proto.JobState_JOB_DONE || j.Counts.Bytes != 0 || j.Counts.Removed != 0 || now.WrittenBytes != before.WrittenBytes {
+	j := b.waitForJob(id)
+	if now := b.c.Store.Counts(); j.State != proto.JobState_JOB_DONE || j.Counts.Bytes != 0 ||
+		j.Counts.Removed != 0 || now.WrittenBytes != before.WrittenBytes {
 		b.t.Errorf("rerun job = %v, and it wrote %d bytes; want no work", j, now.WrittenBytes-before.WrittenBytes)
 	}
 }
@@ -281,43 +310,47 @@ func (b *bed) nothingLeft(spec *proto.JobSpec) {
 // applied to all matching files and to no others.
 func TestPoliciesSurvive(t *testing.T) {
 	slow := store.Latency{Median: 300 * time.Millisecond, P99: time.Second}
-	b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true, Store: store.Model{Latency: store.Latencies{store.List: slow, store.Remove: slow}}})
-	if err := errors.Join(b.c.Store.Declare(jobData), b.c.Store.Set(store.Trouble{Errors: 0.2})); err != nil {
+	b := newTestCluster(t, 3,
+		Config{
+			Masters: 3, Workers: 4, Jobs: true,
+			Store: store.Model{Latency: store.Latencies{store.List: slow, store.Remove: slow}},
+		})
+	if err := errors.Join(b.c.Store.Declare(jobData), b.c.Store.SetFaults(store.Faults{Errors: 0.2})); err != nil {
 		t.Fatal(err)
 	}
 	for i, p := range []*proto.Policy{{Expire: new(true)}, {Pin: new(true)}, {Replicas: new(int32(2))}} {
 		p.Name, p.Pattern = fmt.Sprint("p", i), fmt.Sprintf("/data/%04d", i)
-		b.step("add policy", func(ctx context.Context) error { _, err := b.k.PutPolicy(ctx, p, ""); return err })
+		b.step("add policy", func(ctx context.Context) error { _, err := b.client.PutPolicy(ctx, p, ""); return err })
 	}
-	b.pass(1500 * time.Millisecond)
+	b.advance(1500 * time.Millisecond)
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
-	b.pass(3 * time.Second)
+	b.advance(3 * time.Second)
 	for _, w := range b.c.Workers {
 		w.Crash()
 	}
-	if _, err := b.c.Store.Look(jobData.Path(jobData.PerDir - 1)); err != nil {
+	if _, err := b.c.Store.Peek(jobData.Path(jobData.PerDir - 1)); err != nil {
 		t.Errorf("all files expired before the workers crashed: %v", err)
 	}
 	b.restart(leader, 0, 1, 2, 3)
-	b.pass(3 * time.Minute)
-	if err := b.c.Store.Set(store.Trouble{}); err != nil {
+	b.advance(3 * time.Minute)
+	if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 		t.Fatal(err)
 	}
 	for i := 0; i < 4*jobData.PerDir && !t.Failed(); i++ {
 		b.step("check", func(ctx context.Context) error {
 			dir, p := i/jobData.PerDir, dfs.Path("/"+jobData.Path(i))
-			if _, err := b.c.Store.Look(jobData.Path(i)); (err != nil) != (dir == 0) {
+			if _, err := b.c.Store.Peek(jobData.Path(i)); (err != nil) != (dir == 0) {
 				return fmt.Errorf("%s in the under store: %v", p, err)
 			}
-			s, err := b.k.Stat(ctx, p)
+			s, err := b.client.Stat(ctx, p)
 			switch {
 			case dir == 0 && dfs.IsKind(err, dfs.NotFound):
 				return nil
 			case err != nil || dir == 0 || s.Pinned != (dir == 1) || (s.ReplicationMin == 2) != (dir == 2):
 				return fmt.Errorf("%s is %+v, %v", p, s, err)
 			case dir == 2: // created by repair jobs
-				return b.heldBy(ctx, p, 2)
+				return b.checkReplicas(ctx, p, 2)
 			}
 			return nil
 		})
@@ -326,65 +359,65 @@ func TestPoliciesSurvive(t *testing.T) {
 
 // minReplicas returns the lowest replica count of any block of the first files, according to the
 // master.
-func (b *bed) copies(files int) int {
+func (b *testCluster) minReplicas(files int) int {
 	b.t.Helper()
-	least := len(b.c.Workers)
+	lowest := len(b.c.Workers)
 	b.step("locate", func(ctx context.Context) error {
 		for i := range files {
-			blocks, err := b.k.Locate(ctx, name(i))
+			blocks, err := b.client.Locate(ctx, name(i))
 			if err != nil {
 				return err
 			}
 			for _, l := range blocks {
-				least = min(least, len(l.Workers))
+				lowest = min(lowest, len(l.Workers))
 			}
 		}
 		return nil
 	})
-	return least
+	return lowest
 }
 
 // TestReplicasAreRepaired checks that system jobs bring files up to their minimum replication, and
 // restore it after a worker dies, despite a 20% under-store error rate. With too few workers, each
 // worker gets one replica.
-func TestCopiesAreRepaired(t *testing.T) {
+func TestReplicasAreRepaired(t *testing.T) {
 	const files = 30
-	b := newBed(t, 5, Config{Masters: 3, Workers: 4, Jobs: true})
+	b := newTestCluster(t, 5, Config{Masters: 3, Workers: 4, Jobs: true})
 	b.step("write", func(ctx context.Context) error {
 		for i := range files {
-			if err := b.k.WriteFile(ctx, name(i), data(i), client.WithReplication(2, 0)); err != nil {
+			if err := b.client.WriteFile(ctx, name(i), data(i), client.WithReplication(2, 0)); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	if err := b.c.Store.Set(store.Trouble{Errors: 0.2}); err != nil {
+	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.2}); err != nil {
 		t.Fatal(err)
 	}
 	converge := func(what string, want int) {
 		t.Helper()
 		for range 30 {
-			if b.copies(files) >= want {
+			if b.minReplicas(files) >= want {
 				return
 			}
-			b.pass(5 * time.Second)
+			b.advance(5 * time.Second)
 		}
-		t.Fatalf("%s: at %v some file has only %d replicas", what, b.w.Sched.Elapsed(), b.copies(files))
+		t.Fatalf("%s: at %v some file has only %d replicas", what, b.w.Sched.Elapsed(), b.minReplicas(files))
 	}
 	converge("after the write", 2)
 	b.c.Workers[0].Crash()
-	b.pass(35 * time.Second) // until the leader declares it lost
+	b.advance(35 * time.Second) // until the leader declares it lost
 	converge("after a worker's death", 2)
 	b.c.CrashMaster(b.c.Leader())
 	b.c.Workers[1].Crash()
-	b.pass(45 * time.Second)
+	b.advance(45 * time.Second)
 	converge("after a leader's and a worker's death", 2)
 	b.c.Workers[2].Crash()
-	b.pass(45 * time.Second)
+	b.advance(45 * time.Second)
 	converge("with one worker", 1)
 	b.step("list jobs", func(ctx context.Context) error {
 		repairs := 0
-		for j, err := range b.k.Jobs(ctx, true) {
+		for j, err := range b.client.Jobs(ctx, true) {
 			if err != nil {
 				return err
 			}
@@ -404,63 +437,63 @@ func TestCopiesAreRepaired(t *testing.T) {
 // despite crashes of the leader and all workers and a 20% under-store error rate.
 func TestPersistSurvives(t *testing.T) {
 	const files = 60
-	b := newBed(t, 9, Config{Masters: 3, Workers: 3, Jobs: true})
+	b := newTestCluster(t, 9, Config{Masters: 3, Workers: 3, Jobs: true})
 	b.step("write", func(ctx context.Context) error {
 		for i := range files {
-			if err := b.k.WriteFile(ctx, name(i), data(i), client.WithWriteType(dfs.WriteMustCache)); err != nil {
+			if err := b.client.WriteFile(ctx, name(i), data(i), client.WithWriteType(dfs.WriteMustCache)); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	if err := b.c.Store.Set(store.Trouble{Errors: 0.2}); err != nil {
+	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.2}); err != nil {
 		t.Fatal(err)
 	}
 	var id uint64
 	b.step("submit", func(ctx context.Context) error {
-		j, err := b.k.SubmitJob(ctx, &proto.JobSpec{Kind: job.Persist, Paths: []string{"/f*"}})
+		j, err := b.client.SubmitJob(ctx, &proto.JobSpec{Kind: job.Persist, Paths: []string{"/f*"}})
 		id = j.GetId()
 		return err
 	})
-	b.pass(300 * time.Millisecond)
+	b.advance(300 * time.Millisecond)
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
 	for i := range b.c.Workers {
 		b.c.Workers[i].Crash()
-		b.pass(time.Second)
+		b.advance(time.Second)
 		b.restart(-1, i)
 	}
 	b.restart(leader)
-	if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
+	if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
 		t.Fatalf("persist job = %v, want it done", j)
 	}
-	if err := b.c.Store.Set(store.Trouble{}); err != nil {
+	if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
 		t.Fatal(err)
 	}
 	b.step("check", func(ctx context.Context) error {
 		for i := range files {
-			if e, err := b.c.Store.Look(string(name(i)[1:])); err != nil || e.Size != int64(len(data(i))) {
+			if e, err := b.c.Store.Peek(string(name(i)[1:])); err != nil || e.Size != int64(len(data(i))) {
 				return fmt.Errorf("%s in the under store: %v, %w", name(i), e, err)
 			}
 		}
-		j, err := b.k.SubmitJob(ctx, &proto.JobSpec{Kind: job.Free, Paths: []string{"/"}})
+		j, err := b.client.SubmitJob(ctx, &proto.JobSpec{Kind: job.Free, Paths: []string{"/"}})
 		id = j.GetId()
 		return err
 	})
-	if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
+	if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
 		t.Fatalf("free job = %v, want it done", j)
 	}
-	b.pass(3 * time.Second)
-	if n := b.copies(files); n != 0 {
+	b.advance(3 * time.Second)
+	if n := b.minReplicas(files); n != 0 {
 		t.Errorf("%d replicas are left", n)
 	}
 }
 
 // replicaCount returns the number of replicas of the first block of p, according to the master.
-func (b *bed) held(p dfs.Path) (n int) {
+func (b *testCluster) replicaCount(p dfs.Path) (n int) {
 	b.t.Helper()
 	b.step("locate", func(ctx context.Context) error {
-		blocks, err := b.k.Locate(ctx, p)
+		blocks, err := b.client.Locate(ctx, p)
 		if err == nil && len(blocks) > 0 {
 			n = len(blocks[0].Workers)
 		}
@@ -473,26 +506,27 @@ func (b *bed) held(p dfs.Path) (n int) {
 // them when the reads stop, while an equally hot file without a policy keeps one replica.
 func TestHotFile(t *testing.T) {
 	history := func(seed uint64) (out string) {
-		b := newBed(t, seed, Config{Masters: 3, Workers: 5, Jobs: true})
+		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 5, Jobs: true})
 		hot, other := dfs.Path("/hot/file"), dfs.Path("/other")
 		b.step("write", func(ctx context.Context) error {
 			for _, p := range []dfs.Path{hot, other} {
-				if err := b.k.WriteFile(ctx, p, data(1), client.WithParents()); err != nil {
+				if err := b.client.WriteFile(ctx, p, data(1), client.WithParents()); err != nil {
 					return err
 				}
 			}
-			_, err := b.k.PutPolicy(ctx, &proto.Policy{Name: "shared", Pattern: "/hot", HotReplicas: new(int32(3)), HotReads: 10}, "")
+			_, err := b.client.PutPolicy(ctx,
+				&proto.Policy{Name: "shared", Pattern: "/hot", HotReplicas: new(int32(3)), HotReads: 10}, "")
 			return err
 		})
 		note := func(what string) {
 			t.Helper()
-			out += fmt.Sprintf("%s %d %d; ", what, b.held(hot), b.held(other))
+			out += fmt.Sprintf("%s %d %d; ", what, b.replicaCount(hot), b.replicaCount(other))
 		}
 		read := func(seconds int) {
 			b.step("read", func(ctx context.Context) error {
 				for range seconds * 50 {
 					for _, p := range []dfs.Path{hot, other} {
-						if got, err := b.k.ReadFile(ctx, p); err != nil || len(got) != len(data(1)) {
+						if got, err := b.client.ReadFile(ctx, p); err != nil || len(got) != len(data(1)) {
 							return fmt.Errorf("%s: %d bytes, %w", p, len(got), err)
 						}
 					}
@@ -502,15 +536,15 @@ func TestHotFile(t *testing.T) {
 				}
 				return nil
 			})
-			b.pass(2 * time.Second) // wait for block reports
+			b.advance(2 * time.Second) // wait for block reports
 		}
 		note("written")
 		read(15)
 		note("hot")
-		b.pass(15 * time.Second)
+		b.advance(15 * time.Second)
 		note("a pause")
 		read(5)
-		b.pass(70 * time.Second)
+		b.advance(70 * time.Second)
 		note("cold")
 		return out
 	}
@@ -524,7 +558,7 @@ func TestHotFile(t *testing.T) {
 
 // TestJobRateLimitIsGlobal checks that a job's rate limits apply to all workers together, even
 // across a failover, and that the job comes close to them.
-func TestBudgetIsTheJobs(t *testing.T) {
+func TestJobRateLimitIsGlobal(t *testing.T) {
 	const files, size, rate = 400, 1 << 17, 5 << 17
 	for _, test := range []struct {
 		spec    *proto.JobSpec
@@ -533,13 +567,15 @@ func TestBudgetIsTheJobs(t *testing.T) {
 		{&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MaxRate: rate}, files * size / rate},
 		{&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MaxRequests: 5}, files / 5},
 	} {
-		b := newBed(t, 3, Config{Masters: 3, Workers: 4, Jobs: true})
-		if err := b.c.Store.Declare(store.Dataset{Dir: "data/%04d", File: "f%06d", Files: files, PerDir: 50, Size: size}); err != nil {
+		b := newTestCluster(t, 3, Config{Masters: 3, Workers: 4, Jobs: true})
+		if err := b.c.Store.Declare(store.Dataset{
+			Dir: "data/%04d", File: "f%06d", Files: files, PerDir: 50, Size: size,
+		}); err != nil {
 			t.Fatal(err)
 		}
 		var id uint64
 		b.step("submit", func(ctx context.Context) error {
-			j, err := b.k.SubmitJob(ctx, test.spec)
+			j, err := b.client.SubmitJob(ctx, test.spec)
 			id = j.GetId()
 			return err
 		})
@@ -549,15 +585,15 @@ func TestBudgetIsTheJobs(t *testing.T) {
 			}
 			return bytes
 		}
-		began, last, most := b.w.Sched.Elapsed(), int64(0), int64(0)
+		began, last, peak := b.w.Sched.Elapsed(), int64(0), int64(0)
 		limit := int64(rate)
 		if test.spec.MaxRate == 0 {
 			limit = int64(test.spec.MaxRequests) * size
 		}
 		for second := 0; fetched() < files*size; second++ {
-			b.pass(10 * time.Second)
+			b.advance(10 * time.Second)
 			now := fetched()
-			most, last = max(most, now-last), now
+			peak, last = max(peak, now-last), now
 			if second == 1 {
 				leader := b.c.Leader()
 				b.c.CrashMaster(leader)
@@ -568,10 +604,11 @@ func TestBudgetIsTheJobs(t *testing.T) {
 			}
 		}
 		took := b.w.Sched.Elapsed() - began
-		if most > 13*limit || took > time.Duration(test.seconds*3/2+20)*time.Second {
-			t.Errorf("%v: peak of %d bytes per 10 s, total time %v; want %d bytes, %d s", test.spec, most, took, 10*limit, test.seconds)
+		if peak > 13*limit || took > time.Duration(test.seconds*3/2+20)*time.Second {
+			t.Errorf("%v: peak of %d bytes per 10 s, total time %v; want %d bytes, %d s",
+				test.spec, peak, took, 10*limit, test.seconds)
 		}
-		if j := b.ended(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
+		if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
 			t.Errorf("job = %v, want it done", j)
 		}
 	}
@@ -579,13 +616,19 @@ func TestBudgetIsTheJobs(t *testing.T) {
 
 // TestJobListsConcurrently checks that a job lists the directories of a slow under store
 // concurrently, and lists few of them twice.
-func TestListingsGoAhead(t *testing.T) {
+func TestJobListsConcurrently(t *testing.T) {
 	const dirs, latency = 200, 300 * time.Millisecond
-	b := newBed(t, 3, Config{Workers: 2, Jobs: true, Store: store.Model{Latency: store.Latencies{store.List: {Median: latency, P99: latency}}}})
-	if err := b.c.Store.Declare(store.Dataset{Dir: "data/%04d", File: "f%06d", Files: 3 * dirs, PerDir: 3, Size: 10}); err != nil {
+	b := newTestCluster(t, 3,
+		Config{
+			Workers: 2, Jobs: true,
+			Store: store.Model{Latency: store.Latencies{store.List: {Median: latency, P99: latency}}},
+		})
+	if err := b.c.Store.Declare(store.Dataset{
+		Dir: "data/%04d", File: "f%06d", Files: 3 * dirs, PerDir: 3, Size: 10,
+	}); err != nil {
 		t.Fatal(err)
 	}
-	j := b.ended(b.submitted(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MetadataOnly: true}))
+	j := b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MetadataOnly: true}))
 	took, requests := time.Duration(j.Finished-j.Started), b.c.Store.Counts().Requests
 	if j.Counts.Done != 3*dirs || took > dirs*latency/3 || requests > dirs*3/2 {
 		t.Errorf("after %v and %d requests: %v", took, requests, j)

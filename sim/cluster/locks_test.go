@@ -13,22 +13,22 @@ import (
 )
 
 // lockHolder is a simulated program that has acquired a lock.
-type claim struct {
+type lockHolder struct {
 	name string
 	cl   *client.Client
 	by   *client.Locker
 }
 
-func (c *claim) lost() bool { return c.cl.LocksLost(c.by) }
+func (c *lockHolder) lost() bool { return c.cl.LocksLost(c.by) }
 
 // TestExclusiveLockUnderFaults checks that two programs never consider themselves holders of the
 // same exclusive lock while leaders crash and clients pause. Every program must acquire the lock
 // repeatedly, and a crashed client must lose it.
-func TestOneHolderWhateverFails(t *testing.T) {
+func TestExclusiveLockUnderFaults(t *testing.T) {
 	for seed := range uint64(3) {
-		b := newBed(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
+		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
 		b.write(0, 1)
-		var holder *claim
+		var holder *lockHolder
 		got, lost := map[string]int{}, 0
 		var nodes []*world.Node
 		for i := range 3 {
@@ -46,9 +46,10 @@ func TestOneHolderWhateverFails(t *testing.T) {
 							_ = n.Sleep(context.Background(), time.Second)
 							continue
 						}
-						me := &claim{fmt.Sprint(n.Name(), "/", program), cl, by}
+						me := &lockHolder{fmt.Sprint(n.Name(), "/", program), cl, by}
 						if holder != nil && !holder.lost() && !me.lost() {
-							t.Errorf("seed %d, %v: %s holds the lock, but %s acquired it", seed, b.w.Sched.Elapsed(), holder.name, me.name)
+							t.Errorf("seed %d, %v: %s holds the lock, but %s acquired it",
+								seed, b.w.Sched.Elapsed(), holder.name, me.name)
 						}
 						holder = me
 						got[me.name]++
@@ -59,7 +60,8 @@ func TestOneHolderWhateverFails(t *testing.T) {
 								break
 							}
 							if holder != me {
-								t.Errorf("seed %d, %v: %s acquired the lock held by %s", seed, b.w.Sched.Elapsed(), holder.name, me.name)
+								t.Errorf("seed %d, %v: %s acquired the lock held by %s",
+									seed, b.w.Sched.Elapsed(), holder.name, me.name)
 							}
 						}
 						if holder == me {
@@ -72,10 +74,10 @@ func TestOneHolderWhateverFails(t *testing.T) {
 			}
 		}
 		for range 4 {
-			b.pass(5 * time.Second)
+			b.advance(5 * time.Second)
 			if leader := b.c.Leader(); leader >= 0 {
 				b.c.CrashMaster(leader)
-				b.pass(3 * time.Second)
+				b.advance(3 * time.Second)
 				b.c.Masters[leader].Restart()
 				b.c.StartMaster(leader)
 			}
@@ -87,11 +89,11 @@ func TestOneHolderWhateverFails(t *testing.T) {
 			}
 		}
 		nodes[1].Pause()
-		b.pass(2 * time.Minute)
+		b.advance(2 * time.Minute)
 		nodes[1].Resume()
 		nodes[2].Crash()
 		clear(got)
-		b.pass(2 * time.Minute)
+		b.advance(2 * time.Minute)
 		if len(got) != 4 {
 			t.Errorf("seed %d: acquisitions after a client crashed: %v", seed, got)
 		}
@@ -100,8 +102,8 @@ func TestOneHolderWhateverFails(t *testing.T) {
 }
 
 // heldRange is a byte range that a program considers locked.
-type part struct {
-	claim
+type heldRange struct {
+	lockHolder
 	dfs.Lock
 	file int
 }
@@ -109,14 +111,14 @@ type part struct {
 // TestRangeLocksUnderFaults checks that programs never hold conflicting byte-range locks at the
 // same time. They acquire, upgrade, downgrade and time out on shared and exclusive locks while
 // leaders crash and a client pauses.
-func TestRangesWhateverFails(t *testing.T) {
+func TestRangeLocksUnderFaults(t *testing.T) {
 	for seed := range uint64(4) {
-		b := newBed(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
+		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
 		b.write(0, 2)
 		var files [2]dfs.InodeID
 		b.step("stat", func(ctx context.Context) error {
 			for i := range files {
-				s, err := b.k.Stat(ctx, name(i))
+				s, err := b.client.Stat(ctx, name(i))
 				if err != nil {
 					return err
 				}
@@ -124,18 +126,20 @@ func TestRangesWhateverFails(t *testing.T) {
 			}
 			return nil
 		})
-		var believed []*part
-		got, refused, gaveUp := 0, 0, 0
-		has := func(p *part) { // checks p against the locks of other programs, then records it
-			for _, o := range believed {
-				if o.file == p.file && o.name != p.name && (o.Excludes(p.Lock) || o.cl != p.cl && o.ExcludesAbroad(p.Lock)) && !o.lost() && !p.lost() {
-					t.Errorf("seed %d, %v: %s holds %+v, but %s acquired %+v", seed, b.w.Sched.Elapsed(), o.name, o.Lock, p.name, p.Lock)
+		var held []*heldRange
+		got, refused, timedOut := 0, 0, 0
+		has := func(p *heldRange) { // checks p against the locks of other programs, then records it
+			for _, o := range held {
+				if o.file == p.file && o.name != p.name &&
+					(o.Excludes(p.Lock) || o.cl != p.cl && o.ExcludesAbroad(p.Lock)) && !o.lost() && !p.lost() {
+					t.Errorf("seed %d, %v: %s holds %+v, but %s acquired %+v",
+						seed, b.w.Sched.Elapsed(), o.name, o.Lock, p.name, p.Lock)
 				}
 			}
-			believed = append(believed, p)
+			held = append(held, p)
 			got++
 		}
-		forget := func(p *part) { believed = slices.DeleteFunc(believed, func(o *part) bool { return o == p }) }
+		forget := func(p *heldRange) { held = slices.DeleteFunc(held, func(o *heldRange) bool { return o == p }) }
 		var nodes []*world.Node
 		for i := range 3 {
 			n := b.w.NewNode(fmt.Sprint("r", i), world.NodeConfig{Rack: fmt.Sprint("r", i), Zone: "z0"})
@@ -148,20 +152,28 @@ func TestRangesWhateverFails(t *testing.T) {
 				n.Go("program", func() {
 					for {
 						rng := n.Rand()
-						p := &part{claim: claim{fmt.Sprint(n.Name(), "/", program), cl, &client.Locker{}}, file: rng.IntN(len(files))}
-						p.Lock = dfs.Lock{Exclusive: rng.IntN(2) == 0, Owner: uint64(program), Start: uint64(rng.IntN(20))}
+						p := &heldRange{
+							lockHolder: lockHolder{fmt.Sprint(n.Name(), "/", program), cl, &client.Locker{}},
+							file:       rng.IntN(len(files)),
+						}
+						p.Lock = dfs.Lock{
+							Exclusive: rng.IntN(2) == 0, Owner: uint64(program), Start: uint64(rng.IntN(20)),
+						}
 						p.End = p.Start + uint64(rng.IntN(10))
 						ask := func(exclusive bool) error {
-							ctx, cancel := n.WithTimeout(context.Background(), time.Duration(1+rng.IntN(3000))*time.Millisecond)
+							ctx, cancel := n.WithTimeout(context.Background(),
+								time.Duration(1+rng.IntN(3000))*time.Millisecond)
 							defer cancel()
-							r := client.LockRequest{Lock: p.Lock, File: files[p.file], Path: name(p.file), By: p.by, Wait: rng.IntN(2) == 0}
+							r := client.LockRequest{
+								Lock: p.Lock, File: files[p.file], Path: name(p.file), By: p.by, Wait: rng.IntN(2) == 0,
+							}
 							r.Exclusive = exclusive
 							_, err := cl.Lock(ctx, r)
 							switch {
 							case dfs.IsKind(err, dfs.Conflict):
 								refused++
 							case err != nil:
-								gaveUp++
+								timedOut++
 							}
 							return err
 						}
@@ -186,21 +198,22 @@ func TestRangesWhateverFails(t *testing.T) {
 			}
 		}
 		for range 3 {
-			b.pass(5 * time.Second)
+			b.advance(5 * time.Second)
 			if leader := b.c.Leader(); leader >= 0 {
 				b.c.CrashMaster(leader)
-				b.pass(3 * time.Second)
+				b.advance(3 * time.Second)
 				b.c.Masters[leader].Restart()
 				b.c.StartMaster(leader)
 			}
 		}
 		nodes[1].Pause()
-		b.pass(45 * time.Second)
+		b.advance(45 * time.Second)
 		nodes[1].Resume()
-		b.pass(10 * time.Second)
-		if got < 1000 || refused < 100 || gaveUp < 10 {
-			t.Errorf("seed %d: %d locks, %d conflicts and %d timeouts are too few for a meaningful test", seed, got, refused, gaveUp)
+		b.advance(10 * time.Second)
+		if got < 1000 || refused < 100 || timedOut < 10 {
+			t.Errorf("seed %d: %d locks, %d conflicts and %d timeouts are too few for a meaningful test",
+				seed, got, refused, timedOut)
 		}
-		t.Logf("seed %d: %d locks, %d conflicts, %d timeouts", seed, got, refused, gaveUp)
+		t.Logf("seed %d: %d locks, %d conflicts, %d timeouts", seed, got, refused, timedOut)
 	}
 }

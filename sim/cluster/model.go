@@ -16,7 +16,7 @@ import (
 
 // installModel makes the world charge the model's costs. It must run before the first node is
 // created.
-func (c *Cluster) calibrate() {
+func (c *Cluster) installModel() {
 	m := c.cfg.Model
 	if m == nil {
 		return
@@ -30,7 +30,7 @@ func (c *Cluster) calibrate() {
 
 // withModel returns cfg with the model's cores and disk. Nodes that share a machine communicate
 // without a NIC.
-func (c *Cluster) modelled(cfg world.NodeConfig) world.NodeConfig {
+func (c *Cluster) withModel(cfg world.NodeConfig) world.NodeConfig {
 	m := c.cfg.Model
 	if m == nil {
 		return cfg
@@ -58,7 +58,7 @@ func (c *Cluster) timing() simjournal.Timing {
 func (c *Cluster) Committed() uint64 { return c.quorum.Committed() }
 
 // withLocalCosts wraps s so that it consumes the CPU and disk time of n, like a local file system.
-func (c *Cluster) charged(n *world.Node, s ufs.Store) ufs.Store {
+func (c *Cluster) withLocalCosts(n *world.Node, s ufs.Store) ufs.Store {
 	if c.cfg.Model == nil || c.cfg.Store != (store.Model{}) {
 		return s
 	}
@@ -147,7 +147,8 @@ func (w *localWriter) Commit(ctx context.Context) (ufs.Entry, error) {
 		return ufs.Entry{}, err
 	}
 	w.written = 0
-	if err := w.s.n.Commit(ctx, world.Spread(w.s.n.Rand(), time.Duration(w.s.m.CommitNs), w.s.disk.SyncSpread)); err != nil {
+	if err := w.s.n.Commit(ctx,
+		world.LogNormal(w.s.n.Rand(), time.Duration(w.s.m.CommitNs), w.s.disk.SyncSpread)); err != nil {
 		return ufs.Entry{}, err
 	}
 	return w.Writer.Commit(ctx)

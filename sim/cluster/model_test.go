@@ -12,9 +12,9 @@ import (
 )
 
 // expensiveModel returns a model in which everything has a significant cost.
-func dear() *model.Model {
+func expensiveModel() *model.Model {
 	end := model.End{CallNs: 1e4, MessageNs: 1e4, KiBNs: 100}
-	return &model.Model{Version: model.Version, Cores: 2, LatencyNs: 2e4, TurnNs: 1e3, StartNs: 1e3,
+	return &model.Model{Version: model.Version, Cores: 2, LatencyNs: 2e4, WakeupNs: 1e3, StartNs: 1e3,
 		Methods:    map[string]model.Method{model.Other: {Client: end, Server: end}},
 		Operations: map[string]model.Operation{model.Other: {}},
 		Journal:    model.Journal{EntryNs: 1e5, SyncNs: 2e6},
@@ -25,13 +25,13 @@ func dear() *model.Model {
 
 // TestCalibratedCluster checks that requests take at least the time that the model charges for
 // them, and much less without a model.
-func TestClusterOfAModel(t *testing.T) {
+func TestCalibratedCluster(t *testing.T) {
 	const size = 64 << 10
 	took := func(cfg Config) (through, cold time.Duration, used time.Duration) {
 		w := world.New(1)
 		defer w.Close()
 		c := New(w, cfg)
-		n := w.NewNode("client", c.Place(0))
+		n := w.NewNode("client", c.NodeConfig(0))
 		done := false
 		n.Go("load", func() {
 			ctx := context.Background()
@@ -58,26 +58,27 @@ func TestClusterOfAModel(t *testing.T) {
 			t.Fatalf("%v, done %v", err, done)
 		}
 		for _, x := range w.Nodes() {
-			used += x.Used()
+			used += x.CPUTime()
 		}
 		return through, cold, used
 	}
-	m := dear()
+	m := expensiveModel()
 	through, cold, used := took(Config{Model: m, OneMachine: true})
 	freeThrough, freeCold, _ := took(Config{})
 	// A write takes two journal entries plus the under store's create, write and commit. A read
 	// takes an open and a read.
-	if least := 2*2*time.Millisecond + (5+20)*time.Millisecond + size/1024*100*time.Microsecond; through < least || through > 3*least {
-		t.Errorf("a write through took %v, want at least %v", through, least)
+	if lowest := 2*2*time.Millisecond + (5+20)*time.Millisecond + size/1024*100*time.Microsecond; through < lowest ||
+		through > 3*lowest {
+		t.Errorf("a write through took %v, want at least %v", through, lowest)
 	}
-	if least := 4*time.Millisecond + size/1024*100*time.Microsecond; cold < least || cold > 3*least {
-		t.Errorf("a cold read took %v, want at least %v", cold, least)
+	if lowest := 4*time.Millisecond + size/1024*100*time.Microsecond; cold < lowest || cold > 3*lowest {
+		t.Errorf("a cold read took %v, want at least %v", cold, lowest)
 	}
 	if freeThrough > through/4 || freeCold > cold/4 {
 		t.Errorf("without a model %v and %v, with it %v and %v", freeThrough, freeCold, through, cold)
 	}
-	if least := 9*time.Millisecond + 2*size/1024*100*time.Microsecond; used < least {
-		t.Errorf("all nodes used %v of cores, want at least %v", used, least)
+	if lowest := 9*time.Millisecond + 2*size/1024*100*time.Microsecond; used < lowest {
+		t.Errorf("all nodes used %v of cores, want at least %v", used, lowest)
 	}
 	if apart, _, _ := took(Config{Model: m}); apart < through/2 {
 		t.Errorf("a write on separate machines took %v", apart)

@@ -14,14 +14,14 @@ import (
 
 // TestMountTablePollsAreStaggered checks that workers that start together poll the mount table at
 // different times.
-func TestMountTableIsAskedForBySpreadWorkers(t *testing.T) {
+func TestMountTablePollsAreStaggered(t *testing.T) {
 	const workers = 40
 	w := world.New(5)
 	defer w.Close()
-	var asked []time.Duration
+	var requested []time.Duration
 	w.CPU = func(method string, _ int) time.Duration {
 		if strings.HasSuffix(method, "/Mounts") && w.Sched.Elapsed() > 20*time.Second {
-			asked = append(asked, w.Sched.Elapsed())
+			requested = append(requested, w.Sched.Elapsed())
 		}
 		return 0
 	}
@@ -45,12 +45,12 @@ func TestMountTableIsAskedForBySpreadWorkers(t *testing.T) {
 	if err := w.Sched.Run(30 * time.Second); err != nil {
 		t.Fatal(err)
 	}
-	if len(asked) < workers*8/10 {
-		t.Fatalf("%d requests in ten seconds from %d workers", len(asked), workers)
+	if len(requested) < workers*8/10 {
+		t.Fatalf("%d requests in ten seconds from %d workers", len(requested), workers)
 	}
-	slices.Sort(asked)
-	for i := range len(asked) - workers/4 {
-		if d := asked[i+workers/4] - asked[i]; d < time.Second {
+	slices.Sort(requested)
+	for i := range len(requested) - workers/4 {
+		if d := requested[i+workers/4] - requested[i]; d < time.Second {
 			t.Errorf("%d workers polled within %v", workers/4+1, d)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 // kept here, and the journal gets a file with its number.
 
 // pebbleStores holds the Pebble stores of a cluster's masters.
-type pebbles struct {
+type pebbleStores struct {
 	disks       map[*world.Node]*vfs.MemFS
 	open        map[*world.Node]*pebbleStore
 	checkpoints []*vfs.MemFS // each has one checkpoint, in checkpointDir
@@ -36,7 +36,7 @@ const (
 // pebbleStore is an inode store on a private file system.
 type pebbleStore struct {
 	inodestore.Store
-	all  *pebbles
+	all  *pebbleStores
 	node *world.Node
 	fs   *vfs.MemFS
 }
@@ -74,7 +74,7 @@ func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {
 }
 
 // crash reverts the store of a crashed node to its last synced state.
-func (p *pebbles) crash(n *world.Node) {
+func (p *pebbleStores) crash(n *world.Node) {
 	if s := p.open[n]; s != nil {
 		p.disks[n] = s.fs.CrashClone(vfs.CrashCloneCfg{})
 		delete(p.open, n)

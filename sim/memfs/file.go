@@ -12,7 +12,7 @@ import (
 // file is an open file or directory.
 type file struct {
 	n        *node // nil after Close, so that later use panics
-	at       int64
+	offset   int64
 	writable bool
 }
 
@@ -27,8 +27,8 @@ func (f *file) Close() error {
 
 // Read implements vfs.File.
 func (f *file) Read(p []byte) (int, error) {
-	n, err := f.ReadAt(p, f.at)
-	if f.at += int64(n); n > 0 {
+	n, err := f.ReadAt(p, f.offset)
+	if f.offset += int64(n); n > 0 {
 		return n, nil
 	}
 	return 0, err
@@ -52,8 +52,8 @@ func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 
 // Write implements vfs.File.
 func (f *file) Write(p []byte) (int, error) {
-	n, err := f.WriteAt(p, f.at)
-	f.at += int64(n)
+	n, err := f.WriteAt(p, f.offset)
+	f.offset += int64(n)
 	return n, err
 }
 

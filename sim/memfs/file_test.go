@@ -41,11 +41,11 @@ func readAll(t *testing.T, fs *FS, name string) []byte {
 
 // TestPackingPreservesCorruption checks that a flipped bit anywhere in generated content is read
 // back. Otherwise packing would hide bit rot and bugs that write wrong bytes.
-func TestPackingRepairsNothing(t *testing.T) {
+func TestPackingPreservesCorruption(t *testing.T) {
 	fs := New()
 	for _, size := range []int{7, 8, 9, maxSparseBytes, maxSparseBytes + 1} {
 		for at := range size {
-			data := content.Of("/f", 0).Make(size)
+			data := content.Of("/f", 0).Bytes(size)
 			data[at] ^= 1 << (at % 8)
 			create(t, fs, "f", data)
 			if !bytes.Equal(readAll(t, fs, "f"), data) {
@@ -58,7 +58,7 @@ func TestPackingRepairsNothing(t *testing.T) {
 // FuzzWrites checks that two writes to a node have the same result as on a byte slice, in every
 // encoding.
 func FuzzWrites(f *testing.F) {
-	generated := content.Of("/f", 0).Make(100)
+	generated := content.Of("/f", 0).Bytes(100)
 	f.Add(generated, uint16(0), generated[:50], uint16(0))
 	f.Add(generated, uint16(8), []byte{0}, uint16(9))
 	f.Add([]byte{1}, uint16(maxSparseBytes-1), []byte{2}, uint16(maxSparseBytes))

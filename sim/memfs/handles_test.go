@@ -56,10 +56,12 @@ func (p *process) step() (seen string, err error) {
 // TestHandlesMatchPebble checks that writes and syncs through open handles behave as in Pebble's
 // MemFS while names change. After each step it compares the crash state and verifies that earlier
 // copies are unchanged.
-func TestHandlesAsPebble(t *testing.T) {
+func TestHandlesMatchPebble(t *testing.T) {
 	for seed := range uint64(12) {
 		ours, theirs := New(), vfs.NewCrashableMem()
-		a, b := process{fs: ours, rng: rand.New(rand.NewPCG(seed, 2))}, process{fs: theirs, rng: rand.New(rand.NewPCG(seed, 2))}
+		a, b := process{fs: ours, rng: rand.New(rand.NewPCG(seed, 2))}, process{
+			fs: theirs, rng: rand.New(rand.NewPCG(seed, 2)),
+		}
 		copied := ours.Synced()
 		was := dump(t, copied, "/")
 		for i := range 120 {

@@ -69,7 +69,7 @@ func (fs *FS) parent(name string) (dir *node, base string, err error) {
 }
 
 // entryParent is like parent, but fails if the last component is empty.
-func (fs *FS) place(name string) (dir *node, base string, err error) {
+func (fs *FS) entryParent(name string) (dir *node, base string, err error) {
 	if dir, base, err = fs.parent(name); err == nil && base == "" {
 		err = pathError(name, os.ErrInvalid)
 	}
@@ -91,7 +91,7 @@ func (fs *FS) find(name string) (*node, error) {
 // Create implements vfs.FS. It always creates a new file; open handles keep referring to the old
 // one.
 func (fs *FS) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
-	dir, base, err := fs.place(name)
+	dir, base, err := fs.entryParent(name)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (fs *FS) Open(name string, _ ...vfs.OpenOption) (vfs.File, error) {
 
 // OpenReadWrite implements vfs.FS. It creates the file if necessary.
 func (fs *FS) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.OpenOption) (vfs.File, error) {
-	dir, base, err := fs.place(name)
+	dir, base, err := fs.entryParent(name)
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func (fs *FS) Link(oldname, newname string) error {
 	if err != nil {
 		return err
 	}
-	dir, base, err := fs.place(newname)
+	dir, base, err := fs.entryParent(newname)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (fs *FS) Remove(name string) error {
 
 // RemoveAll implements vfs.FS. A missing path is not an error.
 func (fs *FS) RemoveAll(name string) error {
-	dir, base, err := fs.place(name)
+	dir, base, err := fs.entryParent(name)
 	if err == nil {
 		dir.set(base, nil)
 	} else if !errors.Is(err, os.ErrNotExist) {
@@ -169,7 +169,7 @@ func (fs *FS) RemoveAll(name string) error {
 // Rename implements vfs.FS. It replaces any existing target. Unlike in Pebble's MemFS, a failed
 // rename keeps the old name.
 func (fs *FS) Rename(oldname, newname string) error {
-	from, oldBase, err := fs.place(oldname)
+	from, oldBase, err := fs.entryParent(oldname)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (fs *FS) Rename(oldname, newname string) error {
 		return pathError(oldname, os.ErrNotExist)
 	}
 	from.set(oldBase, nil) // unlink first, so that a directory cannot move into itself
-	to, newBase, err := fs.place(newname)
+	to, newBase, err := fs.entryParent(newname)
 	if err != nil {
 		to, newBase = from, oldBase
 	}
@@ -229,14 +229,14 @@ func (fs *FS) Lock(name string) (io.Closer, error) {
 
 // lock is a held entry of FS.locked.
 type lock struct {
-	among map[string]bool // nil after Close
-	name  string
+	locked map[string]bool // nil after Close
+	name   string
 }
 
 // Close releases the lock. It is idempotent.
 func (l *lock) Close() error {
-	delete(l.among, l.name)
-	l.among = nil
+	delete(l.locked, l.name)
+	l.locked = nil
 	return nil
 }
 

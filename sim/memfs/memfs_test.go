@@ -42,7 +42,7 @@ func dump(t *testing.T, fs vfs.FS, name string) string {
 func useFile(rng *rand.Rand, f vfs.File) (seen string) {
 	defer f.Close()
 	for range rng.IntN(4) {
-		p, at := content.ID(rng.Uint64()).Make(1+rng.IntN(1<<rng.IntN(13))), rng.Int64N(1<<rng.IntN(12))
+		p, at := content.ID(rng.Uint64()).Bytes(1+rng.IntN(1<<rng.IntN(13))), rng.Int64N(1<<rng.IntN(12))
 		if rng.IntN(2) == 0 {
 			p[rng.IntN(len(p))] ^= 1
 		}
@@ -98,7 +98,7 @@ func step(rng *rand.Rand, fs vfs.FS) (seen string, err error) {
 
 // TestMatchesPebble checks that random operations and crashes give the same results as on Pebble's
 // MemFS.
-func TestAsPebble(t *testing.T) {
+func TestMatchesPebble(t *testing.T) {
 	for seed := range uint64(100) {
 		ours, theirs := New(), vfs.NewCrashableMem()
 		a, b := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 1))
@@ -122,7 +122,7 @@ func TestAsPebble(t *testing.T) {
 // words.
 func TestPackedIsSmall(t *testing.T) {
 	var data, meta node
-	data.write(content.Of("/f", 0).Make(4096), 0)
+	data.write(content.Of("/f", 0).Bytes(4096), 0)
 	meta.write(bytes.Repeat([]byte{1}, 52), 512)
 	meta.write([]byte{1}, 1095)
 	if data.body != nil || meta.body != nil || len(data.packed) > 16 || len(meta.packed) > 96 {

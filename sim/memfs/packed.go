@@ -58,7 +58,7 @@ func (k packed) read(p []byte, offset int) {
 func (k packed) with(p []byte, offset int) (packed, bool) {
 	size := max(k.size(), offset+len(p))
 	out := binary.LittleEndian.AppendUint32(make([]byte, 1, 128), uint32(size))
-	if id, ok := content.Begins(p); ok && len(p) == size && size <= math.MaxInt32 && id.Wrong(p, 0) < 0 {
+	if id, ok := content.FromPrefix(p); ok && len(p) == size && size <= math.MaxInt32 && id.FirstMismatch(p, 0) < 0 {
 		out[0] = generated
 		return packed(binary.LittleEndian.AppendUint64(out, uint64(id))), true
 	}

@@ -9,21 +9,21 @@ import (
 
 // forEachFloat calls do with the JSON key and the settable value of every floating-point field in
 // v, including those in maps.
-func figures(at string, v reflect.Value, do func(name string, figure reflect.Value)) {
+func forEachFloat(at string, v reflect.Value, do func(name string, figure reflect.Value)) {
 	switch v.Kind() {
 	case reflect.Float64:
 		do(at, v)
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if key, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ","); key != "" {
-				figures(strings.TrimPrefix(at+"."+key, "."), v.Field(i), do)
+				forEachFloat(strings.TrimPrefix(at+"."+key, "."), v.Field(i), do)
 			}
 		}
 	case reflect.Map:
 		for _, key := range v.MapKeys() {
 			row := reflect.New(v.Type().Elem()).Elem()
 			row.Set(v.MapIndex(key))
-			figures(at+`["`+key.String()+`"]`, row, func(name string, figure reflect.Value) {
+			forEachFloat(at+`["`+key.String()+`"]`, row, func(name string, figure reflect.Value) {
 				put := func() { v.SetMapIndex(key, row) }
 				do(name, figure)
 				put()
@@ -34,16 +34,16 @@ func figures(at string, v reflect.Value, do func(name string, figure reflect.Val
 
 // TestEveryParameterIsValidated checks that Check rejects negative, infinite, NaN and huge values
 // for every parameter, and names the parameter. It finds new parameters by reflection.
-func TestEveryFigureIsChecked(t *testing.T) {
+func TestEveryParameterIsValidated(t *testing.T) {
 	names := map[string]bool{}
-	figures("", reflect.ValueOf(sample()).Elem(), func(name string, _ reflect.Value) { names[name] = true })
+	forEachFloat("", reflect.ValueOf(sample()).Elem(), func(name string, _ reflect.Value) { names[name] = true })
 	if len(names) < 40 {
 		t.Fatalf("found only %d parameters", len(names))
 	}
 	for name := range names {
 		for _, bad := range []float64{-1, math.Inf(1), math.Inf(-1), math.NaN(), 1e13} {
 			m := sample()
-			figures("", reflect.ValueOf(m).Elem(), func(this string, figure reflect.Value) {
+			forEachFloat("", reflect.ValueOf(m).Elem(), func(this string, figure reflect.Value) {
 				if this == name {
 					figure.SetFloat(bad)
 				}

@@ -80,12 +80,12 @@ const (
 // Check returns an error that lists all out-of-range values by their JSON keys. It does not check
 // whether the values are plausible.
 func (m *Model) Check() error {
-	c := &check{}
+	c := &validator{}
 	if m.Cores < 1 || m.Cores > maxCores {
-		c.wrong("cores", float64(m.Cores), fmt.Sprintf("1 to %d", maxCores))
+		c.fail("cores", float64(m.Cores), fmt.Sprintf("1 to %d", maxCores))
 	}
 	c.ns("latency_wait_ns", m.LatencyNs)
-	c.ns("turn_ns", m.TurnNs)
+	c.ns("turn_ns", m.WakeupNs)
 	c.ns("start_wait_ns", m.StartNs)
 	c.share("start_queue_share", m.StartShare)
 	c.ns("idle_ns", m.IdleNs)
@@ -114,8 +114,9 @@ func (m *Model) Check() error {
 		c.ns(at+"client_entry_ns", x.ClientEntryNs)
 		c.ns(at+"server_entry_ns", x.ServerEntryNs)
 	}
-	c.known("methods", slices.Sorted(maps.Keys(m.Methods)), nil)
-	c.known("operations", slices.Sorted(maps.Keys(m.Operations)), []string{Status, List, Create, Complete, Mkdir, Other})
+	c.tableKeys("methods", slices.Sorted(maps.Keys(m.Methods)), nil)
+	c.tableKeys("operations", slices.Sorted(maps.Keys(m.Operations)),
+		[]string{Status, List, Create, Complete, Mkdir, Other})
 	c.ns("journal.entry_ns", m.Journal.EntryNs)
 	c.ns("journal.sync_wait_ns", m.Journal.SyncNs)
 	c.ns("disk.create_ns", m.Disk.CreateNs)
@@ -124,7 +125,7 @@ func (m *Model) Check() error {
 	c.ns("disk.sync_wait_ns", m.Disk.SyncNs)
 	c.spread("disk.sync_spread", m.Disk.SyncSpread)
 	if r := m.Disk.BytesPerSecond; !(r >= 1 && r <= maxRate) {
-		c.wrong("disk.write_bytes_per_second", r, fmt.Sprintf("1 to %g", maxRate))
+		c.fail("disk.write_bytes_per_second", r, fmt.Sprintf("1 to %g", maxRate))
 	}
 	c.ns("store.open_ns", m.Store.OpenNs)
 	c.ns("store.read_kib_ns", m.Store.ReadKiBNs)
@@ -136,30 +137,30 @@ func (m *Model) Check() error {
 }
 
 // validator accumulates validation errors.
-type check struct{ err error }
+type validator struct{ err error }
 
-func (c *check) wrong(key string, value float64, want string) {
+func (c *validator) fail(key string, value float64, want string) {
 	c.err = errors.Join(c.err, fmt.Errorf("%s: %v, want %s", key, value, want))
 }
 
 // ns validates a duration in nanoseconds. Fractions are allowed, because per-KiB costs can be below
 // one.
-func (c *check) ns(key string, value float64) {
+func (c *validator) ns(key string, value float64) {
 	if !(value >= 0 && value <= maxNs) || math.IsNaN(value) {
-		c.wrong(key, value, fmt.Sprintf("0 to %g nanoseconds", maxNs))
+		c.fail(key, value, fmt.Sprintf("0 to %g nanoseconds", maxNs))
 	}
 }
 
 // spread validates a standard deviation. The negated comparison also rejects NaN.
-func (c *check) spread(key string, value float64) {
+func (c *validator) spread(key string, value float64) {
 	if !(value >= 0 && value <= maxSpread) {
-		c.wrong(key, value, fmt.Sprintf("0 to %v", maxSpread))
+		c.fail(key, value, fmt.Sprintf("0 to %v", maxSpread))
 	}
 }
 
 // tableKeys validates the keys of a table. They must include Other and, unless allowed is nil, be a
 // subset of allowed.
-func (c *check) known(key string, names, allowed []string) {
+func (c *validator) tableKeys(key string, names, allowed []string) {
 	if !slices.Contains(names, Other) {
 		c.err = errors.Join(c.err, fmt.Errorf("%s: missing the default entry %q", key, Other))
 	}
@@ -170,8 +171,8 @@ func (c *check) known(key string, names, allowed []string) {
 	}
 }
 
-func (c *check) share(name string, x float64) {
+func (c *validator) share(name string, x float64) {
 	if !(x >= 0 && x <= 1) {
-		c.wrong(name, x, "0 to 1")
+		c.fail(name, x, "0 to 1")
 	}
 }

@@ -39,18 +39,20 @@ type Model struct {
 	Time    time.Time `json:"time"`
 	Machine Machine   `json:"machine"`
 
-	Cores         int                  `json:"cores"`        // per machine
-	Slack         float64              `json:"slack"`        // see world.Machine
-	QueueSpread   float64              `json:"queue_spread"` // see world.Machine
-	SpinShare     float64              `json:"spin_share"`   // see world.Costs
-	LatencyNs     float64              `json:"latency_wait_ns"`
-	TurnNs        float64              `json:"turn_ns"`           // cost of waking a goroutine
-	StartNs       float64              `json:"start_wait_ns"`     // delay before a new goroutine runs
-	StartShare    float64              `json:"start_queue_share"` // fraction of the run-queue wait that is added to StartNs
-	IdleNs        float64              `json:"idle_ns"`           // cost of receiving a message while idle
-	SleepNs       float64              `json:"sleep_ns"`          // added to IdleNs after a long idle period
-	MessageSpread float64              `json:"message_spread"`    // standard deviation of the logarithm of message costs
-	Methods       map[string]Method    `json:"methods"`           // keyed by full method name; "other" is the default
+	Cores       int     `json:"cores"`        // per machine
+	Slack       float64 `json:"slack"`        // see world.Machine
+	QueueSpread float64 `json:"queue_spread"` // see world.Machine
+	SpinShare   float64 `json:"spin_share"`   // see world.Costs
+	LatencyNs   float64 `json:"latency_wait_ns"`
+	WakeupNs    float64 `json:"turn_ns"`       // cost of waking a goroutine
+	StartNs     float64 `json:"start_wait_ns"` // delay before a new goroutine runs
+	// Fraction of the run-queue wait that is added to StartNs.
+	StartShare float64 `json:"start_queue_share"`
+	IdleNs     float64 `json:"idle_ns"`  // cost of receiving a message while idle
+	SleepNs    float64 `json:"sleep_ns"` // added to IdleNs after a long idle period
+	// Standard deviation of the logarithm of message costs.
+	MessageSpread float64              `json:"message_spread"`
+	Methods       map[string]Method    `json:"methods"` // keyed by full method name; "other" is the default
 	Operations    map[string]Operation `json:"operations"`
 	Journal       Journal              `json:"journal"`
 	Disk          Disk                 `json:"disk"`
@@ -139,7 +141,7 @@ func (m *Model) operation(kind string) Operation {
 }
 
 // Wakeup implements world.Costs.
-func (m *Model) Turn() time.Duration { return time.Duration(m.TurnNs) }
+func (m *Model) Wakeup() time.Duration { return time.Duration(m.WakeupNs) }
 
 // Start implements world.Costs.
 func (m *Model) Start(queue time.Duration) time.Duration {
@@ -229,8 +231,14 @@ func (m *Model) NewMachine() *world.Machine {
 // DiskConfig returns the model's disk configuration. Free operations get one nanosecond, because
 // zero would select the default.
 func (m *Model) DiskConfig() world.DiskConfig {
-	return world.DiskConfig{Rate: m.Disk.BytesPerSecond, ReadRate: 1e15, Op: 1, Sync: max(time.Duration(m.Disk.SyncNs), 1), Spread: m.Disk.SyncSpread, Together: true,
-		CPU: world.DiskCPU{Create: time.Duration(m.Disk.CreateNs), KiB: time.Duration(m.Disk.WriteKiBNs), Sync: time.Duration(m.Disk.SyncCPUNs)}}
+	return world.DiskConfig{
+		Rate: m.Disk.BytesPerSecond, ReadRate: 1e15, Op: 1, Sync: max(time.Duration(m.Disk.SyncNs), 1),
+		Spread: m.Disk.SyncSpread, GroupCommit: true,
+		CPU: world.DiskCPU{
+			Create: time.Duration(m.Disk.CreateNs), KiB: time.Duration(m.Disk.WriteKiBNs),
+			Sync: time.Duration(m.Disk.SyncCPUNs),
+		},
+	}
 }
 
 // Topology returns a topology with the measured latency between all nodes.

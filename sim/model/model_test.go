@@ -16,16 +16,23 @@ import (
 // sample returns a model in which all parameters differ.
 func sample() *Model {
 	return &Model{
-		Version: Version, Commit: "abc", Time: time.Unix(1_700_000_000, 0).UTC(), Machine: Machine{CPU: "c", Memory: "m", Kernel: "k", Go: "g"},
-		Cores: 2, LatencyNs: 1, TurnNs: 2, StartNs: 3, StartShare: 0.5, IdleNs: 26, SleepNs: 28, MessageSpread: 0.25,
+		Version: Version, Commit: "abc", Time: time.Unix(1_700_000_000, 0).UTC(),
+		Machine: Machine{CPU: "c", Memory: "m", Kernel: "k", Go: "g"},
+		Cores:   2, LatencyNs: 1, WakeupNs: 2, StartNs: 3, StartShare: 0.5, IdleNs: 26, SleepNs: 28,
+		MessageSpread: 0.25,
 		Methods: map[string]Method{
-			Other:  {Client: End{4, 5, 6}, Server: End{7, 8, 9}},
-			"/s/m": {Client: End{CallNs: 10, MessageNs: 100, KiBNs: 1000}, Server: End{CallNs: 20, MessageNs: 200, KiBNs: 2000}},
+			Other: {Client: End{4, 5, 6}, Server: End{7, 8, 9}},
+			"/s/m": {
+				Client: End{CallNs: 10, MessageNs: 100, KiBNs: 1000},
+				Server: End{CallNs: 20, MessageNs: 200, KiBNs: 2000},
+			},
 		},
-		Operations: map[string]Operation{Other: {10, 11, 12, 13}, Status: {ClientNs: 1e4, ServerNs: 2e4}, List: {ClientEntryNs: 7, ServerEntryNs: 9}},
-		Journal:    Journal{14, 15},
-		Disk:       Disk{CreateNs: 16, WriteKiBNs: 17, SyncCPUNs: 18, SyncNs: 19, SyncSpread: 0.5, BytesPerSecond: 20},
-		Store:      Store{21, 22, 23, 24, 25, 27},
+		Operations: map[string]Operation{
+			Other: {10, 11, 12, 13}, Status: {ClientNs: 1e4, ServerNs: 2e4}, List: {ClientEntryNs: 7, ServerEntryNs: 9},
+		},
+		Journal: Journal{14, 15},
+		Disk:    Disk{CreateNs: 16, WriteKiBNs: 17, SyncCPUNs: 18, SyncNs: 19, SyncSpread: 0.5, BytesPerSecond: 20},
+		Store:   Store{21, 22, 23, 24, 25, 27},
 	}
 }
 
@@ -47,7 +54,8 @@ func TestFile(t *testing.T) {
 	if err != nil || !bytes.Equal(text, again) {
 		t.Errorf("the round trip changed the model: %v\n%s", err, again)
 	}
-	if m.Disk.SyncSpread != 0.5 || m.Store.CommitNs != 25 || m.Methods["/s/m"].Server.KiBNs != 2000 || !m.Time.Equal(sample().Time) {
+	if m.Disk.SyncSpread != 0.5 || m.Store.CommitNs != 25 || m.Methods["/s/m"].Server.KiBNs != 2000 ||
+		!m.Time.Equal(sample().Time) {
 		t.Errorf("read back: %+v", m)
 	}
 	if _, err := Load(path + "x"); err == nil || !strings.Contains(err.Error(), "calibrate") {
@@ -56,7 +64,7 @@ func TestFile(t *testing.T) {
 }
 
 // modifiedSample returns the JSON of the sample model after applying change.
-func changed(t testing.TB, change func(m map[string]any)) []byte {
+func modifiedSample(t testing.TB, change func(m map[string]any)) []byte {
 	t.Helper()
 	text, err := sample().Encode()
 	if err != nil {
@@ -77,7 +85,7 @@ func part(m map[string]any, key string) map[string]any { return m[key].(map[stri
 
 // TestParseErrors checks that Parse rejects invalid input with an error that identifies the
 // problem.
-func TestRefused(t *testing.T) {
+func TestParseErrors(t *testing.T) {
 	text, _ := sample().Encode()
 	for _, c := range []struct {
 		name string
@@ -88,13 +96,18 @@ func TestRefused(t *testing.T) {
 		{"other text", []byte("hello"), []string{"JSON"}},
 		{"a list", []byte("[]"), []string{"JSON"}},
 		{"no version", []byte("{}"), []string{"version", "calibrate again"}},
-		{"another version", changed(t, func(m map[string]any) { m["version"] = 1; m["new"] = 1 }), []string{"version is not 2"}},
-		{"unknown key", changed(t, func(m map[string]any) { m["corse"] = 1 }), []string{"corse"}},
-		{"unknown key inside", changed(t, func(m map[string]any) { part(m, "disk")["sync"] = 1 }), []string{"sync"}},
-		{"wrong kind", changed(t, func(m map[string]any) { m["cores"] = "two" }), []string{"cores"}},
+		{"another version", modifiedSample(t, func(m map[string]any) {
+			m["version"] = 1
+			m["new"] = 1
+		}), []string{"version is not 2"}},
+		{"unknown key", modifiedSample(t, func(m map[string]any) { m["corse"] = 1 }), []string{"corse"}},
+		{"unknown key inside", modifiedSample(t, func(m map[string]any) {
+			part(m, "disk")["sync"] = 1
+		}), []string{"sync"}},
+		{"wrong kind", modifiedSample(t, func(m map[string]any) { m["cores"] = "two" }), []string{"cores"}},
 		{"two values", append(text, text...), []string{"after top-level value"}},
 		{"too large", bytes.Repeat([]byte(" "), maxFileBytes+1), []string{"bytes"}},
-		{"all wrong at once", changed(t, func(m map[string]any) {
+		{"all wrong at once", modifiedSample(t, func(m map[string]any) {
 			m["cores"], m["turn_ns"], m["latency_wait_ns"], m["start_wait_ns"] = 0, -1, 2e9, -3
 			m["idle_ns"], m["message_spread"], m["start_queue_share"] = -1, -1, 2
 			part(m, "disk")["write_bytes_per_second"] = 0
@@ -104,13 +117,19 @@ func TestRefused(t *testing.T) {
 			part(m, "journal")["entry_ns"] = -1
 			part(part(part(m, "methods"), "/s/m"), "server")["kib_ns"] = -1
 			part(part(m, "operations"), "list")["client_entry_ns"] = -1
-		}), []string{"cores: 0", "turn_ns: -1", "latency_wait_ns", "start_wait_ns", "idle_ns", "start_queue_share: 2", "message_spread: -1", "write_bytes_per_second", "sync_spread", "disk.sync_wait_ns",
-			"store.open_ns", "journal.entry_ns", `methods["/s/m"].server.kib_ns`, `operations["list"].client_entry_ns`}},
-		{"no others", changed(t, func(m map[string]any) {
+		}), []string{
+			"cores: 0", "turn_ns: -1", "latency_wait_ns", "start_wait_ns", "idle_ns", "start_queue_share: 2",
+			"message_spread: -1", "write_bytes_per_second", "sync_spread", "disk.sync_wait_ns",
+			"store.open_ns", "journal.entry_ns", `methods["/s/m"].server.kib_ns`,
+			`operations["list"].client_entry_ns`,
+		}},
+		{"no others", modifiedSample(t, func(m map[string]any) {
 			delete(part(m, "methods"), Other)
 			delete(part(m, "operations"), Other)
 		}), []string{`methods: missing the default entry "other"`, `operations: missing the default entry "other"`}},
-		{"no such operation", changed(t, func(m map[string]any) { part(m, "operations")["stats"] = map[string]any{} }), []string{`"stats"`, "status"}},
+		{"no such operation", modifiedSample(t, func(m map[string]any) {
+			part(m, "operations")["stats"] = map[string]any{}
+		}), []string{`"stats"`, "status"}},
 	} {
 		_, err := Parse(c.text)
 		for _, want := range c.says {
@@ -135,8 +154,10 @@ func TestCharges(t *testing.T) {
 	}{
 		{"client opens a stream", world.Message{Method: "/s/m"}, 10},
 		{"server opens a stream", world.Message{Method: "/s/m", Server: true}, 20},
-		{"2 KiB from the client", world.Message{Method: "/s/m", Sends: true, Bytes: 2048, Body: &proto.ReadRequest{}}, 2100},
-		{"2 KiB at the server", world.Message{Method: "/s/m", Server: true, Bytes: 2048, Body: &proto.ReadRequest{}}, 4200},
+		{"2 KiB from the client",
+			world.Message{Method: "/s/m", Sends: true, Bytes: 2048, Body: &proto.ReadRequest{}}, 2100},
+		{"2 KiB at the server",
+			world.Message{Method: "/s/m", Server: true, Bytes: 2048, Body: &proto.ReadRequest{}}, 4200},
 		{"another method", world.Message{Method: "/s/n", Server: true, Bytes: 1024, Body: &proto.ReadRequest{}}, 17},
 		{"operations at the client", world.Message{Method: "/s/m", Sends: true, Body: two}, 100 + 1e4 + 10},
 		{"operations at the server", world.Message{Method: "/s/m", Server: true, Body: two}, 200 + 2e4 + 11},
@@ -147,10 +168,12 @@ func TestCharges(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
-	if m.Turn() != 2 || m.Start(8) != 7 || m.Idle(0) != 26 || m.Idle(time.Millisecond) != 26+28 || m.Spread() != 0.25 || m.Topology().Rack != 1 || m.Topology().Far != 1 {
+	if m.Wakeup() != 2 || m.Start(8) != 7 || m.Idle(0) != 26 || m.Idle(time.Millisecond) != 26+28 ||
+		m.Spread() != 0.25 || m.Topology().Rack != 1 || m.Topology().Far != 1 {
 		t.Error("wrong wakeup, start, idle or latency cost")
 	}
-	if d := m.DiskConfig(); d.Sync != 19 || d.Rate != 20 || d.Spread != 0.5 || !d.Together || d.CPU != (world.DiskCPU{Create: 16, KiB: 17, Sync: 18}) {
+	if d := m.DiskConfig(); d.Sync != 19 || d.Rate != 20 || d.Spread != 0.5 || !d.GroupCommit ||
+		d.CPU != (world.DiskCPU{Create: 16, KiB: 17, Sync: 18}) {
 		t.Errorf("disk %+v", d)
 	}
 }
@@ -158,7 +181,8 @@ func TestCharges(t *testing.T) {
 // TestKinds checks that Kind distinguishes the separately calibrated operations.
 func TestKinds(t *testing.T) {
 	for want, op := range map[string]*proto.Operation{
-		Status: {Kind: &proto.Operation_GetStatus{}}, List: {Kind: &proto.Operation_ListStatus{}}, Mkdir: {Kind: &proto.Operation_MakeDirectory{}},
+		Status: {Kind: &proto.Operation_GetStatus{}}, List: {Kind: &proto.Operation_ListStatus{}},
+		Mkdir:  {Kind: &proto.Operation_MakeDirectory{}},
 		Create: {Kind: &proto.Operation_CreateFile{}}, Complete: {Kind: &proto.Operation_CompleteFile{}}, Other: {},
 	} {
 		if got := Kind(op); got != want {
@@ -175,7 +199,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Add(text)
 	f.Add([]byte(`{"version":2}`))
-	f.Add(changed(f, func(m map[string]any) { m["turn_ns"] = 1e300 }))
+	f.Add(modifiedSample(f, func(m map[string]any) { m["turn_ns"] = 1e300 }))
 	f.Add([]byte(`{"version":2,"version":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		m, err := Parse(text)

@@ -9,7 +9,7 @@ import (
 // file's content is a function of its original path and its write number, so any range can be
 // verified without storing it. This detects bytes of another file or an older write as well as
 // corruption.
-type Contents struct{ Book *Book }
+type Contents struct{ Log *Log }
 
 // Content identifies the data of one write.
 type Content struct {
@@ -22,13 +22,13 @@ type Content struct {
 func (c Content) ID() content.ID { return content.Of(string(c.Name), c.Write) }
 
 // Bytes returns the whole content.
-func (c Content) Bytes() []byte { return c.ID().Make(int(c.Size)) }
+func (c Content) Bytes() []byte { return c.ID().Bytes(int(c.Size)) }
 
 // FirstMismatch compares got, the result of reading want bytes at offset, with the content. It
 // returns the file offset of the first difference, or -1. If the length is wrong, the difference is
 // at the end of the shorter one.
-func (c Content) Differs(got []byte, offset, want int64) int64 {
-	if at := c.ID().Wrong(got, offset); at >= 0 {
+func (c Content) FirstMismatch(got []byte, offset, want int64) int64 {
+	if at := c.ID().FirstMismatch(got, offset); at >= 0 {
 		return offset + int64(at)
 	}
 	if expected := max(min(want, c.Size-offset), 0); int64(len(got)) != expected {
@@ -38,10 +38,37 @@ func (c Content) Differs(got []byte, offset, want int64) int64 {
 }
 
 // CheckRead checks a successful read of want bytes at offset, and reports whether it was correct.
-func (o Contents) Read(who int, p dfs.Path, c Content, got []byte, offset, want int64) bool {
-	at := c.Differs(got, offset, want)
+func (o Contents) CheckRead(client int, p dfs.Path, c Content, got []byte, offset, want int64) bool {
+	at := c.FirstMismatch(got, offset, want)
 	if at >= 0 {
-		o.Book.Violation("contents", "client %d: %s has wrong bytes from offset %d: read %d bytes at %d of %d, expected write %d of %s", who, p, at, len(got), offset, c.Size, c.Write, c.Name)
+		o.Log.Report("contents",
+			"client %d: %s has wrong bytes from offset %d: read %d bytes at %d of %d, expected write %d of %s",
+			client, p, at, len(got), offset, c.Size, c.Write, c.Name)
 	}
 	return at < 0
+}
+
+// Versions checks that each write increments a file's version exactly once, which is the only way
+// to detect a duplicated overwrite. The version must grow by at least the number of acknowledged
+// writes, and by at most the number of started writes.
+type Versions struct{ Log *Log }
+
+// WriteCount counts the writes to a file since its first observed version.
+type WriteCount struct {
+	First                 uint32 // the first observed version, or 0
+	Acknowledged, Started uint32 // writes since then
+}
+
+// Check checks a version that was observed while no write was in progress. The first observation
+// sets the baseline.
+func (o Versions) Check(client int, p dfs.Path, c *WriteCount, version uint32) {
+	if c.First == 0 {
+		c.First, c.Acknowledged, c.Started = version, 0, 0
+		return
+	}
+	if version < c.First+c.Acknowledged || version > c.First+c.Started {
+		o.Log.Report("versions",
+			"client %d: %s has version %d; it started at %d, and %d of %d later writes were acknowledged",
+			client, p, version, c.First, c.Acknowledged, c.Started)
+	}
 }

@@ -8,15 +8,15 @@ import (
 )
 
 func convergence() Convergence {
-	return Convergence{&Book{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
+	return Convergence{&Log{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
 }
 
 // TestJobsConverge checks that faults excuse a failed job, but not one that never finishes.
 func TestJobsConverge(t *testing.T) {
 	for _, test := range []struct {
-		state        string
-		ended, quiet bool
-		violations   int
+		state            string
+		ended, faultFree bool
+		violations       int
 	}{
 		{"done", true, true, 0},
 		{"failed", true, false, 0},
@@ -25,8 +25,8 @@ func TestJobsConverge(t *testing.T) {
 		{"not submitted", false, false, 1},
 	} {
 		o := convergence()
-		if o.Job("load /x", test.state, test.ended, test.quiet); o.Book.Count != test.violations {
-			t.Errorf("%+v: %v", test, o.Book.Told)
+		if o.CheckJob("load /x", test.state, test.ended, test.faultFree); o.Log.Count != test.violations {
+			t.Errorf("%+v: %v", test, o.Log.Recorded)
 		}
 	}
 }
@@ -42,9 +42,10 @@ func TestReplicasConverge(t *testing.T) {
 		{2, 2, 2, 0},
 	} {
 		o := convergence()
-		o.Replicas([]*dfs.FileStatus{s}, map[dfs.BlockID]int{{File: s.File()}: test.first, {File: s.File(), Index: 1}: test.last}, test.workers)
-		if o.Book.Count != test.violations {
-			t.Errorf("%+v: %v", test, o.Book.Told)
+		o.CheckReplicas([]*dfs.FileStatus{s},
+			map[dfs.BlockID]int{{File: s.File()}: test.first, {File: s.File(), Index: 1}: test.last}, test.workers)
+		if o.Log.Count != test.violations {
+			t.Errorf("%+v: %v", test, o.Log.Recorded)
 		}
 	}
 }

@@ -15,8 +15,8 @@ type Durability struct {
 	hits    map[dfs.FileVersion][]hit
 }
 
-// Disk identifies the contents of a worker's disk. It changes with a wipe, and moves with the contents
-// when an operator attaches them to another worker.
+// Disk identifies the contents of a worker's disk. It changes with a wipe, and moves with the
+// contents when an operator attaches them to another worker.
 type Disk int
 
 // Layout describes how a file version is divided into blocks.
@@ -46,7 +46,7 @@ type hit struct {
 }
 
 // RecordHolder records that a disk holds a block.
-func (o *Durability) Held(b dfs.BlockID, d Disk) {
+func (o *Durability) RecordHolder(b dfs.BlockID, d Disk) {
 	if o.holders == nil {
 		o.holders = map[dfs.BlockID][]Disk{}
 	}
@@ -60,7 +60,7 @@ func (o *Durability) Holders(b dfs.BlockID) []Disk { return o.holders[b] }
 
 // RecordHit records that a fault destroyed or corrupted the range [from, to) of a file version on a
 // disk.
-func (o *Durability) Hit(f dfs.FileVersion, d Disk, from, to int64) {
+func (o *Durability) RecordHit(f dfs.FileVersion, d Disk, from, to int64) {
 	if o.hits == nil {
 		o.hits = map[dfs.FileVersion][]hit{}
 	}
@@ -96,17 +96,18 @@ func (o *Durability) HitDisks(f dfs.FileVersion, from, to int64) (disks []Disk) 
 // ExcusedBlocks returns the blocks whose loss is explained by faults. For such a block, every known
 // holder was hit or is listed in unavailable, and those disks number at least replicas. The second
 // condition covers holders that could not be observed because their worker was down.
-func (o *Durability) Lost(l Layout, copies int, away []Disk) (blocks []uint32) {
+func (o *Durability) ExcusedBlocks(l Layout, replicas int, unavailable []Disk) (blocks []uint32) {
 	for index := range l.Blocks() {
 		from, to := l.Span(index)
 		failed := o.HitDisks(l.File, from, to)
-		for _, d := range away {
+		for _, d := range unavailable {
 			if !slices.Contains(failed, d) {
 				failed = append(failed, d)
 			}
 		}
 		intact := func(d Disk) bool { return !slices.Contains(failed, d) }
-		if len(failed) >= max(copies, 1) && !slices.ContainsFunc(o.holders[dfs.BlockID{File: l.File, Index: index}], intact) {
+		if len(failed) >= max(replicas, 1) &&
+			!slices.ContainsFunc(o.holders[dfs.BlockID{File: l.File, Index: index}], intact) {
 			blocks = append(blocks, index)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // TestMutualExclusion checks that a second lock is a violation only if it conflicts with one that
 // is neither released nor lost.
-func TestExclusion(t *testing.T) {
+func TestMutualExclusion(t *testing.T) {
 	write, read := dfs.Lock{Exclusive: true, End: 9}, dfs.Lock{End: 9}
 	for name, c := range map[string]struct {
 		first, second  dfs.Lock
@@ -25,13 +25,13 @@ func TestExclusion(t *testing.T) {
 		"known to be lost":  {first: write, second: write, path: "/f", lost: true},
 		"released":          {first: write, second: write, path: "/f", released: true},
 	} {
-		o := Exclusion{Book: &Book{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
-		if release := o.Granted(&Holding{1, "/f", c.first, func() bool { return c.lost }}); c.released {
+		o := MutualExclusion{Log: &Log{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
+		if release := o.Granted(&HeldLock{1, "/f", c.first, func() bool { return c.lost }}); c.released {
 			release()
 		}
-		o.Granted(&Holding{2, c.path, c.second, func() bool { return false }})
-		if int(o.Book.Count) != c.want {
-			t.Errorf("%s: %d violations, want %d", name, o.Book.Count, c.want)
+		o.Granted(&HeldLock{2, c.path, c.second, func() bool { return false }})
+		if int(o.Log.Count) != c.want {
+			t.Errorf("%s: %d violations, want %d", name, o.Log.Count, c.want)
 		}
 	}
 }

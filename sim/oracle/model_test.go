@@ -15,17 +15,18 @@ import (
 func TestTreeAgainstMap(t *testing.T) {
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 5))
-		b, _ := newBook()
-		tree := Tree{Book: b, Who: 1}
+		b, _ := newLog()
+		tree := Tree{Log: b, Client: 1}
 		model := map[dfs.Path]uint64{} // write number of each file; 0 for a directory
 		fresh := 0
 		under := func() dfs.Path {
 			dirs := append([]dfs.Path{"/home"}, tree.Dirs()...)
 			fresh++
-			return dirs[r.IntN(len(dirs))].Join(strings.Repeat("n", 1+fresh%3) + string(rune('0'+fresh%10)) + string(rune('a'+fresh/10)))
+			return dirs[r.IntN(len(dirs))].Join(
+				strings.Repeat("n", 1+fresh%3) + string(rune('0'+fresh%10)) + string(rune('a'+fresh/10)))
 		}
 		move := func(from, to dfs.Path) {
-			tree.Moved(from, to)
+			tree.RecordRename(from, to)
 			for _, p := range slices.Collect(maps.Keys(model)) {
 				if from.Contains(p) {
 					v := model[p]
@@ -39,15 +40,15 @@ func TestTreeAgainstMap(t *testing.T) {
 			switch k := r.IntN(10); {
 			case k < 4 || len(files) == 0:
 				p := under()
-				tree.Wrote(p, file(p, uint64(fresh)))
+				tree.RecordWrite(p, file(p, uint64(fresh)))
 				model[p] = uint64(fresh)
 			case k == 4:
 				p := under()
-				tree.Made(p)
+				tree.RecordMkdir(p)
 				model[p] = 0
 			case k == 5:
 				p := files[r.IntN(len(files))]
-				tree.Gone(p)
+				tree.RecordRemove(p)
 				delete(model, p)
 			case k == 6:
 				move(files[r.IntN(len(files))], under())
@@ -58,7 +59,7 @@ func TestTreeAgainstMap(t *testing.T) {
 				move(dirs[r.IntN(len(dirs))], dfs.Path("/home/m"+string(rune('a'+fresh/10))+string(rune('0'+fresh%10))))
 			case k == 9 && len(dirs) > 0:
 				dir := dirs[r.IntN(len(dirs))]
-				tree.GoneBelow(dir)
+				tree.RecordRemoveAll(dir)
 				maps.DeleteFunc(model, func(p dfs.Path, _ uint64) bool { return dir.Contains(p) })
 			}
 			known := slices.Concat(tree.Files(), tree.Dirs())
@@ -79,12 +80,12 @@ func TestTreeAgainstMap(t *testing.T) {
 					names = append(names, p.Name())
 				}
 			}
-			tree.Listed(dir, names)
+			tree.CheckListing(dir, names)
 			expect(t, b, "correct listing")
-			tree.Listed(dir, append(names, "stranger"))
+			tree.CheckListing(dir, append(names, "stranger"))
 			expect(t, b, "one more", "has stranger")
 			if len(names) > 0 {
-				tree.Listed(dir, names[1:])
+				tree.CheckListing(dir, names[1:])
 				expect(t, b, "one less", "lacks "+names[0])
 			}
 		}

@@ -13,48 +13,50 @@ import (
 )
 
 // newLog returns a Log with a fixed clock, and a counter of its calls to Mix.
-func newBook() (b *Book, mixed *int) {
+func newLog() (b *Log, mixed *int) {
 	mixed = new(int)
-	return &Book{Now: func() time.Duration { return 7 * time.Second }, Mix: func(string) { *mixed++ }}, mixed
+	return &Log{Now: func() time.Duration { return 7 * time.Second }, Mix: func(string) { *mixed++ }}, mixed
 }
 
 // expect checks that the log has exactly one violation for each text, in order, and resets it.
-func expect(t *testing.T, b *Book, when string, texts ...string) {
+func expect(t *testing.T, b *Log, when string, texts ...string) {
 	t.Helper()
 	if b.Count != len(texts) {
-		t.Errorf("%s: %d violations %v, want %q", when, b.Count, b.Told, texts)
+		t.Errorf("%s: %d violations %v, want %q", when, b.Count, b.Recorded, texts)
 	}
 	for i, text := range texts {
-		if i < len(b.Told) && !strings.Contains(b.Told[i].String(), text) {
-			t.Errorf("%s: %q, want %q", when, b.Told[i], text)
+		if i < len(b.Recorded) && !strings.Contains(b.Recorded[i].String(), text) {
+			t.Errorf("%s: %q, want %q", when, b.Recorded[i], text)
 		}
 	}
-	b.Count, b.Told = 0, nil
+	b.Count, b.Recorded = 0, nil
 }
 
 func failed(kind dfs.Kind) error { return dfs.Errorf(kind, "test", "/x", "injected error") }
 
 // TestLog checks that all violations are counted and added to the history, and that the first
 // twenty are stored.
-func TestBook(t *testing.T) {
-	b, mixed := newBook()
-	heard := 0
-	b.Heard = func(Violation) { heard++ }
+func TestLog(t *testing.T) {
+	b, mixed := newLog()
+	callbacks := 0
+	b.OnViolation = func(Violation) { callbacks++ }
 	for i := range 50 {
-		b.Violation("test", "number %d", i)
+		b.Report("test", "number %d", i)
 	}
-	if b.Count != 50 || *mixed != 50 || heard != 50 || len(b.Told) != mostTold || b.Told[19].String() != "at 7s: test: number 19" {
-		t.Errorf("%d counted, %d in the history, %d callbacks, recorded %v", b.Count, *mixed, heard, b.Told)
+	if b.Count != 50 || *mixed != 50 || callbacks != 50 || len(b.Recorded) != maxRecorded ||
+		b.Recorded[19].String() != "at 7s: test: number 19" {
+		t.Errorf("%d counted, %d in the history, %d callbacks, recorded %v", b.Count, *mixed, callbacks, b.Recorded)
 	}
 }
 
 // TestContents checks that a read passes only if it has the bytes of the right write, offset and
 // length.
 func TestContents(t *testing.T) {
-	b, _ := newBook()
+	b, _ := newLog()
 	c := Content{Name: "/a/b", Write: 3, Size: 3000}
 	whole := c.Bytes()
-	if int64(len(whole)) != c.Size || c.ID() == (Content{Name: "/a/b", Write: 4}).ID() || c.ID() == (Content{Name: "/a/c", Write: 3}).ID() {
+	if int64(len(whole)) != c.Size || c.ID() == (Content{Name: "/a/b", Write: 4}).ID() ||
+		c.ID() == (Content{Name: "/a/c", Write: 3}).ID() {
 		t.Fatal("two writes have the same content")
 	}
 	damaged := slices.Clone(whole)
@@ -75,10 +77,10 @@ func TestContents(t *testing.T) {
 		{"wrong offset", whole[6:18], 5, 12, 5},
 		{"an older write", Content{Name: "/a/b", Write: 2, Size: 3000}.Bytes(), 0, 3000, 0},
 	} {
-		if at := c.Differs(tt.got, tt.offset, tt.want); (at < 0) != (tt.at < 0) || tt.at == 2999 && at != 2999 {
+		if at := c.FirstMismatch(tt.got, tt.offset, tt.want); (at < 0) != (tt.at < 0) || tt.at == 2999 && at != 2999 {
 			t.Errorf("%s: differs at %d, want %d", tt.when, at, tt.at)
 		}
-		right := Contents{b}.Read(4, "/now/here", c, tt.got, tt.offset, tt.want)
+		right := Contents{b}.CheckRead(4, "/now/here", c, tt.got, tt.offset, tt.want)
 		if right != (tt.at < 0) {
 			t.Errorf("%s: right %v", tt.when, right)
 		}
@@ -92,83 +94,89 @@ func TestContents(t *testing.T) {
 
 // TestExactlyOnce checks that errors that imply a second execution are violations, and that other
 // errors are not.
-func TestOnce(t *testing.T) {
-	b, _ := newBook()
-	for _, k := range []dfs.Kind{dfs.NotFound, dfs.AlreadyExists, dfs.Stale, dfs.NotEmpty, dfs.IsDirectory, dfs.NotDirectory} {
-		Once{b}.Changed(1, "rename", "/f", failed(k))
+func TestExactlyOnce(t *testing.T) {
+	b, _ := newLog()
+	for _, k := range []dfs.Kind{
+		dfs.NotFound, dfs.AlreadyExists, dfs.Stale, dfs.NotEmpty, dfs.IsDirectory, dfs.NotDirectory,
+	} {
+		ExactlyOnce{b}.Check(1, "rename", "/f", failed(k))
 		expect(t, b, k.String(), "once: client 1: rename of /f")
 	}
-	for _, err := range []error{nil, failed(dfs.DeadlineExceeded), failed(dfs.Unavailable), failed(dfs.SessionExpired), failed(dfs.NoSpace), errors.New("other")} {
-		Once{b}.Changed(1, "rename", "/f", err)
+	for _, err := range []error{
+		nil, failed(dfs.DeadlineExceeded), failed(dfs.Unavailable), failed(dfs.SessionExpired), failed(dfs.NoSpace),
+		errors.New("other"),
+	} {
+		ExactlyOnce{b}.Check(1, "rename", "/f", err)
 		expect(t, b, fmt.Sprint(err))
 	}
 }
 
 // TestRegisters checks that a read must return the latest value observed before it started, or a
 // newer one, and that the value of a failed write is always accepted.
-func TestBoards(t *testing.T) {
-	b, _ := newBook()
-	o := NewBoards(b, 2)
+func TestRegisters(t *testing.T) {
+	b, _ := newLog()
+	o := NewRegisters(b, 2)
 	write := func(err error) uint64 {
-		n, ok := o.Write(0)
-		if _, again := o.Write(0); again || !ok {
+		n, ok := o.BeginWrite(0)
+		if _, again := o.BeginWrite(0); again || !ok {
 			t.Fatalf("want exactly one write in progress; the first started: %v", ok)
 		}
-		o.Written(0, 3, n, err)
+		o.EndWrite(0, 3, n, err)
 		return n
 	}
-	early := o.Look(0, 9)
-	o.Missing(o.Look(0, 9), nil)
+	early := o.BeginRead(0, 9)
+	o.EndReadNotFound(o.BeginRead(0, 9), nil)
 	if n := write(nil) + write(nil); n != 3 {
 		t.Fatalf("the first two values sum to %d, want 3", n)
 	}
-	o.Saw(early, []byte("1")) // it started before both writes
+	o.EndRead(early, []byte("1")) // it started before both writes
 	expect(t, b, "before and during")
-	o.Saw(o.Look(0, 9), []byte("1"))
+	o.EndRead(o.BeginRead(0, 9), []byte("1"))
 	expect(t, b, "stale", "client 9: register 0 returned 1")
-	o.Saw(o.Look(0, 9), []byte("3"))
+	o.EndRead(o.BeginRead(0, 9), []byte("3"))
 	expect(t, b, "never written", "contains 3, but the last value written is 2")
-	o = NewBoards(b, 2)
+	o = NewRegisters(b, 2)
 	write(nil)
-	o.Saw(o.Look(0, 9), []byte("one"))
+	o.EndRead(o.BeginRead(0, 9), []byte("one"))
 	expect(t, b, "no number", `shows "one"`)
-	o.Missing(o.Look(0, 9), failed(dfs.NotFound))
+	o.EndReadNotFound(o.BeginRead(0, 9), failed(dfs.NotFound))
 	expect(t, b, "gone", "register 0 is missing")
 	open := write(failed(dfs.DeadlineExceeded))
 	write(nil)
-	o.Saw(o.Look(0, 9), fmt.Append(nil, open)) // the failed write took effect late
+	o.EndRead(o.BeginRead(0, 9), fmt.Append(nil, open)) // the failed write took effect late
 	expect(t, b, "value of a failed write")
-	o.Saw(o.Look(0, 9), []byte("1"))
+	o.EndRead(o.BeginRead(0, 9), []byte("1"))
 	expect(t, b, "older than the failed write", "shows 1")
-	if n, _ := o.Write(0); n != 4 {
+	if n, _ := o.BeginWrite(0); n != 4 {
 		t.Fatal("want value 4")
 	}
-	o.Saw(o.Look(0, 8), []byte("4")) // read before it is acknowledged
-	o.Saw(o.Look(0, 9), []byte("3"))
+	o.EndRead(o.BeginRead(0, 8), []byte("4")) // read before it is acknowledged
+	o.EndRead(o.BeginRead(0, 9), []byte("3"))
 	expect(t, b, "a later read returns an older value", "client 8 saw it")
-	for range maxOpen {
-		o.Written(0, 3, 4, failed(dfs.Unavailable))
+	for range maxIndeterminate {
+		o.EndWrite(0, 3, 4, failed(dfs.Unavailable))
 	}
-	if _, ok := o.Write(0); ok {
+	if _, ok := o.BeginWrite(0); ok {
 		t.Error("a register with many failed writes is still writable")
 	}
-	if o.InContent(0) || !o.InContent(1) || o.BoardPath(1) != "/boards/b1" || o.Len() != 2 {
+	if o.InContent(0) || !o.InContent(1) || o.Path(1) != "/boards/b1" || o.Len() != 2 {
 		t.Error("want one attribute register and one content register")
 	}
 }
 
 // TestVersions checks the lower and upper bounds on a file's version.
 func TestVersions(t *testing.T) {
-	b, _ := newBook()
-	c := Count{Begun: 2, Acknowledged: 1}
+	b, _ := newLog()
+	c := WriteCount{Started: 2, Acknowledged: 1}
 	for _, tt := range []struct {
 		version, acknowledged, begun uint32
 		right                        bool
-	}{{5, 0, 0, true}, {5, 0, 0, true}, {6, 0, 0, false}, {4, 0, 0, false}, {6, 1, 2, true}, {7, 1, 2, true}, {5, 1, 2, false}, {8, 1, 2, false}} {
+	}{{5, 0, 0, true}, {5, 0, 0, true}, {6, 0, 0, false}, {4, 0, 0, false}, {6, 1, 2, true}, {7, 1, 2, true},
+		{5, 1, 2, false}, {8, 1, 2, false}} {
 		if c.First != 0 {
-			c.Acknowledged, c.Begun = tt.acknowledged, tt.begun
+			c.Acknowledged, c.Started = tt.acknowledged, tt.begun
 		}
-		Versions{b}.Saw(1, "/f", &c, tt.version)
+		Versions{b}.Check(1, "/f", &c, tt.version)
 		if tt.right {
 			expect(t, b, fmt.Sprint(tt))
 		} else {
@@ -179,43 +187,44 @@ func TestVersions(t *testing.T) {
 
 // TestExclusiveCreates checks that two winners, a loser's content, and a conflict without a
 // competitor are all reported.
-func TestRaces(t *testing.T) {
-	b, _ := newBook()
-	o := NewRaces(b)
+func TestExclusiveCreates(t *testing.T) {
+	b, _ := newLog()
+	o := NewExclusiveCreates(b)
 	const p = dfs.Path("/races/1")
 	if o.Winner(p) != 0 {
 		t.Error("a file that was never created has a winner")
 	}
 	o.Begin(p)
-	o.Made(p, 1, failed(dfs.AlreadyExists))
+	o.End(p, 1, failed(dfs.AlreadyExists))
 	expect(t, b, "alone", "created twice by its only writer")
 	o.Begin(p)
-	o.Made(p, 2, nil)
-	o.Made(p, 1, failed(dfs.AlreadyExists))
-	o.Saw(3, p, o.Winner(p), 2)
-	o.Saw(3, p, 0, 1)
+	o.End(p, 2, nil)
+	o.End(p, 1, failed(dfs.AlreadyExists))
+	o.CheckRead(3, p, o.Winner(p), 2)
+	o.CheckRead(3, p, 0, 1)
 	expect(t, b, "one wins")
-	o.Saw(3, p, o.Winner(p), 1)
+	o.CheckRead(3, p, o.Winner(p), 1)
 	expect(t, b, "another's content", "has the content of client 1")
-	o.Saw(3, p, 0, 0)
+	o.CheckRead(3, p, 0, 0)
 	expect(t, b, "nobody's content", "has the content of client 0")
-	o.Made(p, 1, nil)
+	o.End(p, 1, nil)
 	expect(t, b, "a second winner", "by client 2 also succeeded")
 }
 
 // TestCapacityAndLeaks checks that values above the bound are reported and values at the bound are
 // not.
 func TestCapacityAndLeaks(t *testing.T) {
-	b, _ := newBook()
+	b, _ := newLog()
 	look := func(used int64) {
-		Capacity{b}.Look("w1", []*proto.TierInfo{{Name: "MEM", CapacityBytes: 5}, {Name: "SSD", CapacityBytes: 10, UsedBytes: used}})
+		Capacity{b}.Check("w1",
+			[]*proto.TierInfo{{Name: "MEM", CapacityBytes: 5}, {Name: "SSD", CapacityBytes: 10, UsedBytes: used}})
 	}
 	look(10)
 	look(0)
-	Leaks{b}.Left("claims", 3, 3)
+	Leaks{b}.Check("claims", 3, 3)
 	expect(t, b, "within")
 	look(11)
 	look(-1)
-	Leaks{b}.Left("claims", 4, 3)
+	Leaks{b}.Check("claims", 4, 3)
 	expect(t, b, "without", "SSD holds 11", "SSD holds -1", "leaks: 4 claims")
 }

@@ -12,7 +12,7 @@ func file(name dfs.Path, write uint64) *File {
 }
 
 // statusOf returns the expected status of f.
-func seen(f *File) *dfs.FileStatus {
+func statusOf(f *File) *dfs.FileStatus {
 	s := &dfs.FileStatus{Length: f.Size, Completed: true, Version: 1, Mode: f.Mode}
 	if f.Attribute != "" {
 		s.Xattr = map[string][]byte{AttributeName: []byte(f.Attribute)}
@@ -22,70 +22,75 @@ func seen(f *File) *dfs.FileStatus {
 
 // TestTreeTracksMutations checks that the model follows writes, renames and removals, and keeps
 // paths in insertion order.
-func TestTreeFollows(t *testing.T) {
-	b, _ := newBook()
-	tree := Tree{Book: b, Who: 5}
-	tree.Made("/d")
-	tree.Made("/d/e")
+func TestTreeTracksMutations(t *testing.T) {
+	b, _ := newLog()
+	tree := Tree{Log: b, Client: 5}
+	tree.RecordMkdir("/d")
+	tree.RecordMkdir("/d/e")
 	for _, p := range []dfs.Path{"/a", "/d/b", "/d/e/c", "/da"} {
-		tree.Wrote(p, file(p, 1))
+		tree.RecordWrite(p, file(p, 1))
 	}
-	tree.Wrote("/a", file("/a", 2))
-	tree.Moved("/d", "/x")
+	tree.RecordWrite("/a", file("/a", 2))
+	tree.RecordRename("/d", "/x")
 	if want := []dfs.Path{"/a", "/da", "/x/b", "/x/e/c"}; !slices.Equal(tree.Files(), want) {
 		t.Errorf("files %v, want %v", tree.Files(), want)
 	}
-	if want := []dfs.Path{"/x", "/x/e"}; !slices.Equal(tree.Dirs(), want) || tree.File("/x/e/c").Name != "/d/e/c" || tree.File("/a").Write != 2 {
+	if want := []dfs.Path{"/x", "/x/e"}; !slices.Equal(tree.Dirs(), want) || tree.File("/x/e/c").Name != "/d/e/c" ||
+		tree.File("/a").Write != 2 {
 		t.Errorf("directories %v, want %v", tree.Dirs(), want)
 	}
-	tree.Moved("/a", "/da") // replaces another file
+	tree.RecordRename("/a", "/da") // replaces another file
 	if tree.Len() != 3 || tree.File("/da").Name != "/a" || tree.File("/a") != nil {
 		t.Errorf("after a rename over another: %v", tree.Files())
 	}
-	tree.Listed("/x", []string{"b", "e"})
-	tree.Listed("/x/e", []string{"c"})
+	tree.CheckListing("/x", []string{"b", "e"})
+	tree.CheckListing("/x/e", []string{"c"})
 	expect(t, b, "correct listings")
-	tree.Listed("/x", []string{"b", "z"})
+	tree.CheckListing("/x", []string{"b", "z"})
 	expect(t, b, "wrong listing", "listing of /x has z", "listing of /x lacks e")
-	went := tree.GoneBelow("/x")
-	if len(went) != 2 || tree.Len() != 1 || len(tree.Dirs()) != 0 {
-		t.Errorf("removed %v, left %v, %v", went, tree.Files(), tree.Dirs())
+	removed := tree.RecordRemoveAll("/x")
+	if len(removed) != 2 || tree.Len() != 1 || len(tree.Dirs()) != 0 {
+		t.Errorf("removed %v, left %v, %v", removed, tree.Files(), tree.Dirs())
 	}
-	tree.Gone("/never")
+	tree.RecordRemove("/never")
 }
 
 // TestIndeterminate checks that an indeterminate operation removes its paths and their ancestors
 // from the model, and excuses only those paths.
-func TestDoubts(t *testing.T) {
-	b, _ := newBook()
-	tree := Tree{Book: b}
-	tree.Made("/d")
-	tree.Made("/e")
+func TestIndeterminate(t *testing.T) {
+	b, _ := newLog()
+	tree := Tree{Log: b}
+	tree.RecordMkdir("/d")
+	tree.RecordMkdir("/e")
 	f := file("/d/f", 1)
-	tree.Wrote("/d/f", f)
-	tree.Wrote("/e/g", file("/e/g", 1))
-	tree.Doubt("rename", State{"/d/f": f, "/d/to": nil}, State{"/d/f": nil, "/d/to": f})
+	tree.RecordWrite("/d/f", f)
+	tree.RecordWrite("/e/g", file("/e/g", 1))
+	tree.RecordIndeterminate("rename", State{"/d/f": f, "/d/to": nil}, State{"/d/f": nil, "/d/to": f})
 	if tree.Len() != 1 || !slices.Equal(tree.Dirs(), []dfs.Path{"/e"}) {
 		t.Errorf("known paths: %v, %v", tree.Files(), tree.Dirs())
 	}
-	for p, want := range map[dfs.Path]bool{"/d/f": true, "/d/to": true, "/d": true, "/d/other": false, "/e": false, "/d/f/x": false} {
-		if tree.Doubtful(p) != want {
+	for p, want := range map[dfs.Path]bool{
+		"/d/f": true, "/d/to": true, "/d": true, "/d/other": false, "/e": false, "/d/f/x": false,
+	} {
+		if tree.IsIndeterminate(p) != want {
 			t.Errorf("%s is doubtful: %v", p, !want)
 		}
 	}
-	tree.DoubtTree("remove", "/e")
-	if tree.Len() != 0 || len(tree.Dirs()) != 0 || !tree.Doubtful("/e/any/thing") || tree.Doubtful("/ee") {
+	tree.RecordIndeterminateSubtree("remove", "/e")
+	if tree.Len() != 0 || len(tree.Dirs()) != 0 || !tree.IsIndeterminate("/e/any/thing") ||
+		tree.IsIndeterminate("/ee") {
 		t.Errorf("after an indeterminate subtree: %v, %v", tree.Files(), tree.Dirs())
 	}
-	tree.Listed("/", []string{"d", "e"})
+	tree.CheckListing("/", []string{"d", "e"})
 	expect(t, b, "indeterminate entries")
 	for _, tt := range []struct {
 		when  string
 		there []dfs.Path
 		right bool
-	}{{"before", []dfs.Path{"/d/f"}, true}, {"after", []dfs.Path{"/d/to"}, true}, {"both", []dfs.Path{"/d/f", "/d/to"}, false}, {"neither", nil, false}} {
-		for _, d := range tree.Doubts() {
-			tree.Settled(d, func(p dfs.Path, f *File) bool { return slices.Contains(tt.there, p) == (f != nil) })
+	}{{"before", []dfs.Path{"/d/f"}, true}, {"after", []dfs.Path{"/d/to"}, true},
+		{"both", []dfs.Path{"/d/f", "/d/to"}, false}, {"neither", nil, false}} {
+		for _, d := range tree.Indeterminates() {
+			tree.CheckResolved(d, func(p dfs.Path, f *File) bool { return slices.Contains(tt.there, p) == (f != nil) })
 		}
 		if tt.right {
 			expect(t, b, tt.when)
@@ -96,13 +101,13 @@ func TestDoubts(t *testing.T) {
 }
 
 // TestCheckStatus checks that each field of a status is verified.
-func TestTreeSaw(t *testing.T) {
-	b, _ := newBook()
-	tree := Tree{Book: b}
+func TestCheckStatus(t *testing.T) {
+	b, _ := newLog()
+	tree := Tree{Log: b}
 	f := file("/f", 1)
 	f.Mode, f.Attribute = 0o640, "7"
-	tree.Wrote("/f", f)
-	tree.Saw("/f", seen(f))
+	tree.RecordWrite("/f", f)
+	tree.CheckStatus("/f", statusOf(f))
 	expect(t, b, "correct status")
 	for when, harm := range map[string]func(*dfs.FileStatus){
 		"is a complete file": func(s *dfs.FileStatus) { s.Completed = false },
@@ -111,27 +116,27 @@ func TestTreeSaw(t *testing.T) {
 		`has attribute ""`:   func(s *dfs.FileStatus) { s.Xattr = nil },
 		"has version 2":      func(s *dfs.FileStatus) { s.Version++ },
 	} {
-		s := seen(f)
+		s := statusOf(f)
 		harm(s)
-		tree.Saw("/f", s)
+		tree.CheckStatus("/f", s)
 		expect(t, b, when, when)
 	}
-	tree.Lost("/f", failed(dfs.NotFound))
-	tree.Returned("/g", seen(f))
+	tree.ReportLost("/f", failed(dfs.NotFound))
+	tree.ReportResurrected("/g", statusOf(f))
 	expect(t, b, "lost and resurrected", "/f was acknowledged and is lost", "/g was removed but still exists")
 }
 
 // TestIndeterminateRename checks that a failed directory rename does not excuse a lost or
 // duplicated file.
-func TestFilesOfDoubtfulTrees(t *testing.T) {
-	b, _ := newBook()
-	tree := Tree{Book: b}
-	tree.Made("/d")
-	tree.Wrote("/d/f", file("/d/f", 1))
-	tree.DoubtMove("/d", "/e")
+func TestIndeterminateRename(t *testing.T) {
+	b, _ := newLog()
+	tree := Tree{Log: b}
+	tree.RecordMkdir("/d")
+	tree.RecordWrite("/d/f", file("/d/f", 1))
+	tree.RecordIndeterminateRename("/d", "/e")
 	settle := func(there ...dfs.Path) {
-		for _, d := range tree.Doubts() {
-			tree.Settled(d, func(p dfs.Path, f *File) bool { return slices.Contains(there, p) == (f != nil) })
+		for _, d := range tree.Indeterminates() {
+			tree.CheckResolved(d, func(p dfs.Path, f *File) bool { return slices.Contains(there, p) == (f != nil) })
 		}
 	}
 	settle("/d/f")

@@ -19,7 +19,10 @@ func Save(ctx context.Context, o scenario.Outcome) (saved.Run, error) {
 	if err != nil {
 		return saved.Run{}, err
 	}
-	r := saved.Run{Format: saved.Format, Version: saved.Version(), Name: o.Scenario.Name, Seed: o.Seed, Sort: o.Failure.Sort, Failure: o.Failure.What, Scenario: text}
+	r := saved.Run{
+		Format: saved.Format, Version: saved.Version(), Name: o.Scenario.Name, Seed: o.Seed, Kind: o.Failure.Kind,
+		Failure: o.Failure.Message, Scenario: text,
+	}
 	if o.Report != nil && ctx.Err() == nil {
 		r.History = o.Report.History
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-const text = "workers: 1\nclients: 2\nmasters: 1\nduration: 8s\nrate: 3\nfiles: 3\nfileSize: 1KB\nmix: {read: 1, write: 1}\n"
+const text = "workers: 1\nclients: 2\nmasters: 1\nduration: 8s\nrate: 3\nfiles: 3\nfileSize: 1KB\nmix: {read: 1, " +
+	"write: 1}\n"
 
 // run runs the small scenario and saves it.
 func run(t *testing.T, seed uint64) saved.Run {
@@ -24,7 +25,8 @@ func run(t *testing.T, seed uint64) saved.Run {
 	if err != nil || report.Operations() == 0 {
 		t.Fatal(err, report)
 	}
-	r, err := Save(t.Context(), scenario.Outcome{Seed: seed, Scenario: s, Report: report, Failure: scenario.Failure{Sort: "a", What: "b"}})
+	r, err := Save(t.Context(),
+		scenario.Outcome{Seed: seed, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "a", Message: "b"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +36,7 @@ func run(t *testing.T, seed uint64) saved.Run {
 // TestReplay checks that a replay reproduces the saved history.
 func TestReplay(t *testing.T) {
 	r := run(t, 7)
-	if r.Name != "small" || r.Seed != 7 || r.Sort != "a" || r.Failure != "b" || r.Version != saved.Version() {
+	if r.Name != "small" || r.Seed != 7 || r.Kind != "a" || r.Failure != "b" || r.Version != saved.Version() {
 		t.Errorf("%+v", r)
 	}
 	o, err := Run(t.Context(), r, scenario.Options{Seed: 99}, false)
@@ -45,11 +47,12 @@ func TestReplay(t *testing.T) {
 
 // TestReplayMismatch checks that a different code version is rejected unless anyVersion is set, and
 // that a different history or an invalid scenario is an error.
-func TestReplayOfAnother(t *testing.T) {
+func TestReplayMismatch(t *testing.T) {
 	r := run(t, 7)
 	other := r
 	other.Version = "older"
-	if o, err := Run(t.Context(), other, scenario.Options{}, false); !errors.Is(err, ErrOtherVersion) || o.Report != nil || !strings.Contains(err.Error(), "--any-version") {
+	if o, err := Run(t.Context(), other, scenario.Options{}, false); !errors.Is(err, ErrOtherVersion) ||
+		o.Report != nil || !strings.Contains(err.Error(), "--any-version") {
 		t.Errorf("%v, %+v", err, o)
 	}
 	other.History = "0"
@@ -63,12 +66,14 @@ func TestReplayOfAnother(t *testing.T) {
 	} {
 		other := r
 		change(&other)
-		if _, err := Run(t.Context(), other, scenario.Options{}, false); err == nil || !strings.Contains(err.Error(), "history") {
+		if _, err := Run(t.Context(), other, scenario.Options{}, false); err == nil ||
+			!strings.Contains(err.Error(), "history") {
 			t.Errorf("another %s: %v", name, err)
 		}
 	}
 	r.Scenario += "wrokers: 1\n"
-	if _, err := Run(t.Context(), r, scenario.Options{}, false); err == nil || !strings.Contains(err.Error(), "wrokers") {
+	if _, err := Run(t.Context(), r, scenario.Options{}, false); err == nil ||
+		!strings.Contains(err.Error(), "wrokers") {
 		t.Errorf("%v", err)
 	}
 }
@@ -83,7 +88,8 @@ func TestInterrupted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r, err := Save(ctx, scenario.Outcome{Scenario: s, Report: &scenario.Report{History: "1"}}); err != nil || r.History != "" {
+	if r, err := Save(ctx, scenario.Outcome{Scenario: s, Report: &scenario.Report{History: "1"}}); err != nil ||
+		r.History != "" {
 		t.Errorf("%v, %+v", err, r)
 	}
 	if _, err := Run(ctx, r, scenario.Options{}, false); !errors.Is(err, context.Canceled) {

@@ -36,7 +36,7 @@ type Run struct {
 	Seed    uint64 `yaml:"seed" json:"seed"`
 	History string `yaml:"history,omitempty" json:"history,omitempty"` // empty if the run was interrupted
 	// Failure kind: the oracle's name, or how the run ended.
-	Sort string `yaml:"sort,omitempty" json:"sort,omitempty"`
+	Kind string `yaml:"sort,omitempty" json:"sort,omitempty"`
 	// Failure message; empty if the run passed.
 	Failure string `yaml:"failure,omitempty" json:"failure,omitempty"`
 	Note    string `yaml:"note,omitempty" json:"note,omitempty"`
@@ -95,7 +95,7 @@ func Load(path string) (Run, error) {
 }
 
 // maxScenarioBytes limits the size of a scenario file.
-const mostText = 16 << 20
+const maxScenarioBytes = 16 << 20
 
 // read detects the encoding by the first byte: a trace is JSON, and a saved scenario never starts
 // with a brace.
@@ -108,12 +108,12 @@ func read(in io.Reader) (Run, error) {
 	if first[0] == '{' {
 		return readTrace(in)
 	}
-	text, err := io.ReadAll(io.LimitReader(in, mostText+1))
+	text, err := io.ReadAll(io.LimitReader(in, maxScenarioBytes+1))
 	if err != nil {
 		return Run{}, err
 	}
-	if len(text) > mostText {
-		return Run{}, fmt.Errorf("the file has more than %d bytes, too many for a scenario", mostText)
+	if len(text) > maxScenarioBytes {
+		return Run{}, fmt.Errorf("the file has more than %d bytes, too many for a scenario", maxScenarioBytes)
 	}
 	return parse(string(text))
 }
@@ -137,7 +137,8 @@ func readTrace(in io.Reader) (r Run, err error) {
 
 func (r Run) checkFormat() error {
 	if r.Format != Format {
-		return fmt.Errorf("the file has format %d, but this forebay-lab reads %d: use the version that wrote it (%s)", r.Format, Format, r.Version)
+		return fmt.Errorf("the file has format %d, but this forebay-lab reads %d: use the version that wrote it (%s)",
+			r.Format, Format, r.Version)
 	}
 	return nil
 }
@@ -176,7 +177,9 @@ func parse(text string) (r Run, err error) {
 // may give a different run. CheckHistory detects whether it actually did.
 func (r Run) Check(version string) error {
 	if r.Version != version {
-		return fmt.Errorf("the run was saved by forebay-lab %s, but this is %s, so the same seed may give a different run", r.Version, version)
+		return fmt.Errorf(
+			"the run was saved by forebay-lab %s, but this is %s, so the same seed may give a different run",
+			r.Version, version)
 	}
 	return nil
 }

@@ -12,9 +12,11 @@ import (
 	"testing"
 )
 
-var example = Run{Format: Format, Version: "0123456789ab", Name: "swarm-17", Seed: 1<<64 - 1, History: "00ff", Sort: "contents",
+var example = Run{
+	Format: Format, Version: "0123456789ab", Name: "swarm-17", Seed: 1<<64 - 1, History: "00ff", Kind: "contents",
 	Failure: "at 3s: contents: client 1: \"/f\": wrong # byte\nand a second line: {x}", Note: "dropped: all but one\n",
-	Scenario: "# a comment of the scenario's own\nmasters: 1\n\n# and one in between\nmix: {read: 1}\n"}
+	Scenario: "# a comment of the scenario's own\nmasters: 1\n\n# and one in between\nmix: {read: 1}\n",
+}
 
 // write writes text to a temporary file and returns its path.
 func write(t *testing.T, text string) string {
@@ -27,7 +29,7 @@ func write(t *testing.T, text string) string {
 }
 
 // TestBothEncodings checks that a saved run can be loaded from its own file and from a trace.
-func TestBothForms(t *testing.T) {
+func TestBothEncodings(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "dir", "run.yaml")
 	if err := example.Save(path); err != nil {
 		t.Fatal(err)
@@ -52,7 +54,7 @@ func TestBothForms(t *testing.T) {
 
 // TestHeaderIsComments checks that the header consists only of YAML comments, so that the file is a
 // valid scenario.
-func TestHeadIsComments(t *testing.T) {
+func TestHeaderIsComments(t *testing.T) {
 	var b bytes.Buffer
 	if err := example.Write(&b); err != nil {
 		t.Fatal(err)
@@ -69,22 +71,23 @@ func TestHeadIsComments(t *testing.T) {
 }
 
 // TestLoadErrors checks the error message for each kind of invalid file.
-func TestNoSavedRun(t *testing.T) {
+func TestLoadErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                          "the file is empty",
 		"masters: 3\n":              "sim run --scenario",
 		"# a comment\nmasters: 3\n": "sim run --scenario",
 		`{"traceEvents": []}`:       "not a saved run",
 		`{"forebay": 3}`:            `key "forebay"`,
-		`{"forebay": {"format": 2, "version": "abc"}}`:                               "has format 2, but this forebay-lab reads 1: use the version that wrote it (abc)",
-		"# forebay-lab run, format 9\n# other: keys\n\nx":                            "has format 9",
-		"# forebay-lab run, format one\n\nx":                                         "want a format number",
-		"# forebay-lab run, format 1\n# seed: -1\n\nx":                               "header: ",
-		"# forebay-lab run, format 1\n# sed: 1\n\nx":                                 "sed",
-		"# forebay-lab run, format 1\n# seed: 1\n\n" + strings.Repeat("x", mostText): "more than",
+		`{"forebay": {"format": 2, "version": "abc"}}`:                                       "has format 2, but this forebay-lab reads 1: use the version that wrote it (abc)",
+		"# forebay-lab run, format 9\n# other: keys\n\nx":                                    "has format 9",
+		"# forebay-lab run, format one\n\nx":                                                 "want a format number",
+		"# forebay-lab run, format 1\n# seed: -1\n\nx":                                       "header: ",
+		"# forebay-lab run, format 1\n# sed: 1\n\nx":                                         "sed",
+		"# forebay-lab run, format 1\n# seed: 1\n\n" + strings.Repeat("x", maxScenarioBytes): "more than",
 	} {
 		path := write(t, text)
-		if _, err := Load(path); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
+		if _, err := Load(path); err == nil || !strings.Contains(err.Error(), want) ||
+			!strings.Contains(err.Error(), path) {
 			t.Errorf("%.60q: %v, want %q", text, err, want)
 		}
 	}
@@ -94,17 +97,19 @@ func TestNoSavedRun(t *testing.T) {
 }
 
 // TestMismatchErrors checks that version and history mismatches name both values.
-func TestAnotherRun(t *testing.T) {
+func TestMismatchErrors(t *testing.T) {
 	if err := example.Check("0123456789ab"); err != nil {
 		t.Error(err)
 	}
-	if err := example.Check("ba9876543210"); err == nil || !strings.Contains(err.Error(), "0123456789ab") || !strings.Contains(err.Error(), "ba9876543210") {
+	if err := example.Check("ba9876543210"); err == nil || !strings.Contains(err.Error(), "0123456789ab") ||
+		!strings.Contains(err.Error(), "ba9876543210") {
 		t.Errorf("%v", err)
 	}
 	if err := example.CheckHistory("00ff"); err != nil {
 		t.Error(err)
 	}
-	if err := example.CheckHistory("00fe"); err == nil || !strings.Contains(err.Error(), "00fe") || !strings.Contains(err.Error(), "00ff") {
+	if err := example.CheckHistory("00fe"); err == nil || !strings.Contains(err.Error(), "00fe") ||
+		!strings.Contains(err.Error(), "00ff") {
 		t.Errorf("%v", err)
 	}
 	if err := (Run{}).CheckHistory("00fe"); err == nil || !strings.Contains(err.Error(), "interrupted") {

@@ -14,11 +14,13 @@ import (
 
 // TestCheckBlocks checks that checkBlocks passes on a healthy cluster, and reports orphaned blocks
 // and those of a dead worker.
-func TestBlocksAreJudged(t *testing.T) {
-	s := &Scenario{Name: "blocks", Masters: 1, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute, Rate: 1, FileSize: 5000,
-		Mix: map[string]int{"write": 1}, WorkerLostAfter: time.Hour}
+func TestCheckBlocks(t *testing.T) {
+	s := &Scenario{
+		Name: "blocks", Masters: 1, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute, Rate: 1, FileSize: 5000,
+		Mix: map[string]int{"write": 1}, WorkerLostAfter: time.Hour,
+	}
 	r := newRun(s, newWorld(t), Options{})
-	u := newUser(r, 0, r.w.NewNode("c1", r.cluster.Place(0)))
+	u := newUser(r, 0, r.w.NewNode("c1", r.cluster.NodeConfig(0)))
 	u.node.Go("user", func() {
 		if u.node.Sleep(context.Background(), warmUp) == nil && u.connect() {
 			for range 10 {
@@ -28,14 +30,15 @@ func TestBlocksAreJudged(t *testing.T) {
 	})
 	judged := func(there map[dfs.InodeID]uint32, want string) {
 		t.Helper()
-		r.book.Told, r.book.Count = nil, 0
-		ok(t, r.judgeBlocks(t.Context(), there))
-		if told := len(r.book.Told) > 0; told != (want != "") || told && !strings.Contains(r.book.Told[0].What, want) {
-			t.Errorf("%v, want %q", r.book.Told, want)
+		r.violations.Recorded, r.violations.Count = nil, 0
+		ok(t, r.checkBlocks(t.Context(), there))
+		if told := len(r.violations.Recorded) > 0; told != (want != "") ||
+			told && !strings.Contains(r.violations.Recorded[0].What, want) {
+			t.Errorf("%v, want %q", r.violations.Recorded, want)
 		}
 	}
 	ok(t, r.step(t.Context(), 10*time.Second))
-	n := len(r.held())
+	n := len(r.heldBlocks())
 	if n < 5 || n > 10 { // a TTL frees the replicas of some files
 		t.Fatalf("workers hold %d blocks for 10 files", n)
 	}
@@ -46,7 +49,7 @@ func TestBlocksAreJudged(t *testing.T) {
 }
 
 // TestSessionProbeExists checks that sessionEnds names a registered probe.
-func TestQuietRunsAreTold(t *testing.T) {
+func TestSessionProbeExists(t *testing.T) {
 	if !slices.Contains(host.Probes(), sessionEnds) {
 		t.Errorf("no probe %q", sessionEnds)
 	}

@@ -13,18 +13,21 @@ const fewReaders = "workers: 3\nclients: 2\nduration: 20s\nrate: 1\nfiles: 12\nm
 
 // TestConvergenceIsChecked checks that a run with a settle time waits for jobs and replicas, and
 // reports those that never complete.
-func TestConvergenceIsJudged(t *testing.T) {
+func TestConvergenceIsChecked(t *testing.T) {
 	for name, test := range map[string]struct{ text, want string }{
-		"a copy that is then moved":  {"fileSize: 1KiB\njobs: [{kind: copy, path: /shared, target: /a}, {at: 15s, kind: move, path: /a, target: /b}]", ""},
-		"replicas after a lost disk": {"fileSize: 1KiB\npolicies: [{pattern: /shared, replicas: 2}]\nfaults: [{at: 19s, kind: wipe-worker, for: 1s}]", ""},
-		"a job that cannot start":    {"jobs: [{kind: load, path: /nothing}]", "job load /nothing is not submitted"},
+		"a copy that is then moved": {"fileSize: 1KiB\njobs: [{kind: copy, path: /shared, target: /a}, {at: 15s, " +
+			"kind: move, path: /a, target: /b}]", ""},
+		"replicas after a lost disk": {"fileSize: 1KiB\npolicies: [{pattern: /shared, replicas: 2}]\nfaults: [{at: " +
+			"19s, kind: wipe-worker, for: 1s}]", ""},
+		"a job that cannot start": {"jobs: [{kind: load, path: /nothing}]", "job load /nothing is not submitted"},
 	} {
 		s, err := Parse([]byte(fewReaders + "masters: 1\nsettle: 1s\n" + test.text))
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := run1(t, s, 1)
-		if got := strings.Join(r.Violations, "\n"); (got == "") != (test.want == "") || !strings.Contains(got, test.want) || !r.Settled {
+		r := mustRun(t, s, 1)
+		if got := strings.Join(r.Violations, "\n"); (got == "") != (test.want == "") ||
+			!strings.Contains(got, test.want) || !r.Settled {
 			t.Errorf("%s: violations %q, want %q", name, got, test.want)
 		}
 	}
@@ -32,26 +35,28 @@ func TestConvergenceIsJudged(t *testing.T) {
 
 // TestCheckCopies checks that the output of a successful job is verified in the under store. No job
 // actually runs, so every expected file is missing.
-func TestCopiesAreRead(t *testing.T) {
+func TestCheckCopies(t *testing.T) {
 	for states, want := range map[[2]string]string{
 		{"done", "done"}:   "/b/0000/file-0000000",
 		{"done", "failed"}: "",
 		{"failed", "done"}: "",
 	} {
-		s, err := Parse([]byte(fewReaders + "jobs: [{kind: copy, path: /shared, target: /a}, {kind: move, path: /a, target: /b}]"))
+		s, err := Parse(
+			[]byte(fewReaders + "jobs: [{kind: copy, path: /shared, target: /a}, {kind: move, path: /a, target: /b}]"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		w := world.New(1)
 		r := newRun(s, w, Options{})
 		r.report.Jobs = []JobOutcome{{State: states[0]}, {State: states[1]}}
-		j := &judge{user: newUser(r, -1, w.NewNode("judge", world.NodeConfig{}))}
-		j.node.Go("judge", j.copied)
+		j := &checker{user: newUser(r, -1, w.NewNode("judge", world.NodeConfig{}))}
+		j.node.Go("judge", j.checkCopies)
 		if err := w.Sched.Run(time.Second); err != nil {
 			t.Error(err)
 		}
-		if (r.book.Count == 0) != (want == "") || want != "" && !strings.Contains(r.book.Told[0].String(), want) {
-			t.Errorf("%v: %v, want %q", states, r.book.Told, want)
+		if (r.violations.Count == 0) != (want == "") ||
+			want != "" && !strings.Contains(r.violations.Recorded[0].String(), want) {
+			t.Errorf("%v: %v, want %q", states, r.violations.Recorded, want)
 		}
 		w.Close()
 	}
@@ -59,7 +64,7 @@ func TestCopiesAreRead(t *testing.T) {
 
 // TestIneffectiveSettingsAreRejected checks that Parse rejects scenarios that would run but not do
 // what their author intended.
-func TestSlipsAreRefused(t *testing.T) {
+func TestIneffectiveSettingsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"faults: [{kind: cut-zone}]":                     `zone "" has no machines`,
 		"racks: 2\nfaults: [{kind: cut-zone, zone: z2}]": "want z0, z1, or more racks",
@@ -91,7 +96,7 @@ func TestSetFaults(t *testing.T) {
 
 // TestNetworkAndClockFaults checks that each fault takes effect and is fully undone, even when it
 // overlaps itself.
-func TestFaultsOfWaysAndClocks(t *testing.T) {
+func TestNetworkAndClockFaults(t *testing.T) {
 	for kind, lasts := range map[string]func(r *run) bool{
 		"lossy-network": func(r *run) bool { return r.w.Net.Loss > 0 },
 		"deaf-leader":   func(r *run) bool { return r.w.Net.IsCut("m2", "m1") && !r.w.Net.IsCut("m1", "m2") },

@@ -40,7 +40,8 @@ func TestEverythingIsDocumented(t *testing.T) {
 	}
 	keys = append(keys, operationNames()...)
 	for _, name := range append(keys, faultNames()...) {
-		if !strings.Contains(string(text), "`"+name+"`") && !strings.Contains(string(text), "{"+name+",") && !strings.Contains(string(text), ", "+name+"}") && !strings.Contains(string(text), ", "+name+",") {
+		if !strings.Contains(string(text), "`"+name+"`") && !strings.Contains(string(text), "{"+name+",") &&
+			!strings.Contains(string(text), ", "+name+"}") && !strings.Contains(string(text), ", "+name+",") {
 			t.Errorf("docs/guide/simulator.md does not mention %q", name)
 		}
 	}

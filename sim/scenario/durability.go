@@ -57,9 +57,9 @@ func (r *run) watchDisks() {
 				}
 				d.failed[f] = true
 			case data && h.Offset >= 0:
-				r.durable.Hit(f, r.disk(i), h.Offset, h.Offset+1)
+				r.durable.RecordHit(f, r.disk(i), h.Offset, h.Offset+1)
 			case ok: // the header and the checksums
-				r.durable.Hit(f, r.disk(i), 0, math.MaxInt64)
+				r.durable.RecordHit(f, r.disk(i), 0, math.MaxInt64)
 			}
 		})
 	}
@@ -75,7 +75,7 @@ func (r *run) forgetDiskErrors(worker int) {
 // destroyDisk stops a worker and wipes its disk. Everything that was on the disk counts as hit.
 func (r *run) destroyDisk(worker int) {
 	for _, f := range r.cluster.OnDisk(worker) {
-		r.durable.Hit(f, r.disk(worker), 0, math.MaxInt64)
+		r.durable.RecordHit(f, r.disk(worker), 0, math.MaxInt64)
 	}
 	r.replaceDisk(worker)
 }
@@ -110,10 +110,10 @@ func (r *run) blockOn(worker int, b dfs.BlockID) (held, protected bool) {
 }
 
 // recordHolders records the running workers that hold a block.
-func (r *run) noteHolders(b dfs.BlockID) {
+func (r *run) recordHolders(b dfs.BlockID) {
 	for i := range r.cluster.Workers {
 		if held, _ := r.blockOn(i, b); held {
-			r.durable.Held(b, r.disk(i))
+			r.durable.RecordHolder(b, r.disk(i))
 		}
 	}
 }
@@ -121,21 +121,21 @@ func (r *run) noteHolders(b dfs.BlockID) {
 // recordAcknowledged records the version and the holders of a file whose write has just returned,
 // and checks the number of replicas. It must run before any other goroutine does, because a replica
 // that arrives even a moment later was acknowledged too early.
-func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
+func (u *user) recordAcknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 	r := u.r
 	f.Layout = oracle.Layout{File: s.File(), Length: f.Size, BlockSize: s.BlockSize}
-	if f.Count.First == 0 {
-		f.Count = oracle.Count{First: s.Version}
-	} else if r.cluster.Recovered() && s.Version > f.Count.First+1000 { // a new generation skips versions
-		f.Count = oracle.Count{First: s.Version - 1, Begun: 1}
+	if f.Writes.First == 0 {
+		f.Writes = oracle.WriteCount{First: s.Version}
+	} else if r.cluster.Recovered() && s.Version > f.Writes.First+1000 { // a new generation skips versions
+		f.Writes = oracle.WriteCount{First: s.Version - 1, Started: 1}
 	}
-	if f.Through() {
+	if f.WrittenThrough() {
 		return
 	}
 	for index := range f.Layout.Blocks() {
 		b := dfs.BlockID{File: s.File(), Index: index}
-		r.noteHolders(b)
-		if len(r.durable.Holders(b)) >= f.Copies {
+		r.recordHolders(b)
+		if len(r.durable.Holders(b)) >= f.Replicas {
 			continue
 		}
 		// A fault may have hidden or destroyed a replica between the worker's response and the
@@ -143,33 +143,34 @@ func (u *user) acknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 		from, to := f.Layout.Span(index)
 		copies := r.durable.HitDisks(b.File, from, to)
 		for i := range r.cluster.Workers {
-			hidden := (r.cluster.Worker(i) == nil || r.unreadable(i, b.File)) && slices.Contains(r.cluster.OnDisk(i), b.File)
+			hidden := (r.cluster.Worker(i) == nil || r.unreadable(i, b.File)) &&
+				slices.Contains(r.cluster.OnDisk(i), b.File)
 			if (hidden || slices.Contains(r.durable.Holders(b), r.disk(i))) && !slices.Contains(copies, r.disk(i)) {
 				copies = append(copies, r.disk(i))
 			}
 		}
 		// The file may have been persisted before a late response, or an operator may have removed
 		// a holder's disk.
-		if !r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) && !lasted(r.movedUntil, u.began) {
-			oracle.Copies{Book: r.book}.Acknowledged(u.id, p, index, len(copies), f.Copies)
+		if !r.cluster.Store.HasContent(string(p[1:]), f.ID(), f.Size) && !activeAt(r.movedUntil, u.began) {
+			oracle.Replicas{Log: r.violations}.CheckAcknowledged(u.id, p, index, len(copies), f.Replicas)
 		}
 	}
 }
 
 // auditInterval is the minimum time between two calls of auditReplicas for one user.
-const auditEvery = 500 * time.Millisecond
+const auditInterval = 500 * time.Millisecond
 
 // auditReplicas checks that every intact holder keeps the blocks of the user's unpersisted files
 // and protects them from eviction. The user must not have an operation in progress.
-func (u *user) auditCopies() {
+func (u *user) auditReplicas() {
 	r := u.r
 	u.audited = r.w.Sched.Elapsed()
 	for _, p := range u.tree.Files() {
 		f := u.tree.File(p)
-		if id := f.Layout.File.Inode; u.audited-r.lastRead[id] > reportedWithin {
+		if id := f.Layout.File.Inode; u.audited-r.lastRead[id] > blockReportDelay {
 			delete(r.lastRead, id) // the blocks that the read cached have been reported by now
 		}
-		if f.Through() || r.cluster.Store.Holds(string(p[1:]), f.ID(), f.Size) {
+		if f.WrittenThrough() || r.cluster.Store.HasContent(string(p[1:]), f.ID(), f.Size) {
 			continue
 		}
 		for index := range f.Layout.Blocks() {
@@ -185,9 +186,11 @@ func (u *user) auditCopies() {
 				switch {
 				case protected || r.durable.WasHit(b.File, d, from, to):
 				case held:
-					r.book.Violation("durability", "client %d: the under store lacks %s, and %s may evict its block %v", u.id, p, name, b)
+					r.violations.Report("durability",
+						"client %d: the under store lacks %s, and %s may evict its block %v", u.id, p, name, b)
 				case !r.unreadable(i, b.File):
-					r.book.Violation("durability", "client %d: the under store lacks %s, and %s has dropped its block %v", u.id, p, name, b)
+					r.violations.Report("durability",
+						"client %d: the under store lacks %s, and %s has dropped its block %v", u.id, p, name, b)
 				}
 			}
 		}
@@ -196,13 +199,15 @@ func (u *user) auditCopies() {
 
 // lostBlocks returns the blocks of a file that faults have destroyed before it was persisted.
 func (r *run) lostBlocks(s *dfs.FileStatus, f *oracle.File) []uint32 {
-	if f.Through() || s.Persist == dfs.Persisted {
+	if f.WrittenThrough() || s.Persist == dfs.Persisted {
 		return nil
 	}
 	for index := range s.Blocks() {
-		r.noteHolders(dfs.BlockID{File: s.File(), Index: index})
+		r.recordHolders(dfs.BlockID{File: s.File(), Index: index})
 	}
-	return r.durable.Lost(oracle.Layout{File: s.File(), Length: s.Length, BlockSize: s.BlockSize}, f.Copies, nil)
+	return r.durable.ExcusedBlocks(oracle.Layout{
+		File: s.File(), Length: s.Length, BlockSize: s.BlockSize,
+	}, f.Replicas, nil)
 }
 
 // mayBeUnreachable reports whether a DataLost error is legitimate for f: every holder of some block
@@ -210,19 +215,19 @@ func (r *run) lostBlocks(s *dfs.FileStatus, f *oracle.File) []uint32 {
 // the final check reads those blocks.
 func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	r := u.r
-	if f.Through() || r.quiet() {
+	if f.WrittenThrough() || r.faultFree() {
 		return false
 	}
 	away := slices.Clone(r.moved) // the leader lists them under other addresses, or not at all
-	if !lasted(r.movedUntil, u.began-r.s.workerLostAfter()) {
+	if !activeAt(r.movedUntil, u.began-r.s.workerLostAfter()) {
 		away = nil
 	}
 	for i, d := range r.disks {
-		if r.unreadable(i, f.Layout.File) || lasted(d.recovered, u.began) {
+		if r.unreadable(i, f.Layout.File) || activeAt(d.recovered, u.began) {
 			away = append(away, r.disk(i))
 		}
 	}
-	if len(r.durable.Lost(f.Layout, f.Copies, away)) > 0 {
+	if len(r.durable.ExcusedBlocks(f.Layout, f.Replicas, away)) > 0 {
 		return true
 	}
 	workers, err := u.c.Workers(ctx)
@@ -230,12 +235,14 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 		return true // no leader is available
 	}
 	for i := range r.disks {
-		serves := func(w client.Worker) bool { return w.Live && w.Registered && w.Address == r.cluster.WorkerAddress(i) }
+		serves := func(w client.Worker) bool {
+			return w.Live && w.Registered && w.Address == r.cluster.WorkerAddress(i)
+		}
 		if !slices.ContainsFunc(workers, serves) {
 			away = append(away, r.disk(i))
 		}
 	}
-	return len(r.durable.Lost(f.Layout, f.Copies, away)) > 0
+	return len(r.durable.ExcusedBlocks(f.Layout, f.Replicas, away)) > 0
 }
 
 // workerLostAfter returns how long the leader waits for a silent worker.

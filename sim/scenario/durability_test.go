@@ -38,7 +38,7 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 			ok(t, r.cluster.Worker(holder).Store().SetPersisted(context.Background(), f.Inode, 0))
 		}},
 	} {
-		report := judged(t, func(ctx context.Context, u *user) {
+		report := runWithFinalCheck(t, func(ctx context.Context, u *user) {
 			u.r.s.Settle = swarmSettle // until the leader stops waiting for workers
 			u.r.writeTypes = []dfs.WriteType{dfs.WriteMustCache}
 			ok(t, u.write(ctx))
@@ -57,11 +57,11 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 func TestPebbleIsDeterministic(t *testing.T) {
 	s := small(t)
 	s.InodeStore, s.SnapshotEntries, s.Settle = inodeStorePebble, 10, 10*time.Second
-	first := run1(t, s, 7)
-	if first.ViolationCount > 0 || first.States["a follower gets a snapshot"] == 0 {
-		t.Errorf("violations %q, probes %v", first.Violations, first.States)
+	first := mustRun(t, s, 7)
+	if first.ViolationCount > 0 || first.Probes["a follower gets a snapshot"] == 0 {
+		t.Errorf("violations %q, probes %v", first.Violations, first.Probes)
 	}
-	if again := run1(t, s, 7); again.History != first.History {
+	if again := mustRun(t, s, 7); again.History != first.History {
 		t.Errorf("histories %s and %s", first.History, again.History)
 	}
 }

@@ -1,7 +1,9 @@
 package scenario
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -14,10 +16,10 @@ var faultKinds = map[string]func(r *run, f Fault, n int) (end func()){
 	"restart-worker": restartWorker,
 	kindCutZone:      cutZone,
 	"lossy-network":  loseMessages,
-	"deaf-leader":    deafenLeader,
-	kindBrownout:     troubleStore,
-	kindOutage:       troubleStore,
-	kindLostReplies:  troubleStore,
+	"deaf-leader":    denyLeaderInbound,
+	kindBrownout:     injectStoreFault,
+	kindOutage:       injectStoreFault,
+	kindLostReplies:  injectStoreFault,
 	"isolate-client": isolateClient,
 	"cut-client":     cutClient,
 	kindKillLeader:   killLeader,
@@ -31,46 +33,46 @@ const (
 )
 
 // activeFault is a fault that has been injected.
-type fault struct {
-	end  func()
-	over bool
+type activeFault struct {
+	end      func()
+	finished bool
 }
 
 // finish ends the fault. It is idempotent, because both the fault's timer and heal call it.
-func (f *fault) finish() {
-	if !f.over {
-		f.over = true
+func (f *activeFault) finish() {
+	if !f.finished {
+		f.finished = true
 		f.end()
 	}
 }
 
 // scheduleFaults sets a timer for each fault. Faults that are due after heal are never injected.
-func (r *run) schedule() {
+func (r *run) scheduleFaults() {
 	for _, f := range r.s.Faults {
-		r.next(f, f.At, 0)
+		r.scheduleFault(f, f.At, 0)
 	}
 }
 
 // scheduleFault schedules the n-th occurrence of f, which in turn schedules its end and the next
 // occurrence. It uses timers because a goroutine must not call Crash and would die with its node.
-func (r *run) next(f Fault, after time.Duration, n int) {
+func (r *run) scheduleFault(f Fault, after time.Duration, n int) {
 	r.w.Sched.After(after, func() {
 		if r.healed {
 			return
 		}
 		// Trace the fault first, so that its immediate effects appear inside its span.
-		ended := r.told(f)
+		ended := r.traceFault(f)
 		r.earlierFaultsUntil = r.faultsUntil
 		r.faultsUntil = max(r.faultsUntil, r.w.Sched.Elapsed()+f.For)
 		end := faultKinds[f.Kind](r, f, n)
-		r.beginTrial(f)
-		now := &fault{end: func() { end(); ended() }}
+		r.beginImpact(f)
+		now := &activeFault{end: func() { end(); ended() }}
 		// Drop finished faults to bound memory in long runs.
-		r.faults = append(slices.DeleteFunc(r.faults, func(f *fault) bool { return f.over }), now)
+		r.faults = append(slices.DeleteFunc(r.faults, func(f *activeFault) bool { return f.finished }), now)
 		r.report.Faults++
 		r.w.Sched.After(f.For, now.finish)
 		if f.Every > 0 {
-			r.next(f, f.Every, n+1)
+			r.scheduleFault(f, f.Every, n+1)
 		}
 	})
 }
@@ -79,7 +81,7 @@ func (r *run) next(f Fault, after time.Duration, n int) {
 // buggify points.
 func (r *run) heal() {
 	r.healed = true
-	r.w.TakePaths(nil)
+	r.w.EnableBuggify(nil)
 	for _, f := range r.faults {
 		f.finish()
 	}
@@ -172,12 +174,12 @@ func cutLeader(r *run, _ Fault, _ int) func() {
 
 // denyLeaderInbound drops all messages from the other masters to the leader. They still receive its
 // heartbeats and hold no election, but it cannot commit and must step down on its own.
-func deafenLeader(r *run, _ Fault, n int) func() {
+func denyLeaderInbound(r *run, _ Fault, n int) func() {
 	leader := r.leaderNode(n)
-	each := func(way func(from, to string)) {
+	each := func(mode func(from, to string)) {
 		for _, m := range r.cluster.Masters {
 			if m != leader {
-				way(m.Name(), leader.Name())
+				mode(m.Name(), leader.Name())
 			}
 		}
 	}
@@ -199,4 +201,24 @@ func loseMessages(r *run, _ Fault, _ int) func() {
 
 // activeAt reports whether a fault that ends at until was still active at t. An until of 0 means
 // that there was no fault.
-func lasted(until, t time.Duration) bool { return until > 0 && until >= t }
+func activeAt(until, t time.Duration) bool { return until > 0 && until >= t }
+
+// ParseFaults parses a --faults flag: "all", "none", or a comma-separated list of fault kinds. It
+// returns nil for "all". The result is sorted and deduplicated, because the order determines which
+// scenario a seed generates.
+func ParseFaults(text string) ([]string, error) {
+	switch text {
+	case "all":
+		return nil, nil
+	case "none":
+		return []string{}, nil
+	}
+	kinds := strings.Split(text, ",")
+	for _, kind := range kinds {
+		if !slices.Contains(faultNames(), kind) {
+			return nil, fmt.Errorf("faults: unknown kind %q: want all, none, or some of %s",
+				kind, strings.Join(faultNames(), ", "))
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(kinds))), nil
+}

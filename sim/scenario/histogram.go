@@ -11,7 +11,7 @@ import (
 type histogram struct {
 	counts []uint64 // grows on demand, to at most 2,368 buckets
 	total  uint64
-	most   time.Duration // exact maximum
+	max    time.Duration // exact maximum
 }
 
 // Incrementing subBits halves the error and doubles the number of buckets.
@@ -24,7 +24,7 @@ const (
 // add counts d. A negative duration, which a clock jump can cause, counts as zero.
 func (h *histogram) add(d time.Duration) {
 	d = max(d, 0)
-	h.most = max(h.most, d)
+	h.max = max(h.max, d)
 	i := bucketOf(uint64(min(d, longest)))
 	if i >= len(h.counts) {
 		h.counts = append(h.counts, make([]uint64, i+1-len(h.counts))...)
@@ -41,11 +41,11 @@ func (h *histogram) quantile(q float64) time.Duration {
 	rank := min(uint64(q*float64(h.total)), h.total-1)
 	for i, n := range h.counts {
 		if rank < n {
-			return min(time.Duration(bucketEnd(i)), h.most)
+			return min(time.Duration(bucketEnd(i)), h.max)
 		}
 		rank -= n
 	}
-	return h.most
+	return h.max
 }
 
 // bucketOf returns the bucket index of v. Values below subBuckets have their own buckets; larger

@@ -28,8 +28,11 @@ type Policy struct {
 }
 
 // toProto converts the policy with index i, naming it after its position.
-func (p Policy) rule(i int) *proto.Policy {
-	out := &proto.Policy{Name: fmt.Sprintf("rule-%d", i+1), Pattern: p.Pattern, HotReads: p.HotReads, OlderNs: int64(p.OlderThan), MoveTo: p.MoveTo}
+func (p Policy) toProto(i int) *proto.Policy {
+	out := &proto.Policy{
+		Name: fmt.Sprintf("rule-%d", i+1), Pattern: p.Pattern, HotReads: p.HotReads,
+		OlderNs: int64(p.OlderThan), MoveTo: p.MoveTo,
+	}
 	if p.Replicas != 0 {
 		out.Replicas = &p.Replicas
 	}
@@ -41,9 +44,9 @@ func (p Policy) rule(i int) *proto.Policy {
 
 // validatePolicies rejects policies that the cluster would reject. During the run, a rejection
 // would be mistaken for a startup delay and retried forever.
-func (s *Scenario) checkPolicies() (err error) {
+func (s *Scenario) validatePolicies() (err error) {
 	for i, p := range s.Policies {
-		if bad := job.CheckPolicy(p.rule(i)); bad != nil {
+		if bad := job.CheckPolicy(p.toProto(i)); bad != nil {
 			err = errors.Join(err, fmt.Errorf("policy %d: %w", i+1, bad))
 		}
 	}
@@ -71,13 +74,14 @@ func (j Job) spec() *proto.JobSpec {
 
 // validateJobs rejects jobs that the cluster would reject or that would start after the end of the
 // run. It reports all errors at once.
-func (s *Scenario) checkJobs() (err error) {
+func (s *Scenario) validateJobs() (err error) {
 	for i, j := range s.Jobs {
 		if bad := job.Check(j.spec()); bad != nil {
 			err = errors.Join(err, fmt.Errorf("job %d: %w", i+1, bad))
 		}
 		if j.At < 0 || j.At >= s.Duration {
-			err = errors.Join(err, fmt.Errorf("job %d: at is %v: want a time within the scenario's duration", i+1, j.At))
+			err = errors.Join(err,
+				fmt.Errorf("job %d: at is %v: want a time within the scenario's duration", i+1, j.At))
 		}
 	}
 	return err
@@ -86,23 +90,23 @@ func (s *Scenario) checkJobs() (err error) {
 // JobOutcome is the result of a job, or its last observed state if it was still running when the
 // scenario ended.
 type JobOutcome struct {
-	Job   string        `json:"job"`
-	State string        `json:"state"` // as in `forebay job ls`, or "not submitted"
-	Files int64         `json:"files"`
-	Bytes int64         `json:"bytes"`
-	Fails int64         `json:"failed"`
-	Took  time.Duration `json:"tookNs"` // until the last poll
+	Job    string        `json:"job"`
+	State  string        `json:"state"` // as in `forebay job ls`, or "not submitted"
+	Files  int64         `json:"files"`
+	Bytes  int64         `json:"bytes"`
+	Failed int64         `json:"failed"`
+	Took   time.Duration `json:"tookNs"` // until the last poll
 
 	ended bool
 }
 
 // jobPollInterval is how often the operator polls a job.
-const jobLook = time.Second
+const jobPollInterval = time.Second
 
 // startOperator submits the scenario's policies and jobs, retrying until the cluster accepts them.
 // It uses a dedicated node, so that its requests do not queue behind the workload. Policies are
 // added sequentially, because their order matters.
-func (r *run) operate() {
+func (r *run) startOperator() {
 	if len(r.s.Policies)+len(r.s.Jobs) == 0 {
 		return
 	}
@@ -111,7 +115,7 @@ func (r *run) operate() {
 		ctx := context.Background()
 		c, err := r.cluster.Client(n)
 		for i := 0; err == nil && i < len(r.s.Policies); {
-			if _, refused := c.PutPolicy(ctx, r.s.Policies[i].rule(i), ""); refused == nil {
+			if _, refused := c.PutPolicy(ctx, r.s.Policies[i].toProto(i), ""); refused == nil {
 				i++
 			} else {
 				err = n.Sleep(ctx, warmUp)
@@ -122,13 +126,13 @@ func (r *run) operate() {
 	for i, j := range r.s.Jobs {
 		out := &r.report.Jobs[i]
 		out.Job, out.State = strings.TrimSpace(j.Kind+" "+j.Path+" "+j.Target), "not submitted"
-		n.Go("job", func() { r.follow(n, j, out) })
+		n.Go("job", func() { r.trackJob(n, j, out) })
 	}
 }
 
 // trackJob submits a job at its start time and polls it until it finishes. Took may be too long by
 // one poll interval plus the duration of an election.
-func (r *run) follow(n *world.Node, j Job, out *JobOutcome) {
+func (r *run) trackJob(n *world.Node, j Job, out *JobOutcome) {
 	ctx := context.Background()
 	c, err := r.cluster.Client(n)
 	if err == nil {
@@ -136,7 +140,7 @@ func (r *run) follow(n *world.Node, j Job, out *JobOutcome) {
 	}
 	began := r.w.Sched.Elapsed()
 	var now *proto.Job
-	for ; err == nil && now.GetFinished() == 0; err = n.Sleep(ctx, jobLook) {
+	for ; err == nil && now.GetFinished() == 0; err = n.Sleep(ctx, jobPollInterval) {
 		next, failed := now, error(nil)
 		if now == nil {
 			next, failed = c.SubmitJob(ctx, j.spec())
@@ -148,20 +152,21 @@ func (r *run) follow(n *world.Node, j Job, out *JobOutcome) {
 		}
 		now, out.ended = next, next.Finished != 0
 		out.State = strings.ToLower(strings.TrimPrefix(now.State.String(), "JOB_"))
-		out.Files, out.Bytes, out.Fails, out.Took = now.Counts.GetDone(), now.Counts.GetBytes(), now.Counts.GetFailed(), r.w.Sched.Elapsed()-began
+		out.Files, out.Bytes, out.Failed, out.Took = now.Counts.GetDone(), now.Counts.GetBytes(),
+			now.Counts.GetFailed(), r.w.Sched.Elapsed()-began
 	}
 }
 
 // recordHottest remembers the version of the first shared file once a client has opened it. The
 // file never changes.
-func (r *run) seen(s *dfs.FileStatus) {
+func (r *run) recordHottest(s *dfs.FileStatus) {
 	if r.hottest == nil && s.Path == sharedPath(0) {
 		r.hottest = &blockstore.Ref{File: s.File(), Length: s.Length, BlockSize: s.BlockSize, Persisted: true}
 	}
 }
 
 // hottestReplicas returns the number of workers that cache the first page of the first shared file.
-func (r *run) copiesOfHottest() (n int) {
+func (r *run) hottestReplicas() (n int) {
 	if r.hottest == nil {
 		return 0
 	}
@@ -178,10 +183,11 @@ func (r *run) movedTables() (n int) {
 	for _, p := range r.s.Policies {
 		for i := 0; p.MoveTo != "" && i < r.s.Tables.Count; i++ {
 			from := tablePath(i)
-			if _, err := r.cluster.Store.Look(string(from[1:])); err == nil {
+			if _, err := r.cluster.Store.Peek(string(from[1:])); err == nil {
 				continue
 			}
-			if e, err := r.cluster.Store.Look(string(job.ArchivePath(p.MoveTo, from)[1:])); err == nil && e.Size == int64(r.s.Tables.Size) {
+			if e, err := r.cluster.Store.Peek(string(job.ArchivePath(p.MoveTo, from)[1:])); err == nil &&
+				e.Size == int64(r.s.Tables.Size) {
 				n++
 			}
 		}

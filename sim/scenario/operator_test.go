@@ -30,13 +30,14 @@ groups:
 	}
 	most := 0
 	for _, one := range r.Series.Samples {
-		most = max(most, one.Copies)
+		most = max(most, one.HotFileReplicas)
 		if calm := one.At <= 10*time.Second || one.At > 28*time.Second; calm && one.Operations > 10 {
 			t.Errorf("%d operations in the second before %v, while the hot group is inactive", one.Operations, one.At)
 		}
 	}
-	if last := r.Series.Samples[len(r.Series.Samples)-1]; most != 3 || last.Copies != 1 {
-		t.Errorf("at most %d workers had the hot file and %d have it in the end, want 3 and 1", most, last.Copies)
+	if last := r.Series.Samples[len(r.Series.Samples)-1]; most != 3 || last.HotFileReplicas != 1 {
+		t.Errorf("at most %d workers had the hot file and %d have it in the end, want 3 and 1",
+			most, last.HotFileReplicas)
 	}
 }
 
@@ -63,17 +64,18 @@ faults:
 	ok(t, err)
 	r, err := Run(t.Context(), s, Options{Seed: 1})
 	ok(t, err)
-	if j := r.Jobs[0]; len(r.Violations) > 0 || j.State != "done" || j.Files != 60 || j.Fails != 0 || j.Took <= 0 || j.Took > 30*time.Second {
+	if j := r.Jobs[0]; len(r.Violations) > 0 || j.State != "done" || j.Files != 60 || j.Failed != 0 || j.Took <= 0 ||
+		j.Took > 30*time.Second {
 		t.Errorf("%v, %+v", r.Violations, j)
 	}
 	if j := r.Jobs[1]; j.State != "not submitted" {
 		t.Errorf("a job on a missing path: %+v", j)
 	}
-	least, last := int64(120), r.Series.Samples[124].BlockCopies
+	least, last := int64(120), r.Series.Samples[124].BlockReplicas
 	for _, one := range r.Series.Samples[59:125] {
-		least = min(least, one.BlockCopies)
+		least = min(least, one.BlockReplicas)
 	}
-	if before := r.Series.Samples[58].BlockCopies; before != 120 || least >= 120 || last != 120 {
+	if before := r.Series.Samples[58].BlockReplicas; before != 120 || least >= 120 || last != 120 {
 		t.Errorf("60 files had %d replicas, %d after a zone was lost, and %d at the end", before, least, last)
 	}
 	var text strings.Builder
@@ -97,7 +99,8 @@ func TestPoliciesAreChecked(t *testing.T) {
 		if !strings.Contains(text, "groups") {
 			text += "\nrate: 1\nmix: {stat: 1}"
 		}
-		if _, err := Parse([]byte("workers: 1\nclients: 1\nduration: 10s\n" + text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Parse([]byte("workers: 1\nclients: 1\nduration: 10s\n" + text)); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
@@ -108,7 +111,7 @@ func TestPoliciesAreChecked(t *testing.T) {
 func TestColdDataMoves(t *testing.T) {
 	const base = "workers: 3\nclients: 1\nduration: 15s\nrate: 1\nmix: {scan: 1}\ntables: {count: 20, size: 4KiB}\n"
 	for age, want := range map[string]int{"1h": 20, "1000000h": 0} {
-		r := run1(t, parsed(t, base+"policies: [{pattern: /tables, moveTo: /archive, olderThan: "+age+"}]"), 1)
+		r := mustRun(t, parsed(t, base+"policies: [{pattern: /tables, moveTo: /archive, olderThan: "+age+"}]"), 1)
 		if last := r.Series.Samples[len(r.Series.Samples)-1]; last.Moved != want || r.ViolationCount > 0 {
 			t.Errorf("older than %s: %d have moved, want %d; %v", age, last.Moved, want, r.Violations)
 		}
@@ -121,7 +124,7 @@ func TestPersistBrownout(t *testing.T) {
 	s, err := Load("persist-brownout")
 	ok(t, err)
 	s.Workers, s.Clients = 4, 8
-	r := run1(t, s, 1)
+	r := mustRun(t, s, 1)
 	if w := r.Kinds["write"]; r.ViolationCount > 0 || w.Count-w.Failed < 50 || r.Faults != len(s.Faults) {
 		t.Errorf("%d writes, %d failed, %d faults; %v", w.Count, w.Failed, r.Faults, r.Violations)
 	}

@@ -17,11 +17,14 @@ import (
 // inCluster runs do as a user of a healthy, started cluster with the given number of shared files.
 func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user)) *Report {
 	t.Helper()
-	s := &Scenario{Name: "quiet", Masters: 3, Workers: 2, Clients: 1, Racks: 3, Duration: 30 * time.Second, Rate: 0.001, Files: files, FileSize: 5000,
-		Mix: map[string]int{"stat": 1}, Faults: []Fault{{At: 5 * time.Second, Kind: "test"}}}
+	s := &Scenario{
+		Name: "quiet", Masters: 3, Workers: 2, Clients: 1, Racks: 3, Duration: 30 * time.Second, Rate: 0.001,
+		Files: files, FileSize: 5000,
+		Mix: map[string]int{"stat": 1}, Faults: []Fault{{At: 5 * time.Second, Kind: "test"}},
+	}
 	ended := false
 	faultKinds["test"] = func(r *run, _ Fault, _ int) func() {
-		u := newUser(r, 99, r.w.NewNode("tester", r.cluster.Place(0)))
+		u := newUser(r, 99, r.w.NewNode("tester", r.cluster.NodeConfig(0)))
 		u.node.Go("test", func() {
 			ctx, cancel := u.node.WithTimeout(context.Background(), 20*time.Second)
 			defer cancel()
@@ -37,7 +40,7 @@ func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user)) *
 		return func() {}
 	}
 	defer delete(faultKinds, "test")
-	report := run1(t, s, 1)
+	report := mustRun(t, s, 1)
 	if !ended {
 		t.Error("the test goroutine did not finish")
 	}
@@ -84,7 +87,7 @@ func TestOracles(t *testing.T) {
 		{"a world-writable directory", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
 			mode := uint32(0o777)
 			ok(t, u.c.SetAttr(ctx, p.Parent(), client.Attributes{Mode: &mode}))
-		}, func(ctx context.Context, u *user) error { return u.intrude(ctx) }, "was removed without permission"},
+		}, func(ctx context.Context, u *user) error { return u.deniedAccess(ctx) }, "was removed without permission"},
 		{"a shared file is missing", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
 			ok(t, u.c.Remove(ctx, sharedPath(0), client.RemoveOptions{}))
 		}, statShared, "status of"},
@@ -105,7 +108,9 @@ func TestOracles(t *testing.T) {
 				if !harm && r.ViolationCount > 0 {
 					t.Errorf("violations on a healthy cluster: %q", r.Violations)
 				}
-				if harm && (r.ViolationCount != 1 || !strings.Contains(r.Violations[0], c.want) || !strings.Contains(r.Violations[0], "client 99")) {
+				if harm &&
+					(r.ViolationCount != 1 || !strings.Contains(r.Violations[0], c.want) ||
+						!strings.Contains(r.Violations[0], "client 99")) {
 					t.Errorf("%d violations: %q, want one with %q", r.ViolationCount, r.Violations, c.want)
 				}
 			}
@@ -118,23 +123,23 @@ func checkFirst(ctx context.Context, u *user) error {
 	p := u.tree.Files()[0]
 	got, err := u.c.ReadFile(ctx, p)
 	if dfs.IsKind(err, dfs.NotFound) {
-		u.tree.Lost(p, err)
+		u.tree.ReportLost(p, err)
 	}
 	if err == nil {
-		oracle.Contents{Book: u.r.book}.Read(u.id, p, u.tree.File(p).Content, got, 0, u.tree.File(p).Size)
+		oracle.Contents{Log: u.r.violations}.CheckRead(u.id, p, u.tree.File(p).Content, got, 0, u.tree.File(p).Size)
 	}
 	return err
 }
 
 // statShared clears the user's model, so that stat picks a shared file.
 func statShared(ctx context.Context, u *user) error {
-	u.tree = oracle.Tree{Book: u.r.book, Who: u.id}
+	u.tree = oracle.Tree{Log: u.r.violations, Client: u.id}
 	return u.stat(ctx)
 }
 
 // TestModelTracksOperations checks that the user's model matches the cluster after every kind of
 // operation, and that no outcome is indeterminate without faults.
-func TestBookkeeping(t *testing.T) {
+func TestModelTracksOperations(t *testing.T) {
 	r := inCluster(t, 2, func(ctx context.Context, u *user) {
 		ok(t, u.write(ctx))
 		if f := u.tree.File("/own/99/1"); f == nil || f.Size != 5000 || f.Name != "/own/99/1" {
@@ -155,11 +160,11 @@ func TestBookkeeping(t *testing.T) {
 			}
 		}
 		for _, p := range u.tree.Files() {
-			ok(t, u.status(ctx, p))
-			ok(t, u.check(ctx, p, u.tree.File(p)))
+			ok(t, u.statOwn(ctx, p))
+			ok(t, u.readAndCheck(ctx, p, u.tree.File(p)))
 		}
-		if len(u.tree.Doubts()) > 0 {
-			t.Errorf("indeterminate operations without a fault: %+v", u.tree.Doubts())
+		if len(u.tree.Indeterminates()) > 0 {
+			t.Errorf("indeterminate operations without a fault: %+v", u.tree.Indeterminates())
 		}
 	})
 	if r.ViolationCount > 0 {
@@ -169,8 +174,10 @@ func TestBookkeeping(t *testing.T) {
 
 // TestFailuresAreIndeterminate checks that an operation with an expired deadline marks its paths as
 // indeterminate and removes them from the model.
-func TestFailuresAreDoubts(t *testing.T) {
-	for _, name := range []string{"write", "large", "overwrite", "rename", "replace", "remove", "mkdir", "movedir", "rmtree", "chmod", "xattr"} {
+func TestFailuresAreIndeterminate(t *testing.T) {
+	for _, name := range []string{
+		"write", "large", "overwrite", "rename", "replace", "remove", "mkdir", "movedir", "rmtree", "chmod", "xattr",
+	} {
 		r := inCluster(t, 1, func(ctx context.Context, u *user) {
 			for range 3 {
 				ok(t, u.write(ctx))
@@ -179,11 +186,11 @@ func TestFailuresAreDoubts(t *testing.T) {
 			late, cancel := u.node.WithTimeout(ctx, time.Nanosecond)
 			defer cancel()
 			ok(t, u.node.Sleep(ctx, time.Second))
-			for len(u.tree.Doubts()) == 0 {
+			for len(u.tree.Indeterminates()) == 0 {
 				_ = operations[name](u, late) // replace does nothing if it picks the same file twice
 			}
-			for p := range u.tree.Doubts()[0].May[0] {
-				if u.tree.File(p) != nil || !u.tree.Doubtful(p) {
+			for p := range u.tree.Indeterminates()[0].States[0] {
+				if u.tree.File(p) != nil || !u.tree.IsIndeterminate(p) {
 					t.Errorf("%s: %s is still in the model, or is not indeterminate", name, p)
 				}
 			}
@@ -270,14 +277,20 @@ func TestFaultEffects(t *testing.T) {
 				}
 				return func() {
 					end()
-					if dead := alive(r); len(dead) > 0 || reach(r, "w2", "m2", true) != "" || oneWay(r, "m1", "c1", true) != "" || oneWay(r, "m1", "c2", true) != "" {
+					if dead := alive(r); len(dead) > 0 || reach(r, "w2", "m2", true) != "" ||
+						oneWay(r, "m1", "c1", true) != "" || oneWay(r, "m1", "c2", true) != "" {
 						t.Errorf("after occurrence %d: nodes %v are down, or a link is still cut", n, dead)
 					}
 				}
 			}
-			s := &Scenario{Name: "f", Masters: 3, Workers: 3, Clients: 2, Racks: 3, Duration: 30 * time.Second, Rate: 1, Files: 5, FileSize: 100,
-				Mix: map[string]int{"stat": 1, "write": 1}, Faults: []Fault{{At: 5 * time.Second, Every: 6 * time.Second, For: time.Second, Kind: c.kind, Zone: "z1"}}}
-			r := run1(t, s, 3)
+			s := &Scenario{
+				Name: "f", Masters: 3, Workers: 3, Clients: 2, Racks: 3, Duration: 30 * time.Second, Rate: 1,
+				Files: 5, FileSize: 100,
+				Mix: map[string]int{"stat": 1, "write": 1}, Faults: []Fault{
+					{At: 5 * time.Second, Every: 6 * time.Second, For: time.Second, Kind: c.kind, Zone: "z1"},
+				},
+			}
+			r := mustRun(t, s, 3)
 			if r.Faults != 5 || times != 5 || r.ViolationCount > 0 {
 				t.Errorf("%d faults, %d seen, violations %q", r.Faults, times, r.Violations)
 			}
@@ -287,7 +300,7 @@ func TestFaultEffects(t *testing.T) {
 
 // TestFaultsHealIndependently checks that ending one fault leaves the partitions of another in
 // place.
-func TestFaultsHealTheirOwn(t *testing.T) {
+func TestFaultsHealIndependently(t *testing.T) {
 	inCluster(t, 0, func(_ context.Context, u *user) {
 		ends := map[string]func(){}
 		for _, kind := range []string{"cut-zone", "cut-leader"} {
@@ -337,18 +350,20 @@ func TestHistogram(t *testing.T) {
 				t.Errorf("%d samples: quantile %v = %v, want %v", n, q, got, exact)
 			}
 		}
-		if h.most != all[n-1] || h.total != uint64(n) || len(h.counts) > 2368 {
-			t.Errorf("%d samples: %d counted, max %v, %d buckets", n, h.total, h.most, len(h.counts))
+		if h.max != all[n-1] || h.total != uint64(n) || len(h.counts) > 2368 {
+			t.Errorf("%d samples: %d counted, max %v, %d buckets", n, h.total, h.max, len(h.counts))
 		}
 	}
 	var h histogram
 	h.add(-time.Second)
 	h.add(100 * time.Hour)
-	if h.quantile(0) != 0 || h.most != 100*time.Hour || len(h.counts) > 2368 || (&histogram{}).quantile(0.5) != 0 {
-		t.Errorf("%v, %v, %d buckets", h.quantile(0), h.most, len(h.counts))
+	if h.quantile(0) != 0 || h.max != 100*time.Hour || len(h.counts) > 2368 || (&histogram{}).quantile(0.5) != 0 {
+		t.Errorf("%v, %v, %d buckets", h.quantile(0), h.max, len(h.counts))
 	}
-	for d, want := range map[time.Duration]time.Duration{1234567: 1235 * time.Microsecond, 1234567890: 1230 * time.Millisecond} {
-		if got := short(d); got != want {
+	for d, want := range map[time.Duration]time.Duration{
+		1234567: 1235 * time.Microsecond, 1234567890: 1230 * time.Millisecond,
+	} {
+		if got := roundDuration(d); got != want {
 			t.Errorf("%v is rounded to %v", d, got)
 		}
 	}
@@ -358,7 +373,7 @@ func TestHistogram(t *testing.T) {
 func TestViolationsAreBounded(t *testing.T) {
 	r := inCluster(t, 0, func(_ context.Context, u *user) {
 		for i := range 50 {
-			u.r.book.Violation("test", "number %d", i)
+			u.r.violations.Report("test", "number %d", i)
 		}
 	})
 	if r.ViolationCount != 50 || len(r.Violations) != 20 || !strings.Contains(r.Violations[19], "number 19") {
@@ -368,7 +383,7 @@ func TestViolationsAreBounded(t *testing.T) {
 
 // TestSwarmIsValid checks that every swarm scenario is valid and deterministic, and that no fault
 // overlaps itself.
-func TestSwarmIsSane(t *testing.T) {
+func TestSwarmIsValid(t *testing.T) {
 	kinds := map[string]int{}
 	for seed := range uint64(500) {
 		s := Swarm(seed, nil)

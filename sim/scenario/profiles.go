@@ -21,7 +21,7 @@ type profile struct {
 	// Each seed also has one of these faults.
 	oneOf []string
 	// configure adjusts sizes and settings. It is nil in the general profile.
-	shape func(s *Scenario, rng *rand.Rand)
+	configure func(s *Scenario, rng *rand.Rand)
 }
 
 var general = profile{name: "general"}
@@ -35,8 +35,10 @@ var profiles = []profile{
 		name:           "cache-pressure",
 		operations:     []string{"write", "overwrite", "read", "remove"},
 		moreOperations: []string{"pin", "free", "persist", "replace", "rename", "browse", "large"},
-		moreFaults:     []string{"restart-worker", "slow-disk", "full-disk", "cut-worker", kindOutage, kindKillLeader, "pause-leader"},
-		shape: func(s *Scenario, rng *rand.Rand) {
+		moreFaults: []string{
+			"restart-worker", "slow-disk", "full-disk", "cut-worker", kindOutage, kindKillLeader, "pause-leader",
+		},
+		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(3)
 			s.Files, s.FileSize, s.LargeSize = 100, Size(30_000+rng.IntN(30_000)), 300<<10
 			s.WorkerCache = Size(1+rng.IntN(2)) * dfs.PageSizeBytes
@@ -49,7 +51,7 @@ var profiles = []profile{
 		moreOperations: []string{"race", "stat"},
 		oneOf:          []string{kindKillLeader, "isolate-client"}, // each new leader restarts the leases
 		moreFaults:     append([]string{"cut-client", "isolate-client", "lossy-network", kindCutZone}, leaderFaults...),
-		shape: func(s *Scenario, rng *rand.Rand) {
+		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Masters, s.Workers, s.Clients = 3, 1+rng.IntN(2), 4+rng.IntN(4)
 			s.Mix["lock"] *= 3
 			s.SessionTimeout = time.Duration(3+rng.IntN(2)) * time.Second // so that faults outlast leases
@@ -57,12 +59,15 @@ var profiles = []profile{
 	},
 	general,
 	{
-		name:           "store-errors",
-		operations:     []string{"write", "overwrite", "rename", "remove", "read", "mkdir"},
-		moreOperations: []string{"replace", "movedir", "rmtree", "list", "jostle", "persist", "link", "job", "mirror", "race", "chmod", "append"},
-		faults:         []string{kindLostReplies},
-		moreFaults:     []string{kindBrownout, kindOutage, kindKillLeader, "restart-worker"},
-		shape: func(s *Scenario, rng *rand.Rand) {
+		name:       "store-errors",
+		operations: []string{"write", "overwrite", "rename", "remove", "read", "mkdir"},
+		moreOperations: []string{
+			"replace", "movedir", "rmtree", "list", "jostle", "persist", "link", "job", "mirror", "race",
+			"chmod", "append",
+		},
+		faults:     []string{kindLostReplies},
+		moreFaults: []string{kindBrownout, kindOutage, kindKillLeader, "restart-worker"},
+		configure: func(s *Scenario, rng *rand.Rand) {
 			if rng.IntN(2) == 0 {
 				s.Store.Model = storeObject
 			}
@@ -74,7 +79,7 @@ var profiles = []profile{
 		moreOperations: []string{"rename", "replace", "remove", "large", "mkdir", "movedir", "persist"},
 		faults:         []string{kindRetireWorker},
 		moreFaults:     []string{kindKillLeader, "restart-worker", "cut-worker", "slow-card", "cut-client", kindOutage},
-		shape: func(s *Scenario, rng *rand.Rand) {
+		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Clients, s.Replicas = 3+rng.IntN(2), 2+rng.IntN(3), 1+rng.IntN(2)
 			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough)
 			s.Rate /= 2
@@ -86,8 +91,10 @@ var profiles = []profile{
 		operations:     []string{"write", "overwrite", "read"},
 		moreOperations: []string{"large", "patch", "persist", "pin", "remove", "browse"},
 		faults:         []string{"lossy-fsync"},
-		moreFaults:     []string{"kill-all", "restart-worker", "failing-disk", "rotten-disk", "wipe-worker", kindOutage},
-		shape: func(s *Scenario, rng *rand.Rand) {
+		moreFaults: []string{
+			"kill-all", "restart-worker", "failing-disk", "rotten-disk", "wipe-worker", kindOutage,
+		},
+		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(2)
 			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteCacheThrough)
 			if rng.IntN(2) == 0 { // files of several blocks
@@ -100,28 +107,33 @@ var profiles = []profile{
 	{
 		name:       "failover",
 		operations: []string{"write", "rename", "remove", "stat", "mkdir"},
-		moreOperations: []string{"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look", "race", "link", "ttl",
-			"append", "dirtimes"},
+		moreOperations: []string{
+			"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look",
+			"race", "link", "ttl",
+			"append", "dirtimes",
+		},
 		faults:     []string{kindKillLeader},
 		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
-		shape:      func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
+		configure:  func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
 	},
 	{
 		name:           "other-writer",
 		operations:     []string{"collide"},
 		moreOperations: []string{"resync", "symlink"},
 		moreFaults:     []string{kindLostReplies, kindBrownout, kindKillLeader, "restart-worker", "cut-client"},
-		shape: func(s *Scenario, _ *rand.Rand) {
+		configure: func(s *Scenario, _ *rand.Rand) {
 			s.Mix["resync"]++
 			s.Rate /= 2
 		},
 	},
 	{
-		name:           "programs",
-		operations:     []string{"write", "job", "link"},
-		moreOperations: []string{"mirror", "mount", "walk", "browse", "pending", "drain", "patch", "mkdir", "intrude", "load"},
-		moreFaults:     []string{kindKillLeader, "restart-worker", kindBrownout, "cut-worker", "pause-worker"},
-		shape: func(s *Scenario, rng *rand.Rand) {
+		name:       "programs",
+		operations: []string{"write", "job", "link"},
+		moreOperations: []string{
+			"mirror", "mount", "walk", "browse", "pending", "drain", "patch", "mkdir", "intrude", "load",
+		},
+		moreFaults: []string{kindKillLeader, "restart-worker", kindBrownout, "cut-worker", "pause-worker"},
+		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Mix["patch"] = min(s.Mix["patch"], 1)
 			s.swarmJobs(rng)
 		},
@@ -130,9 +142,12 @@ var profiles = []profile{
 		name:           "operator",
 		operations:     []string{"write", "overwrite", "read", "stat"},
 		moreOperations: []string{"rename", "remove", "post", "look", "list", "pin"},
-		oneOf:          []string{"wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers", "swap-tiers", "clone-worker"},
-		moreFaults:     []string{kindKillLeader, "restart-worker", "wipe-master"},
-		shape: func(s *Scenario, rng *rand.Rand) {
+		oneOf: []string{
+			"wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
+			"swap-tiers", "clone-worker",
+		},
+		moreFaults: []string{kindKillLeader, "restart-worker", "wipe-master"},
+		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Rate = 2+rng.IntN(2), s.Rate/2
 			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteCacheThrough)
 		},
@@ -160,7 +175,7 @@ func (s *Scenario) focus(rng *rand.Rand, p profile, kinds []string) {
 	s.Duration, s.Rate, s.Clients = 20*time.Second, 15+25*rng.Float64(), 3+rng.IntN(3)
 	s.FileSize, s.LargeSize, s.WorkerCache = Size(1+rng.IntN(8000)), 100<<10, 0
 	s.Jobs, s.Policies, s.Faults, s.Mix = nil, nil, nil, map[string]int{}
-	s.KeepStatuses = rng.IntN(3) == 0
+	s.MetadataCache = rng.IntN(3) == 0
 	for _, name := range p.operations {
 		s.Mix[name] = 10 + rng.IntN(20)
 	}
@@ -169,7 +184,7 @@ func (s *Scenario) focus(rng *rand.Rand, p profile, kinds []string) {
 			s.Mix[name] = 1 + rng.IntN(10)
 		}
 	}
-	p.shape(s, rng)
+	p.configure(s, rng)
 	s.Replicas = min(s.Replicas, s.Workers)
 	if len(p.oneOf) > 0 {
 		p.faults = append(slices.Clone(p.faults), p.oneOf[rng.IntN(len(p.oneOf))])

@@ -18,8 +18,13 @@ import (
 // operations, faults and violations in order.
 func TestRecord(t *testing.T) {
 	s := small(t)
-	s.Faults = []Fault{{Kind: "kill-leader", At: 8 * time.Second, For: 2 * time.Second}, {Kind: "test", At: 9 * time.Second}}
-	faultKinds["test"] = func(r *run, _ Fault, _ int) func() { r.book.Violation("test", "planted"); return func() {} }
+	s.Faults = []Fault{
+		{Kind: "kill-leader", At: 8 * time.Second, For: 2 * time.Second}, {Kind: "test", At: 9 * time.Second},
+	}
+	faultKinds["test"] = func(r *run, _ Fault, _ int) func() {
+		r.violations.Report("test", "planted")
+		return func() {}
+	}
 	defer delete(faultKinds, "test")
 	recorder := trace.New(0, trace.Filter{})
 	with, err := Run(t.Context(), s, Options{Seed: 7, Record: recorder})
@@ -35,7 +40,10 @@ func TestRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	after := out.String()
-	for _, want := range []string{"  read /shared/", "  write /own/", "FAULT kill-leader\n", "crashes", "leads term 2", "FAULT test", "VIOLATION test: planted", "FAULT kill-leader ends\n"} {
+	for _, want := range []string{
+		"  read /shared/", "  write /own/", "FAULT kill-leader\n", "crashes", "leads term 2", "FAULT test",
+		"VIOLATION test: planted", "FAULT kill-leader ends\n",
+	} {
 		_, rest, ok := strings.Cut(after, want)
 		if !ok && strings.Contains(out.String(), want) {
 			t.Errorf("%q appears too early", want)
@@ -103,14 +111,16 @@ func TestFailureOf(t *testing.T) {
 		{broken, nil, Failure{"contents", "first"}},
 		{broken, context.Canceled, Failure{}},
 		{held, fmt.Errorf("interrupted: %w", context.DeadlineExceeded), Failure{}},
-		{broken, fmt.Errorf("run: %w", &sched.Deadlock{At: time.Second}), Failure{"deadlock", "run: " + (&sched.Deadlock{At: time.Second}).Error()}},
+		{broken, fmt.Errorf("run: %w", &sched.Deadlock{At: time.Second}),
+			Failure{"deadlock", "run: " + (&sched.Deadlock{At: time.Second}).Error()}},
 		{nil, errors.New("no"), Failure{"error", "no"}},
 	} {
 		if got := FailureOf(test.r, test.err); got != test.want {
 			t.Errorf("%+v, %v: %+v, want %+v", test.r, test.err, got, test.want)
 		}
 	}
-	if got := FailureOf(held, &sched.Fault{Task: "scrub", Reason: "panic: x"}); got.Sort != "fault of task scrub" || !strings.Contains(got.What, "panic: x") {
+	if got := FailureOf(held, &sched.Fault{Task: "scrub", Reason: "panic: x"}); got.Kind != "fault of task scrub" ||
+		!strings.Contains(got.Message, "panic: x") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -19,7 +19,7 @@ func TestRegressions(t *testing.T) {
 			ok(t, err)
 			s, err := Parse([]byte(run.Scenario))
 			ok(t, err)
-			if r := run1(t, s, run.Seed); r.ViolationCount > 0 {
+			if r := mustRun(t, s, run.Seed); r.ViolationCount > 0 {
 				t.Errorf("%q", r.Violations)
 			}
 		})

@@ -18,36 +18,36 @@ import (
 // all times except Wall are virtual. PeakMemory covers the whole process, including earlier seeds
 // of a sweep.
 type Report struct {
-	Scenario       string             `json:"scenario"`
-	Seed           uint64             `json:"seed"`
-	Workers        int                `json:"workers"`
-	Clients        int                `json:"clients"`
-	Simulated      time.Duration      `json:"simulatedNs"`
-	Wall           time.Duration      `json:"wallNs"`
-	Events         uint64             `json:"events"`
-	Messages       uint64             `json:"messages"`
-	Bytes          uint64             `json:"bytes"`
-	PeakMemory     uint64             `json:"peakMemoryBytes"`
-	Faults         int                `json:"faults"`
-	Kinds          map[string]*Timing `json:"operations"`
-	States         map[string]int     `json:"states,omitempty"` // hit count of each probe (see host.NewProbe)
-	Paths          map[string]int     `json:"paths,omitempty"`  // hit count of each buggify point
-	Violations     []string           `json:"violations"`
-	ViolationCount int                `json:"violationCount"`
-	Settled        bool               `json:"settled"`          // the scenario includes the final check
-	Oracle         string             `json:"oracle,omitempty"` // the oracle that reported the first violation
-	History        string             `json:"history"`          // hash of all events; equal for identical runs
-	Totals         Totals             `json:"totals"`
-	Trials         []*Trial           `json:"faultTrials"` // in chronological order
-	Jobs           []JobOutcome       `json:"jobs,omitempty"`
-	Series         Series             `json:"series"`
+	Scenario       string                     `json:"scenario"`
+	Seed           uint64                     `json:"seed"`
+	Workers        int                        `json:"workers"`
+	Clients        int                        `json:"clients"`
+	Simulated      time.Duration              `json:"simulatedNs"`
+	Wall           time.Duration              `json:"wallNs"`
+	Events         uint64                     `json:"events"`
+	Messages       uint64                     `json:"messages"`
+	Bytes          uint64                     `json:"bytes"`
+	PeakMemory     uint64                     `json:"peakMemoryBytes"`
+	Faults         int                        `json:"faults"`
+	Kinds          map[string]*OperationStats `json:"operations"`
+	Probes         map[string]int             `json:"states,omitempty"` // hit count of each probe (see host.NewProbe)
+	Buggify        map[string]int             `json:"paths,omitempty"`  // hit count of each buggify point
+	Violations     []string                   `json:"violations"`
+	ViolationCount int                        `json:"violationCount"`
+	Settled        bool                       `json:"settled"`          // the scenario includes the final check
+	Oracle         string                     `json:"oracle,omitempty"` // the oracle that reported the first violation
+	History        string                     `json:"history"`          // hash of all events; equal for identical runs
+	Totals         Totals                     `json:"totals"`
+	Impacts        []*FaultImpact             `json:"faultTrials"` // in chronological order
+	Jobs           []JobOutcome               `json:"jobs,omitempty"`
+	Series         Series                     `json:"series"`
 
 	began time.Time
 }
 
 // OperationStats summarizes one kind of operation. Median and P99 overestimate by at most 1.6%; Max
 // is exact.
-type Timing struct {
+type OperationStats struct {
 	Count  int            `json:"count"`
 	Failed int            `json:"failed"`
 	Errors map[string]int `json:"errors,omitempty"` // by error kind
@@ -61,7 +61,10 @@ type Timing struct {
 // newReport returns an empty report and starts its wall clock. Violations is not nil, so that it is
 // encoded as an empty JSON array.
 func newReport(s *Scenario, seed uint64) *Report {
-	r := &Report{Scenario: s.Name, Seed: seed, Workers: s.Workers, Clients: s.Clients, Settled: s.Settle > 0, Kinds: map[string]*Timing{}, Violations: []string{}}
+	r := &Report{
+		Scenario: s.Name, Seed: seed, Workers: s.Workers, Clients: s.Clients, Settled: s.Settle > 0,
+		Kinds: map[string]*OperationStats{}, Violations: []string{},
+	}
 	r.began = r.clock()
 	return r
 }
@@ -73,7 +76,7 @@ func (*Report) clock() time.Time { return time.Now() }
 func (r *Report) add(name string, took time.Duration, err error) {
 	k := r.Kinds[name]
 	if k == nil {
-		k = &Timing{Errors: map[string]int{}}
+		k = &OperationStats{Errors: map[string]int{}}
 		r.Kinds[name] = k
 	}
 	k.Count++
@@ -97,13 +100,13 @@ func (r *Report) Operations() int {
 // event.
 func (r *Report) finish(x *run) {
 	w := x.w
-	for _, v := range x.book.Told {
+	for _, v := range x.violations.Recorded {
 		r.Violations = append(r.Violations, v.String())
 	}
-	r.ViolationCount = x.book.Count
-	r.States, r.Paths = w.Reached()
-	if len(x.book.Told) > 0 {
-		r.Oracle = x.book.Told[0].Oracle
+	r.ViolationCount = x.violations.Count
+	r.Probes, r.Buggify = w.HookCounts()
+	if len(x.violations.Recorded) > 0 {
+		r.Oracle = x.violations.Recorded[0].Oracle
 	}
 	r.Simulated, r.Wall = w.Sched.Elapsed(), r.clock().Sub(r.began)
 	r.Events, r.Messages, r.Bytes = w.Sched.Events(), w.Net.Messages, w.Net.Bytes
@@ -112,18 +115,20 @@ func (r *Report) finish(x *run) {
 	r.Series = x.sampler.series
 	r.Totals = r.Series.totals()
 	for _, k := range r.Kinds {
-		k.Median, k.P99, k.Max = k.times.quantile(0.5), k.times.quantile(0.99), k.times.most
+		k.Median, k.P99, k.Max = k.times.quantile(0.5), k.times.quantile(0.99), k.times.max
 	}
 }
 
 // Print writes the report as text. Scripts parse its last lines.
 func (r *Report) Print(w io.Writer) error {
-	fmt.Fprintf(w, "scenario %s, seed %d: %d workers, %d clients, %d faults\n\n", r.Scenario, r.Seed, r.Workers, r.Clients, r.Faults)
+	fmt.Fprintf(w, "scenario %s, seed %d: %d workers, %d clients, %d faults\n\n",
+		r.Scenario, r.Seed, r.Workers, r.Clients, r.Faults)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "operation\tcount\tfailed\tmedian\tp99\tmax\t")
 	for _, name := range slices.Sorted(maps.Keys(r.Kinds)) {
 		k := r.Kinds[name]
-		fmt.Fprintf(t, "%s\t%d\t%d\t%v\t%v\t%v\t\n", name, k.Count, k.Failed, short(k.Median), short(k.P99), short(k.Max))
+		fmt.Fprintf(t, "%s\t%d\t%d\t%v\t%v\t%v\t\n",
+			name, k.Count, k.Failed, roundDuration(k.Median), roundDuration(k.P99), roundDuration(k.Max))
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -133,7 +138,7 @@ func (r *Report) Print(w io.Writer) error {
 			fmt.Fprintf(w, "%s failed with %s: %d\n", name, kind, r.Kinds[name].Errors[kind])
 		}
 	}
-	if err := r.printTrials(w); err != nil {
+	if err := r.printImpacts(w); err != nil {
 		return err
 	}
 	r.printTotals(w)
@@ -143,14 +148,16 @@ func (r *Report) Print(w io.Writer) error {
 	for _, v := range r.Violations {
 		fmt.Fprintf(w, "VIOLATION %s\n", v)
 	}
-	_, err := fmt.Fprintf(w, "\nsimulated %.1f s in %.1f s: %.1f times real time\nevents %d, %.0f a second\nmessages %d, %.1f MB\npeak memory %d MB\nviolations %d\nhistory %s\n",
+	_, err := fmt.Fprintf(w, "\nsimulated %.1f s in %.1f s: %.1f times real time\nevents %d, %.0f a "+
+		"second\nmessages %d, %.1f MB\npeak memory %d MB\nviolations %d\nhistory %s\n",
 		r.Simulated.Seconds(), r.Wall.Seconds(), r.Simulated.Seconds()/max(r.Wall.Seconds(), 1e-9), r.Events,
-		float64(r.Events)/max(r.Wall.Seconds(), 1e-9), r.Messages, float64(r.Bytes)/1e6, r.PeakMemory>>20, r.ViolationCount, r.History)
+		float64(r.Events)/max(r.Wall.Seconds(), 1e-9), r.Messages, float64(r.Bytes)/1e6, r.PeakMemory>>20,
+		r.ViolationCount, r.History)
 	return err
 }
 
 // roundDuration rounds d for display.
-func short(d time.Duration) time.Duration {
+func roundDuration(d time.Duration) time.Duration {
 	if d > time.Second {
 		return d.Round(10 * time.Millisecond)
 	}
@@ -169,4 +176,65 @@ func peakMemory() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.Sys
+}
+
+// maxPrintedImpacts limits the fault table in the text report. The JSON report has all rows.
+const maxPrintedImpacts = 20
+
+// printImpacts prints a table of the effect of each fault on clients.
+func (r *Report) printImpacts(w io.Writer) error {
+	if len(r.Impacts) == 0 {
+		return nil
+	}
+	fmt.Fprintln(w)
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprintln(t,
+		"fault\tat\tfor\tfailed operations\tuntil\tworst operation\tserving again\tblock map complete\tblocks\t")
+	for i, f := range r.Impacts {
+		if i == maxPrintedImpacts {
+			fmt.Fprintf(t, "and %d more\t\t\t\t\t\t\t\t\t\n", len(r.Impacts)-i)
+			break
+		}
+		fmt.Fprintf(t, "%s\t%v\t%v\t%d\t%s\t%v\t%s\t%s\t%s\t\n",
+			f.Kind, f.At, f.For, f.Failed, durationOrDash(f.LastFailure), roundDuration(f.Worst),
+			durationOrDash(f.Serving), durationOrDash(f.Complete), countOrDash(f.Blocks))
+	}
+	return t.Flush()
+}
+
+// durationOrDash formats d, or returns "-" for 0, which means not observed.
+func durationOrDash(d time.Duration) string {
+	if d == 0 {
+		return "-"
+	}
+	return roundDuration(d).String()
+}
+
+// countOrDash formats n, or returns "-" for 0, which means not measured.
+func countOrDash(n int64) string {
+	if n == 0 {
+		return "-"
+	}
+	return fmt.Sprint(n)
+}
+
+// printTotals prints the run's totals. It omits the cache and under-store lines if they were not
+// used.
+func (r *Report) printTotals(w io.Writer) {
+	t := r.Totals
+	fmt.Fprintf(w, "\noperations %.1f a second\n", t.PerSecond)
+	for _, j := range r.Jobs {
+		fmt.Fprintf(w, "job %s: %s after %v; %d files and %.1f MB done, %d failed\n",
+			j.Job, j.State, j.Took.Round(time.Second), j.Files, float64(j.Bytes)/1e6, j.Failed)
+	}
+	if t.Hits+t.Misses > 0 {
+		fmt.Fprintf(w, "cache hits %.1f %% of %d pages\n", 100*t.HitRatio, t.Hits+t.Misses)
+	}
+	fmt.Fprintf(w, "busiest master %.3f cores, at most %.2f; longest wait for a core %v\n",
+		t.MasterCores, t.MasterPeak, roundDuration(t.MasterQueue))
+	if t.StoreRequests > 0 {
+		fmt.Fprintf(w, "under store %d requests, %d failed; %.1f MB read, %.1f MB written\n",
+			t.StoreRequests, t.StoreFailed,
+			float64(t.StoreRead)/1e6, float64(t.StoreWritten)/1e6)
+	}
 }

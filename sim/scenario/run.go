@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/sched"
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/trace"
 	"github.com/forebay/forebay/sim/world"
@@ -25,7 +27,7 @@ const warmUp = 3 * time.Second
 
 // progressInterval is the time between progress lines, in virtual or real time, whichever passes
 // first.
-const progressEvery = 10 * time.Second
+const progressInterval = 10 * time.Second
 
 // Options configures a run.
 type Options struct {
@@ -35,7 +37,7 @@ type Options struct {
 	Record   *trace.Recorder // if not nil, records events for timelines and traces
 	Log      *slog.Logger    // logger for production code; defaults to Record
 
-	copies bool // see world.World.CopyMessages
+	copyMessages bool // see world.World.CopyMessages
 }
 
 // run is the state of one simulation. The world runs one goroutine at a time, so it needs no lock.
@@ -56,36 +58,36 @@ type run struct {
 
 	writeTypes []dfs.WriteType
 
-	book      *oracle.Book
-	boards    *oracle.Boards
-	races     *oracle.Races
-	kept      *oracle.Kept
-	exclusion oracle.Exclusion
-	foreign   oracle.Foreign
-	durable   oracle.Durability
-	disks     []workerDisk // indexed by worker
-	lastDisk  oracle.Disk
-	born      []birth // indexed by worker
+	violations   *oracle.Log
+	registers    *oracle.Registers
+	creates      *oracle.ExclusiveCreates
+	pins         *oracle.Pins
+	exclusion    oracle.MutualExclusion
+	foreign      oracle.Foreign
+	durable      oracle.Durability
+	disks        []workerDisk // indexed by worker
+	lastDisk     oracle.Disk
+	workerStarts []workerStart // indexed by worker
 
-	faults []*fault // active faults
-	healed bool     // no new faults are injected
-	lossy  int      // number of active lossy-network faults
+	faults []*activeFault // active faults
+	healed bool           // no new faults are injected
+	lossy  int            // number of active lossy-network faults
 
-	draining           bool          // a drain or a retire-worker fault is decommissioning a worker
-	rearranging        bool          // an operator error is active
-	moved              []oracle.Disk // disks that operator errors have moved
-	movedUntil         time.Duration // the latest end of those errors
-	faultsUntil        time.Duration // the latest end of any fault that has begun
-	earlierFaultsUntil time.Duration // faultsUntil before the latest fault began
-	storeTroubleUntil  time.Duration // the latest end of a fault of the under store
-	driftUntil         time.Duration // the same for drift
-	jumpUntil          time.Duration // the same for clock jumps of masters
-	clocksDiffer       time.Duration // maximum offset between two clocks caused by drift
+	draining            bool          // a drain or a retire-worker fault is decommissioning a worker
+	operatorErrorActive bool          // an operator error is active
+	moved               []oracle.Disk // disks that operator errors have moved
+	movedUntil          time.Duration // the latest end of those errors
+	faultsUntil         time.Duration // the latest end of any fault that has begun
+	earlierFaultsUntil  time.Duration // faultsUntil before the latest fault began
+	storeFaultUntil     time.Duration // the latest end of a fault of the under store
+	driftUntil          time.Duration // the same for drift
+	jumpUntil           time.Duration // the same for clock jumps of masters
+	maxClockOffset      time.Duration // maximum offset between two clocks caused by drift
 
 	lastRead map[dfs.InodeID]time.Duration // last read time of files that may have unreported cached blocks
 
-	crowdInDoubt bool            // a directory operation in contendedDir had an unknown outcome
-	crowdLeft    map[string]bool // names of files in contendedDir whose writes failed
+	contendedIndeterminate bool            // a directory operation in contendedDir had an unknown outcome
+	contendedFailedWrites  map[string]bool // names of files in contendedDir whose writes failed
 }
 
 // Run runs a scenario. Incorrect cluster behavior is reported in Report.Violations. An error means
@@ -97,29 +99,31 @@ func Run(ctx context.Context, s *Scenario, o Options) (*Report, error) {
 		return nil, fmt.Errorf("scenario %q: %w", s.Name, err)
 	}
 	w := world.New(o.Seed)
-	w.CPU, w.Copies = world.DefaultCPU, o.copies
-	w.TakePaths(s.Paths)
+	w.CPU, w.CopyMessages = world.DefaultCPU, o.copyMessages
+	w.EnableBuggify(s.Buggify)
 	r := newRun(s, w, o)
 	defer r.cluster.Close()
 	if o.Trace != nil {
-		w.Sched.Trace(func(at time.Duration, node, task string) { fmt.Fprintf(o.Trace, "%12v  %-8s %s\n", at, node, task) })
+		w.Sched.Trace(func(at time.Duration, node, task string) {
+			fmt.Fprintf(o.Trace, "%12v  %-8s %s\n", at, node, task)
+		})
 	}
 	r.recordTo(o.Record)
-	r.fill()
+	r.populateStore()
 	for _, g := range s.groups() {
 		for number := range g.clients {
 			i := len(r.users)
-			u := newUser(r, i, w.NewNode(fmt.Sprintf("c%d", i+1), r.cluster.Place(i)))
+			u := newUser(r, i, w.NewNode(fmt.Sprintf("c%d", i+1), r.cluster.NodeConfig(i)))
 			u.group, u.number = g, number
 			r.users = append(r.users, u)
 			r.working++
 			u.node.Go("user", func() { u.work(); r.working-- })
 		}
 	}
-	r.operate()
-	r.schedule()
+	r.startOperator()
+	r.scheduleFaults()
 	if s.Settle > 0 {
-		r.watch()
+		r.monitorWorkers()
 	}
 	err := r.advance(ctx, o.Progress)
 	if err == nil {
@@ -134,22 +138,26 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	if o.Log == nil {
 		o.Log = o.Record.Logger(w.Sched.Elapsed)
 	}
-	r := &run{s: s, w: w, report: newReport(s, o.Seed), crowdLeft: map[string]bool{},
+	r := &run{s: s, w: w, report: newReport(s, o.Seed), contendedFailedWrites: map[string]bool{},
 		lastRead: map[dfs.InodeID]time.Duration{}}
-	r.book = &oracle.Book{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
-	r.boards, r.races, r.kept = oracle.NewBoards(r.book, max(s.Boards, 1)), oracle.NewRaces(r.book), oracle.NewKept(r.book)
-	r.exclusion.Book, r.foreign.Book = r.book, r.book
+	r.violations = &oracle.Log{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
+	r.registers, r.creates, r.pins = oracle.NewRegisters(r.violations, max(s.Registers, 1)),
+		oracle.NewExclusiveCreates(r.violations), oracle.NewPins(r.violations)
+	r.exclusion.Log, r.foreign.Log = r.violations, r.violations
 	model, _ := s.Store.model() // validated by Check
 	costs, _ := s.costs()
-	r.cluster = cluster.New(w, cluster.Config{Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
+	r.cluster = cluster.New(w, cluster.Config{
+		Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
 		SessionTimeout: s.SessionTimeout, WorkerLostAfter: s.WorkerLostAfter, SnapshotEntries: s.SnapshotEntries,
 		Pebble:       s.InodeStore == inodeStorePebble,
 		SyncInterval: s.SyncInterval,
-		Jobs:         s.needsJobs(), Listed: (s.Blocks + s.Workers - 1) / s.Workers, Store: model, Model: costs})
+		Jobs:         s.needsJobs(), SyntheticBlocks: (s.Blocks + s.Workers - 1) / s.Workers,
+		Store: model, Model: costs,
+	})
 	r.sampler = newSampler(r)
 	r.store = r.cluster.Store
 	r.watchDisks()
-	for _, name := range spread(s.WriteTypes) {
+	for _, name := range expandWeights(s.WriteTypes) {
 		t, _ := dfs.ParseWriteType(name) // validated by Check
 		r.writeTypes = append(r.writeTypes, t)
 	}
@@ -158,7 +166,7 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 
 // expandWeights returns the sorted keys, each repeated according to its weight, so that a weighted
 // choice takes one random index.
-func spread(weights map[string]int) (all []string) {
+func expandWeights(weights map[string]int) (all []string) {
 	for _, name := range slices.Sorted(maps.Keys(weights)) {
 		all = append(all, slices.Repeat([]string{name}, weights[name])...)
 	}
@@ -175,8 +183,8 @@ func (r *run) largeSize() Size {
 
 // populateStore adds the shared files and tables directly to the under store, before the run
 // starts.
-func (r *run) fill() {
-	for _, d := range []store.Dataset{shared(r.s.Files, int64(r.s.FileSize)), r.s.Tables.dataset()} {
+func (r *run) populateStore() {
+	for _, d := range []store.Dataset{sharedDataset(r.s.Files, int64(r.s.FileSize)), r.s.Tables.dataset()} {
 		if d.Files == 0 {
 			continue
 		}
@@ -196,20 +204,92 @@ func (r *run) advance(ctx context.Context, progress io.Writer) error {
 		if err := r.w.Sched.Run(at); err != nil {
 			return err
 		}
-		r.recover()
+		r.measureRecovery()
 		if at%r.sampler.series.Step == 0 || at == r.s.Duration {
 			r.sampler.take()
 		}
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("interrupted at %v of %v: %w", at, r.s.Duration, err)
 		}
-		if progress != nil && (at%progressEvery == 0 || at == r.s.Duration || r.report.clock().Sub(told) >= progressEvery) {
+		if progress != nil &&
+			(at%progressInterval == 0 || at == r.s.Duration || r.report.clock().Sub(told) >= progressInterval) {
 			told = r.report.clock()
 			wall := told.Sub(began)
 			left := time.Duration(float64(wall) / float64(at) * float64(r.s.Duration-at))
 			fmt.Fprintf(progress, "sim: %v of %v, %d operations, %.1f simulated seconds per second, about %v to go\n",
-				at, r.s.Duration, r.report.Operations(), at.Seconds()/max(wall.Seconds(), 1e-9), left.Round(time.Second))
+				at, r.s.Duration, r.report.Operations(), at.Seconds()/max(wall.Seconds(), 1e-9),
+				left.Round(time.Second))
 		}
 	}
 	return nil
+}
+
+// recordTo sends the run's RPCs, process events and violations to a recorder. A nil recorder
+// disables tracing; the methods of nil recorders and spans do nothing.
+func (r *run) recordTo(to *trace.Recorder) {
+	if to == nil {
+		return
+	}
+	r.record = to
+	to.Observe(r.w)
+	r.violations.OnViolation = func(v oracle.Violation) {
+		to.Instant(trace.Event{At: v.At, Kind: trace.Violation, Node: trace.RunNode, What: v.Oracle + ": " + v.What})
+	}
+}
+
+// traceOperation starts a trace span for an operation.
+func (u *user) traceOperation(name string) *trace.Span {
+	return u.r.record.Begin(trace.Event{
+		At: u.r.w.Sched.Elapsed(), Kind: trace.Operation, Node: u.node.Name(), What: name,
+	})
+}
+
+// errorText returns the message of err, or "" if it is nil.
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+// traceFault starts a trace span for a fault and returns a function that ends it.
+func (r *run) traceFault(f Fault) (ended func()) {
+	what := f.Kind
+	if f.Zone != "" {
+		what += " " + f.Zone
+	}
+	span := r.record.Begin(trace.Event{At: r.w.Sched.Elapsed(), Kind: trace.Fault, Node: trace.RunNode, What: what})
+	return func() { span.End(r.w.Sched.Elapsed(), "") }
+}
+
+// Failure describes how a run failed. The zero value means that it passed. Kind is the name of the
+// oracle that reported the first violation, or the way in which the simulation was aborted.
+type Failure struct{ Kind, Message string }
+
+// FailureOf classifies the results of Run. An interrupted run is not a failure. Only the first
+// violation counts, because it may have caused the others.
+func FailureOf(r *Report, err error) Failure {
+	var fault *sched.Fault
+	var deadlock *sched.Deadlock
+	switch {
+	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
+		return Failure{}
+	case errors.As(err, &fault):
+		return Failure{"fault of task " + fault.Task, err.Error()}
+	case errors.As(err, &deadlock):
+		return Failure{"deadlock", err.Error()}
+	case err != nil:
+		return Failure{"error", err.Error()}
+	case r.ViolationCount > 0:
+		return Failure{r.Oracle, r.Violations[0]}
+	}
+	return Failure{}
+}
+
+// Outcome is the result of running one seed.
+type Outcome struct {
+	Seed     uint64
+	Scenario *Scenario
+	Report   *Report // nil if the run could not start
+	Failure  Failure
 }

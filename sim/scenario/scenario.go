@@ -85,23 +85,24 @@ type Scenario struct {
 	BlockSize   Size           `yaml:"blockSize,omitempty"` // for written files; 0 selects the cluster's default
 	WorkerCache Size           `yaml:"workerCache,omitempty"`
 	Replicas    int            `yaml:"replicas,omitempty"` // workers that acknowledge an ASYNC_THROUGH write; 0 means 1
-	Boards      int            `yaml:"boards,omitempty"`   // number of linearizable registers; 0 means 1
+	Registers   int            `yaml:"boards,omitempty"`   // number of linearizable registers; 0 means 1
 	WriteTypes  map[string]int `yaml:"writeTypes,omitempty"`
 	Tables      Tables         `yaml:"tables,omitempty"` // read by the scan operation
 	Policies    []Policy       `yaml:"policies,omitempty"`
 	Jobs        []Job          `yaml:"jobs,omitempty"`
-	Blocks      int            `yaml:"blocks,omitempty"` // total synthetic blocks that workers report without holding them
-	Store       UnderStore     `yaml:"store,omitempty"`
-	Faults      []Fault        `yaml:"faults,omitempty"`
+	// Total synthetic blocks that workers report without holding them.
+	Blocks int        `yaml:"blocks,omitempty"`
+	Store  UnderStore `yaml:"store,omitempty"`
+	Faults []Fault    `yaml:"faults,omitempty"`
 
-	KeepStatuses  bool `yaml:"keepStatuses,omitempty"`  // enable the clients' metadata cache, as FUSE mounts do
+	MetadataCache bool `yaml:"keepStatuses,omitempty"`  // enable the clients' metadata cache, as FUSE mounts do
 	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads from followers
 
 	// Metadata sync interval of the root mount; 0 disables sync.
 	SyncInterval time.Duration `yaml:"syncInterval,omitempty"`
 	InodeStore   string        `yaml:"inodeStore,omitempty"` // heap (default) or pebble
 
-	Paths []string `yaml:"paths,omitempty"` // buggify points to enable (see host.NewBuggify)
+	Buggify []string `yaml:"paths,omitempty"` // buggify points to enable (see host.NewBuggify)
 
 	// Model is the output of `forebay-lab calibrate`, or empty for the rough costs of
 	// world.DefaultCPU. It holds the text instead of a path so that the scenario is self-contained.
@@ -146,14 +147,14 @@ type Fault struct {
 
 // Upper bounds on scenario values. Larger ones are probably typos.
 const (
-	maxWorkers  = 10_000
-	maxClients  = 100_000
-	maxFiles    = 10_000_000
-	maxDuration = 24 * time.Hour
-	maxBoards   = 1000
-	maxWeight   = 1000
-	maxFileSize = 1 << 30
-	maxBlocks   = 1_000_000_000
+	maxWorkers   = 10_000
+	maxClients   = 100_000
+	maxFiles     = 10_000_000
+	maxDuration  = 24 * time.Hour
+	maxRegisters = 1000
+	maxWeight    = 1000
+	maxFileSize  = 1 << 30
+	maxBlocks    = 1_000_000_000
 )
 
 // Load reads a scenario from a file. If there is no such file and name contains no dot or slash, it
@@ -203,12 +204,17 @@ func (s *Scenario) Check() error {
 	if s.Masters == 0 {
 		s.Masters = 3
 	}
-	err := errors.Join(within("masters", s.Masters, 1, 5), within("workers", s.Workers, 1, maxWorkers), within("clients", s.Clients, 1, maxClients),
-		within("racks", s.Racks, 0, maxWorkers), within("files", s.Files, 0, maxFiles), within("replicas", s.Replicas, 0, s.Workers),
-		within("snapshotEntries", s.SnapshotEntries, 0, 1_000_000), spanWithin("sessionTimeout", s.SessionTimeout), spanWithin("workerLostAfter", s.WorkerLostAfter),
-		within("boards", s.Boards, 0, maxBoards), within("fileSize", int(s.FileSize), 0, maxFileSize), within("largeSize", int(s.LargeSize), 0, maxFileSize))
+	err := errors.Join(checkRange("masters", s.Masters, 1, 5), checkRange("workers", s.Workers, 1, maxWorkers),
+		checkRange("clients", s.Clients, 1, maxClients),
+		checkRange("racks", s.Racks, 0, maxWorkers), checkRange("files", s.Files, 0, maxFiles),
+		checkRange("replicas", s.Replicas, 0, s.Workers),
+		checkRange("snapshotEntries", s.SnapshotEntries, 0, 1_000_000),
+		checkTimeout("sessionTimeout", s.SessionTimeout), checkTimeout("workerLostAfter", s.WorkerLostAfter),
+		checkRange("boards", s.Registers, 0, maxRegisters), checkRange("fileSize", int(s.FileSize), 0, maxFileSize),
+		checkRange("largeSize", int(s.LargeSize), 0, maxFileSize))
 	if s.Masters%2 == 0 {
-		err = errors.Join(err, fmt.Errorf("masters is %d: want 1, 3 or 5, because an even number adds no fault tolerance", s.Masters))
+		err = errors.Join(err,
+			fmt.Errorf("masters is %d: want 1, 3 or 5, because an even number adds no fault tolerance", s.Masters))
 	}
 	if s.Duration <= 0 || s.Duration > maxDuration {
 		err = errors.Join(err, fmt.Errorf("duration is %v: want more than 0 and at most %v", s.Duration, maxDuration))
@@ -226,12 +232,15 @@ func (s *Scenario) Check() error {
 		err = errors.Join(err, fmt.Errorf("syncInterval is %v: want more than 0, or 0 for never", s.SyncInterval))
 	}
 	if s.InodeStore != "" && s.InodeStore != inodeStoreHeap && s.InodeStore != inodeStorePebble {
-		err = errors.Join(err, fmt.Errorf("inodeStore is %q: want %s or %s", s.InodeStore, inodeStoreHeap, inodeStorePebble))
+		err = errors.Join(err,
+			fmt.Errorf("inodeStore is %q: want %s or %s", s.InodeStore, inodeStoreHeap, inodeStorePebble))
 	}
 	_, storeErr := s.Store.model()
 	_, costsErr := s.costs()
-	return errors.Join(err, costsErr, within("tables.count", s.Tables.Count, 0, maxTables), within("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
-		within("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(), s.checkPaths(), s.checkPolicies(), s.checkJobs())
+	return errors.Join(err, costsErr, checkRange("tables.count", s.Tables.Count, 0, maxTables),
+		checkRange("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
+		checkRange("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(),
+		s.checkBuggify(), s.validatePolicies(), s.validateJobs())
 }
 
 // costs returns the calibrated model, or nil if there is none.
@@ -250,7 +259,7 @@ func (s *Scenario) costs() (*model.Model, error) {
 func (s *Scenario) zones() []string { return []string{"z0", "z1", "z2"}[:min(max(s.Racks, 1), 3)] }
 
 // checkRange returns an error unless low <= value <= high.
-func within(key string, value, low, high int) error {
+func checkRange(key string, value, low, high int) error {
 	if value < low || value > high {
 		return fmt.Errorf("%s is %d: want %d to %d", key, value, low, high)
 	}
@@ -259,7 +268,7 @@ func within(key string, value, low, high int) error {
 
 // checkTimeout validates a timeout override. Timeouts below three seconds would expire in a healthy
 // cluster.
-func spanWithin(key string, d time.Duration) error {
+func checkTimeout(key string, d time.Duration) error {
 	if d != 0 && (d < 3*time.Second || d > maxDuration) {
 		return fmt.Errorf("%s is %v: want 3s to %v, or 0 for the default", key, d, maxDuration)
 	}
@@ -271,9 +280,10 @@ func checkMix(where string, mix map[string]int) (err error) {
 	total := 0
 	for _, name := range slices.Sorted(maps.Keys(mix)) {
 		if _, ok := operations[name]; !ok {
-			err = errors.Join(err, fmt.Errorf("%smix has %q: want %s", where, name, strings.Join(operationNames(), ", ")))
+			err = errors.Join(err,
+				fmt.Errorf("%smix has %q: want %s", where, name, strings.Join(operationNames(), ", ")))
 		}
-		err = errors.Join(err, within(where+"mix."+name, mix[name], 0, maxWeight))
+		err = errors.Join(err, checkRange(where+"mix."+name, mix[name], 0, maxWeight))
 		total += max(mix[name], 0)
 	}
 	if total == 0 {
@@ -289,14 +299,14 @@ func (s *Scenario) checkWriteTypes() (err error) {
 		if _, bad := dfs.ParseWriteType(name); bad != nil {
 			err = errors.Join(err, fmt.Errorf("writeTypes: %w", bad))
 		}
-		err = errors.Join(err, within("writeTypes."+name, s.WriteTypes[name], 0, maxWeight))
+		err = errors.Join(err, checkRange("writeTypes."+name, s.WriteTypes[name], 0, maxWeight))
 	}
 	return err
 }
 
 // checkBuggify checks that all named buggify points are compiled in.
-func (s *Scenario) checkPaths() (err error) {
-	for _, p := range s.Paths {
+func (s *Scenario) checkBuggify() (err error) {
+	for _, p := range s.Buggify {
 		if !slices.Contains(host.BuggifyPoints(), p) {
 			err = errors.Join(err, fmt.Errorf("paths has %q: want %q", p, host.BuggifyPoints()))
 		}
@@ -309,7 +319,8 @@ func (s *Scenario) checkPaths() (err error) {
 func (s *Scenario) checkFaults() (err error) {
 	for i, f := range s.Faults {
 		if _, ok := faultKinds[f.Kind]; !ok {
-			err = errors.Join(err, fmt.Errorf("fault %d has kind %q: want %s", i+1, f.Kind, strings.Join(faultNames(), ", ")))
+			err = errors.Join(err,
+				fmt.Errorf("fault %d has kind %q: want %s", i+1, f.Kind, strings.Join(faultNames(), ", ")))
 		}
 		if f.At < 0 || f.Every < 0 || f.For < 0 {
 			err = errors.Join(err, fmt.Errorf("fault %d: times must not be negative", i+1))
@@ -318,7 +329,8 @@ func (s *Scenario) checkFaults() (err error) {
 			err = errors.Join(err, fmt.Errorf("fault %d: every is %v: want 1ms or more, or 0 for once", i+1, f.Every))
 		}
 		if f.Kind == kindCutZone && !slices.Contains(s.zones(), f.Zone) {
-			err = errors.Join(err, fmt.Errorf("fault %d: zone %q has no machines: want %s, or more racks", i+1, f.Zone, strings.Join(s.zones(), ", ")))
+			err = errors.Join(err, fmt.Errorf("fault %d: zone %q has no machines: want %s, or more racks",
+				i+1, f.Zone, strings.Join(s.zones(), ", ")))
 		}
 		if bad := f.checkStore(); bad != nil {
 			err = errors.Join(err, fmt.Errorf("fault %d: %w", i+1, bad))
@@ -332,3 +344,16 @@ func (s *Scenario) checkFaults() (err error) {
 func operationNames() []string { return slices.Sorted(maps.Keys(operations)) }
 
 func faultNames() []string { return slices.Sorted(maps.Keys(faultKinds)) }
+
+// MarshalYAML implements yaml.Marshaler. It uses the largest unit that represents the size exactly.
+func (s Size) MarshalYAML() (any, error) { return config.Size(s).String(), nil }
+
+// Text returns the scenario as YAML that Parse accepts, so that a generated scenario can be saved,
+// edited and rerun.
+func (s *Scenario) Text() (string, error) {
+	text, err := yaml.Marshal(s)
+	if err != nil {
+		return "", fmt.Errorf("scenario %q: %w", s.Name, err)
+	}
+	return string(text), nil
+}

@@ -45,7 +45,7 @@ faults:
 	return s
 }
 
-func run1(t *testing.T, s *Scenario, seed uint64) *Report {
+func mustRun(t *testing.T, s *Scenario, seed uint64) *Report {
 	t.Helper()
 	r, err := Run(context.Background(), s, Options{Seed: seed})
 	if err != nil {
@@ -56,25 +56,26 @@ func run1(t *testing.T, s *Scenario, seed uint64) *Report {
 
 // TestSameSeedSameHistory checks that the history depends on the seed but not on GOMAXPROCS.
 func TestSameSeedSameHistory(t *testing.T) {
-	want := run1(t, small(t), 7)
+	want := mustRun(t, small(t), 7)
 	if want.Operations() < 100 || want.Faults != 7 || want.ViolationCount != 0 {
 		t.Errorf("%d operations, %d faults, violations %q", want.Operations(), want.Faults, want.Violations)
 	}
 	for _, procs := range []int{1, 2, 4} {
 		before := runtime.GOMAXPROCS(procs)
-		if got := run1(t, small(t), 7); got.History != want.History || got.Events != want.Events {
-			t.Errorf("on %d processors: history %s, %d events, want %s, %d", procs, got.History, got.Events, want.History, want.Events)
+		if got := mustRun(t, small(t), 7); got.History != want.History || got.Events != want.Events {
+			t.Errorf("on %d processors: history %s, %d events, want %s, %d",
+				procs, got.History, got.Events, want.History, want.Events)
 		}
 		runtime.GOMAXPROCS(before)
 	}
-	if run1(t, small(t), 8).History == want.History {
+	if mustRun(t, small(t), 8).History == want.History {
 		t.Error("another seed has the same history")
 	}
 }
 
 // TestViolationsAreDetected checks that users report violations when files are changed or removed
 // directly in the under store.
-func TestViolationsAreSeen(t *testing.T) {
+func TestViolationsAreDetected(t *testing.T) {
 	for name, harm := range map[string]func(r *run) error{
 		"wrong bytes": func(r *run) error {
 			return each(r, func(store *store.Store, p string) error {
@@ -95,7 +96,7 @@ func TestViolationsAreSeen(t *testing.T) {
 				return func() {}
 			}
 			defer delete(faultKinds, "test")
-			if r := run1(t, s, 1); r.ViolationCount == 0 || len(r.Violations) > 20 {
+			if r := mustRun(t, s, 1); r.ViolationCount == 0 || len(r.Violations) > 20 {
 				t.Errorf("%d violations, %d listed", r.ViolationCount, len(r.Violations))
 			}
 		})
@@ -165,7 +166,8 @@ func TestLoad(t *testing.T) {
 		}
 	}
 	file := filepath.Join(t.TempDir(), "mine.yaml")
-	if err := os.WriteFile(file, []byte("workers: 1\nclients: 1\nduration: 1s\nrate: 1\nmix: {stat: 1}\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("workers: 1\nclients: 1\nduration: 1s\nrate: 1\nmix: {stat: 1}\n"),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := Load(file); err != nil || s.Name != "mine" {
@@ -198,7 +200,9 @@ func TestReport(t *testing.T) {
 	if err := r.Print(&out); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"read    101       1", "read failed with unavailable: 1", "VIOLATION at 3s: wrong", "violations 1", "seed 5"} {
+	for _, want := range []string{
+		"read    101       1", "read failed with unavailable: 1", "VIOLATION at 3s: wrong", "violations 1", "seed 5",
+	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the report does not contain %q:\n%s", want, &out)
 		}
@@ -216,10 +220,12 @@ func TestInterrupted(t *testing.T) {
 	cancel()
 	var progress bytes.Buffer
 	r, err := Run(ctx, small(t), Options{Seed: 1, Progress: &progress})
-	if !errors.Is(err, context.Canceled) || r == nil || r.Simulated != time.Second || !strings.Contains(err.Error(), "1s of 20s") {
+	if !errors.Is(err, context.Canceled) || r == nil || r.Simulated != time.Second ||
+		!strings.Contains(err.Error(), "1s of 20s") {
 		t.Errorf("%v, %+v", err, r)
 	}
-	if _, err := Run(t.Context(), small(t), Options{Seed: 1, Progress: &progress}); err != nil || strings.Count(progress.String(), "\n") != 2 {
+	if _, err := Run(t.Context(), small(t), Options{Seed: 1, Progress: &progress}); err != nil ||
+		strings.Count(progress.String(), "\n") != 2 {
 		t.Errorf("%v, progress %q", err, progress.String())
 	}
 }
@@ -229,7 +235,7 @@ func TestInterrupted(t *testing.T) {
 func TestTrace(t *testing.T) {
 	var trace bytes.Buffer
 	r, err := Run(t.Context(), small(t), Options{Seed: 7, Trace: &trace})
-	if err != nil || r.History != run1(t, small(t), 7).History {
+	if err != nil || r.History != mustRun(t, small(t), 7).History {
 		t.Errorf("%v, or the trace changed the history", err)
 	}
 	for _, want := range []string{" m1 ", " w2 ", " c3 ", "user", "/forebay."} {
@@ -255,7 +261,8 @@ func TestSweep(t *testing.T) {
 			t.Errorf("no %s ever succeeded", name)
 		}
 	}
-	if slices.Contains(missed, "state a time to live ends") || !slices.Contains(SweepOptions{}.wanted(), "path an answer of the master is lost") {
+	if slices.Contains(missed, "state a time to live ends") ||
+		!slices.Contains(SweepOptions{}.coverageTargets(), "path an answer of the master is lost") {
 		t.Errorf("missed %q", missed)
 	}
 	alone, err := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3}, nil)
@@ -267,7 +274,10 @@ func TestSweep(t *testing.T) {
 	if err != nil || err2 != nil || !reflect.DeepEqual(alone, together) {
 		t.Errorf("one at a time %+v, %v; three at a time %+v, %v", alone, err, together, err2)
 	}
-	faultKinds["test"] = func(r *run, _ Fault, _ int) func() { r.book.Violation("test", "planted"); return func() {} }
+	faultKinds["test"] = func(r *run, _ Fault, _ int) func() {
+		r.violations.Report("test", "planted")
+		return func() {}
+	}
 	defer delete(faultKinds, "test")
 	w, err = RunSweep(t.Context(), SweepOptions{First: 1, Count: 8, Kinds: []string{"test"}}, nil)
 	if err != nil || len(w.Failed) == 0 || w.First == "" {
@@ -277,7 +287,9 @@ func TestSweep(t *testing.T) {
 
 // TestParseFaults checks valid lists, and that errors list the valid kinds.
 func TestParseFaults(t *testing.T) {
-	for text, want := range map[string][]string{"all": nil, "none": {}, "drift": {"drift"}, "kill-all,drift,drift": {"drift", "kill-all"}} {
+	for text, want := range map[string][]string{
+		"all": nil, "none": {}, "drift": {"drift"}, "kill-all,drift,drift": {"drift", "kill-all"},
+	} {
 		if got, err := ParseFaults(text); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: %v, %v", text, got, err)
 		}
@@ -289,5 +301,66 @@ func TestParseFaults(t *testing.T) {
 	}
 	if s := Swarm(5, []string{}); len(s.Faults) != 0 {
 		t.Errorf("none: %v", s.Faults)
+	}
+}
+
+// TestZeroCopyMessages checks that passing large responses by reference, instead of copying them,
+// does not change the history.
+func TestZeroCopyMessages(t *testing.T) {
+	var histories []string
+	for _, copies := range []bool{false, true} {
+		s, err := Load("training-epoch")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Workers, s.Clients, s.Rate, s.Duration = 3, 20, 2, 6*time.Second
+		r, err := Run(t.Context(), s, Options{Seed: 3, copyMessages: copies})
+		if err != nil || r.ViolationCount > 0 {
+			t.Fatalf("%v, %v", err, r.Violations)
+		}
+		histories = append(histories, r.History)
+	}
+	if histories[0] != histories[1] {
+		t.Errorf("histories %v", histories)
+	}
+}
+
+// TestMetadataCacheConsistency checks that the metadata cache breaks no guarantee under faults. The
+// two seeds fail if mutations do not wait for invalidations. `forebay-lab sim sweep
+// --metadata-cache` runs more.
+func TestMetadataCacheConsistency(t *testing.T) {
+	told := func(o Outcome) {
+		if o.Failure != (Failure{}) {
+			t.Errorf("seed %d: %s", o.Seed, o.Failure.Message)
+		}
+	}
+	if _, err := RunSweep(t.Context(), SweepOptions{First: 80, Count: 2, Jobs: 2, MetadataCache: true},
+		told); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestFailoverGap checks that the p99 latency of reads and writes stays below one virtual second
+// while leaders crash repeatedly. It regresses to 1.4 s or more if clients replace their worker
+// list with a new leader's empty one.
+func TestFailoverGap(t *testing.T) {
+	s, err := Load("leader-death")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Duration = 50 * time.Second
+	for seed := range uint64(3) {
+		r, err := Run(t.Context(), s, Options{Seed: seed + 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.Faults < 3 || r.ViolationCount > 0 {
+			t.Errorf("seed %d: %d leaders died, violations %v", seed+1, r.Faults, r.Violations)
+		}
+		for _, name := range []string{"read", "write"} {
+			if k := r.Kinds[name]; k.Count-k.Failed < 500 || k.P99 > time.Second {
+				t.Errorf("seed %d: %d of %d %ss succeeded, p99 %v", seed+1, k.Count-k.Failed, k.Count, name, k.P99)
+			}
+		}
 	}
 }

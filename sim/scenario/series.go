@@ -26,12 +26,12 @@ type Sample struct {
 	StoreReadBytes  uint64        `json:"storeReadBytes"` // bytes read from the under store
 	StoreWriteBytes uint64        `json:"storeWriteBytes"`
 	StoreRequests   uint64        `json:"storeRequests"`
-	StoreRefused    uint64        `json:"storeRefused"` // throttled or failed requests
+	StoreFailed     uint64        `json:"storeRefused"` // throttled or failed requests
 	Leader          int           `json:"leader"`       // index of the leader, or -1
 	Registered      int           `json:"registered"`   // workers that have completed their block report
 	Blocks          int64         `json:"blocks"`       // blocks in the block map
-	BlockCopies     int64         `json:"blockCopies"`  // replicas of those blocks
-	Copies          int           `json:"copies"`       // replicas of the first shared file
+	BlockReplicas   int64         `json:"blockCopies"`  // replicas of those blocks
+	HotFileReplicas int           `json:"copies"`       // replicas of the first shared file
 
 	Moved int `json:"moved,omitempty"` // tables moved by policies so far
 }
@@ -79,11 +79,11 @@ func (s *sampler) add(took time.Duration, err error) {
 // take records the sample of the current step and starts the next step.
 func (s *sampler) take() {
 	one := Sample{At: s.r.w.Sched.Elapsed(), Operations: s.ops, Failed: s.failed,
-		Median: s.times.quantile(0.5), P99: s.times.quantile(0.99), Max: s.times.most, Leader: s.r.cluster.Leader()}
+		Median: s.times.quantile(0.5), P99: s.times.quantile(0.99), Max: s.times.max, Leader: s.r.cluster.Leader()}
 	s.times, s.ops, s.failed = histogram{}, 0, 0
 	s.takeMasters(&one)
 	one.Hits, one.Misses = s.takeCaches()
-	one.Copies, one.Moved = s.r.copiesOfHottest(), s.r.movedTables()
+	one.HotFileReplicas, one.Moved = s.r.hottestReplicas(), s.r.movedTables()
 	s.takeStore(&one)
 	s.series.Samples = append(s.series.Samples, one)
 }
@@ -92,7 +92,7 @@ func (s *sampler) take() {
 // the work and an aggregate would hide its saturation.
 func (s *sampler) takeMasters(one *Sample) {
 	for i, n := range s.r.cluster.Masters {
-		used := n.Used()
+		used := n.CPUTime()
 		one.MasterCores = max(one.MasterCores, float64(used-s.masters[i])/float64(s.series.Step))
 		s.masters[i] = used
 		one.MasterQueue = max(one.MasterQueue, n.LongestQueue())
@@ -100,7 +100,8 @@ func (s *sampler) takeMasters(one *Sample) {
 	if one.Leader >= 0 {
 		m := s.r.cluster.Master(one.Leader)
 		g := m.Gauges()
-		one.Registered, one.Blocks, one.BlockCopies = m.RegisteredWorkers(), int64(g["blocks"]()), int64(g["block_copies"]())
+		one.Registered, one.Blocks, one.BlockReplicas = m.RegisteredWorkers(), int64(g["blocks"]()),
+			int64(g["block_copies"]())
 	}
 }
 
@@ -113,15 +114,15 @@ func (s *sampler) takeCaches() (hits, misses int64) {
 			continue
 		}
 		c := &w.Store().Counters
-		hits += since(s.hits, n, c.Hits.Load())
-		misses += since(s.misses, n, c.Misses.Load())
+		hits += counterDelta(s.hits, n, c.Hits.Load())
+		misses += counterDelta(s.misses, n, c.Misses.Load())
 	}
 	return hits, misses
 }
 
 // counterDelta returns the increase of a node's counter since the last call. A decrease means that
 // the process restarted and the counter was reset.
-func since(before map[*world.Node]int64, n *world.Node, now int64) int64 {
+func counterDelta(before map[*world.Node]int64, n *world.Node, now int64) int64 {
 	grown := now - before[n]
 	if grown < 0 {
 		grown = now
@@ -135,23 +136,24 @@ func (s *sampler) takeStore(one *Sample) {
 	c, net := s.r.cluster.Store.Counts(), s.r.w.Net
 	one.NetworkBytes = net.Bytes - s.bytes
 	one.StoreReadBytes, one.StoreWriteBytes = c.ReadBytes-s.read, c.WrittenBytes-s.write
-	one.StoreRequests, one.StoreRefused = c.Requests-s.requests, c.Throttled+c.Errors-s.lost
-	s.bytes, s.read, s.write, s.requests, s.lost = net.Bytes, c.ReadBytes, c.WrittenBytes, c.Requests, c.Throttled+c.Errors
+	one.StoreRequests, one.StoreFailed = c.Requests-s.requests, c.Throttled+c.Errors-s.lost
+	s.bytes, s.read, s.write, s.requests, s.lost = net.Bytes, c.ReadBytes, c.WrittenBytes, c.Requests,
+		c.Throttled+c.Errors
 }
 
 // Totals summarizes the workload phase of a run.
 type Totals struct {
-	PerSecond    float64       `json:"operationsPerSecond"` // successful operations after the warm-up
-	Hits         int64         `json:"hits"`                // page cache hits on workers
-	Misses       int64         `json:"misses"`
-	HitRatio     float64       `json:"hitRatio"`
-	MasterCores  float64       `json:"masterCores"`    // mean CPU usage of the busiest master, in cores
-	MasterPeak   float64       `json:"masterCoresMax"` // maximum over all steps
-	MasterQueue  time.Duration `json:"masterQueueMaxNs"`
-	StoreRead    uint64        `json:"storeReadBytes"`
-	StoreWritten uint64        `json:"storeWrittenBytes"`
-	StoreAsked   uint64        `json:"storeRequests"`
-	StoreRefused uint64        `json:"storeRefused"`
+	PerSecond     float64       `json:"operationsPerSecond"` // successful operations after the warm-up
+	Hits          int64         `json:"hits"`                // page cache hits on workers
+	Misses        int64         `json:"misses"`
+	HitRatio      float64       `json:"hitRatio"`
+	MasterCores   float64       `json:"masterCores"`    // mean CPU usage of the busiest master, in cores
+	MasterPeak    float64       `json:"masterCoresMax"` // maximum over all steps
+	MasterQueue   time.Duration `json:"masterQueueMaxNs"`
+	StoreRead     uint64        `json:"storeReadBytes"`
+	StoreWritten  uint64        `json:"storeWrittenBytes"`
+	StoreRequests uint64        `json:"storeRequests"`
+	StoreFailed   uint64        `json:"storeRefused"`
 }
 
 // totals aggregates the samples. The operation rate excludes the warm-up, when clients are idle;
@@ -164,7 +166,7 @@ func (s *Series) totals() (t Totals) {
 		t.MasterCores += one.MasterCores
 		t.MasterPeak, t.MasterQueue = max(t.MasterPeak, one.MasterCores), max(t.MasterQueue, one.MasterQueue)
 		t.StoreRead, t.StoreWritten = t.StoreRead+one.StoreReadBytes, t.StoreWritten+one.StoreWriteBytes
-		t.StoreAsked, t.StoreRefused = t.StoreAsked+one.StoreRequests, t.StoreRefused+one.StoreRefused
+		t.StoreRequests, t.StoreFailed = t.StoreRequests+one.StoreRequests, t.StoreFailed+one.StoreFailed
 	}
 	t.MasterCores /= float64(max(len(s.Samples), 1))
 	if t.Hits+t.Misses > 0 {

@@ -23,7 +23,7 @@ func parsed(t *testing.T, text string) *Scenario {
 // TestStormIsMeasured checks that, after a leader crash, the report and the series show the time
 // until a new leader serves, the time until its block map is complete, and the worst latency.
 func TestStormIsMeasured(t *testing.T) {
-	r := run1(t, parsed(t, `
+	r := mustRun(t, parsed(t, `
 workers: 20
 clients: 10
 racks: 3
@@ -35,14 +35,15 @@ blocks: 20000
 mix: {stat: 4, write: 1}
 faults: [{at: 8s, kind: kill-leader, for: 5s}]
 `), 5)
-	if len(r.Trials) != 1 || r.ViolationCount > 0 {
-		t.Fatalf("%d trials, violations %q", len(r.Trials), r.Violations)
+	if len(r.Impacts) != 1 || r.ViolationCount > 0 {
+		t.Fatalf("%d trials, violations %q", len(r.Impacts), r.Violations)
 	}
-	f := r.Trials[0]
+	f := r.Impacts[0]
 	if f.Kind != kindKillLeader || f.At != 8*time.Second || f.Blocks < 20_000 {
 		t.Errorf("%+v", f)
 	}
-	if f.Serving < 100*time.Millisecond || f.Serving > 2*time.Second || f.Complete <= f.Serving || f.Complete > 5*time.Second {
+	if f.Serving < 100*time.Millisecond || f.Serving > 2*time.Second || f.Complete <= f.Serving ||
+		f.Complete > 5*time.Second {
 		t.Errorf("serving after %v, block map complete after %v", f.Serving, f.Complete)
 	}
 	if f.Worst < f.Serving || f.Worst > f.Serving+3*time.Second {
@@ -59,7 +60,8 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 	for _, one := range r.Series.Samples {
 		operations, hits = operations+one.Operations, hits+one.Hits+one.Misses
 	}
-	if operations != r.Operations() || r.Totals.PerSecond < 100 || r.Totals.MasterPeak <= 0 || r.Totals.MasterQueue <= 0 {
+	if operations != r.Operations() || r.Totals.PerSecond < 100 || r.Totals.MasterPeak <= 0 ||
+		r.Totals.MasterQueue <= 0 {
 		t.Errorf("%d operations in the samples of %d; totals %+v", operations, r.Operations(), r.Totals)
 	}
 	var out bytes.Buffer
@@ -71,14 +73,15 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 			t.Errorf("the report does not contain %q:\n%s", want, &out)
 		}
 	}
-	if text, err := json.Marshal(r); err != nil || !bytes.Contains(text, []byte(`"blockMapNs":`)) || !bytes.Contains(text, []byte(`"masterQueueNs":`)) {
+	if text, err := json.Marshal(r); err != nil || !bytes.Contains(text, []byte(`"blockMapNs":`)) ||
+		!bytes.Contains(text, []byte(`"masterQueueNs":`)) {
 		t.Errorf("%v: %.300s", err, text)
 	}
 }
 
 // TestUnderStoreFaults checks that an outage fails uncached reads while it lasts, that a brownout
 // increases latency, and that the under store's counters reflect the outage.
-func TestUnderStoreTroubles(t *testing.T) {
+func TestUnderStoreFaults(t *testing.T) {
 	const base = `
 workers: 3
 clients: 10
@@ -90,25 +93,28 @@ tables: {count: 3, size: 3MiB}
 store: {model: object, requestRate: 5000}
 mix: {read: 20, scan: 1}
 `
-	calm, slow, down := run1(t, parsed(t, base), 1), run1(t, parsed(t, base+"faults: [{at: 3s, kind: brownout, for: 27s, slow: 10}]\n"), 1),
-		run1(t, parsed(t, base+"faults: [{at: 10s, kind: outage, for: 5s}]\n"), 1)
+	calm, slow, down := mustRun(t, parsed(t, base), 1),
+		mustRun(t, parsed(t, base+"faults: [{at: 3s, kind: brownout, for: 27s, slow: 10}]\n"), 1),
+		mustRun(t, parsed(t, base+"faults: [{at: 10s, kind: outage, for: 5s}]\n"), 1)
 	if c, s := calm.Kinds["read"].Median, slow.Kinds["read"].Median; s < 3*c || c < 10*time.Millisecond {
 		t.Errorf("a read takes %v, and %v with a store that is 10 times slower", c, s)
 	}
-	if calm.Totals.StoreRefused > 10 || calm.Kinds["scan"].Count == 0 || calm.Totals.Misses == 0 || calm.Totals.Hits == 0 {
+	if calm.Totals.StoreFailed > 10 || calm.Kinds["scan"].Count == 0 || calm.Totals.Misses == 0 ||
+		calm.Totals.Hits == 0 {
 		t.Errorf("without faults: %+v, scans %+v", calm.Totals, calm.Kinds["scan"])
 	}
-	f := down.Trials[0]
-	if f.Failed == 0 || f.LastFailure < 3*time.Second || f.LastFailure > 8*time.Second || f.Serving != 0 || f.Complete != 0 {
+	f := down.Impacts[0]
+	if f.Failed == 0 || f.LastFailure < 3*time.Second || f.LastFailure > 8*time.Second ||
+		f.Serving != 0 || f.Complete != 0 {
 		t.Errorf("an outage of 5 s: %+v", f)
 	}
 	refused, at := uint64(0), 0
 	for i, one := range down.Series.Samples {
-		if one.StoreRefused > refused {
-			refused, at = one.StoreRefused, i
+		if one.StoreFailed > refused {
+			refused, at = one.StoreFailed, i
 		}
 	}
-	if at < 10 || at > 15 || down.Totals.StoreRefused < refused || refused == 0 {
+	if at < 10 || at > 15 || down.Totals.StoreFailed < refused || refused == 0 {
 		t.Errorf("the peak of %d failed requests was in second %d", refused, at)
 	}
 	for _, r := range []*Report{calm, slow, down} {
@@ -144,7 +150,8 @@ func TestAllScenariosRun(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.Workers, s.Clients, s.Files, s.Blocks, s.Duration = min(s.Workers, 4), 8, min(s.Files, 100), min(s.Blocks, 1000), 16*time.Second
+			s.Workers, s.Clients, s.Files, s.Blocks, s.Duration = min(s.Workers, 4), 8, min(s.Files, 100),
+				min(s.Blocks, 1000), 16*time.Second
 			s.Hot.Files, s.Tables.Size = min(s.Hot.Files, 20), min(s.Tables.Size, 3<<20)
 			s.Tables.Count = min(s.Tables.Count, 100)
 			for i := range s.Faults {
@@ -155,8 +162,8 @@ func TestAllScenariosRun(t *testing.T) {
 			for i := range s.Groups {
 				s.Groups[i].Rate, s.Groups[i].From = 4, 0
 			}
-			r := run1(t, s, 1)
-			if r.ViolationCount > 0 || r.Operations() < 200 || r.Faults < len(s.Faults) || len(r.Trials) != r.Faults {
+			r := mustRun(t, s, 1)
+			if r.ViolationCount > 0 || r.Operations() < 200 || r.Faults < len(s.Faults) || len(r.Impacts) != r.Faults {
 				t.Errorf("%d operations, %d faults, violations %q", r.Operations(), r.Faults, r.Violations)
 			}
 			for _, g := range s.groups() {

@@ -44,7 +44,7 @@ func swarm(seed uint64, kinds []string, p profile) *Scenario {
 	}
 	s := generalSwarm(seed, rng, kinds)
 	s.Description = "profile " + p.name
-	if p.shape != nil {
+	if p.configure != nil {
 		s.focus(rng, p, kinds)
 	}
 	if rng.IntN(pebbleOdds) == 0 {
@@ -59,15 +59,16 @@ const pebbleOdds = 5
 // generalSwarm draws from all operations and all given kinds of faults.
 func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	s := &Scenario{
-		Name: fmt.Sprintf("swarm-%d", seed), Masters: 1 + 2*rng.IntN(2), Workers: 1 + rng.IntN(5), Clients: 2 + rng.IntN(8), Racks: 3,
+		Name: fmt.Sprintf("swarm-%d", seed), Masters: 1 + 2*rng.IntN(2), Workers: 1 + rng.IntN(5),
+		Clients: 2 + rng.IntN(8), Racks: 3,
 		Duration: 30 * time.Second, Settle: swarmSettle, Rate: 3 + 7*rng.Float64(), Mix: map[string]int{},
 		Files: 1 + rng.IntN(60), FileSize: Size(1 + rng.IntN(40_000)),
-		Boards: 1 + rng.IntN(6),
+		Registers: 1 + rng.IntN(6),
 	}
 	if rng.IntN(12) == 0 {
 		s.Masters = 5
 	}
-	s.swarmPace(rng)
+	s.swarmTiming(rng)
 	s.swarmData(rng)
 	for _, name := range swarmOperations() {
 		if !slices.Contains(longOperations, name) && rng.IntN(3) > 0 {
@@ -89,31 +90,34 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	if rng.IntN(2) == 0 {
 		for _, path := range host.BuggifyPoints() {
 			if rng.IntN(4) == 0 {
-				s.Paths = append(s.Paths, path)
+				s.Buggify = append(s.Buggify, path)
 			}
 		}
 	}
 	if quiet {
-		s.Faults, s.Paths = nil, nil
+		s.Faults, s.Buggify = nil, nil
 	}
 	s.FollowerReads = s.Masters > 1 && rng.IntN(3) == 0
 	if rng.IntN(4) == 0 {
 		s.swarmJobs(rng)
 	}
 	if rng.IntN(3) == 0 {
-		s.swarmPrograms(rng)
+		s.swarmLongOperations(rng)
 	}
 	return s
 }
 
 // longOperations lists the multi-step operations. Only some seeds enable them, because they would
 // crowd out the others.
-var longOperations = []string{"append", "browse", "collide", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending", "resync", "symlink", "walk"}
+var longOperations = []string{
+	"append", "browse", "collide", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending",
+	"resync", "symlink", "walk",
+}
 
 // swarmLongOperations enables a random subset of longOperations and, in half of the cases, the
 // metadata cache.
-func (s *Scenario) swarmPrograms(rng *rand.Rand) {
-	s.KeepStatuses = rng.IntN(2) == 0
+func (s *Scenario) swarmLongOperations(rng *rand.Rand) {
+	s.MetadataCache = rng.IntN(2) == 0
 	for _, name := range longOperations {
 		if rng.IntN(2) == 0 {
 			s.Mix[name] = 1 + rng.IntN(30)
@@ -124,7 +128,10 @@ func (s *Scenario) swarmPrograms(rng *rand.Rand) {
 // swarmJobs adds random jobs on the shared files. It adds a replication policy only if the caches
 // are large.
 func (s *Scenario) swarmJobs(rng *rand.Rand) {
-	for _, j := range []Job{{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Balance}, {Kind: job.Consistency}, {Kind: job.Copy, Target: "/copy"}} {
+	for _, j := range []Job{
+		{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Balance}, {Kind: job.Consistency},
+		{Kind: job.Copy, Target: "/copy"},
+	} {
 		if rng.IntN(2) == 0 {
 			j.Path, j.At = "/shared", time.Duration(4+rng.IntN(int(s.Duration.Seconds())-10))*time.Second
 			s.Jobs = append(s.Jobs, j)
@@ -151,7 +158,7 @@ func (s *Scenario) SetFaults(seed uint64, kinds []string) {
 // swarmTiming randomly shortens timeouts and intervals, so that events that normally take minutes
 // occur within a run. Each setting keeps its default in some seeds, because other bugs appear only
 // with long timeouts.
-func (s *Scenario) swarmPace(rng *rand.Rand) {
+func (s *Scenario) swarmTiming(rng *rand.Rand) {
 	if rng.IntN(2) == 0 {
 		s.SnapshotEntries = 5 + rng.IntN(60)
 	}
@@ -173,7 +180,9 @@ func (s *Scenario) swarmPace(rng *rand.Rand) {
 // force eviction.
 func (s *Scenario) swarmData(rng *rand.Rand) {
 	s.WriteTypes = map[string]int{}
-	for _, t := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteAsyncThrough} {
+	for _, t := range []dfs.WriteType{
+		dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteAsyncThrough,
+	} {
 		if rng.IntN(3) > 0 {
 			s.WriteTypes[t.String()] = 1 + rng.IntN(3)
 		}
@@ -199,7 +208,9 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 // its effects. Half of the faults repeat, but never overlap themselves.
 func (s *Scenario) swarmFault(rng *rand.Rand, kind string) Fault {
 	between := func(low, high time.Duration) time.Duration { return low + time.Duration(rng.Int64N(int64(high-low))) }
-	f := Fault{Kind: kind, At: between(4*time.Second, 15*time.Second), For: between(100*time.Millisecond, 6*time.Second)}
+	f := Fault{
+		Kind: kind, At: between(4*time.Second, 15*time.Second), For: between(100*time.Millisecond, 6*time.Second),
+	}
 	if rng.IntN(6) == 0 {
 		f.For = between(6*time.Second, 18*time.Second) // longer than the session timeout of some seeds
 	}

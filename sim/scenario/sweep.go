@@ -18,7 +18,7 @@ type Sweep struct {
 	Faults     int            `json:"faults"`
 	Simulated  time.Duration  `json:"simulatedNs"`
 	Wall       time.Duration  `json:"wallNs"`    // real time of the whole sweep
-	Sometimes  map[string]int `json:"sometimes"` // number of seeds that reached each coverage target
+	Coverage   map[string]int `json:"sometimes"` // number of seeds that reached each coverage target
 	Failed     []uint64       `json:"failedSeeds"`
 	// Hash over all seeds; a difference between equal sweeps indicates nondeterminism.
 	History string `json:"history"`
@@ -34,7 +34,7 @@ type SweepOptions struct {
 	Kinds []string // fault kinds; nil means all
 	// MetadataCache enables the clients' metadata cache in every seed, without changing anything
 	// else.
-	KeepStatuses bool
+	MetadataCache bool
 	// Profile makes all seeds use the named profile. If it is empty, each seed selects one.
 	Profile string
 }
@@ -43,12 +43,12 @@ type SweepOptions struct {
 // onOutcome in seed order, so that the output of two sweeps can be diffed. If ctx is done, it
 // returns the results so far and ctx.Err().
 func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, error) {
-	sweep := &Sweep{Sometimes: map[string]int{}, Failed: []uint64{}}
+	sweep := &Sweep{Coverage: map[string]int{}, Failed: []uint64{}}
 	if _, ok := profileNamed(o.Profile); !ok && o.Profile != "" {
 		return sweep, fmt.Errorf("unknown profile %q: want one of %s", o.Profile, strings.Join(ProfileNames(), ", "))
 	}
-	for _, name := range o.wanted() {
-		sweep.Sometimes[name] = 0
+	for _, name := range o.coverageTargets() {
+		sweep.Coverage[name] = 0
 	}
 	began := time.Now()
 	defer func() { sweep.Wall = time.Since(began) }()
@@ -81,7 +81,7 @@ func (o SweepOptions) run(ctx context.Context, seed uint64) Outcome {
 	if p, ok := profileNamed(o.Profile); ok {
 		s = swarm(seed, o.Kinds, p)
 	}
-	s.KeepStatuses = s.KeepStatuses || o.KeepStatuses
+	s.MetadataCache = s.MetadataCache || o.MetadataCache
 	report, err := Run(ctx, s, Options{Seed: seed})
 	return Outcome{Seed: seed, Scenario: s, Report: report, Failure: FailureOf(report, err)}
 }
@@ -89,10 +89,10 @@ func (o SweepOptions) run(ctx context.Context, seed uint64) Outcome {
 // add counts the outcome of a seed. A seed without a report failed to start and adds no coverage.
 func (w *Sweep) add(o Outcome) {
 	w.Seeds++
-	if o.Failure.What != "" {
+	if o.Failure.Message != "" {
 		w.Failed = append(w.Failed, o.Seed)
 		if w.First == "" {
-			w.First = o.Failure.What
+			w.First = o.Failure.Message
 		}
 	}
 	if o.Report == nil {
@@ -102,14 +102,14 @@ func (w *Sweep) add(o Outcome) {
 	w.Operations += o.Report.Operations()
 	w.Faults += o.Report.Faults
 	w.Simulated += o.Report.Simulated
-	for name := range o.reached() {
-		w.Sometimes[name]++
+	for name := range o.covered() {
+		w.Coverage[name]++
 	}
 }
 
 // covered returns the coverage targets that a seed reached. An operation counts only if it
 // succeeded at least once, and a fault only if it was injected.
-func (o Outcome) reached() map[string]bool {
+func (o Outcome) covered() map[string]bool {
 	all := map[string]bool{}
 	for name, k := range o.Report.Kinds {
 		all["operation "+name] = k.Count > k.Failed
@@ -120,10 +120,10 @@ func (o Outcome) reached() map[string]bool {
 	for _, f := range o.Scenario.Faults {
 		all["fault "+f.Kind] = f.At < o.Scenario.Duration
 	}
-	for state := range o.Report.States {
+	for state := range o.Report.Probes {
 		all["state "+state] = true
 	}
-	for path := range o.Report.Paths {
+	for path := range o.Report.Buggify {
 		all["path "+path] = true
 	}
 	for name, yes := range all {
@@ -137,7 +137,7 @@ func (o Outcome) reached() map[string]bool {
 const someFailure = "an operation fails"
 
 // coverageTargets returns everything that at least one seed of the sweep should reach.
-func (o SweepOptions) wanted() []string {
+func (o SweepOptions) coverageTargets() []string {
 	all := []string{someFailure}
 	add := func(kind string, names []string) {
 		for _, name := range names {
@@ -163,8 +163,8 @@ func (o SweepOptions) faults() []string {
 // thousands of seeds miss indicates untested code.
 func (w *Sweep) Missed(o SweepOptions) []string {
 	var missed []string
-	for _, name := range o.wanted() {
-		if w.Sometimes[name] == 0 {
+	for _, name := range o.coverageTargets() {
+		if w.Coverage[name] == 0 {
 			missed = append(missed, name)
 		}
 	}

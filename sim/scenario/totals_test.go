@@ -15,10 +15,15 @@ func TestTotals(t *testing.T) {
 		t.Errorf("of nothing: %+v", got)
 	}
 	s := Series{Step: time.Second, Samples: []Sample{
-		{At: warmUp + time.Second, Operations: 10, Failed: 2, Hits: 3, Misses: 1, MasterCores: 0.5, MasterQueue: 4, StoreReadBytes: 1, StoreWriteBytes: 2, StoreRequests: 3, StoreRefused: 1},
-		{At: warmUp + 4*time.Second, Operations: 4, Hits: 3, Misses: 1, MasterCores: 1.5, MasterQueue: 3, StoreReadBytes: 10, StoreWriteBytes: 20, StoreRequests: 30},
+		{At: warmUp + time.Second, Operations: 10, Failed: 2, Hits: 3, Misses: 1, MasterCores: 0.5, MasterQueue: 4,
+			StoreReadBytes: 1, StoreWriteBytes: 2, StoreRequests: 3, StoreFailed: 1},
+		{At: warmUp + 4*time.Second, Operations: 4, Hits: 3, Misses: 1, MasterCores: 1.5, MasterQueue: 3,
+			StoreReadBytes: 10, StoreWriteBytes: 20, StoreRequests: 30},
 	}}
-	want := Totals{PerSecond: 3, Hits: 6, Misses: 2, HitRatio: 0.75, MasterCores: 1, MasterPeak: 1.5, MasterQueue: 4, StoreRead: 11, StoreWritten: 22, StoreAsked: 33, StoreRefused: 1}
+	want := Totals{
+		PerSecond: 3, Hits: 6, Misses: 2, HitRatio: 0.75, MasterCores: 1, MasterPeak: 1.5, MasterQueue: 4,
+		StoreRead: 11, StoreWritten: 22, StoreRequests: 33, StoreFailed: 1,
+	}
 	if got := s.totals(); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
@@ -30,14 +35,14 @@ func TestTotals(t *testing.T) {
 }
 
 // TestCounterDelta checks that a decreasing counter is treated as a reset.
-func TestCountersOfNewLives(t *testing.T) {
+func TestCounterDelta(t *testing.T) {
 	before := map[*world.Node]int64{}
 	a, b := &world.Node{}, &world.Node{}
 	for i, step := range []struct {
 		n         *world.Node
 		now, want int64
 	}{{a, 5, 5}, {a, 5, 0}, {b, 2, 2}, {a, 9, 4}, {a, 3, 3}, {a, 0, 0}, {a, 4, 4}, {b, 3, 1}} {
-		if got := since(before, step.n, step.now); got != step.want {
+		if got := counterDelta(before, step.n, step.now); got != step.want {
 			t.Errorf("step %d: %d, want %d", i, got, step.want)
 		}
 	}
@@ -45,21 +50,24 @@ func TestCountersOfNewLives(t *testing.T) {
 
 // TestPrintImpacts checks that unobserved values print as a dash and that a long table is
 // truncated.
-func TestTrialsInPrint(t *testing.T) {
+func TestPrintImpacts(t *testing.T) {
 	var out bytes.Buffer
 	r := &Report{}
-	if err := r.printTrials(&out); err != nil || out.Len() != 0 {
+	if err := r.printImpacts(&out); err != nil || out.Len() != 0 {
 		t.Errorf("without faults: %q, %v", &out, err)
 	}
-	r.Trials = []*Trial{{Kind: "kill-leader", At: 3 * time.Second, Failed: 2, LastFailure: 1500 * time.Millisecond, Serving: 700 * time.Millisecond, Complete: 1234567 * time.Microsecond, Blocks: 9}}
-	for range mostTrials + 4 {
-		r.Trials = append(r.Trials, &Trial{Kind: "cut-zone"})
+	r.Impacts = []*FaultImpact{
+		{Kind: "kill-leader", At: 3 * time.Second, Failed: 2, LastFailure: 1500 * time.Millisecond,
+			Serving: 700 * time.Millisecond, Complete: 1234567 * time.Microsecond, Blocks: 9},
 	}
-	if err := r.printTrials(&out); err != nil {
+	for range maxPrintedImpacts + 4 {
+		r.Impacts = append(r.Impacts, &FaultImpact{Kind: "cut-zone"})
+	}
+	if err := r.printImpacts(&out); err != nil {
 		t.Fatal(err)
 	}
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-	if len(lines) != 1+mostTrials+1 || !strings.Contains(lines[len(lines)-1], "and 5 more") {
+	if len(lines) != 1+maxPrintedImpacts+1 || !strings.Contains(lines[len(lines)-1], "and 5 more") {
 		t.Errorf("%d lines, the last %q", len(lines), lines[len(lines)-1])
 	}
 	if got := strings.Join(strings.Fields(lines[1]), " "); got != "kill-leader 3s 0s 2 1.5s 0s 700ms 1.23s 9" {
@@ -71,14 +79,17 @@ func TestTrialsInPrint(t *testing.T) {
 }
 
 // TestPrintTotals checks that the cache and under-store lines appear only if they were used.
-func TestTotalsInPrint(t *testing.T) {
+func TestPrintTotals(t *testing.T) {
 	for _, tt := range []struct {
 		totals       Totals
 		cache, store bool
-	}{{Totals{PerSecond: 5}, false, false}, {Totals{Misses: 4}, true, false}, {Totals{StoreAsked: 1, StoreRead: 3e6}, false, true}} {
+	}{{Totals{PerSecond: 5}, false, false}, {Totals{Misses: 4}, true, false},
+		{Totals{StoreRequests: 1, StoreRead: 3e6}, false, true}} {
 		var out bytes.Buffer
 		(&Report{Totals: tt.totals}).printTotals(&out)
-		if strings.Contains(out.String(), "cache hits") != tt.cache || strings.Contains(out.String(), "under store") != tt.store || !strings.Contains(out.String(), "busiest master") {
+		if strings.Contains(out.String(), "cache hits") != tt.cache ||
+			strings.Contains(out.String(), "under store") != tt.store ||
+			!strings.Contains(out.String(), "busiest master") {
 			t.Errorf("%+v:\n%s", tt.totals, &out)
 		}
 	}

@@ -36,7 +36,8 @@ func (u UnderStore) model() (m store.Model, err error) {
 	for _, replace := range []struct {
 		by float64
 		of *float64
-	}{{float64(u.StreamBandwidth), &m.StreamBytes}, {float64(u.TotalBandwidth), &m.TotalBytes}, {u.RequestRate, &m.RequestRate}, {u.ErrorRate, &m.ErrorRate}} {
+	}{{float64(u.StreamBandwidth), &m.StreamBytes}, {float64(u.TotalBandwidth), &m.TotalBytes},
+		{u.RequestRate, &m.RequestRate}, {u.ErrorRate, &m.ErrorRate}} {
 		if replace.by != 0 {
 			*replace.of = replace.by
 		}
@@ -61,14 +62,14 @@ const (
 )
 
 // storeFaults returns the store.Faults that f injects.
-func (f Fault) trouble() store.Trouble {
+func (f Fault) storeFaults() store.Faults {
 	if f.Kind == kindOutage {
-		return store.Trouble{Down: true}
+		return store.Faults{Down: true}
 	}
 	if f.Kind == kindLostReplies {
-		return store.Trouble{LostReplies: 0.3, Breaks: 0.1}
+		return store.Faults{LostReplies: 0.3, Breaks: 0.1}
 	}
-	return store.Trouble{Slow: f.Slow, Errors: f.Errors, Capacity: f.Capacity}
+	return store.Faults{Slow: f.Slow, Errors: f.Errors, Capacity: f.Capacity}
 }
 
 // checkStore validates the fields of f that apply to the under store.
@@ -82,13 +83,13 @@ func (f Fault) checkStore() error {
 	if f.Slow == 0 && f.Errors == 0 && f.Capacity == 0 {
 		return errors.New("a brownout needs slow, errors or capacity")
 	}
-	return f.trouble().Check()
+	return f.storeFaults().Check()
 }
 
 // injectStoreFault injects a fault into the under store. Only one is active at a time, so the first
 // overlapping fault to end clears it.
-func troubleStore(r *run, f Fault, _ int) func() {
-	r.storeTroubleUntil = max(r.storeTroubleUntil, r.w.Sched.Elapsed()+f.For)
-	_ = r.cluster.Store.Set(f.trouble()) // validated by Check
-	return func() { _ = r.cluster.Store.Set(store.Trouble{}) }
+func injectStoreFault(r *run, f Fault, _ int) func() {
+	r.storeFaultUntil = max(r.storeFaultUntil, r.w.Sched.Elapsed()+f.For)
+	_ = r.cluster.Store.SetFaults(f.storeFaults()) // validated by Check
+	return func() { _ = r.cluster.Store.SetFaults(store.Faults{}) }
 }

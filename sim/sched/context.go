@@ -16,22 +16,22 @@ type Context = context.Context
 // nondeterministic order. Here cancellation walks the tree synchronously: waiters first, then
 // callbacks, then children, each in the order in which they were added. Waiters are only scheduled;
 // none runs until the walk is complete.
-type virtual struct {
+type virtualContext struct {
 	context.Context // the parent
 	s               *Scheduler
 	deadline        time.Time
-	bounded         bool
+	hasDeadline     bool
 	done            chan struct{} // created lazily
 	err             error
 	timer           *Timer
-	up              *virtual
-	children        []*virtual // in creation order, which is the order of cancellation
+	parent          *virtualContext
+	children        []*virtualContext // in creation order, which is the order of cancellation
 	// Finished children and callbacks are removed in batches, because removing each one would cost
 	// a scan per request on a long-lived context.
 	ended       int // finished entries in children
 	first, last *contextWaiter
 	after       []*callback
-	taken       int // stopped entries in after
+	stopped     int // stopped entries in after
 }
 
 // callback holds a function passed to OnDone. Stopping it sets f to nil, which avoids searching the
@@ -42,8 +42,8 @@ type callback struct{ f func() }
 // waits on at most one context, so waiting does not allocate.
 type contextWaiter struct {
 	task        *Task
-	turn        uint64
-	on          *virtual
+	generation  uint64
+	on          *virtualContext
 	left, right *contextWaiter
 }
 
@@ -53,7 +53,7 @@ type virtualKey struct{}
 // or timer callbacks. A context that is never canceled stays referenced until its parent ends.
 func (s *Scheduler) WithCancel(ctx Context) (Context, context.CancelFunc) {
 	c := s.child(ctx)
-	return c, func() { c.end(context.Canceled) }
+	return c, func() { c.cancel(context.Canceled) }
 }
 
 // WithTimeout is like context.WithTimeout, in virtual time. now is the reading of the node's clock,
@@ -63,26 +63,26 @@ func (s *Scheduler) WithTimeout(ctx Context, now time.Time, d time.Duration) (Co
 	c := s.child(ctx)
 	at := now.Add(d)
 	if outer, ok := ctx.Deadline(); !ok || at.Before(outer) {
-		c.deadline, c.bounded = at, true
+		c.deadline, c.hasDeadline = at, true
 		if c.err == nil {
-			c.timer = s.After(d, func() { c.end(context.DeadlineExceeded) })
-			c.timer.group = s.owner()
+			c.timer = s.After(d, func() { c.cancel(context.DeadlineExceeded) })
+			c.timer.group = s.currentGroup()
 		}
 	}
-	return c, func() { c.end(context.Canceled) }
+	return c, func() { c.cancel(context.Canceled) }
 }
 
 // child creates a child of the virtual context underlying ctx, if there is one. The child of a
 // canceled context starts out canceled.
-func (s *Scheduler) child(ctx Context) *virtual {
-	c := &virtual{Context: ctx, s: s}
+func (s *Scheduler) child(ctx Context) *virtualContext {
+	c := &virtualContext{Context: ctx, s: s}
 	up := contextOf(ctx)
 	switch {
 	case up == nil:
 	case up.err != nil:
 		c.err = up.err
 	default:
-		c.up = up
+		c.parent = up
 		up.children = append(up.children, c)
 	}
 	return c
@@ -90,14 +90,14 @@ func (s *Scheduler) child(ctx Context) *virtual {
 
 // contextOf returns the virtual context underlying ctx, or nil if ctx can never be canceled. It
 // panics if ctx can be canceled outside the scheduler's control.
-func contextOf(ctx Context) *virtual {
-	if c, ok := ctx.(*virtual); ok {
+func contextOf(ctx Context) *virtualContext {
+	if c, ok := ctx.(*virtualContext); ok {
 		return c
 	}
 	if ctx.Done() == nil { // context.Background or context.WithoutCancel
 		return nil
 	}
-	c, _ := ctx.Value(virtualKey{}).(*virtual)
+	c, _ := ctx.Value(virtualKey{}).(*virtualContext)
 	switch {
 	case c == nil:
 		panic("sched: waiting on a context of package context: use the host's WithCancel or WithTimeout")
@@ -118,8 +118,8 @@ func OnDone(ctx Context, f func()) (stop func() bool) {
 }
 
 // Deadline implements context.Context.
-func (c *virtual) Deadline() (time.Time, bool) {
-	if c.bounded {
+func (c *virtualContext) Deadline() (time.Time, bool) {
+	if c.hasDeadline {
 		return c.deadline, true
 	}
 	return c.Context.Deadline()
@@ -127,7 +127,7 @@ func (c *virtual) Deadline() (time.Time, bool) {
 
 // Done implements context.Context. The channel may be compared or polled, but a task that blocks on
 // it hangs the process, because the scheduler cannot see the wait.
-func (c *virtual) Done() <-chan struct{} {
+func (c *virtualContext) Done() <-chan struct{} {
 	if c.done == nil {
 		c.done = make(chan struct{})
 		if c.err != nil {
@@ -138,10 +138,10 @@ func (c *virtual) Done() <-chan struct{} {
 }
 
 // Err implements context.Context.
-func (c *virtual) Err() error { return c.err }
+func (c *virtualContext) Err() error { return c.err }
 
 // Value implements context.Context.
-func (c *virtual) Value(key any) any {
+func (c *virtualContext) Value(key any) any {
 	if _, ok := key.(virtualKey); ok {
 		return c
 	}
@@ -151,7 +151,7 @@ func (c *virtual) Value(key any) any {
 // AfterFunc lets package context derive children without starting a goroutine. Unlike
 // context.AfterFunc, it calls f synchronously on cancellation, or immediately if c is already
 // canceled.
-func (c *virtual) AfterFunc(f func()) (stop func() bool) {
+func (c *virtualContext) AfterFunc(f func()) (stop func() bool) {
 	if c.err != nil {
 		f()
 		return func() bool { return false }
@@ -163,26 +163,26 @@ func (c *virtual) AfterFunc(f func()) (stop func() bool) {
 			return false
 		}
 		back.f = nil
-		c.taken++
-		c.tidy()
+		c.stopped++
+		c.compactCallbacks()
 		return true
 	}
 }
 
 // compactCallbacks removes stopped callbacks once they make up half of the list.
-func (c *virtual) tidy() {
-	if c.taken < worthwhile || c.taken < len(c.after)/2 {
+func (c *virtualContext) compactCallbacks() {
+	if c.stopped < compactThreshold || c.stopped < len(c.after)/2 {
 		return
 	}
 	c.after = slices.DeleteFunc(c.after, func(b *callback) bool { return b.f == nil })
-	c.taken = 0
+	c.stopped = 0
 }
 
 // add appends a task to the waiters. The task is removed on cancellation, or by unlink if its wait
 // ends first.
-func (c *virtual) add(t *Task) {
-	w := &t.waits
-	w.on, w.turn, w.left, w.right = c, t.turn, c.last, nil
+func (c *virtualContext) add(t *Task) {
+	w := &t.contextWait
+	w.on, w.generation, w.left, w.right = c, t.generation, c.last, nil
 	if c.last != nil {
 		c.last.right = w
 	} else {
@@ -212,7 +212,7 @@ func (w *contextWaiter) unlink() {
 }
 
 // cancel cancels the context and its descendants, in creation order.
-func (c *virtual) end(err error) {
+func (c *virtualContext) cancel(err error) {
 	// The deferred cancel calls of a killed task must not affect contexts that outlive it.
 	if c.err != nil || c.s.current != nil && c.s.current.killed {
 		return
@@ -226,9 +226,9 @@ func (c *virtual) end(err error) {
 	}
 	for c.first != nil {
 		w := c.first
-		task, turn := w.task, w.turn
+		task, generation := w.task, w.generation
 		w.unlink()
-		c.s.wake(task, turn)
+		c.s.wake(task, generation)
 	}
 	for _, back := range c.after {
 		if back.f != nil {
@@ -236,24 +236,24 @@ func (c *virtual) end(err error) {
 		}
 	}
 	for _, child := range c.children {
-		child.end(err)
+		child.cancel(err)
 	}
 	c.after, c.children = nil, nil
-	c.leave()
+	c.detach()
 }
 
 // compactThreshold is the minimum number of finished children or stopped callbacks that triggers a
 // compaction.
-const worthwhile = 16
+const compactThreshold = 16
 
 // detach notifies the parent that c has ended. The parent removes finished children in batches and
 // preserves the order of the others.
-func (c *virtual) leave() {
-	up := c.up
+func (c *virtualContext) detach() {
+	up := c.parent
 	if up == nil || up.err != nil {
 		return
 	}
-	if up.ended++; up.ended < worthwhile || up.ended < len(up.children)/2 {
+	if up.ended++; up.ended < compactThreshold || up.ended < len(up.children)/2 {
 		return
 	}
 	live := up.children[:0]

@@ -5,15 +5,15 @@ package sched
 type Event struct {
 	s     *Scheduler
 	set   bool
-	first waiting // most events have one waiter
-	more  []waiting
+	first waiter // most events have one waiter
+	more  []waiter
 }
 
 // waiter identifies one wait of a task. The generation distinguishes it from later waits that use
 // the same Task.
-type waiting struct {
-	task *Task
-	turn uint64
+type waiter struct {
+	task       *Task
+	generation uint64
 }
 
 // NewEvent returns an event that is not set.
@@ -30,12 +30,12 @@ func (e *Event) Set() {
 	}
 	e.set = true
 	if e.first.task != nil {
-		e.s.wake(e.first.task, e.first.turn)
+		e.s.wake(e.first.task, e.first.generation)
 	}
 	for _, w := range e.more {
-		e.s.wake(w.task, w.turn)
+		e.s.wake(w.task, w.generation)
 	}
-	e.first, e.more = waiting{}, nil
+	e.first, e.more = waiter{}, nil
 }
 
 // Wait blocks until the event is set or ctx is done, and returns nil or ctx.Err(). If both happen
@@ -49,7 +49,7 @@ func (e *Event) Wait(ctx Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	e.add(waiting{t, t.turn})
+	e.add(waiter{t, t.generation})
 	c := contextOf(ctx)
 	if c == nil {
 		t.park()
@@ -57,7 +57,7 @@ func (e *Event) Wait(ctx Context) error {
 	}
 	c.add(t)
 	t.park()
-	t.waits.unlink()
+	t.contextWait.unlink()
 	if e.set {
 		return nil
 	}
@@ -66,15 +66,15 @@ func (e *Event) Wait(ctx Context) error {
 
 // add registers a waiter. It removes stale waiters before the list grows, so that memory stays
 // proportional to the number of tasks still waiting.
-func (e *Event) add(w waiting) {
-	if e.first.task == nil || e.first.task.turn != e.first.turn {
+func (e *Event) add(w waiter) {
+	if e.first.task == nil || e.first.task.generation != e.first.generation {
 		e.first = w
 		return
 	}
 	if len(e.more) == cap(e.more) { // append would reallocate
 		kept := e.more[:0]
 		for _, old := range e.more {
-			if old.task.turn == old.turn {
+			if old.task.generation == old.generation {
 				kept = append(kept, old)
 			}
 		}

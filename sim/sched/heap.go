@@ -2,13 +2,13 @@ package sched
 
 // event is a scheduled timer callback or task resumption. Exactly one of timer and task is set.
 type event struct {
-	at    int64
-	tie   uint32 // seeded tiebreaker for simultaneous events
-	sleep bool   // the event ends a Sleep; see Task.sleeping
-	id    uint64 // final tiebreaker
-	timer *Timer
-	task  *Task
-	turn  uint64 // the task's generation when the event was scheduled
+	at         int64
+	tie        uint32 // seeded tiebreaker for simultaneous events
+	sleep      bool   // the event ends a Sleep; see Task.sleeping
+	id         uint64 // final tiebreaker
+	timer      *Timer
+	task       *Task
+	generation uint64 // the task's generation when the event was scheduled
 }
 
 // stale reports whether the event is obsolete. A stale event never becomes live again, so it can be
@@ -17,7 +17,7 @@ func (e *event) stale() bool {
 	if e.timer != nil {
 		return e.timer.fire == nil
 	}
-	return e.task.turn != e.turn
+	return e.task.generation != e.generation
 }
 
 // before orders events by time, tiebreaker and ID. The order is total, so it does not depend on the
@@ -41,16 +41,16 @@ type eventHeap struct {
 }
 
 const (
-	heapArity     = 4
-	sweepAtLeast  = 4096 // minimum number of stale events for a compaction
-	sweepFraction = 2
+	heapArity       = 4
+	compactMinStale = 4096 // minimum number of stale events for a compaction
+	compactFraction = 2
 )
 
 // push adds an event, first compacting the heap if most of it is stale. Only stale timers and
 // sleeps are counted, because other stale events are popped soon anyway.
 func (h *eventHeap) push(e event) {
-	if h.stale > sweepAtLeast && h.stale > len(h.heap)/sweepFraction {
-		h.sweep()
+	if h.stale > compactMinStale && h.stale > len(h.heap)/compactFraction {
+		h.compact()
 	}
 	h.heap = append(h.heap, e)
 	i := len(h.heap) - 1
@@ -100,7 +100,7 @@ func (h *eventHeap) sift(i int, e event) {
 }
 
 // compact drops all stale events. It does not change the order of the others.
-func (h *eventHeap) sweep() {
+func (h *eventHeap) compact() {
 	kept := h.heap[:0]
 	for i := range h.heap {
 		if !h.heap[i].stale() {

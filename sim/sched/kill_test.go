@@ -70,11 +70,11 @@ func TestKillAtEveryWait(t *testing.T) {
 			s := New(3)
 			defer s.Teardown()
 			victim, other := s.NewGroup("victim"), s.NewGroup("other")
-			var unwound, went, survived bool
+			var unwound, resumed, survived bool
 			victim.Go("task", func() {
 				defer func() { unwound = true }()
 				w.wait(s, victim, func() {})
-				went = true
+				resumed = true
 			})
 			other.Go("task", func() {
 				w.wait(s, other, func() {})
@@ -89,8 +89,8 @@ func TestKillAtEveryWait(t *testing.T) {
 			if err := s.Run(3 * time.Hour); err != nil {
 				t.Fatal(err)
 			}
-			if went || !survived {
-				t.Errorf("victim resumed: %v; other task resumed: %v", went, survived)
+			if resumed || !survived {
+				t.Errorf("victim resumed: %v; other task resumed: %v", resumed, survived)
 			}
 		})
 	}
@@ -120,8 +120,10 @@ func TestSpendBeforeEveryWait(t *testing.T) {
 				t.Fatal(err)
 			}
 			// Timeouts are measured from the task's local time.
-			if began < 10*time.Minute || ended < 70*time.Minute || ended > 70*time.Minute+time.Second || second != ended+time.Minute || bystander != time.Second {
-				t.Errorf("blocked at %v, resumed at %v and %v; the bystander resumed at %v", began, ended, second, bystander)
+			if began < 10*time.Minute || ended < 70*time.Minute || ended > 70*time.Minute+time.Second ||
+				second != ended+time.Minute || bystander != time.Second {
+				t.Errorf("blocked at %v, resumed at %v and %v; the bystander resumed at %v",
+					began, ended, second, bystander)
 			}
 		})
 	}
@@ -170,22 +172,22 @@ func TestSpendOutside(t *testing.T) {
 
 // TestKilledTaskHasNoEffects checks that the deferred calls of a killed task cannot set events,
 // cancel contexts, or start timers or tasks.
-func TestTheDyingReachNobody(t *testing.T) {
+func TestKilledTaskHasNoEffects(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	victim, other := s.NewGroup("victim"), s.NewGroup("other")
 	shared, cancelShared := s.WithCancel(background)
 	event := s.NewEvent()
-	var heard []string
+	var effects []string
 	victim.Go("task", func() {
 		defer func() {
 			event.Set()
 			cancelShared()
-			s.After(time.Second, func() { heard = append(heard, "timer") }).Stop()
-			s.After(time.Second, func() { heard = append(heard, "timer") })
+			s.After(time.Second, func() { effects = append(effects, "timer") }).Stop()
+			s.After(time.Second, func() { effects = append(effects, "timer") })
 			_, cancel := s.WithTimeout(background, time.Unix(Epoch, 0), time.Second)
 			cancel()
-			other.Go("ghost", func() { heard = append(heard, "task") })
+			other.Go("ghost", func() { effects = append(effects, "task") })
 			s.Spend(time.Hour)
 		}()
 		_ = s.Sleep(background, time.Hour)
@@ -201,14 +203,14 @@ func TestTheDyingReachNobody(t *testing.T) {
 	if err := s.Run(time.Hour); err != nil {
 		t.Error(err)
 	}
-	if len(heard) > 0 || event.IsSet() || shared.Err() != nil {
-		t.Errorf("effects %v, event set %v, context error %v", heard, event.IsSet(), shared.Err())
+	if len(effects) > 0 || event.IsSet() || shared.Err() != nil {
+		t.Errorf("effects %v, event set %v, context error %v", effects, event.IsSet(), shared.Err())
 	}
 }
 
 // TestKillBeforeStart checks that killing a task that has not started does not run it, on both new
 // and reused coroutines.
-func TestKillBeforeTheFirstTurn(t *testing.T) {
+func TestKillBeforeStart(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	first := s.NewGroup("first")
@@ -232,7 +234,7 @@ func TestKillBeforeTheFirstTurn(t *testing.T) {
 
 // TestPanicDuringKill checks that a panic in a deferred call during Kill ends the run with the
 // task's name.
-func TestPanicOfTheDying(t *testing.T) {
+func TestPanicDuringKill(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	g := s.NewGroup("w1")
@@ -242,7 +244,8 @@ func TestPanicOfTheDying(t *testing.T) {
 	})
 	s.After(time.Second, g.Kill)
 	var f *Fault
-	if err := s.Run(time.Minute); !errors.As(err, &f) || f.Task != "task" || !strings.Contains(f.Reason, "in the end") || f.At != time.Second {
+	if err := s.Run(time.Minute); !errors.As(err, &f) || f.Task != "task" ||
+		!strings.Contains(f.Reason, "in the end") || f.At != time.Second {
 		t.Errorf("%v", err)
 	}
 	if err := s.Run(time.Hour); !errors.As(err, &f) {
@@ -269,7 +272,8 @@ func TestCoroutinesAreReused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(s.idle) > 4 || runtime.NumGoroutine() > before+8 || g.Tasks() != 0 {
-		t.Errorf("%d idle coroutines, %d goroutines more, %d tasks", len(s.idle), runtime.NumGoroutine()-before, g.Tasks())
+		t.Errorf("%d idle coroutines, %d goroutines more, %d tasks",
+			len(s.idle), runtime.NumGoroutine()-before, g.Tasks())
 	}
 }
 
@@ -323,7 +327,7 @@ func TestStaleEventsAreCounted(t *testing.T) {
 
 // TestHeapCompaction checks that interrupted sleeps and stopped timers do not make the heap grow
 // without bound.
-func TestSweepAfterShortSleeps(t *testing.T) {
+func TestHeapCompaction(t *testing.T) {
 	run(t, 1, func(s *Scheduler, _ *Group) {
 		most := 0
 		for range 50_000 {
@@ -333,7 +337,7 @@ func TestSweepAfterShortSleeps(t *testing.T) {
 			s.After(500*time.Hour, func() {}).Stop()
 			most = max(most, len(s.events.heap))
 		}
-		if most > 4*sweepAtLeast {
+		if most > 4*compactMinStale {
 			t.Errorf("%d events were on the heap", most)
 		}
 	})
@@ -374,14 +378,14 @@ func TestCallbacksAreBounded(t *testing.T) {
 
 // TestEventDropsStaleWaiters checks that an event that is never set does not accumulate waiters
 // that timed out.
-func TestEventForgetsThoseWhoGaveUp(t *testing.T) {
+func TestEventDropsStaleWaiters(t *testing.T) {
 	run(t, 1, func(s *Scheduler, g *Group) {
 		e := s.NewEvent()
-		patient := 0
+		woken := 0
 		for range 3 {
 			g.Go("patient", func() {
 				if e.Wait(background) == nil {
-					patient++
+					woken++
 				}
 			})
 		}
@@ -395,8 +399,8 @@ func TestEventForgetsThoseWhoGaveUp(t *testing.T) {
 		}
 		e.Set()
 		_ = s.Sleep(background, time.Second)
-		if patient != 3 {
-			t.Errorf("%d of the 3 remaining waiters were woken", patient)
+		if woken != 3 {
+			t.Errorf("%d of the 3 remaining waiters were woken", woken)
 		}
 	})
 }
@@ -439,7 +443,7 @@ func TestDeadlineValues(t *testing.T) {
 
 // TestWatchdogIgnoresProgress checks that the watchdog does not fire while events are executed, and
 // that it exits with the run.
-func TestWatchdogLetsWorkersWork(t *testing.T) {
+func TestWatchdogIgnoresProgress(t *testing.T) {
 	before, beforeStuck := StuckAfter, onStuck
 	defer func() { StuckAfter, onStuck = before, beforeStuck }()
 	StuckAfter = 40 * time.Millisecond
@@ -461,7 +465,7 @@ func TestWatchdogLetsWorkersWork(t *testing.T) {
 	if len(reports) > 0 {
 		t.Errorf("a run that made progress was reported as stuck:\n%.300s", <-reports)
 	}
-	settled(t, goroutines)
+	waitForGoroutines(t, goroutines)
 }
 
 // TestStuckInACallback checks the watchdog's report when no task is running.
@@ -499,7 +503,7 @@ func TestMix(t *testing.T) {
 
 // TestEmptyRun checks that Run returns immediately without live events, and that Stop defers
 // deadlock detection to the next Run.
-func TestRunOfNothing(t *testing.T) {
+func TestEmptyRun(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	if err := s.Run(time.Hour); err != nil || s.Elapsed() != 0 || s.Events() != 0 {

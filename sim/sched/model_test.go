@@ -88,7 +88,7 @@ func onScheduler(p program, seed uint64) []string {
 		contexts[i] = up
 	}
 	timers := make([]*Timer, modelEvents)
-	var story []string
+	var trace []string
 	for i, ops := range p.tasks {
 		g.Go(fmt.Sprint("t", i), func() {
 			for at, o := range ops {
@@ -117,19 +117,19 @@ func onScheduler(p program, seed uint64) []string {
 						timers[o.n].Stop()
 					}
 				}
-				story = append(story, line(i, at, s.Elapsed(), err))
+				trace = append(trace, line(i, at, s.Elapsed(), err))
 			}
 		})
 	}
 	err := s.Run(1 << 62)
 	var d *Deadlock
 	if err != nil && !errors.As(err, &d) {
-		story = append(story, err.Error())
+		trace = append(trace, err.Error())
 	}
 	if d != nil {
-		story = append(story, "waiting: "+strings.Join(d.Waiting, ","))
+		trace = append(trace, "waiting: "+strings.Join(d.Waiting, ","))
 	}
-	return story
+	return trace
 }
 
 func line(task, at int, now time.Duration, err error) string {
@@ -145,18 +145,18 @@ type reference struct {
 	ended    [modelContexts]error
 	timers   [modelEvents]int // 0 unset, 1 pending, 2 fired or stopped
 	tasks    [modelTasks]refTask
-	story    []string
+	trace    []string
 	sequence int
 }
 
 type refTask struct {
-	at      int
-	debt    time.Duration
-	busy    time.Duration // earliest time at which it may resume
-	parked  bool
-	event   int // the awaited event, or -1 in a sleep
-	context int // -1 if none
-	turn    int
+	at         int
+	debt       time.Duration
+	busy       time.Duration // earliest time at which it may resume
+	parked     bool
+	event      int // the awaited event, or -1 in a sleep
+	context    int // -1 if none
+	generation int
 }
 
 type moment struct {
@@ -178,7 +178,7 @@ func onReference(p program) []string {
 		}
 	}
 	for i := range r.tasks {
-		r.later(0, func() { r.go_(i) })
+		r.later(0, func() { r.resume(i) })
 	}
 	for len(r.moments) > 0 {
 		least := slices.MinFunc(r.moments, func(a, b moment) int {
@@ -204,9 +204,9 @@ func onReference(p program) []string {
 				names = append(names, fmt.Sprintf("g/t%d", i))
 			}
 		}
-		r.story = append(r.story, "waiting: "+strings.Join(names, ","))
+		r.trace = append(r.trace, "waiting: "+strings.Join(names, ","))
 	}
-	return r.story
+	return r.trace
 }
 
 // end cancels context n and its descendants.
@@ -224,10 +224,10 @@ func (r *reference) end(n int, err error, at time.Duration) {
 }
 
 func (r *reference) wake(i int, at time.Duration) {
-	turn := r.tasks[i].turn
+	generation := r.tasks[i].generation
 	r.later(max(at, r.tasks[i].busy), func() {
-		if t := &r.tasks[i]; t.parked && t.turn == turn {
-			r.go_(i)
+		if t := &r.tasks[i]; t.parked && t.generation == generation {
+			r.resume(i)
 		}
 	})
 }
@@ -245,9 +245,9 @@ func (r *reference) setEvent(n int, at time.Duration) {
 }
 
 // resume runs a task until it blocks or finishes.
-func (r *reference) go_(i int) {
+func (r *reference) resume(i int) {
 	t := &r.tasks[i]
-	t.turn++
+	t.generation++
 	if t.parked {
 		t.parked, t.debt = false, 0
 		var err error
@@ -256,7 +256,7 @@ func (r *reference) go_(i int) {
 		case t.context >= 0:
 			err = r.ended[t.context]
 		}
-		r.tell(i, err)
+		r.record(i, err)
 	}
 	for t.at < len(r.p.tasks[i]) {
 		if r.do(i, r.p.tasks[i][t.at]) {
@@ -266,9 +266,9 @@ func (r *reference) go_(i int) {
 	}
 }
 
-func (r *reference) tell(i int, err error) {
+func (r *reference) record(i int, err error) {
 	t := &r.tasks[i]
-	r.story = append(r.story, line(i, t.at, r.now+t.debt, err))
+	r.trace = append(r.trace, line(i, t.at, r.now+t.debt, err))
 	t.at++
 }
 
@@ -279,14 +279,14 @@ func (r *reference) do(i int, o op) (waits bool) {
 	switch o.kind {
 	case opSleep:
 		if o.n >= 0 && r.ended[o.n] != nil {
-			r.tell(i, r.ended[o.n])
+			r.record(i, r.ended[o.n])
 			return false
 		}
 		t.event, t.context = -1, o.n
-		turn := t.turn
+		generation := t.generation
 		r.later(local+o.d, func() {
-			if t.parked && t.turn == turn {
-				r.go_(i)
+			if t.parked && t.generation == generation {
+				r.resume(i)
 			}
 		})
 		return true
@@ -295,7 +295,7 @@ func (r *reference) do(i int, o op) (waits bool) {
 		switch {
 		case r.set[o.n]:
 		case r.ended[c] != nil:
-			r.tell(i, r.ended[c])
+			r.record(i, r.ended[c])
 			return false
 		default:
 			t.event, t.context = o.n, c
@@ -322,7 +322,7 @@ func (r *reference) do(i int, o op) (waits bool) {
 			r.timers[o.n] = 2
 		}
 	}
-	r.tell(i, nil)
+	r.record(i, nil)
 	return false
 }
 

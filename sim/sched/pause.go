@@ -25,7 +25,7 @@ func (g *Group) Resume() {
 	g.resumes++
 	for _, e := range held {
 		if !e.stale() {
-			g.s.push(event{at: g.s.local(), timer: e.timer, task: e.task, turn: e.turn})
+			g.s.push(event{at: g.s.local(), timer: e.timer, task: e.task, generation: e.generation})
 		} else if e.timer != nil {
 			// Counted when it was stopped, but no longer in the heap.
 			g.s.events.stale = max(g.s.events.stale-1, 0)
@@ -56,7 +56,7 @@ func (e *event) group() *Group {
 }
 
 // currentGroup returns the group of the running task, or nil if no task is running.
-func (s *Scheduler) owner() *Group {
+func (s *Scheduler) currentGroup() *Group {
 	if s.current == nil {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (s *Scheduler) owner() *Group {
 }
 
 // hasHeldEvents reports whether any event is waiting for a Resume.
-func (s *Scheduler) holds() bool {
+func (s *Scheduler) hasHeldEvents() bool {
 	for _, g := range s.groups {
 		if len(g.held) > 0 {
 			return true

@@ -10,16 +10,16 @@ import (
 
 // TestPauseDelaysWakeups checks that no kind of wait ends during a pause, and that a wait that
 // outlasts the pause is unaffected.
-func TestPausedTasksGoOnLate(t *testing.T) {
-	for _, way := range waits {
+func TestPauseDelaysWakeups(t *testing.T) {
+	for _, tc := range waits {
 		for _, resume := range []time.Duration{time.Minute, 3 * time.Hour} {
-			t.Run(fmt.Sprint(way.name, " ", resume), func(t *testing.T) {
+			t.Run(fmt.Sprint(tc.name, " ", resume), func(t *testing.T) {
 				s := New(1)
 				defer s.Teardown()
 				g, other := s.NewGroup("paused"), s.NewGroup("other")
 				var at, otherAt time.Duration
 				g.Go("task", func() {
-					way.wait(s, g, func() {})
+					tc.wait(s, g, func() {})
 					at = s.Elapsed()
 				})
 				other.Go("task", func() { _ = s.Sleep(background, time.Hour); otherAt = s.Elapsed() })
@@ -42,7 +42,7 @@ func TestPausedTasksGoOnLate(t *testing.T) {
 
 // TestPauseDelaysDeadlines checks that a pause delays the group's context deadlines but not plain
 // timers.
-func TestPausedContextsEndLate(t *testing.T) {
+func TestPauseDelaysDeadlines(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	g := s.NewGroup("paused")
@@ -89,18 +89,18 @@ func TestStartsWhilePaused(t *testing.T) {
 
 // TestKillWhilePaused checks that Kill terminates a paused group, and that a later Resume has no
 // effect.
-func TestPausedDies(t *testing.T) {
+func TestKillWhilePaused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	g := s.NewGroup("paused")
-	went, unwound := 0, 0
+	resumed, unwound := 0, 0
 	for range 5 {
 		g.Go("task", func() {
 			defer func() { unwound++ }()
 			ctx, cancel := s.WithTimeout(background, time.Unix(Epoch, 0), time.Minute)
 			defer cancel()
 			_ = s.Sleep(ctx, time.Hour)
-			went++
+			resumed++
 		})
 	}
 	s.After(time.Second, g.Pause)
@@ -110,8 +110,8 @@ func TestPausedDies(t *testing.T) {
 	if err := s.Run(10 * time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	if went != 0 || unwound != 5 || g.Paused() || g.Tasks() != 0 {
-		t.Errorf("%d resumed, %d unwound, paused %v, %d tasks", went, unwound, g.Paused(), g.Tasks())
+	if resumed != 0 || unwound != 5 || g.Paused() || g.Tasks() != 0 {
+		t.Errorf("%d resumed, %d unwound, paused %v, %d tasks", resumed, unwound, g.Paused(), g.Tasks())
 	}
 }
 

@@ -45,9 +45,9 @@ type Scheduler struct {
 	fault   error
 	stopped bool
 	// The fields below are for observation only and do not affect the run.
-	trace Tracer
-	watch *watchdog
-	stack []byte // the stack most recently captured by Task.stackTrace
+	trace    Tracer
+	watchdog *watchdog
+	stack    []byte // the stack most recently captured by Task.stackTrace
 }
 
 // Tracer is called each time a task is about to run; see Scheduler.Trace.
@@ -64,7 +64,7 @@ func (s *Scheduler) Elapsed() time.Duration { return time.Duration(s.local()) }
 
 // EventTime returns the time of the current event, which is Elapsed without the time charged by
 // Spend. Resource models use it to make reservations.
-func (s *Scheduler) Reached() time.Duration { return time.Duration(s.now) }
+func (s *Scheduler) EventTime() time.Duration { return time.Duration(s.now) }
 
 // local returns the running task's local time, or the scheduler's time if no task is running.
 func (s *Scheduler) local() int64 {
@@ -149,8 +149,8 @@ func (s *Scheduler) push(e event) {
 // It must not be called from a task or a callback.
 func (s *Scheduler) Run(limit time.Duration) error {
 	s.stopped = false
-	s.watch = s.startWatch()
-	defer s.watch.end()
+	s.watchdog = s.startWatchdog()
+	defer s.watchdog.end()
 	for len(s.events.heap) > 0 && !s.stopped {
 		if s.events.heap[0].at > int64(limit) {
 			// Later events stay in the heap for the next Run.
@@ -162,7 +162,7 @@ func (s *Scheduler) Run(limit time.Duration) error {
 			return s.fault
 		}
 	}
-	if !s.stopped && s.holds() {
+	if !s.stopped && s.hasHeldEvents() {
 		s.now = max(s.now, int64(limit))
 		return s.fault
 	}
@@ -187,7 +187,7 @@ func (s *Scheduler) step(e event) {
 	s.now = max(s.now, e.at)
 	s.count++
 	if e.timer != nil {
-		s.watch.beat(s.count)
+		s.watchdog.beat(s.count)
 		s.Mix(uint64(e.at))
 		// Mark the timer as fired first, so that a callback that stops its own timer does not count
 		// it as stale.

@@ -58,7 +58,8 @@ func storm(s *Scheduler, g *Group, seed uint64) {
 	for i := range tasks {
 		g.Go(fmt.Sprint("task", i), func() {
 			for range 20 {
-				ctx, cancel := s.WithTimeout(background, time.Unix(Epoch, 0), time.Duration(rng.IntN(50))*time.Millisecond)
+				ctx, cancel := s.WithTimeout(background, time.Unix(Epoch, 0),
+					time.Duration(rng.IntN(50))*time.Millisecond)
 				switch rng.IntN(4) {
 				case 0:
 					_ = s.Sleep(ctx, time.Duration(rng.IntN(50))*time.Millisecond)
@@ -160,7 +161,8 @@ func TestContexts(t *testing.T) {
 		if at, _ := later.Deadline(); !at.Equal(now.Add(time.Minute)) {
 			t.Errorf("a child's deadline is %v, after its parent's", at)
 		}
-		if err := s.Sleep(later, 2*time.Minute); !errors.Is(err, context.DeadlineExceeded) || s.Elapsed() != time.Minute {
+		if err := s.Sleep(later, 2*time.Minute); !errors.Is(err, context.DeadlineExceeded) ||
+			s.Elapsed() != time.Minute {
 			t.Errorf("%v at %v", err, s.Elapsed())
 		}
 		waiting, cancelWaiting := s.WithCancel(outer)
@@ -225,7 +227,7 @@ func TestManyRequests(t *testing.T) {
 		if n := len(contextOf(server).children); n > 64 {
 			t.Errorf("%d ended children are kept", n)
 		}
-		if n := len(s.events.heap); n > 4*sweepAtLeast {
+		if n := len(s.events.heap); n > 4*compactMinStale {
 			t.Errorf("%d stopped timers are kept", n)
 		}
 	})
@@ -292,7 +294,8 @@ func TestKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	if unwound != 5 || never || last.IsSet() || !survived || victim.Tasks() != 0 || !victim.Dead() {
-		t.Errorf("unwound %d, never %v, set %v, survived %v, tasks %d", unwound, never, last.IsSet(), survived, victim.Tasks())
+		t.Errorf("unwound %d, never %v, set %v, survived %v, tasks %d",
+			unwound, never, last.IsSet(), survived, victim.Tasks())
 	}
 	victim.Retire()
 	if len(s.groups) != 1 {
@@ -311,7 +314,8 @@ func TestFault(t *testing.T) {
 		panicHere()
 	})
 	var f *Fault
-	if err := s.Run(time.Hour); !errors.As(err, &f) || f.At != 3*time.Second || f.Group != "w7" || f.Task != "evictor" ||
+	if err := s.Run(time.Hour); !errors.As(err, &f) || f.At != 3*time.Second || f.Group != "w7" ||
+		f.Task != "evictor" ||
 		!strings.Contains(err.Error(), "boom") || !strings.Contains(f.Stack, "panicHere") {
 		t.Errorf("%v", err)
 	}
@@ -338,7 +342,7 @@ func TestDeadlock(t *testing.T) {
 
 // TestInvalidWaitsPanic checks that waiting outside a task, waiting on a standard context, and
 // calling Kill from a task all panic.
-func TestForeignWaits(t *testing.T) {
+func TestInvalidWaitsPanic(t *testing.T) {
 	refused := func(what string, f func()) {
 		defer func() {
 			if recover() == nil {
@@ -394,7 +398,8 @@ func TestStuck(t *testing.T) {
 	if err := s.Run(time.Hour); err != nil {
 		t.Error(err)
 	}
-	if r := <-report; !strings.Contains(r, `task "taker" of w1`) || !strings.Contains(r, "  holder\n") || !strings.Contains(r, "Mutex") {
+	if r := <-report; !strings.Contains(r, `task "taker" of w1`) || !strings.Contains(r, "  holder\n") ||
+		!strings.Contains(r, "Mutex") {
 		t.Errorf("the report:\n%.600s", r)
 	}
 }
@@ -417,12 +422,12 @@ func TestTeardownLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Teardown()
-	settled(t, before)
+	waitForGoroutines(t, before)
 }
 
 // waitForGoroutines waits until at most before goroutines remain, since coroutines and the watchdog
 // exit asynchronously.
-func settled(t *testing.T, before int) {
+func waitForGoroutines(t *testing.T, before int) {
 	t.Helper()
 	for deadline := time.Now().Add(5 * time.Second); runtime.NumGoroutine() > before; runtime.Gosched() {
 		if time.Now().After(deadline) {
@@ -433,7 +438,7 @@ func settled(t *testing.T, before int) {
 
 // TestRunContinues checks that Run returns at its limit or on Stop, and that the next Run continues
 // from there.
-func TestRunGoesOn(t *testing.T) {
+func TestRunContinues(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	ticks := 0
@@ -450,9 +455,11 @@ func TestRunGoesOn(t *testing.T) {
 		limit time.Duration
 		ticks int
 		at    time.Duration
-	}{{3500 * time.Millisecond, 3, 3500 * time.Millisecond}, {5 * time.Second, 5, 5 * time.Second}, {time.Minute, 7, 7 * time.Second}} {
+	}{{3500 * time.Millisecond, 3, 3500 * time.Millisecond}, {5 * time.Second, 5, 5 * time.Second},
+		{time.Minute, 7, 7 * time.Second}} {
 		if err := s.Run(step.limit); err != nil || ticks != step.ticks || s.Elapsed() != step.at {
-			t.Errorf("until %v: %v, %d ticks at %v, want %d at %v", step.limit, err, ticks, s.Elapsed(), step.ticks, step.at)
+			t.Errorf("until %v: %v, %d ticks at %v, want %d at %v",
+				step.limit, err, ticks, s.Elapsed(), step.ticks, step.at)
 		}
 	}
 }
@@ -500,7 +507,7 @@ func TestHeapProperty(t *testing.T) {
 				}
 			}
 			if rng.IntN(500) == 0 {
-				h.sweep()
+				h.compact()
 			}
 			for rng.IntN(3) == 0 && len(h.heap) > 0 {
 				e := h.pop()
@@ -542,5 +549,32 @@ func BenchmarkSwitch(b *testing.B) {
 	b.ReportAllocs()
 	if err := s.Run(time.Duration(b.N+1) * time.Microsecond); err != nil {
 		b.Fatal(err)
+	}
+}
+
+func waitsInVain(s *Scheduler) { _ = s.NewEvent().Wait(context.Background()) }
+
+// TestDeadlockStacks checks that a deadlock report has the parent and the stack of one task per
+// name, and that capturing them resumes no task.
+func TestDeadlockStacks(t *testing.T) {
+	s := New(1)
+	defer s.Teardown()
+	g := s.NewGroup("node")
+	g.Go("mother", func() {
+		for range 3 {
+			g.Go("child", func() {
+				waitsInVain(s)
+				t.Error("a blocked task resumed")
+			})
+		}
+	})
+	var d *Deadlock
+	if err := s.Run(time.Second); !errors.As(err, &d) || len(d.Stacks) != 1 {
+		t.Fatalf("want a deadlock with one stack: %v", err)
+	}
+	for _, want := range []string{"node/child, started by mother", "sched.waitsInVain"} {
+		if !strings.Contains(d.Error(), want) {
+			t.Errorf("no %q in %v", want, d)
+		}
 	}
 }

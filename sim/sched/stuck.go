@@ -24,14 +24,15 @@ const maxStacks = 20
 
 // stackTrace returns the parent and the stack of a blocked task. It briefly switches to the
 // coroutine to capture the stack; the task stays blocked.
-func (t *Task) where() string {
+func (t *Task) stackTrace() string {
 	t.next()
 	return fmt.Sprintf("\n\n%s/%s, started by %s: %s", t.group.name, t.name, cmp.Or(t.parent, "no task"), t.s.stack)
 }
 
 // Error lists the blocked tasks.
 func (d *Deadlock) Error() string {
-	return fmt.Sprintf("at %v, %d kinds of tasks are blocked forever: %s", d.At, len(d.Waiting), strings.Join(d.Waiting, ", ")) + strings.Join(d.Stacks, "")
+	return fmt.Sprintf("at %v, %d kinds of tasks are blocked forever: %s",
+		d.At, len(d.Waiting), strings.Join(d.Waiting, ", ")) + strings.Join(d.Stacks, "")
 }
 
 // deadlock returns a *Deadlock that lists the remaining tasks, or nil if there are none.
@@ -45,7 +46,7 @@ func (s *Scheduler) deadlock() error {
 		for t := g.first; t != nil; t = t.right {
 			name := g.name + "/" + t.name
 			if counts[name]++; counts[name] == 1 && len(d.Stacks) < maxStacks {
-				d.Stacks = append(d.Stacks, t.where())
+				d.Stacks = append(d.Stacks, t.stackTrace())
 			}
 		}
 	}
@@ -87,13 +88,13 @@ func (w *watchdog) end() { close(w.done) }
 
 // checksPerTimeout is the number of watchdog checks within StuckAfter. The watchdog counts checks
 // instead of measuring time, so that suspending the whole machine does not trigger it.
-const looks = 20
+const checksPerTimeout = 20
 
 // startWatchdog starts a watchdog for one call of Run. Its end method stops it without waiting.
-func (s *Scheduler) startWatch() *watchdog {
-	w, patience := &watchdog{done: make(chan struct{})}, StuckAfter
+func (s *Scheduler) startWatchdog() *watchdog {
+	w, timeout := &watchdog{done: make(chan struct{})}, StuckAfter
 	go func() {
-		tick := time.NewTicker(patience / looks)
+		tick := time.NewTicker(timeout / checksPerTimeout)
 		defer tick.Stop()
 		last, same := w.beats.Load(), 0
 		for {
@@ -104,7 +105,7 @@ func (s *Scheduler) startWatch() *watchdog {
 			}
 			if now := w.beats.Load(); now != last {
 				last, same = now, 0
-			} else if same++; same > looks {
+			} else if same++; same > checksPerTimeout {
 				onStuck(s.stuckReport())
 				return
 			}
@@ -122,8 +123,10 @@ func (s *Scheduler) stuckReport() string {
 	if t == nil {
 		b.WriteString("sched: stuck in a timer callback\n")
 	} else {
-		fmt.Fprintf(&b, "sched: stuck at %v: task %q of %s has run for %v without waiting. If its stack ends in sync.Mutex.Lock,\n"+
-			"a blocked task holds that mutex (use host.Mutex), one of:\n", time.Duration(s.now), t.name, t.group.name, StuckAfter)
+		fmt.Fprintf(&b, "sched: stuck at %v: task %q of %s has run for %v without waiting. If its stack ends in "+
+			"sync.Mutex.Lock,\n"+
+			"a blocked task holds that mutex (use host.Mutex), one of:\n", time.Duration(s.now), t.name,
+			t.group.name, StuckAfter)
 		for other := t.group.first; other != nil; other = other.right {
 			if other != t {
 				fmt.Fprintf(&b, "  %s\n", other.name)

@@ -16,24 +16,24 @@ import (
 //   - A task is in its group's list from Go until it finishes or the group is killed.
 //   - debt is zero while the task is parked.
 type Task struct {
-	s      *Scheduler
-	id     uint64
-	name   string
-	parent string // name of the task that started it, or "" if none did
-	group  *Group
-	work   func()
-	turn   uint64 // events for an earlier generation are stale
-	debt   int64  // nanoseconds by which the local clock is ahead of the scheduler's
-	until  int64  // local time when it parked; it cannot resume earlier
+	s          *Scheduler
+	id         uint64
+	name       string
+	parent     string // name of the task that started it, or "" if none did
+	group      *Group
+	work       func()
+	generation uint64 // events for an earlier generation are stale
+	debt       int64  // nanoseconds by which the local clock is ahead of the scheduler's
+	until      int64  // local time when it parked; it cannot resume earlier
 
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
 
-	parked   bool
-	killed   bool
-	sleeping bool          // a Sleep event is still in the heap
-	waits    contextWaiter // a task waits on at most one context
+	parked      bool
+	killed      bool
+	sleeping    bool          // a Sleep event is still in the heap
+	contextWait contextWaiter // a task waits on at most one context
 
 	left, right *Task // links in the group's list
 }
@@ -84,7 +84,7 @@ func (g *Group) Go(name string, work func()) {
 		t.parent = s.current.name
 	}
 	g.add(t)
-	s.push(event{at: s.local(), task: t, turn: t.turn})
+	s.push(event{at: s.local(), task: t, generation: t.generation})
 }
 
 // add inserts t at the front of the group's list, so Kill and reports visit the newest task first.
@@ -123,9 +123,9 @@ func (g *Group) Kill() {
 		t := g.first
 		g.remove(t)
 		t.killed = true
-		t.turn++
-		t.waits.unlink()
-		t.forgetSleep()
+		t.generation++
+		t.contextWait.unlink()
+		t.cancelSleep()
 		g.s.current = t
 		ended := make(chan struct{})
 		go func() { // stop propagates the coroutine's Goexit to its caller, so use a separate goroutine
@@ -158,7 +158,7 @@ func (s *Scheduler) coroutine() *Task {
 		return t
 	}
 	t := &Task{s: s}
-	t.waits.task = t
+	t.contextWait.task = t
 	t.next, t.stop = iter.Pull(func(yield func(struct{}) bool) {
 		t.yield = yield
 		for s.perform(t) && yield(struct{}{}) {
@@ -172,13 +172,16 @@ func (s *Scheduler) coroutine() *Task {
 func (s *Scheduler) perform(t *Task) bool {
 	defer func() {
 		if cause := recover(); cause != nil { // recover here, because iter.Pull would lose the stack
-			s.fault = &Fault{At: time.Duration(s.now), Group: t.group.name, Task: t.name, Reason: fmt.Sprint("panic: ", cause), Stack: string(debug.Stack())}
+			s.fault = &Fault{
+				At: time.Duration(s.now), Group: t.group.name, Task: t.name, Reason: fmt.Sprint("panic: ", cause),
+				Stack: string(debug.Stack()),
+			}
 		}
 	}()
 	t.work()
 	t.group.remove(t)
 	t.work = nil
-	t.turn++
+	t.generation++
 	s.idle = append(s.idle, t)
 	return true
 }
@@ -187,10 +190,10 @@ func (s *Scheduler) perform(t *Task) bool {
 // wakeups for this wait stale.
 func (s *Scheduler) resume(t *Task) {
 	s.current = t
-	t.turn++
+	t.generation++
 	t.parked = false
 	t.debt = 0
-	s.watch.beat(s.count) // publishes the writes that stuckReport reads
+	s.watchdog.beat(s.count) // publishes the writes that stuckReport reads
 	t.next()
 	s.current = nil
 }
@@ -200,7 +203,8 @@ func (s *Scheduler) resume(t *Task) {
 func (s *Scheduler) running() *Task {
 	switch {
 	case s.current == nil:
-		panic("sched: waiting outside of a task (in a timer callback, or on a goroutine that the scheduler did not start)")
+		panic("sched: waiting outside of a task (in a timer callback, or on a goroutine that the scheduler " +
+			"did not start)")
 	case s.current.killed:
 		runtime.Goexit()
 	}
@@ -224,9 +228,9 @@ func (t *Task) park() {
 
 // wake schedules a parked task to resume if it is still in the given generation. If it is woken
 // twice, the second event is stale.
-func (s *Scheduler) wake(t *Task, turn uint64) {
-	if t.turn == turn && t.parked {
-		s.push(event{at: max(s.local(), t.until), task: t, turn: turn})
+func (s *Scheduler) wake(t *Task, generation uint64) {
+	if t.generation == generation && t.parked {
+		s.push(event{at: max(s.local(), t.until), task: t, generation: generation})
 	}
 }
 
@@ -249,7 +253,7 @@ func (s *Scheduler) Sleep(ctx Context, d time.Duration) error {
 		return err
 	}
 	c := contextOf(ctx)
-	s.push(event{at: s.local() + max(int64(d), 0), task: t, turn: t.turn, sleep: true})
+	s.push(event{at: s.local() + max(int64(d), 0), task: t, generation: t.generation, sleep: true})
 	t.sleeping = true
 	if c == nil {
 		t.park()
@@ -257,13 +261,13 @@ func (s *Scheduler) Sleep(ctx Context, d time.Duration) error {
 	}
 	c.add(t)
 	t.park()
-	t.waits.unlink()
-	t.forgetSleep()
+	t.contextWait.unlink()
+	t.cancelSleep()
 	return c.err
 }
 
 // cancelSleep counts the event of an interrupted Sleep as stale, for heap compaction.
-func (t *Task) forgetSleep() {
+func (t *Task) cancelSleep() {
 	if t.sleeping {
 		t.sleeping = false
 		t.s.events.stale++

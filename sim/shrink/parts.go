@@ -12,14 +12,14 @@ import (
 // rounds shrinks each part of the scenario in turn until a round changes nothing. It returns false
 // if the search was cut short.
 func (x *search) rounds() bool {
-	for !x.over() {
+	for !x.exhausted() {
 		before := x.best
 		x.faults()
 		x.groups()
 		x.keys("operations", func(s *scenario.Scenario) *map[string]int { return &s.Mix })
 		x.keys("write types", func(s *scenario.Scenario) *map[string]int { return &s.WriteTypes })
-		x.list("paths", len(x.best.Scenario.Paths), func(s *scenario.Scenario, from, to int) {
-			s.Paths = slices.Delete(s.Paths, from, to)
+		x.list("paths", len(x.best.Scenario.Buggify), func(s *scenario.Scenario, from, to int) {
+			s.Buggify = slices.Delete(s.Buggify, from, to)
 		})
 		x.list("jobs", len(x.best.Scenario.Jobs), func(s *scenario.Scenario, from, to int) {
 			s.Jobs = slices.Delete(s.Jobs, from, to)
@@ -29,7 +29,7 @@ func (x *search) rounds() bool {
 		})
 		x.times()
 		x.sizes()
-		if x.over() {
+		if x.exhausted() {
 			return false
 		}
 		if x.best.Scenario == before.Scenario {
@@ -47,9 +47,11 @@ func (x *search) faults() {
 	for i := range x.best.Scenario.Faults {
 		what := fmt.Sprintf("fault %d (%s)", i+1, x.best.Scenario.Faults[i].Kind)
 		if x.try(func(s *scenario.Scenario) { s.Faults[i].Every = 0 }) {
-			x.say("%s happens once", what)
+			x.logf("%s happens once", what)
 		}
-		x.number(what+" duration in ms", 0, 100, func(s *scenario.Scenario) int { return int(s.Faults[i].For.Milliseconds()) }, func(s *scenario.Scenario, ms int) {
+		x.number(what+" duration in ms", 0, 100, func(s *scenario.Scenario) int {
+			return int(s.Faults[i].For.Milliseconds())
+		}, func(s *scenario.Scenario, ms int) {
 			s.Faults[i].For = time.Duration(ms) * time.Millisecond
 		})
 	}
@@ -64,9 +66,11 @@ func (x *search) groups() {
 		if x.try(func(s *scenario.Scenario) {
 			s.Groups[i].Batch, s.Groups[i].Order, s.Groups[i].Hot = 0, "", scenario.Hot{}
 		}) {
-			x.say("group %s reads single files, at random", x.best.Scenario.Groups[i].Name)
+			x.logf("group %s reads single files, at random", x.best.Scenario.Groups[i].Name)
 		}
-		x.keys("operations of group "+x.best.Scenario.Groups[i].Name, func(s *scenario.Scenario) *map[string]int { return &s.Groups[i].Mix })
+		x.keys("operations of group "+x.best.Scenario.Groups[i].Name, func(s *scenario.Scenario) *map[string]int {
+			return &s.Groups[i].Mix
+		})
 	}
 }
 
@@ -84,20 +88,24 @@ func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) 
 		}
 	}
 	if x.try(alike) {
-		x.say("%s have equal weights", what)
+		x.logf("%s have equal weights", what)
 	}
 }
 
 // times shortens the run. It removes the settle time first, which speeds up all later runs.
 func (x *search) times() {
 	if x.try(func(s *scenario.Scenario) { s.Settle = 0 }) {
-		x.say("without settling")
+		x.logf("without settling")
 	}
 	seconds := func(d time.Duration) int { return int((d + time.Second - 1) / time.Second) }
-	x.number("settle, in s", 0, 1, func(s *scenario.Scenario) int { return seconds(s.Settle) }, func(s *scenario.Scenario, n int) {
+	x.number("settle, in s", 0, 1, func(s *scenario.Scenario) int {
+		return seconds(s.Settle)
+	}, func(s *scenario.Scenario, n int) {
 		s.Settle = time.Duration(n) * time.Second
 	})
-	x.number("duration, in s", 1, 1, func(s *scenario.Scenario) int { return seconds(s.Duration) }, func(s *scenario.Scenario, n int) {
+	x.number("duration, in s", 1, 1, func(s *scenario.Scenario) int {
+		return seconds(s.Duration)
+	}, func(s *scenario.Scenario, n int) {
 		s.Duration = time.Duration(n) * time.Second
 	})
 }
@@ -127,19 +135,29 @@ func (x *search) sizes() {
 		{"snapshotEntries", func(s *scenario.Scenario) { s.SnapshotEntries = 0 }},
 	} {
 		if x.try(key.clear) {
-			x.say("%s is the default", key.name)
+			x.logf("%s is the default", key.name)
 		}
 	}
-	x.number("clients", 1, 1, func(s *scenario.Scenario) int { return s.Clients }, func(s *scenario.Scenario, n int) { s.Clients = n })
-	x.number("workers", 1, 1, func(s *scenario.Scenario) int { return s.Workers }, func(s *scenario.Scenario, n int) { s.Workers = n })
+	x.number("clients", 1, 1, func(s *scenario.Scenario) int { return s.Clients }, func(s *scenario.Scenario, n int) {
+		s.Clients = n
+	})
+	x.number("workers", 1, 1, func(s *scenario.Scenario) int { return s.Workers }, func(s *scenario.Scenario, n int) {
+		s.Workers = n
+	})
 	for _, masters := range []int{1, 3} {
 		if x.best.Scenario.Masters > masters && x.try(func(s *scenario.Scenario) { s.Masters = masters }) {
-			x.say("masters: %d", masters)
+			x.logf("masters: %d", masters)
 		}
 	}
-	x.number("files", 0, 1, func(s *scenario.Scenario) int { return s.Files }, func(s *scenario.Scenario, n int) { s.Files = n })
-	x.number("boards", 0, 1, func(s *scenario.Scenario) int { return s.Boards }, func(s *scenario.Scenario, n int) { s.Boards = n })
-	x.number("fileSize", 0, 100, func(s *scenario.Scenario) int { return int(s.FileSize) }, func(s *scenario.Scenario, n int) { s.FileSize = scenario.Size(n) })
+	x.number("files", 0, 1, func(s *scenario.Scenario) int { return s.Files }, func(s *scenario.Scenario, n int) {
+		s.Files = n
+	})
+	x.number("boards", 0, 1, func(s *scenario.Scenario) int { return s.Registers }, func(s *scenario.Scenario, n int) {
+		s.Registers = n
+	})
+	x.number("fileSize", 0, 100, func(s *scenario.Scenario) int {
+		return int(s.FileSize)
+	}, func(s *scenario.Scenario, n int) { s.FileSize = scenario.Size(n) })
 }
 
 // list removes ranges from a list of n elements, from the longest ranges down to single elements.
@@ -151,7 +169,7 @@ func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, t
 			to := min(at+size, n)
 			if x.try(func(s *scenario.Scenario) { cut(s, at, to) }) {
 				n -= to - at
-				x.say("%d %s are left", n, what)
+				x.logf("%d %s are left", n, what)
 			} else {
 				at = to
 			}
@@ -161,13 +179,15 @@ func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, t
 
 // number bisects for the smallest failing value of at least least, to a precision of step. To save
 // runs, it assumes that the failure is monotonic in the value.
-func (x *search) number(what string, least, step int, get func(*scenario.Scenario) int, set func(*scenario.Scenario, int)) {
+func (x *search) number(
+	what string, least, step int, get func(*scenario.Scenario) int, set func(*scenario.Scenario, int),
+) {
 	high := get(x.best.Scenario)
 	low, next := least-1, least // try the minimum first
 	for high-low > max(step, 1) && next < high {
 		if x.try(func(s *scenario.Scenario) { set(s, next) }) {
 			high = next
-			x.say("%s: %d", what, high)
+			x.logf("%s: %d", what, high)
 		} else {
 			low = next
 		}

@@ -21,7 +21,8 @@ func TestAnyFailure(t *testing.T) {
 		clients, workers, files := 1+rnd.IntN(9), 1+rnd.IntN(5), rnd.IntN(51)
 		length := time.Duration(1+rnd.IntN(30)) * time.Second
 		needs := func(s *scenario.Scenario) bool {
-			return has(s, fault) && s.Mix[operation] > 0 && s.Clients >= clients && s.Workers >= workers && s.Files >= files && s.Duration >= length
+			return has(s, fault) && s.Mix[operation] > 0 && s.Clients >= clients && s.Workers >= workers &&
+				s.Files >= files && s.Duration >= length
 		}
 		runs, seen := 0, map[string]bool{}
 		o := failing(func(s *scenario.Scenario, seed uint64) string {
@@ -41,17 +42,19 @@ func TestAnyFailure(t *testing.T) {
 			t.Fatalf("seed %d: %v, done %t, %d runs of %d", seed, err, r.Done, r.Runs, runs)
 		}
 		s := r.Last.Scenario
-		if !needs(s) || len(s.Faults) != 1 || len(s.Mix) != 1 || s.Clients != clients || s.Workers != workers || s.Duration != length ||
+		if !needs(s) || len(s.Faults) != 1 || len(s.Mix) != 1 || s.Clients != clients || s.Workers != workers ||
+			s.Duration != length ||
 			s.Files != files || s.Settle != 0 || s.Racks != 0 || s.Masters != 1 || len(s.WriteTypes) > 1 {
 			text, _ := s.Text()
-			t.Errorf("seed %d: want only %s, %s, %d clients, %d workers, %d files and %v; got\n%s", seed, fault, operation, clients, workers, files, length, text)
+			t.Errorf("seed %d: want only %s, %s, %d clients, %d workers, %d files and %v; got\n%s",
+				seed, fault, operation, clients, workers, files, length, text)
 		}
 	}
 }
 
 // TestRunLimit checks that a search stops at its run limit and returns a failing scenario.
-func TestBoundOfRuns(t *testing.T) {
-	for most := 1; most < 40; most += 3 {
+func TestRunLimit(t *testing.T) {
+	for limit := 1; limit < 40; limit += 3 {
 		runs := 0
 		o := failing(func(s *scenario.Scenario, _ uint64) string {
 			if runs++; has(s, "cut-leader") {
@@ -59,10 +62,10 @@ func TestBoundOfRuns(t *testing.T) {
 			}
 			return ""
 		})
-		o.Runs = most
+		o.Runs = limit
 		r, err := Shrink(t.Context(), large(), 1, o)
-		if err != nil || runs > most || r.Done && runs == most || !has(r.Last.Scenario, "cut-leader") {
-			t.Errorf("at most %d runs: %d, done %t, %v", most, runs, r.Done, err)
+		if err != nil || runs > limit || r.Done && runs == limit || !has(r.Last.Scenario, "cut-leader") {
+			t.Errorf("at most %d runs: %d, done %t, %v", limit, runs, r.Done, err)
 		}
 	}
 }

@@ -19,6 +19,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
+	"time"
 
 	"github.com/forebay/forebay/sim/scenario"
 )
@@ -46,7 +48,7 @@ type Result struct {
 }
 
 // ErrNoFailure means that the scenario to shrink does not fail.
-var ErrHolds = errors.New("the run does not fail")
+var ErrNoFailure = errors.New("the run does not fail")
 
 // Shrink minimizes a failing run. It returns ErrNoFailure if the run passes. If ctx is done, it
 // returns ctx.Err() and the best result so far, which may be nil.
@@ -65,10 +67,10 @@ func Shrink(ctx context.Context, s *scenario.Scenario, seed uint64, o Options) (
 		return nil, err
 	}
 	if first.Failure == (scenario.Failure{}) {
-		return nil, fmt.Errorf("shrink scenario %q with seed %d: %w", s.Name, seed, ErrHolds)
+		return nil, fmt.Errorf("shrink scenario %q with seed %d: %w", s.Name, seed, ErrNoFailure)
 	}
 	x := &search{ctx: ctx, o: o, first: first, best: first, runs: 1, seen: map[string]bool{}}
-	x.say("seed %d fails with %s: %s", seed, first.Failure.Sort, first.Failure.What)
+	x.logf("seed %d fails with %s: %s", seed, first.Failure.Kind, first.Failure.Message)
 	done := x.rounds()
 	return &Result{First: first, Last: x.best, Runs: x.runs, Done: done}, ctx.Err()
 }
@@ -90,23 +92,23 @@ type search struct {
 }
 
 // exhausted reports whether the run limit is reached or the context is done.
-func (x *search) over() bool { return x.runs >= x.o.Runs || x.ctx.Err() != nil }
+func (x *search) exhausted() bool { return x.runs >= x.o.Runs || x.ctx.Err() != nil }
 
 // try applies change to a copy of the best scenario, and keeps the copy if it fails in the same
 // way. Invalid and previously tried candidates are not run.
 func (x *search) try(change func(s *scenario.Scenario)) bool {
 	s := clone(x.best.Scenario)
 	change(s)
-	if s.Check() != nil || !x.fresh(s) {
+	if s.Check() != nil || !x.isNew(s) {
 		return false
 	}
 	for i := range uint64(x.o.Seeds) {
-		if x.over() {
+		if x.exhausted() {
 			return false
 		}
 		x.runs++
 		out := x.o.Run(x.ctx, s, x.best.Seed+i)
-		if x.ctx.Err() == nil && out.Failure.Sort == x.first.Failure.Sort {
+		if x.ctx.Err() == nil && out.Failure.Kind == x.first.Failure.Kind {
 			if out.Seed != x.best.Seed {
 				clear(x.seen) // candidates that passed may fail with the new seeds
 			}
@@ -119,7 +121,7 @@ func (x *search) try(change func(s *scenario.Scenario)) bool {
 
 // isNew reports whether s differs from the best scenario and from all earlier candidates, and marks
 // it as seen. It compares YAML, which omits default values.
-func (x *search) fresh(s *scenario.Scenario) bool {
+func (x *search) isNew(s *scenario.Scenario) bool {
 	text, err := s.Text()
 	best, bestErr := x.best.Scenario.Text()
 	if err != nil || bestErr != nil || text == best || x.seen[text] {
@@ -130,7 +132,7 @@ func (x *search) fresh(s *scenario.Scenario) bool {
 }
 
 // logf writes a progress line with the number of runs so far.
-func (x *search) say(format string, args ...any) {
+func (x *search) logf(format string, args ...any) {
 	if x.o.Progress != nil {
 		fmt.Fprintf(x.o.Progress, "sim: run %d of at most %d: %s\n", x.runs, x.o.Runs, fmt.Sprintf(format, args...))
 	}
@@ -148,4 +150,40 @@ func clone(s *scenario.Scenario) *scenario.Scenario {
 	}
 	c.Name = s.Name
 	return c
+}
+
+// Summary describes in one sentence how much the scenario shrank and how many runs that took.
+func (r *Result) Summary() string {
+	a, b := r.First.Scenario, r.Last.Scenario
+	var parts []string
+	count := func(what string, was, is int) {
+		if was != is {
+			parts = append(parts, fmt.Sprintf("%d of %d %s", is, was, what))
+		}
+	}
+	count("faults", len(a.Faults), len(b.Faults))
+	count("groups", len(a.Groups), len(b.Groups))
+	count("paths", len(a.Buggify), len(b.Buggify))
+	count("kinds of operations", len(a.Mix), len(b.Mix))
+	count("write types", len(a.WriteTypes), len(b.WriteTypes))
+	count("clients", a.Clients, b.Clients)
+	count("workers", a.Workers, b.Workers)
+	count("masters", a.Masters, b.Masters)
+	count("files", a.Files, b.Files)
+	length := func(what string, was, is time.Duration) {
+		if was != is {
+			parts = append(parts, fmt.Sprintf("%v of %v of %s", is, was, what))
+		}
+	}
+	length("load", a.Duration, b.Duration)
+	length("settling", a.Settle, b.Settle)
+	left := "nothing could be dropped"
+	if len(parts) > 0 {
+		left = "kept " + strings.Join(parts, ", ")
+	}
+	end := "nothing more can be dropped"
+	if !r.Done {
+		end = "the search was cut short"
+	}
+	return fmt.Sprintf("%s; %d runs, and %s.", left, r.Runs, end)
 }

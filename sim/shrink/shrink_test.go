@@ -16,11 +16,19 @@ import (
 
 // large returns a scenario with many removable parts.
 func large() *scenario.Scenario {
-	s := &scenario.Scenario{Name: "large", Masters: 5, Workers: 5, Clients: 9, Racks: 3, Duration: 30 * time.Second, Settle: 20 * time.Second, Rate: 2, Files: 50,
-		FileSize: 10_000, Boards: 3, Replicas: 2, WorkerCache: 8 << 20, BlockSize: 1 << 20, LargeSize: 1 << 20,
-		Mix: map[string]int{"read": 5, "write": 9, "rename": 2, "stat": 7, "list": 3}, WriteTypes: map[string]int{"MUST_CACHE": 2, "THROUGH": 1}}
-	for i, kind := range []string{"kill-leader", "cut-client", "restart-worker", "kill-leader", "cut-leader", "cut-zone", "cut-client"} {
-		s.Faults = append(s.Faults, scenario.Fault{Kind: kind, Zone: "z0", At: time.Duration(4+i) * time.Second, For: 3 * time.Second, Every: 9 * time.Second})
+	s := &scenario.Scenario{
+		Name: "large", Masters: 5, Workers: 5, Clients: 9, Racks: 3, Duration: 30 * time.Second,
+		Settle: 20 * time.Second, Rate: 2, Files: 50,
+		FileSize: 10_000, Registers: 3, Replicas: 2, WorkerCache: 8 << 20, BlockSize: 1 << 20, LargeSize: 1 << 20,
+		Mix:        map[string]int{"read": 5, "write": 9, "rename": 2, "stat": 7, "list": 3},
+		WriteTypes: map[string]int{"MUST_CACHE": 2, "THROUGH": 1},
+	}
+	for i, kind := range []string{
+		"kill-leader", "cut-client", "restart-worker", "kill-leader", "cut-leader", "cut-zone", "cut-client",
+	} {
+		s.Faults = append(s.Faults, scenario.Fault{
+			Kind: kind, Zone: "z0", At: time.Duration(4+i) * time.Second, For: 3 * time.Second, Every: 9 * time.Second,
+		})
 	}
 	return s
 }
@@ -31,7 +39,7 @@ func failing(rule func(s *scenario.Scenario, seed uint64) string) Options {
 	return Options{Run: func(_ context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
 		o := scenario.Outcome{Seed: seed, Scenario: s}
 		if sort := rule(s, seed); sort != "" {
-			o.Failure = scenario.Failure{Sort: sort, What: "because"}
+			o.Failure = scenario.Failure{Kind: sort, Message: "because"}
 		}
 		return o
 	}}
@@ -45,11 +53,14 @@ func has(s *scenario.Scenario, kind string) bool {
 // reproduces it.
 func TestMinimum(t *testing.T) {
 	rule := func(s *scenario.Scenario, seed uint64) string {
-		long := slices.ContainsFunc(s.Faults, func(f scenario.Fault) bool { return f.Kind == "cut-leader" && f.For >= 1200*time.Millisecond })
+		long := slices.ContainsFunc(s.Faults, func(f scenario.Fault) bool {
+			return f.Kind == "cut-leader" && f.For >= 1200*time.Millisecond
+		})
 		switch {
 		case !has(s, "cut-zone"):
 			return "another" // a different kind of failure must not be accepted
-		case !long || s.Mix["rename"] == 0 || s.WriteTypes["MUST_CACHE"] == 0 || s.Clients < 3 || s.Workers < 2 || s.Masters < 3 ||
+		case !long || s.Mix["rename"] == 0 || s.WriteTypes["MUST_CACHE"] == 0 || s.Clients < 3 ||
+			s.Workers < 2 || s.Masters < 3 ||
 			s.Duration < 11*time.Second || s.Settle < 4*time.Second || s.Files < 17 || s.LargeSize == 0:
 			return ""
 		case s.Clients == 3 && seed%5 != 2: // with few clients, only some seeds fail
@@ -58,26 +69,34 @@ func TestMinimum(t *testing.T) {
 		return "this"
 	}
 	r, err := Shrink(t.Context(), large(), 1, failing(rule))
-	if err != nil || !r.Done || r.First.Seed != 1 || r.Last.Failure.Sort != "this" {
+	if err != nil || !r.Done || r.First.Seed != 1 || r.Last.Failure.Kind != "this" {
 		t.Fatalf("%v, %+v", err, r)
 	}
 	s := r.Last.Scenario
-	want := &scenario.Scenario{Name: "large", Masters: 3, Workers: 2, Clients: 3, Duration: 11 * time.Second, Settle: 4 * time.Second, Rate: 2, Files: 17,
-		LargeSize: 1 << 20, Mix: map[string]int{"rename": 1}, WriteTypes: map[string]int{"MUST_CACHE": 1}, Faults: s.Faults}
+	want := &scenario.Scenario{
+		Name: "large", Masters: 3, Workers: 2, Clients: 3, Duration: 11 * time.Second, Settle: 4 * time.Second,
+		Rate: 2, Files: 17,
+		LargeSize: 1 << 20, Mix: map[string]int{"rename": 1},
+		WriteTypes: map[string]int{"MUST_CACHE": 1}, Faults: s.Faults,
+	}
 	if !reflect.DeepEqual(s, want) {
 		t.Errorf("left is\n%+v\nwant\n%+v", s, want)
 	}
 	f := s.Faults
-	if len(f) != 2 || f[0].Kind != "cut-leader" || f[1].Kind != "cut-zone" || f[0].Every+f[1].Every != 0 || f[0].For < 1200*time.Millisecond || f[0].For > 1300*time.Millisecond || f[1].For != 0 {
+	if len(f) != 2 || f[0].Kind != "cut-leader" || f[1].Kind != "cut-zone" || f[0].Every+f[1].Every != 0 ||
+		f[0].For < 1200*time.Millisecond || f[0].For > 1300*time.Millisecond || f[1].For != 0 {
 		t.Errorf("remaining faults: %+v", f)
 	}
 	if r.Last.Seed%5 != 2 || rule(s, r.Last.Seed) != "this" {
 		t.Errorf("seed %d does not reproduce the failure", r.Last.Seed)
 	}
-	for _, want := range []string{"2 of 7 faults", "1 of 5 kinds of operations", "1 of 2 write types", "3 of 9 clients", "2 of 5 workers", "3 of 5 masters", "17 of 50 files", "11s of 30s of load",
-		"4s of 20s of settling", fmt.Sprint(r.Runs, " runs, and nothing more can be dropped.")} {
-		if !strings.Contains(r.Words(), want) {
-			t.Errorf("%q does not contain %q", r.Words(), want)
+	for _, want := range []string{
+		"2 of 7 faults", "1 of 5 kinds of operations", "1 of 2 write types", "3 of 9 clients", "2 of 5 workers",
+		"3 of 5 masters", "17 of 50 files", "11s of 30s of load",
+		"4s of 20s of settling", fmt.Sprint(r.Runs, " runs, and nothing more can be dropped."),
+	} {
+		if !strings.Contains(r.Summary(), want) {
+			t.Errorf("%q does not contain %q", r.Summary(), want)
 		}
 	}
 }
@@ -135,40 +154,43 @@ faults:
 	got := left(func(s *scenario.Scenario) bool {
 		return len(s.Groups) > 0 && s.Groups[len(s.Groups)-1].Mix["write"] > 0
 	})
-	const want = "masters: 1\nworkers: 1\nclients: 1\nduration: 1s\ngroups:\n    - name: two\n      weight: 1\n      rate: 2\n      mix:\n        write: 1\n"
+	const want = "masters: 1\nworkers: 1\nclients: 1\nduration: 1s\ngroups:\n    - name: two\n      weight: 1\n     " +
+		" rate: 2\n      mix:\n        write: 1\n"
 	if got != want {
 		t.Errorf("left is\n%s\nwant\n%s", got, want)
 	}
 	if again := left(func(s *scenario.Scenario) bool {
 		return s.Store.Model == "object" && s.Tables.Count == 3 && s.Blocks == 100
-	}); !strings.Contains(again, "model: object") || !strings.Contains(again, "count: 3") || !strings.Contains(again, "blocks: 100") {
+	}); !strings.Contains(again, "model: object") || !strings.Contains(again, "count: 3") ||
+		!strings.Contains(again, "blocks: 100") {
 		t.Errorf("left is\n%s", again)
 	}
 }
 
 // TestDeterminism checks that a search is deterministic and does not modify its input.
 func TestDeterminism(t *testing.T) {
-	given := large()
-	var told [2]bytes.Buffer
+	input := large()
+	var progress [2]bytes.Buffer
 	var results [2]*Result
-	for i := range told {
+	for i := range progress {
 		o := failing(func(s *scenario.Scenario, _ uint64) string {
 			if has(s, "kill-leader") && s.Clients%2 == 1 && len(s.Mix) > 1 {
 				return "this"
 			}
 			return ""
 		})
-		o.Progress = &told[i]
+		o.Progress = &progress[i]
 		var err error
-		if results[i], err = Shrink(t.Context(), given, 1, o); err != nil {
+		if results[i], err = Shrink(t.Context(), input, 1, o); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if !reflect.DeepEqual(results[0], results[1]) || told[0].String() != told[1].String() || strings.Count(told[0].String(), "\n") < 10 {
-		t.Errorf("%+v\n%s\nand %+v\n%s", results[0], &told[0], results[1], &told[1])
+	if !reflect.DeepEqual(results[0], results[1]) || progress[0].String() != progress[1].String() ||
+		strings.Count(progress[0].String(), "\n") < 10 {
+		t.Errorf("%+v\n%s\nand %+v\n%s", results[0], &progress[0], results[1], &progress[1])
 	}
-	if !reflect.DeepEqual(given, large()) {
-		t.Errorf("the scenario was changed: %+v", given)
+	if !reflect.DeepEqual(input, large()) {
+		t.Errorf("the scenario was changed: %+v", input)
 	}
 }
 
@@ -190,7 +212,7 @@ func TestBounds(t *testing.T) {
 			return inner(ctx, s, seed)
 		}
 		r, err := Shrink(t.Context(), large(), 1, o)
-		if err != nil || runs != bound || r.Runs != bound || r.Done || !strings.Contains(r.Words(), "was cut short") {
+		if err != nil || runs != bound || r.Runs != bound || r.Done || !strings.Contains(r.Summary(), "was cut short") {
 			t.Errorf("at most %d: %v, %d runs, %+v", bound, err, runs, r)
 		}
 	}
@@ -216,7 +238,9 @@ func TestBounds(t *testing.T) {
 // TestNothingToShrink checks the errors for a passing run and for an interrupted search, which must
 // keep its progress.
 func TestNothingToShrink(t *testing.T) {
-	if r, err := Shrink(t.Context(), large(), 1, failing(func(*scenario.Scenario, uint64) string { return "" })); !errors.Is(err, ErrHolds) || r != nil || !strings.Contains(err.Error(), `"large" with seed 1`) {
+	if r, err := Shrink(t.Context(), large(), 1, failing(func(*scenario.Scenario, uint64) string {
+		return ""
+	})); !errors.Is(err, ErrNoFailure) || r != nil || !strings.Contains(err.Error(), `"large" with seed 1`) {
 		t.Errorf("%v, %+v", err, r)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -227,10 +251,13 @@ func TestNothingToShrink(t *testing.T) {
 		}
 		return "this"
 	}))
-	if !errors.Is(err, context.Canceled) || r == nil || r.Done || r.Runs != 4 || len(r.Last.Scenario.Faults) == len(large().Faults) {
+	if !errors.Is(err, context.Canceled) || r == nil || r.Done || r.Runs != 4 ||
+		len(r.Last.Scenario.Faults) == len(large().Faults) {
 		t.Errorf("%v, %+v", err, r)
 	}
-	if r, err := Shrink(ctx, large(), 1, failing(func(*scenario.Scenario, uint64) string { return "this" })); !errors.Is(err, context.Canceled) || r != nil {
+	if r, err := Shrink(ctx, large(), 1, failing(func(*scenario.Scenario, uint64) string {
+		return "this"
+	})); !errors.Is(err, context.Canceled) || r != nil {
 		t.Errorf("%v, %+v", err, r)
 	}
 }
@@ -240,8 +267,9 @@ func TestNothingToShrink(t *testing.T) {
 func TestRealRuns(t *testing.T) {
 	planted := func(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
 		o := run(ctx, s, seed)
-		if k := o.Report.Kinds["write"]; k != nil && k.Count > 0 && has(s, "kill-leader") && o.Report.Faults > 0 && o.Failure == (scenario.Failure{}) {
-			o.Failure = scenario.Failure{Sort: "planted", What: "a leader crashed and a client wrote"}
+		if k := o.Report.Kinds["write"]; k != nil && k.Count > 0 && has(s, "kill-leader") && o.Report.Faults > 0 &&
+			o.Failure == (scenario.Failure{}) {
+			o.Failure = scenario.Failure{Kind: "planted", Message: "a leader crashed and a client wrote"}
 		}
 		return o
 	}
@@ -252,11 +280,13 @@ func TestRealRuns(t *testing.T) {
 		t.Fatalf("%v, %+v", err, r)
 	}
 	got := r.Last.Scenario
-	if len(got.Faults) != 1 || got.Faults[0].Kind != "kill-leader" || len(got.Mix) != 1 || got.Mix["write"] != 1 || got.Clients != 1 || got.Workers != 1 || got.Masters != 1 || got.Settle != 0 || got.Files != 0 {
+	if len(got.Faults) != 1 || got.Faults[0].Kind != "kill-leader" || len(got.Mix) != 1 || got.Mix["write"] != 1 ||
+		got.Clients != 1 || got.Workers != 1 || got.Masters != 1 || got.Settle != 0 || got.Files != 0 {
 		t.Errorf("left is %+v", got)
 	}
-	if again := planted(t.Context(), got, r.Last.Seed); again.Failure.Sort != "planted" || again.Report.History != r.Last.Report.History {
+	if again := planted(t.Context(), got, r.Last.Seed); again.Failure.Kind != "planted" ||
+		again.Report.History != r.Last.Report.History {
 		t.Errorf("the shrunk scenario has history %s and %+v", again.Report.History, again.Failure)
 	}
-	t.Log(r.Words())
+	t.Log(r.Summary())
 }

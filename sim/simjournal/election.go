@@ -9,7 +9,7 @@ import (
 // is randomized for each attempt (section 5.2) and restarts on contact with a leader or after
 // granting a vote.
 func (m *Member) tick() {
-	for !m.over() {
+	for !m.stopped() {
 		if m.role == leader {
 			if m.node.Sleep(m.ctx, m.q.timing.Lease/4) != nil {
 				return
@@ -17,16 +17,16 @@ func (m *Member) tick() {
 			m.checkLease()
 			continue
 		}
-		wait := m.heard + m.patience - m.now()
+		wait := m.lastContact + m.timeout - m.now()
 		if wait > 0 {
 			if m.node.Sleep(m.ctx, wait) != nil {
 				return
 			}
 			continue // the leader may have made contact meanwhile
 		}
-		m.heard, m.patience = m.now(), m.electionTimeout()
+		m.lastContact, m.timeout = m.now(), m.electionTimeout()
 		if m.mayCampaign() && m.role != leader {
-			m.askVotes(true, m.s.term+1)
+			m.requestVotes(true, m.s.term+1)
 		}
 	}
 }
@@ -43,9 +43,11 @@ func (m *Member) checkLease() {
 		return
 	}
 	since := m.now() - m.q.timing.Lease
-	if !m.majority(func(id string) bool { return id == m.id || m.peers[id] != nil && m.peers[id].heard >= since }) {
-		m.follow(m.s.term, "")
-		m.heard = m.now()
+	if !m.majority(func(id string) bool {
+		return id == m.id || m.peers[id] != nil && m.peers[id].lastContact >= since
+	}) {
+		m.becomeFollower(m.s.term, "")
+		m.lastContact = m.now()
 	}
 }
 
@@ -55,15 +57,15 @@ func (m *Member) checkLease() {
 //
 // A real election syncs the term and the vote before sending any request; otherwise a member could
 // crash and vote again in the same term.
-func (m *Member) askVotes(pre bool, term uint64) {
+func (m *Member) requestVotes(pre bool, term uint64) {
 	if !pre {
 		m.s.term, m.s.vote = term, m.id
 		m.role, m.s.learner = candidate, false
 		m.leaderID = ""
 		m.note("requests votes in term %d", term)
-		m.change()
+		m.notify()
 		m.sync()
-		if m.over() || m.s.term != term || m.role != candidate {
+		if m.stopped() || m.s.term != term || m.role != candidate {
 			return
 		}
 	}
@@ -73,24 +75,24 @@ func (m *Member) askVotes(pre bool, term uint64) {
 	lastTerm, _ := m.s.termAt(last)
 	won := func() {
 		switch {
-		case m.over() || m.role == leader || !m.majority(func(id string) bool { return votes[id] }):
+		case m.stopped() || m.role == leader || !m.majority(func(id string) bool { return votes[id] }):
 		case pre && m.s.learner && len(votes) < len(m.members()): // bootstrap requires every member
 		case pre && m.s.term+1 == term:
 			votes = nil // ignore further responses
-			m.askVotes(false, term)
+			m.requestVotes(false, term)
 		case !pre && m.s.term == term && m.role == candidate:
-			m.lead()
+			m.becomeLeader()
 		}
 	}
 	for _, id := range m.others() {
 		m.send(id, "vote", smallMessage, func(p *Member) {
 			granted, theirs := p.vote(pre, term, m.id, last, lastTerm)
 			p.send(m.id, "vote answer", smallMessage, func(*Member) {
-				if m.over() {
+				if m.stopped() {
 					return
 				}
 				if theirs > m.s.term && !granted {
-					m.follow(theirs, "")
+					m.becomeFollower(theirs, "")
 					return
 				}
 				if granted && votes != nil {
@@ -118,17 +120,17 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	upToDate := lastTerm > myTerm || lastTerm == myTerm && last >= mine
 	upToDate = upToDate && (!m.s.learner || last == 0) // a learner votes only in the bootstrap election
 	if pre {
-		quiet := m.role != leader && m.now()-m.heard >= m.q.timing.Heartbeat*9/10
+		quiet := m.role != leader && m.now()-m.lastContact >= m.q.timing.Heartbeat*9/10
 		return upToDate && quiet, m.s.term
 	}
 	if term > m.s.term {
-		m.follow(term, "")
+		m.becomeFollower(term, "")
 	}
 	if !upToDate || m.s.vote != "" && m.s.vote != candidate {
 		return false, m.s.term
 	}
 	m.s.vote, m.s.learner = candidate, false
-	m.heard = m.now()
+	m.lastContact = m.now()
 	m.sync()
 	return m.s.term == term, m.s.term
 }
@@ -136,7 +138,7 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 // becomeLeader starts a term as leader. It appends a no-op entry, which commits the entries of
 // earlier terms so that reads can be served (sections 5.4.2 and 8). All peers start with a full
 // lease.
-func (m *Member) lead() {
+func (m *Member) becomeLeader() {
 	term := m.s.term
 	m.role, m.leaderID, m.term, m.transferring = leader, m.id, term, false
 	m.peers = map[string]*progress{}
@@ -145,7 +147,7 @@ func (m *Member) lead() {
 	for _, id := range m.others() {
 		m.startPeer(id)
 	}
-	m.change()
+	m.notify()
 }
 
 // note reports an election event to the world's observer.
@@ -158,17 +160,17 @@ func (m *Member) startPeer(id string) {
 	if m.peers[id] != nil {
 		return
 	}
-	m.peers[id] = &progress{next: m.s.last(), heard: m.now()}
+	m.peers[id] = &progress{next: m.s.last(), lastContact: m.now()}
 	term := m.s.term
 	m.node.Go("journal replicate", func() { m.replicate(id, term) })
 }
 
 // timeoutNow starts an election for a leadership transfer. It skips the pre-vote, which would fail
 // because the other members still have a leader (dissertation, section 3.10).
-func (m *Member) elect(term uint64) {
+func (m *Member) timeoutNow(term uint64) {
 	if m.s.term == term && m.role != leader && m.mayCampaign() {
-		m.heard = m.now()
-		m.askVotes(false, term+1)
+		m.lastContact = m.now()
+		m.requestVotes(false, term+1)
 	}
 }
 
@@ -186,14 +188,14 @@ func (m *Member) mostAdvanced() string {
 // transferTo waits for a follower to catch up, makes it start an election, and reports whether this
 // member lost the leadership. timeout bounds each of the two waits. After a failure the leader
 // accepts proposals again, although the follower may still win a late election.
-func (m *Member) handOver(to string, patience time.Duration) bool {
+func (m *Member) transferTo(to string, timeout time.Duration) bool {
 	term := m.s.term
 	leads := func() bool { return m.role == leader && m.s.term == term }
 	m.transferring = true
-	m.untilOr(patience, func() bool { return !leads() || m.peers[to] != nil && m.peers[to].match >= m.s.last() })
+	m.waitUpTo(timeout, func() bool { return !leads() || m.peers[to] != nil && m.peers[to].match >= m.s.last() })
 	if leads() {
-		m.send(to, "elect", smallMessage, func(p *Member) { p.elect(term) })
-		m.untilOr(patience, func() bool { return !leads() })
+		m.send(to, "elect", smallMessage, func(p *Member) { p.timeoutNow(term) })
+		m.waitUpTo(timeout, func() bool { return !leads() })
 	}
 	m.transferring = m.transferring && !leads()
 	return !leads()

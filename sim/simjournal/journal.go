@@ -15,8 +15,8 @@ import (
 )
 
 var (
-	stateSnapshot  = host.NewProbe("a journal takes a snapshot")
-	stateInstalled = host.NewProbe("a follower gets a snapshot")
+	probeSnapshot  = host.NewProbe("a journal takes a snapshot")
+	probeInstalled = host.NewProbe("a follower gets a snapshot")
 )
 
 // VerifyLeader implements journal.Journal. It is the leadership check of a read index
@@ -25,7 +25,7 @@ var (
 // affect it.
 func (m *Member) VerifyLeader(ctx context.Context) error {
 	const op = "verify leader"
-	if m.over() {
+	if m.stopped() {
 		return errClosed(op)
 	}
 	if m.role != leader {
@@ -34,10 +34,12 @@ func (m *Member) VerifyLeader(ctx context.Context) error {
 	term := m.s.term
 	m.round++
 	round := m.round
-	m.change()
+	m.notify()
 	leads := func() bool { return m.role == leader && m.s.term == term }
-	err := m.until(ctx, op, func() bool {
-		return !leads() || m.majority(func(id string) bool { return id == m.id || m.peers[id] != nil && m.peers[id].round >= round })
+	err := m.waitUntil(ctx, op, func() bool {
+		return !leads() || m.majority(func(id string) bool {
+			return id == m.id || m.peers[id] != nil && m.peers[id].round >= round
+		})
 	})
 	if err == nil && !leads() {
 		err = m.notLeader(op)
@@ -48,13 +50,13 @@ func (m *Member) VerifyLeader(ctx context.Context) error {
 // Barrier implements journal.Journal. When it returns, all entries committed before the call are
 // applied locally.
 func (m *Member) Barrier(ctx context.Context) error {
-	return m.commitOwn(ctx, "barrier", entry{})
+	return m.commitInternal(ctx, "barrier", entry{})
 }
 
 // commitInternal appends an internal entry and waits until it is applied locally. It returns
 // NotLeader if leadership is lost first, although the next leader may still commit the entry.
-func (m *Member) commitOwn(ctx context.Context, op string, e entry) error {
-	if m.over() {
+func (m *Member) commitInternal(ctx context.Context, op string, e entry) error {
+	if m.stopped() {
 		return errClosed(op)
 	}
 	if m.role != leader || m.transferring {
@@ -62,7 +64,9 @@ func (m *Member) commitOwn(ctx context.Context, op string, e entry) error {
 	}
 	term := m.s.term
 	index := m.append(e)
-	if err := m.until(ctx, op, func() bool { return m.applied >= index || m.s.term != term || m.role != leader }); err != nil {
+	if err := m.waitUntil(ctx, op, func() bool {
+		return m.applied >= index || m.s.term != term || m.role != leader
+	}); err != nil {
 		return err
 	}
 	if have, known := m.s.termAt(index); m.applied < index || known && have != term {
@@ -75,7 +79,7 @@ func (m *Member) commitOwn(ctx context.Context, op string, e entry) error {
 // never sees them and a reader would wait forever.
 func (m *Member) CommitIndex() uint64 {
 	for i := m.commit; i > m.s.trimmed; i-- {
-		if e := m.s.at(i); e != nil && !e.own() {
+		if e := m.s.at(i); e != nil && !e.internal() {
 			return i
 		}
 	}
@@ -85,10 +89,10 @@ func (m *Member) CommitIndex() uint64 {
 // Leadership implements journal.Journal. Changes between two calls are coalesced; a higher term
 // implies an intervening loss. It must be called from a single goroutine.
 func (m *Member) Leadership(ctx context.Context) (uint64, error) {
-	if err := m.until(ctx, "watch leadership", func() bool { return m.term != m.told }); err != nil {
+	if err := m.waitUntil(ctx, "watch leadership", func() bool { return m.term != m.reportedTerm }); err != nil {
 		return 0, err
 	}
-	m.told = m.term
+	m.reportedTerm = m.term
 	return m.term, nil
 }
 
@@ -97,7 +101,7 @@ func (m *Member) Leader() string { return m.leaderID }
 
 // Members implements journal.Journal. It returns this member's view, which may be uncommitted.
 func (m *Member) Members(context.Context) ([]journal.Member, error) {
-	if m.over() {
+	if m.stopped() {
 		return nil, errClosed("list members")
 	}
 	all := slices.Clone(m.members())
@@ -110,7 +114,7 @@ func (m *Member) Members(context.Context) ([]journal.Member, error) {
 // Add implements journal.Journal. Adding an existing ID updates its address. The new member votes
 // immediately, without a learner phase, because simulated logs are short.
 func (m *Member) Add(ctx context.Context, x journal.Member) error {
-	if m.over() { // a closed single member still has the leader role
+	if m.stopped() { // a closed single member still has the leader role
 		return errClosed("add member")
 	}
 	if m.role != leader {
@@ -124,7 +128,7 @@ func (m *Member) Add(ctx context.Context, x journal.Member) error {
 // Remove implements journal.Journal. A leader that removes itself steps down when it applies the
 // change (dissertation, section 4.2.2).
 func (m *Member) Remove(ctx context.Context, id string) error {
-	if m.over() { // a closed single member still has the leader role
+	if m.stopped() { // a closed single member still has the leader role
 		return errClosed("remove member")
 	}
 	if m.role != leader {
@@ -145,7 +149,7 @@ func (m *Member) changeMembers(ctx context.Context, op string, all []journal.Mem
 			return dfs.Errorf(dfs.Conflict, op, "", "another membership change is in progress")
 		}
 	}
-	done := m.commitOwnAsync(op, entry{members: all})
+	done := m.commitInternalAsync(op, entry{members: all})
 	for _, id := range m.others() {
 		m.startPeer(id)
 	}
@@ -160,11 +164,11 @@ func (m *Member) changeMembers(ctx context.Context, op string, all []journal.Mem
 // commitInternalAsync appends an internal entry and returns a function that waits for it. This lets
 // changeMembers act on a membership as soon as it is in the log. Unlike commitInternal, the wait
 // continues if the leader steps down within the term, because it may have removed itself.
-func (m *Member) commitOwnAsync(op string, e entry) func(context.Context) error {
+func (m *Member) commitInternalAsync(op string, e entry) func(context.Context) error {
 	term := m.s.term
 	index := m.append(e)
 	return func(ctx context.Context) error {
-		if err := m.until(ctx, op, func() bool { return m.applied >= index || m.s.term != term }); err != nil {
+		if err := m.waitUntil(ctx, op, func() bool { return m.applied >= index || m.s.term != term }); err != nil {
 			return err
 		}
 		if have, known := m.s.termAt(index); m.applied < index || known && have != term {
@@ -178,7 +182,7 @@ func (m *Member) commitOwnAsync(op string, e entry) func(context.Context) error 
 // target can catch up.
 func (m *Member) Transfer(ctx context.Context, id string) error {
 	const op = "transfer leadership"
-	if m.over() {
+	if m.stopped() {
 		return errClosed(op)
 	}
 	if m.role != leader {
@@ -193,7 +197,7 @@ func (m *Member) Transfer(ctx context.Context, id string) error {
 	if !slices.Contains(m.others(), id) {
 		return dfs.Errorf(dfs.InvalidArgument, op, id, "not another member of the cluster")
 	}
-	if !m.handOver(id, patienceOf) {
+	if !m.transferTo(id, transferTimeout) {
 		return dfs.Errorf(dfs.Unavailable, op, id, "the target did not become the leader in time")
 	}
 	return ctx.Err()
@@ -201,8 +205,10 @@ func (m *Member) Transfer(ctx context.Context, id string) error {
 
 // Status implements journal.Journal.
 func (m *Member) Status() journal.Status {
-	st := journal.Status{Term: m.s.term, CommitIndex: m.commit, AppliedIndex: m.sm.AppliedIndex(), FirstLogIndex: m.s.first(),
-		LastLogIndex: m.s.last(), LeaderID: m.leaderID, Cluster: m.s.recovered, Restored: m.s.recovered.Known()}
+	st := journal.Status{
+		Term: m.s.term, CommitIndex: m.commit, AppliedIndex: m.sm.AppliedIndex(), FirstLogIndex: m.s.first(),
+		LastLogIndex: m.s.last(), LeaderID: m.leaderID, Cluster: m.s.recovered, Restored: m.s.recovered.Known(),
+	}
 	if m.s.snap != nil {
 		st.SnapshotIndex = m.s.snap.index
 	}
@@ -216,12 +222,12 @@ func (m *Member) Status() journal.Status {
 // with Unavailable and have an unknown outcome. The whole log counts as synced. Close is
 // idempotent.
 func (m *Member) Close() error {
-	if m.over() {
+	if m.stopped() {
 		return nil
 	}
 	if m.role == leader {
 		if to := m.mostAdvanced(); to != "" {
-			m.handOver(to, m.q.timing.Heartbeat*2)
+			m.transferTo(to, m.q.timing.Heartbeat*2)
 		}
 	}
 	m.closed = true
@@ -232,7 +238,7 @@ func (m *Member) Close() error {
 	if m.q.live[m.id] == m {
 		delete(m.q.live, m.id)
 	}
-	m.change()
+	m.notify()
 	m.cancel()
 	return nil
 }
@@ -245,7 +251,7 @@ func (m *Member) takeSnapshots() {
 		taken = m.s.snap.index
 	}
 	due := func() bool { return m.applied > taken+uint64(m.q.timing.snapshot()) }
-	for m.until(m.ctx, "", due) == nil {
+	for m.waitUntil(m.ctx, "", due) == nil {
 		taken = m.applied
 		if _, err := m.Snapshot(m.ctx); err != nil {
 			return
@@ -257,7 +263,7 @@ func (m *Member) takeSnapshots() {
 // checkpoint may be ahead of the snapshot's index; applyBatch skips those entries later. The log
 // retains entries that the state machine has not flushed.
 func (m *Member) Snapshot(ctx context.Context) (uint64, error) {
-	if m.over() {
+	if m.stopped() {
 		return 0, errClosed("snapshot")
 	}
 	index := m.applied
@@ -280,14 +286,14 @@ func (m *Member) Snapshot(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	m.sync()
-	if m.over() {
+	if m.stopped() {
 		return 0, errClosed("snapshot")
 	}
-	stateSnapshot.Reached(m.node)
+	probeSnapshot.Reached(m.node)
 	m.s.snap = snap
 	limit := min(index, m.firstUnflushed()-1)
 	m.s.trim(limit)
-	m.change()
+	m.notify()
 	return index, ctx.Err()
 }
 
@@ -302,7 +308,7 @@ func (m *Member) membersAt(index uint64) []journal.Member {
 	if m.s.snap != nil {
 		return m.s.snap.members
 	}
-	return m.q.founded
+	return m.q.initial
 }
 
 // firstUnflushed returns the first entry that the state machine would need after a crash.
@@ -317,19 +323,21 @@ func (m *Member) sendSnapshot(id string, p *progress, term uint64) {
 		bytes += len(name) + len(data)
 	}
 	m.send(id, "snapshot", bytes, func(f *Member) {
-		ok, theirs := f.install(term, m.id, snap)
-		f.send(m.id, "snapshot answer", smallMessage, func(*Member) { m.answered(p, term, ok, snap.index, theirs, 0) })
+		ok, theirs := f.installSnapshot(term, m.id, snap)
+		f.send(m.id, "snapshot answer", smallMessage, func(*Member) {
+			m.handleResponse(p, term, ok, snap.index, theirs, 0)
+		})
 	})
 }
 
 // installSnapshot replaces a follower's state with the leader's snapshot, unless the follower has
 // already committed that far. Unlike in section 7, it discards the whole log: the leader sends a
 // snapshot only if the follower's log ends or diverges before the leader's first entry.
-func (m *Member) install(term uint64, from string, snap *snapshot) (ok bool, ours uint64) {
+func (m *Member) installSnapshot(term uint64, from string, snap *snapshot) (ok bool, ours uint64) {
 	if term < m.s.term {
 		return false, m.s.term
 	}
-	m.hear(term, from)
+	m.leaderContact(term, from)
 	if snap.index <= m.commit {
 		return true, m.s.term
 	}
@@ -342,20 +350,20 @@ func (m *Member) install(term uint64, from string, snap *snapshot) (ok bool, our
 	}
 	// Sync the store first, so that a crash cannot leave the state ahead of the log.
 	m.sync()
-	if m.over() {
+	if m.stopped() {
 		return false, m.s.term
 	}
-	stateInstalled.Reached(m.node)
+	probeInstalled.Reached(m.node)
 	m.s.snap = snap
-	m.s.log, m.s.trimmed, m.s.before, m.s.synced = nil, snap.index, snap.term, snap.index
+	m.s.log, m.s.trimmed, m.s.trimmedTerm, m.s.synced = nil, snap.index, snap.term, snap.index
 	m.s.scanned, m.s.changed = snap.index, nil
-	m.cuts++
+	m.truncations++
 	m.commit, m.applied = snap.index, snap.index
 	if err := m.restore(snap); err != nil {
 		panic(fmt.Sprintf("simjournal: restore a snapshot: %v", err)) // the file system is in memory
 	}
-	m.heard = m.now()
-	m.change()
+	m.lastContact = m.now()
+	m.notify()
 	return true, m.s.term
 }
 

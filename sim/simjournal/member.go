@@ -44,31 +44,31 @@ type Member struct {
 	closed bool
 	dead   bool // crashed
 
-	role     role
-	leaderID string
-	heard    time.Duration // when a leader last made contact or a vote was granted
-	patience time.Duration // current election timeout
-	cuts     int           // number of log truncations
-	commit   uint64
-	applied  uint64
-	applying *host.Mutex // held over calls of the state machine's Apply and Restore
-	waiters  []*waiter   // goroutines blocked in waitUntil
-	slots    *host.Semaphore
-	pending  map[uint64]*pending
+	role        role
+	leaderID    string
+	lastContact time.Duration // when a leader last made contact or a vote was granted
+	timeout     time.Duration // current election timeout
+	truncations int           // number of log truncations
+	commit      uint64
+	applied     uint64
+	applying    *host.Mutex // held over calls of the state machine's Apply and Restore
+	waiters     []*waiter   // goroutines blocked in waitUntil
+	slots       *host.Semaphore
+	pending     map[uint64]*pending
 
 	votes        map[string]bool
 	peers        map[string]*progress // set only on the leader
 	round        uint64               // current round of leadership checks
 	transferring bool
 	term         uint64 // term in which this member leads, or 0
-	told         uint64 // the last value returned by Leadership
+	reportedTerm uint64 // the last value returned by Leadership
 }
 
 // progress is the leader's view of a peer. match is the last entry that the peer has acknowledged
 // as synced in this term, and counts toward commitment. next is a guess and is greater than match.
 type progress struct {
 	next, match uint64
-	heard       time.Duration
+	lastContact time.Duration
 	round       uint64 // last leadership check that it acknowledged
 	waiting     bool   // a request is in flight
 }
@@ -90,7 +90,7 @@ func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Me
 	if err := m.recover(); err != nil {
 		return nil, err
 	}
-	m.heard, m.patience = m.now(), m.electionTimeout()
+	m.lastContact, m.timeout = m.now(), m.electionTimeout()
 	q.live[id], q.nodes[id] = m, node
 	node.Go("journal ticker", m.tick)
 	node.Go("journal sync", m.syncLog)
@@ -110,7 +110,8 @@ func (m *Member) recover() error {
 		end = max(end, s.snap.state)
 	}
 	if applied := m.sm.AppliedIndex(); applied > end {
-		return dfs.Errorf(dfs.Corrupted, op, m.id, "the state has entry %d, the log ends at %d: entries that were acknowledged are missing", applied, end)
+		return dfs.Errorf(dfs.Corrupted, op, m.id,
+			"the state has entry %d, the log ends at %d: entries that were acknowledged are missing", applied, end)
 	}
 	if s.snap != nil && s.snap.state > m.sm.AppliedIndex() {
 		if err := m.restore(s.snap); err != nil {
@@ -118,7 +119,8 @@ func (m *Member) recover() error {
 		}
 	}
 	if m.sm.AppliedIndex() < s.trimmed && m.firstDataAfter(m.sm.AppliedIndex()) > s.trimmed && s.snap == nil {
-		return dfs.Errorf(dfs.Corrupted, op, m.id, "the state has entry %d, the log begins at %d", m.sm.AppliedIndex(), s.first())
+		return dfs.Errorf(dfs.Corrupted, op, m.id, "the state has entry %d, the log begins at %d",
+			m.sm.AppliedIndex(), s.first())
 	}
 	if s.snap != nil {
 		m.commit, m.applied = s.snap.index, s.snap.index
@@ -132,7 +134,7 @@ func (m *Member) recover() error {
 // firstDataAfter returns the index of the first non-internal entry after index.
 func (m *Member) firstDataAfter(index uint64) uint64 {
 	for i := range m.s.log {
-		if e := &m.s.log[i]; e.index > index && !e.own() {
+		if e := &m.s.log[i]; e.index > index && !e.internal() {
 			return e.index
 		}
 	}
@@ -151,7 +153,7 @@ func (m *Member) electionTimeout() time.Duration {
 }
 
 // stopped reports whether the member was closed or has crashed.
-func (m *Member) over() bool { return m.closed || m.dead }
+func (m *Member) stopped() bool { return m.closed || m.dead }
 
 // waiter is a goroutine that waits for a condition.
 type waiter struct {
@@ -161,8 +163,8 @@ type waiter struct {
 
 // notify wakes the waiters whose conditions now hold. It evaluates the conditions itself, because
 // waking all waiters on every change would dominate the simulation's cost.
-func (m *Member) change() {
-	over := m.over()
+func (m *Member) notify() {
+	over := m.stopped()
 	left := m.waiters[:0]
 	for _, w := range m.waiters {
 		if over || w.ok() {
@@ -178,9 +180,9 @@ func (m *Member) change() {
 // waitUntil blocks until ok returns true. It returns Unavailable if the member stops first. ok is
 // called repeatedly from other goroutines, so it must not block or have side effects. If ok is
 // already true, waitUntil succeeds even on a stopped member.
-func (m *Member) until(ctx context.Context, op string, ok func() bool) error {
+func (m *Member) waitUntil(ctx context.Context, op string, ok func() bool) error {
 	for !ok() {
-		if m.over() {
+		if m.stopped() {
 			return errClosed(op)
 		}
 		w := &waiter{ok, m.node.NewEvent()}
@@ -196,15 +198,15 @@ func (m *Member) until(ctx context.Context, op string, ok func() bool) error {
 }
 
 // waitUpTo waits at most d for a condition, and reports whether the member is still running.
-func (m *Member) untilOr(d time.Duration, ok func() bool) bool {
+func (m *Member) waitUpTo(d time.Duration, ok func() bool) bool {
 	ctx, cancel := m.node.WithTimeout(m.ctx, d)
 	defer cancel()
-	_ = m.until(ctx, "", ok)
-	return !m.over()
+	_ = m.waitUntil(ctx, "", ok)
+	return !m.stopped()
 }
 
 // members returns the latest membership in the log, committed or not.
-func (m *Member) members() []journal.Member { return m.s.members(m.q.founded) }
+func (m *Member) members() []journal.Member { return m.s.members(m.q.initial) }
 
 func (m *Member) isMember() bool {
 	return slices.ContainsFunc(m.members(), func(x journal.Member) bool { return x.ID == m.id })
@@ -236,18 +238,19 @@ func (m *Member) majority(ok func(id string) bool) bool {
 // silently lost, delayed or reordered. do must not refer to the sender's mutable state.
 func (m *Member) send(to, name string, bytes int, do func(p *Member)) {
 	node := m.q.nodes[to]
-	if node == nil || m.over() {
+	if node == nil || m.stopped() {
 		return
 	}
 	ours := m.cluster()
-	m.q.w.Net.Post(m.node, node, "journal "+name, bytes, func() {
-		if p := m.q.live[to]; p != nil && !p.over() && (ours == 0 || p.cluster() == 0 || p.cluster() == ours) {
+	m.q.w.Net.SendDatagram(m.node, node, "journal "+name, bytes, func() {
+		if p := m.q.live[to]; p != nil && !p.stopped() && (ours == 0 || p.cluster() == 0 || p.cluster() == ours) {
 			do(p)
 		}
 	})
 }
 
-// cluster returns the ID of the cluster that the member's state belongs to, or 0 if it has none yet.
+// cluster returns the ID of the cluster that the member's state belongs to, or 0 if it has none
+// yet.
 func (m *Member) cluster() dfs.ClusterID {
 	if state, ok := m.sm.(journal.ClusterState); ok {
 		return state.Cluster().ID
@@ -258,32 +261,33 @@ func (m *Member) cluster() dfs.ClusterID {
 // sync waits for the simulated duration of an fsync.
 func (m *Member) sync() {
 	t := m.q.timing
-	_ = m.node.Sleep(m.ctx, world.Spread(m.node.Rand(), t.Sync, t.Spread))
+	_ = m.node.Sleep(m.ctx, world.LogNormal(m.node.Rand(), t.Sync, t.Spread))
 }
 
 // becomeFollower makes the member a follower in term, which must not be less than its own. Only a
 // higher term clears the vote. It need not sync, because every vote and acknowledgement in the new
 // term syncs first.
-func (m *Member) follow(term uint64, leaderID string) {
+func (m *Member) becomeFollower(term uint64, leaderID string) {
 	if term > m.s.term {
 		m.s.term, m.s.vote = term, ""
 	}
 	if m.role == leader {
-		m.lose()
+		m.stepDown()
 	}
 	m.role = follower
 	m.leaderID = leaderID
-	m.change()
+	m.notify()
 }
 
 // stepDown ends the leadership. Pending proposals fail with an unknown outcome, in index order for
 // determinism.
-func (m *Member) lose() {
+func (m *Member) stepDown() {
 	m.note("steps down in term %d", m.term)
 	m.term, m.transferring = 0, false
 	m.peers = nil
 	for _, index := range sortedKeys(m.pending) {
-		m.pending[index].resolve(0, dfs.Errorf(dfs.NotLeader, "propose", "", "leadership was lost; the proposal may or may not take effect"))
+		m.pending[index].resolve(0,
+			dfs.Errorf(dfs.NotLeader, "propose", "", "leadership was lost; the proposal may or may not take effect"))
 	}
 }
 

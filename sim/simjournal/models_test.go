@@ -15,11 +15,11 @@ import (
 // TestStoreModel compares a store with a plain list of entries under random appends, syncs,
 // snapshots, trims, truncations and crashes.
 func TestStoreModel(t *testing.T) {
-	founded := []journal.Member{{ID: "founder"}}
+	initial := []journal.Member{{ID: "founder"}}
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		s := &store{}
-		all := []entry{{members: founded}} // indexed by log index; element 0 is a sentinel
+		all := []entry{{members: initial}} // indexed by log index; element 0 is a sentinel
 		changeAt := func(index uint64) []journal.Member {
 			for ; all[index].members == nil; index-- {
 			}
@@ -42,7 +42,7 @@ func TestStoreModel(t *testing.T) {
 			case k == 8 && last > taken: // a new leader overwrites uncommitted entries
 				from := taken + 1 + rng.Uint64N(last-taken)
 				all = all[:from]
-				s.cut(from)
+				s.truncate(from)
 			case k == 9:
 				s.crash()
 				all = all[:s.synced+1]
@@ -54,9 +54,10 @@ func TestStoreModel(t *testing.T) {
 			}
 			last = uint64(len(all) - 1)
 			if s.last() != last || s.synced > last || s.first() != 0 && s.first() != s.trimmed+1 {
-				t.Fatalf("seed %d, step %d: %d to %d, synced %d; want the end at %d", seed, step, s.first(), s.last(), s.synced, last)
+				t.Fatalf("seed %d, step %d: %d to %d, synced %d; want the end at %d",
+					seed, step, s.first(), s.last(), s.synced, last)
 			}
-			if got, want := s.members(founded), changeAt(last); got[0].ID != want[0].ID {
+			if got, want := s.members(initial), changeAt(last); got[0].ID != want[0].ID {
 				t.Fatalf("seed %d, step %d: the members are %v, want %v", seed, step, got, want)
 			}
 			for index := range last + 3 {
@@ -92,7 +93,7 @@ func TestLogMatchingModel(t *testing.T) {
 		theirs, mine := log(shared, 0), log(shared, 1)
 		f, m := single(t, mine, 50)
 		agreed := uint64(len(shared))
-		f.as(0, func() {
+		f.runOn(0, func() {
 			for range 60 {
 				prev := rng.IntN(len(theirs) + 1)
 				entries := theirs[prev : prev+rng.IntN(len(theirs)-prev+1)]
@@ -100,20 +101,24 @@ func TestLogMatchingModel(t *testing.T) {
 				if prev > 0 {
 					prevTerm = theirs[prev-1].term
 				}
-				ok, match, _ := m.accept(50, "m2", uint64(prev), prevTerm, entries, rng.Uint64N(uint64(len(theirs)+1)))
+				ok, match, _ := m.appendEntries(50, "m2", uint64(prev), prevTerm, entries,
+					rng.Uint64N(uint64(len(theirs)+1)))
 				if ok && match != uint64(prev+len(entries)) || !ok && match >= uint64(prev) {
-					t.Errorf("seed %d: %d entries after %d got the response %t, %d", seed, len(entries), prev, ok, match)
+					t.Errorf("seed %d: %d entries after %d got the response %t, %d",
+						seed, len(entries), prev, ok, match)
 				}
 				if ok {
 					agreed = max(agreed, match)
 				}
 				if m.s.last() < agreed || m.s.synced < agreed || m.commit > agreed {
-					t.Errorf("seed %d: %d were acknowledged; the log ends at %d, is synced to %d and committed to %d", seed, agreed, m.s.last(), m.s.synced, m.commit)
+					t.Errorf("seed %d: %d were acknowledged; the log ends at %d, is synced to %d and committed to %d",
+						seed, agreed, m.s.last(), m.s.synced, m.commit)
 					return
 				}
 				for i := range agreed {
 					if m.s.log[i].term != theirs[i].term {
-						t.Errorf("seed %d: entry %d of %d acknowledged ones has term %d, want %d", seed, i+1, agreed, m.s.log[i].term, theirs[i].term)
+						t.Errorf("seed %d: entry %d of %d acknowledged ones has term %d, want %d",
+							seed, i+1, agreed, m.s.log[i].term, theirs[i].term)
 						return
 					}
 				}
@@ -133,7 +138,7 @@ func TestLogMatchingModel(t *testing.T) {
 func TestMajorities(t *testing.T) {
 	f, m := single(t, terms(3, 3, 3, 3, 3, 3, 3, 3, 3), 3)
 	rng := rand.New(rand.NewPCG(1, 8))
-	f.as(0, func() {
+	f.runOn(0, func() {
 		defer func() { m.role = follower }()
 		for range 500 {
 			members := []journal.Member{{ID: "m1"}}
@@ -149,8 +154,8 @@ func TestMajorities(t *testing.T) {
 				}
 			}
 			rng.Shuffle(len(members), func(a, b int) { members[a], members[b] = members[b], members[a] })
-			m.q.founded = members
-			m.advance()
+			m.q.initial = members
+			m.advanceCommit()
 			want := uint64(0)
 			for index := range uint64(10) {
 				n := 0
@@ -180,11 +185,11 @@ func TestMajorities(t *testing.T) {
 
 // TestCommitIndexSkipsInternalEntries checks that CommitIndex returns only indexes that reach the
 // state machine.
-func TestCommitIndexIsReached(t *testing.T) {
+func TestCommitIndexSkipsInternalEntries(t *testing.T) {
 	log := terms(1, 1, 1, 1, 1, 1)
 	log[0].data, log[3].data, log[4].data = nil, nil, nil // elections and barriers
 	f, m := single(t, log, 1)
-	f.as(0, func() {
+	f.runOn(0, func() {
 		for commit, want := range map[uint64]uint64{0: 0, 1: 0, 2: 2, 3: 3, 4: 3, 5: 3, 6: 6} {
 			m.commit = commit
 			if got := m.CommitIndex(); got != want {
@@ -197,14 +202,15 @@ func TestCommitIndexIsReached(t *testing.T) {
 
 // TestTransferTarget checks that a transfer picks the most advanced follower, and the first in
 // membership order on a tie.
-func TestWhoTakesOver(t *testing.T) {
+func TestTransferTarget(t *testing.T) {
 	f, m := single(t, terms(1), 1)
-	f.as(0, func() {
+	f.runOn(0, func() {
 		for _, c := range []struct {
 			match map[string]uint64
 			want  string
 		}{
-			{nil, ""}, {map[string]uint64{"m2": 3, "m3": 4}, "m3"}, {map[string]uint64{"m2": 4, "m3": 4}, "m2"}, {map[string]uint64{"m3": 0}, "m3"},
+			{nil, ""}, {map[string]uint64{"m2": 3, "m3": 4}, "m3"}, {map[string]uint64{"m2": 4, "m3": 4}, "m2"},
+			{map[string]uint64{"m3": 0}, "m3"},
 			{map[string]uint64{"m2": 1, "m3": 0, "former": 9}, "m2"},
 		} {
 			m.peers = map[string]*progress{}
@@ -236,7 +242,7 @@ func TestRecover(t *testing.T) {
 		s       store
 		state   uint64
 		applied uint64 // also the expected commit index
-		says    string
+		wantErr string
 	}{
 		{"the first start", store{}, 0, 0, ""},
 		{"a state that is behind", store{log: log}, 3, 3, ""},
@@ -252,8 +258,9 @@ func TestRecover(t *testing.T) {
 	} {
 		m := &Member{id: "m1", s: &c.s, sm: stateAt{applied: c.state}}
 		err := m.recover()
-		if (err == nil) != (c.says == "") || err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), c.says)) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.says)
+		if (err == nil) != (c.wantErr == "") ||
+			err != nil && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
 		if err == nil && (m.applied != c.applied || m.commit != c.applied) {
 			t.Errorf("%s: committed to %d, applied to %d, want %d", c.name, m.commit, m.applied, c.applied)
@@ -265,7 +272,7 @@ func TestRecover(t *testing.T) {
 // waiter is removed, and that Close wakes all.
 func TestWaiting(t *testing.T) {
 	f, m := single(t, nil, 1)
-	f.as(0, func() {
+	f.runOn(0, func() {
 		before := len(m.waiters)
 		woken := map[string]error{}
 		value := 0
@@ -273,7 +280,7 @@ func TestWaiting(t *testing.T) {
 			f.nodes[0].Go(name, func() {
 				ctx, cancel := f.nodes[0].WithTimeout(background, within)
 				defer cancel()
-				woken[name] = m.until(ctx, "wait", func() bool { return value >= least })
+				woken[name] = m.waitUntil(ctx, "wait", func() bool { return value >= least })
 			})
 		}
 		wait("soon", time.Minute, 1)
@@ -286,7 +293,7 @@ func TestWaiting(t *testing.T) {
 			t.Errorf("after a timeout: %v, %d waiting", woken, len(m.waiters)-before)
 		}
 		for value = 1; value <= 2; value++ {
-			m.change()
+			m.notify()
 			pause()
 			if len(woken) != 1+value || len(m.waiters) != before+3-value {
 				t.Errorf("at %d: %v, %d wait", value, woken, len(m.waiters)-before)

@@ -69,22 +69,27 @@ func (t Timing) snapshot() int {
 }
 
 // DefaultTiming matches the defaults of raftjournal.
-var DefaultTiming = Timing{Heartbeat: 250 * time.Millisecond, Lease: 200 * time.Millisecond, Sync: 300 * time.Microsecond}
+var DefaultTiming = Timing{
+	Heartbeat: 250 * time.Millisecond, Lease: 200 * time.Millisecond, Sync: 300 * time.Microsecond,
+}
 
 // Quorum holds the stores and the running members of one Raft cluster. Members look each other up
 // by ID and communicate through Net.SendDatagram; their addresses are unused.
 type Quorum struct {
 	w       *world.World
 	timing  Timing
-	founded []journal.Member
+	initial []journal.Member
 	stores  map[string]*store
 	live    map[string]*Member
 	nodes   map[string]*world.Node
 }
 
 // NewQuorum returns a cluster with the given initial members, none of which is running.
-func NewQuorum(w *world.World, founders []journal.Member, timing Timing) *Quorum {
-	return &Quorum{w: w, timing: timing, founded: founders, stores: map[string]*store{}, live: map[string]*Member{}, nodes: map[string]*world.Node{}}
+func NewQuorum(w *world.World, initialMembers []journal.Member, timing Timing) *Quorum {
+	return &Quorum{
+		w: w, timing: timing, initial: initialMembers, stores: map[string]*store{}, live: map[string]*Member{},
+		nodes: map[string]*world.Node{},
+	}
 }
 
 // entry is one log record. data is nil in internal entries (no-ops and membership changes).
@@ -94,7 +99,7 @@ type entry struct {
 	members     []journal.Member // set in a membership change
 }
 
-func (e *entry) own() bool { return e.data == nil }
+func (e *entry) internal() bool { return e.data == nil }
 
 const entryOverheadBytes = 32
 
@@ -114,13 +119,13 @@ type snapshot struct {
 // The term, vote and snapshot become durable as soon as they are set; the model does not lose them
 // in a crash during the following Member.sync.
 type store struct {
-	term    uint64
-	vote    string
-	snap    *snapshot
-	log     []entry // entries after trimmed
-	synced  uint64  // last index that survives a crash
-	trimmed uint64  // index of the last compacted entry
-	before  uint64  // term of that entry
+	term        uint64
+	vote        string
+	snap        *snapshot
+	log         []entry // entries after trimmed
+	synced      uint64  // last index that survives a crash
+	trimmed     uint64  // index of the last compacted entry
+	trimmedTerm uint64  // term of that entry
 
 	recovered dfs.Cluster // identity set by Quorum.Recover; if zero, the state machine has it
 	learner   bool        // it started empty and has not caught up or taken part in the bootstrap election
@@ -155,7 +160,7 @@ func (s *store) termAt(index uint64) (uint64, bool) {
 	}
 	switch {
 	case index == s.trimmed:
-		return s.before, true
+		return s.trimmedTerm, true
 	case s.snap != nil && index == s.snap.index:
 		return s.snap.term, true
 	}
@@ -163,7 +168,7 @@ func (s *store) termAt(index uint64) (uint64, bool) {
 }
 
 // truncate removes the entries from index on. Their replacements must be synced again.
-func (s *store) cut(index uint64) {
+func (s *store) truncate(index uint64) {
 	if index <= s.last() {
 		s.log = s.log[:index-s.trimmed-1]
 		s.synced = min(s.synced, index-1)
@@ -179,16 +184,16 @@ func (s *store) trim(index uint64) {
 	index = min(index, s.last())
 	term, _ := s.termAt(index)
 	s.log = append([]entry(nil), s.log[index-s.trimmed:]...)
-	s.trimmed, s.before = index, term
+	s.trimmed, s.trimmedTerm = index, term
 	s.scanned, s.changed = index, nil // the snapshot covers the trimmed entries
 }
 
 // crash discards the unsynced entries.
-func (s *store) crash() { s.cut(s.synced + 1) }
+func (s *store) crash() { s.truncate(s.synced + 1) }
 
 // members returns the latest membership in the log, committed or not (dissertation, section 4.1).
 // It scans each entry only once, because the leader calls it for every response.
-func (s *store) members(founded []journal.Member) []journal.Member {
+func (s *store) members(initial []journal.Member) []journal.Member {
 	if s.scanned < s.trimmed {
 		s.scanned, s.changed = s.trimmed, nil // a snapshot was installed
 	}
@@ -203,16 +208,16 @@ func (s *store) members(founded []journal.Member) []journal.Member {
 	if s.snap != nil {
 		return s.snap.members
 	}
-	return founded
+	return initial
 }
 
 // Committed returns the highest commit index of any running member.
 func (q *Quorum) Committed() uint64 {
-	most := uint64(0)
+	highest := uint64(0)
 	for _, id := range slices.Sorted(maps.Keys(q.live)) {
-		most = max(most, q.live[id].commit)
+		highest = max(highest, q.live[id].commit)
 	}
-	return most
+	return highest
 }
 
 // Wipe erases the store of a stopped member.
@@ -223,9 +228,9 @@ type Disk struct{ s *store }
 
 // SwapDisk replaces the disk of a stopped member and returns the previous one.
 func (q *Quorum) SwapDisk(id string, d Disk) Disk {
-	former := Disk{q.stores[id]}
+	previous := Disk{q.stores[id]}
 	q.stores[id] = d.s
-	return former
+	return previous
 }
 
 // Recover models the recovery from a lost majority. All initial members must be stopped. The one
@@ -234,12 +239,12 @@ func (q *Quorum) SwapDisk(id string, d Disk) Disk {
 // the survivor's ID.
 func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 	lastTerm := func(s *store) uint64 { term, _ := s.termAt(s.last()); return term }
-	survivor = slices.MaxFunc(q.founded, func(a, b journal.Member) int {
+	survivor = slices.MaxFunc(q.initial, func(a, b journal.Member) int {
 		x, y := q.stores[a.ID], q.stores[b.ID]
 		return cmp.Or(cmp.Compare(lastTerm(x), lastTerm(y)), cmp.Compare(x.last(), y.last()))
 	}).ID
 	q.stores[survivor].recovered = c
-	for _, m := range q.founded {
+	for _, m := range q.initial {
 		s := *q.stores[survivor]
 		s.log = slices.Clone(s.log)
 		q.stores[m.ID] = &s
@@ -250,7 +255,7 @@ func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 // HasLearner reports whether some initial member has an empty disk or is still catching up from
 // one.
 func (q *Quorum) HasLearner() bool {
-	return slices.ContainsFunc(q.founded, func(m journal.Member) bool {
+	return slices.ContainsFunc(q.initial, func(m journal.Member) bool {
 		return q.stores[m.ID] == nil || q.stores[m.ID].learner
 	})
 }

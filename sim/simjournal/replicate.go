@@ -15,25 +15,25 @@ import (
 func (m *Member) append(e entry) uint64 {
 	e.index, e.term = m.s.last()+1, m.s.term
 	m.s.log = append(m.s.log, e)
-	m.change()
+	m.notify()
 	return e.index
 }
 
 // syncLog syncs the log in batches. Entries appended during a sync wait for the next one.
 func (m *Member) syncLog() {
-	for m.until(m.ctx, "", func() bool { return m.s.synced < m.s.last() }) == nil {
-		target, cuts := m.s.last(), m.cuts
+	for m.waitUntil(m.ctx, "", func() bool { return m.s.synced < m.s.last() }) == nil {
+		target, cuts := m.s.last(), m.truncations
 		if work := m.q.timing.Entry; work > 0 {
 			_ = m.node.Compute(m.ctx, work*time.Duration(target-m.s.synced))
 		}
 		m.sync()
-		if m.over() {
+		if m.stopped() {
 			return
 		}
-		if cuts == m.cuts { // a truncation invalidates the sync
+		if cuts == m.truncations { // a truncation invalidates the sync
 			m.s.synced = max(m.s.synced, target)
-			m.advance()
-			m.change()
+			m.advanceCommit()
+			m.notify()
 		}
 	}
 }
@@ -41,7 +41,7 @@ func (m *Member) syncLog() {
 // advanceCommit commits the highest entry of the current term that a majority has synced, and with
 // it all earlier ones. Replicas of older terms do not count, because such an entry can still be
 // overwritten (section 5.4.2, figure 8). The leader's own sync counts like any other member's.
-func (m *Member) advance() {
+func (m *Member) advanceCommit() {
 	if m.role != leader {
 		return
 	}
@@ -60,7 +60,7 @@ func (m *Member) advance() {
 	index := have[(len(have)-1)/2]
 	if term, ok := m.s.termAt(index); ok && term == m.s.term && index > m.commit {
 		m.commit = index
-		m.change()
+		m.notify()
 	}
 }
 
@@ -70,7 +70,7 @@ func (m *Member) advance() {
 func (m *Member) replicate(id string, term uint64) {
 	p := m.peers[id]
 	beat := m.q.timing.Heartbeat / beatsInHeartbeat
-	for !m.over() && m.role == leader && m.s.term == term && m.peers[id] == p {
+	for !m.stopped() && m.role == leader && m.s.term == term && m.peers[id] == p {
 		sent := m.now()
 		p.waiting = true
 		if p.next <= m.s.trimmed {
@@ -78,40 +78,41 @@ func (m *Member) replicate(id string, term uint64) {
 			m.keepAlive(id, p, term, beat)
 		} else {
 			m.sendEntries(id, p, term)
-			m.untilOr(m.q.timing.Heartbeat, func() bool { return !p.waiting || m.s.term != term })
+			m.waitUpTo(m.q.timing.Heartbeat, func() bool { return !p.waiting || m.s.term != term })
 		}
 		round, commit := m.round, m.commit
-		m.untilOr(max(beat-(m.now()-sent), 0), func() bool {
-			return m.role != leader || m.s.term != term || p.next <= m.s.last() || m.round > round || p.round < m.round || m.commit > commit
+		m.waitUpTo(max(beat-(m.now()-sent), 0), func() bool {
+			return m.role != leader || m.s.term != term || p.next <= m.s.last() || m.round > round ||
+				p.round < m.round || m.commit > commit
 		})
 	}
 }
 
 // snapshotTimeoutHeartbeats is the number of heartbeat timeouts after which a snapshot is resent.
-const snapshotPatience = 8
+const snapshotTimeoutHeartbeats = 8
 
 // keepAlive sends heartbeats while it waits for the response to a snapshot, so that the peer does
 // not start an election.
 func (m *Member) keepAlive(id string, p *progress, term uint64, beat time.Duration) {
 	over := func() bool { return !p.waiting || m.role != leader || m.s.term != term }
-	for range snapshotPatience * beatsInHeartbeat {
-		if over() || !m.untilOr(beat, over) {
+	for range snapshotTimeoutHeartbeats * beatsInHeartbeat {
+		if over() || !m.waitUpTo(beat, over) {
 			return
 		}
-		m.send(id, "beat", smallMessage, func(f *Member) { f.hear(term, m.id) })
+		m.send(id, "beat", smallMessage, func(f *Member) { f.leaderContact(term, m.id) })
 	}
 }
 
 // leaderContact handles a message from the leader of the current or a later term. A candidate
 // reverts to follower (sections 5.1 and 5.2).
-func (m *Member) hear(term uint64, from string) {
+func (m *Member) leaderContact(term uint64, from string) {
 	if term < m.s.term {
 		return
 	}
 	if term > m.s.term || m.role != follower || m.leaderID != from {
-		m.follow(term, from)
+		m.becomeFollower(term, from)
 	}
-	m.heard = m.now()
+	m.lastContact = m.now()
 }
 
 // sendEntries sends an AppendEntries request (section 5.3), which is a heartbeat if it has no
@@ -128,33 +129,35 @@ func (m *Member) sendEntries(id string, p *progress, term uint64) {
 	}
 	commit, round := m.commit, m.round
 	m.send(id, "append", bytes, func(f *Member) {
-		ok, match, theirs := f.accept(term, m.id, prev, prevTerm, entries, commit)
-		f.send(m.id, "append answer", smallMessage, func(*Member) { m.answered(p, term, ok, match, theirs, round) })
+		ok, match, theirs := f.appendEntries(term, m.id, prev, prevTerm, entries, commit)
+		f.send(m.id, "append answer", smallMessage, func(*Member) {
+			m.handleResponse(p, term, ok, match, theirs, round)
+		})
 	})
 }
 
 // handleResponse processes a follower's response. A higher term deposes the leader, and responses
 // from earlier terms are ignored. match never decreases, and each rejection decreases next, so the
 // search for the common prefix terminates.
-func (m *Member) answered(p *progress, term uint64, ok bool, match, theirs, round uint64) {
+func (m *Member) handleResponse(p *progress, term uint64, ok bool, match, theirs, round uint64) {
 	if theirs > m.s.term {
-		m.heard = m.now()
-		m.follow(theirs, "")
+		m.lastContact = m.now()
+		m.becomeFollower(theirs, "")
 		return
 	}
 	if m.role != leader || m.s.term != term {
 		return
 	}
-	p.waiting, p.heard = false, m.now()
+	p.waiting, p.lastContact = false, m.now()
 	p.round = max(p.round, round)
 	if ok {
 		p.match = max(p.match, match)
 		p.next = p.match + 1
-		m.advance()
+		m.advanceCommit()
 	} else {
 		p.next = max(min(match+1, p.next-1), 1)
 	}
-	m.change()
+	m.notify()
 }
 
 // appendEntries handles an AppendEntries request (section 5.3). On rejection, match is a hint for
@@ -163,21 +166,25 @@ func (m *Member) answered(p *progress, term uint64, ok bool, match, theirs, roun
 // It acknowledges only after syncing, and rejects if the log was truncated or the term changed
 // meanwhile. It commits no further than the request's last entry, because later entries may be from
 // another leader.
-func (m *Member) accept(term uint64, from string, prev, prevTerm uint64, entries []entry, commit uint64) (ok bool, match, ours uint64) {
+func (m *Member) appendEntries(
+	term uint64, from string, prev, prevTerm uint64, entries []entry, commit uint64,
+) (ok bool, match, ours uint64) {
 	if term < m.s.term {
 		return false, 0, m.s.term
 	}
-	m.hear(term, from)
+	m.leaderContact(term, from)
 	if have, known := m.s.termAt(prev); prev > m.s.trimmed && (!known || have != prevTerm) {
 		return false, min(prev-1, m.s.last()), m.s.term
 	}
 	for _, e := range entries {
-		m.take(e)
+		m.storeEntry(e)
 	}
 	last := prev + uint64(len(entries))
-	cuts := m.cuts
-	m.change()
-	if m.until(m.ctx, "", func() bool { return m.s.synced >= last || m.cuts != cuts || m.s.term != term }) != nil || m.s.term != term || m.cuts != cuts {
+	cuts := m.truncations
+	m.notify()
+	if m.waitUntil(m.ctx, "", func() bool {
+		return m.s.synced >= last || m.truncations != cuts || m.s.term != term
+	}) != nil || m.s.term != term || m.truncations != cuts {
 		return false, min(prev, m.s.last()), m.s.term
 	}
 	if lastTerm, _ := m.s.termAt(last); lastTerm == term && last >= commit {
@@ -185,7 +192,7 @@ func (m *Member) accept(term uint64, from string, prev, prevTerm uint64, entries
 	}
 	if to := min(commit, last); to > m.commit {
 		m.commit = to
-		m.change()
+		m.notify()
 	}
 	return true, last, m.s.term
 }
@@ -193,7 +200,7 @@ func (m *Member) accept(term uint64, from string, prev, prevTerm uint64, entries
 // storeEntry adds one of the leader's entries, truncating any conflicting suffix. If the entry is
 // already present, the log is left alone, because a delayed request must not remove acknowledged
 // entries.
-func (m *Member) take(e entry) {
+func (m *Member) storeEntry(e entry) {
 	have, known := m.s.termAt(e.index)
 	if known && have == e.term || e.index <= m.s.trimmed {
 		return
@@ -202,8 +209,8 @@ func (m *Member) take(e entry) {
 		if e.index <= m.commit {
 			panic("simjournal: a committed entry would be overwritten: two leaders of one term, or a lost sync")
 		}
-		m.s.cut(e.index)
-		m.cuts++
+		m.s.truncate(e.index)
+		m.truncations++
 	}
 	m.s.log = append(m.s.log, e)
 }
@@ -211,34 +218,34 @@ func (m *Member) take(e entry) {
 // applicable returns the highest index that is both committed and synced locally. Followers can
 // commit an entry before the leader has synced it, and applying it then would leave the state ahead
 // of the log after a crash.
-func (m *Member) ready() uint64 { return min(m.commit, m.s.synced) }
+func (m *Member) applicable() uint64 { return min(m.commit, m.s.synced) }
 
 // applyLog applies committed entries in order. It holds applying, so that no snapshot is installed
 // in the middle of a batch.
 func (m *Member) applyLog() {
-	for m.until(m.ctx, "", func() bool { return m.ready() > m.applied }) == nil {
+	for m.waitUntil(m.ctx, "", func() bool { return m.applicable() > m.applied }) == nil {
 		if m.applying.Lock(m.ctx) != nil {
 			return
 		}
-		m.applySome()
+		m.applyBatch()
 		m.applying.Unlock()
-		m.change()
+		m.notify()
 	}
 }
 
 // applyBatch applies one batch and completes its proposals. It skips entries that the state machine
 // already has. A proposal whose index was taken by an entry of another term fails with NotLeader.
-func (m *Member) applySome() {
+func (m *Member) applyBatch() {
 	var batch []journal.Entry
 	var all []entry
 	have := m.sm.AppliedIndex()
-	for i := m.applied + 1; i <= m.ready() && len(all) < maxBatch; i++ {
+	for i := m.applied + 1; i <= m.applicable() && len(all) < maxBatch; i++ {
 		e := m.s.at(i)
 		if e == nil { // a snapshot was installed meanwhile
 			return
 		}
 		all = append(all, *e)
-		if !e.own() && e.index > have {
+		if !e.internal() && e.index > have {
 			batch = append(batch, journal.Entry{Index: e.index, Data: e.data})
 		}
 	}
@@ -260,7 +267,7 @@ func (m *Member) applySome() {
 			p.resolve(e.index, answer)
 		}
 		if e.members != nil && m.role == leader && !m.isMember() {
-			m.follow(m.s.term, "") // the leader removed itself
+			m.becomeFollower(m.s.term, "") // the leader removed itself
 		}
 	}
 }
@@ -306,7 +313,9 @@ func (p *pending) Wait(ctx context.Context) (uint64, error) {
 func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := &pending{m: m, done: m.node.NewEvent()}
 	if len(data) > maxEntryBytes {
-		p.resolve(0, dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes, the limit is %d: propose less at a time", len(data), maxEntryBytes))
+		p.resolve(0,
+			dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes, the limit is %d: propose less at a time",
+				len(data), maxEntryBytes))
 		return p
 	}
 	if err := m.slots.Acquire(ctx, 1); err != nil {
@@ -315,7 +324,7 @@ func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 	}
 	p.slot = true
 	switch {
-	case m.over():
+	case m.stopped():
 		p.resolve(0, errClosed("propose"))
 	case m.role != leader || m.transferring:
 		p.resolve(0, m.notLeader("propose"))
@@ -331,4 +340,4 @@ func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 }
 
 // transferTimeout bounds each wait of a leadership transfer.
-const patienceOf = 10 * time.Second
+const transferTimeout = 10 * time.Second

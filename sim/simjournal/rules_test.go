@@ -26,9 +26,9 @@ func terms(all ...uint64) []entry {
 }
 
 // single returns a three-member cluster in which only the first member is running.
-func single(t *testing.T, log []entry, term uint64) (*fleet, *Member) {
+func single(t *testing.T, log []entry, term uint64) (*testCluster, *Member) {
 	t.Helper()
-	f := newFleet(t, 1, 3)
+	f := newTestCluster(t, 1, 3)
 	f.run(time.Millisecond)
 	for i := 1; i < 3; i++ {
 		f.crash(i)
@@ -36,12 +36,12 @@ func single(t *testing.T, log []entry, term uint64) (*fleet, *Member) {
 	m := f.live[0]
 	m.s.log, m.s.term, m.s.synced = slices.Clone(log), term, uint64(len(log))
 	m.s.learner = false
-	m.heard = m.now()
+	m.lastContact = m.now()
 	return f, m
 }
 
 // runOn runs do to completion on the node of member i.
-func (f *fleet) as(i int, do func()) {
+func (f *testCluster) runOn(i int, do func()) {
 	f.t.Helper()
 	ended := false
 	f.nodes[i].Go("test", func() { do(); ended = true })
@@ -91,12 +91,13 @@ func TestVotes(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			f, m := single(t, c.log, c.term)
 			m.s.vote = c.voted
-			f.as(0, func() {
+			f.runOn(0, func() {
 				if c.leadingInTermThen {
 					m.role, m.term = leader, c.term
 				}
 				granted, term := m.vote(false, c.asked, "m2", c.last, c.lastTerm)
-				if granted != c.granted || term != c.termAfter || m.s.term != c.termAfter || m.s.vote != c.votedAfter || m.role == leader {
+				if granted != c.granted || term != c.termAfter || m.s.term != c.termAfter ||
+					m.s.vote != c.votedAfter || m.role == leader {
 					t.Errorf("granted %v, term %d, store %d %q, role %d", granted, term, m.s.term, m.s.vote, m.role)
 				}
 			})
@@ -109,7 +110,7 @@ func TestVotes(t *testing.T) {
 func TestVoteIsSynced(t *testing.T) {
 	f, m := single(t, terms(1), 1)
 	m.q.timing.Sync = 50 * time.Millisecond
-	f.as(0, func() {
+	f.runOn(0, func() {
 		var second bool
 		f.nodes[0].Go("second", func() {
 			_ = f.nodes[0].Sleep(background, time.Millisecond)
@@ -126,12 +127,12 @@ func TestVoteIsSynced(t *testing.T) {
 // with a leader, and by a member with a more recent log.
 func TestPreVotes(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		heard   time.Duration // time since the last leader contact
-		role    role
-		last    uint64
-		asked   uint64
-		granted bool
+		name        string
+		lastContact time.Duration // time since the last leader contact
+		role        role
+		last        uint64
+		asked       uint64
+		granted     bool
 	}{
 		{"quiet", 300 * time.Millisecond, follower, 2, 3, true},
 		{"nearly a heartbeat ago", DefaultTiming.Heartbeat * 9 / 10, follower, 2, 3, true},
@@ -142,11 +143,11 @@ func TestPreVotes(t *testing.T) {
 	} {
 		f, m := single(t, terms(1, 1), 2)
 		m.s.vote = "m1"
-		f.as(0, func() {
-			m.role, m.heard = c.role, m.now()-c.heard
-			heard := m.heard
+		f.runOn(0, func() {
+			m.role, m.lastContact = c.role, m.now()-c.lastContact
+			heard := m.lastContact
 			granted, _ := m.vote(true, c.asked, "m2", c.last, 1)
-			if granted != c.granted || m.s.term != 2 || m.s.vote != "m1" || m.heard != heard || m.role != c.role {
+			if granted != c.granted || m.s.term != 2 || m.s.vote != "m1" || m.lastContact != heard || m.role != c.role {
 				t.Errorf("%s: granted %v, term %d, vote %q", c.name, granted, m.s.term, m.s.vote)
 			}
 			m.role = follower
@@ -180,8 +181,8 @@ func TestLogMatching(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f, m := single(t, c.log, c.term)
-			f.as(0, func() {
-				ok, match, term := m.accept(2, "m2", c.prev, c.prevTerm, c.entries, 0)
+			f.runOn(0, func() {
+				ok, match, term := m.appendEntries(2, "m2", c.prev, c.prevTerm, c.entries, 0)
 				if ok != c.ok || match != c.match || term != max(c.term, 2) || !slices.Equal(logTerms(m), c.want) {
 					t.Errorf("%v, match %d, term %d, log %v", ok, match, term, logTerms(m))
 				}
@@ -200,11 +201,11 @@ func TestLogMatching(t *testing.T) {
 // verified against the leader (section 5.3).
 func TestFollowersCommit(t *testing.T) {
 	f, m := single(t, terms(1, 1, 1, 1), 1)
-	f.as(0, func() {
-		if ok, _, _ := m.accept(2, "m2", 2, 1, nil, 4); !ok || m.commit != 2 {
+	f.runOn(0, func() {
+		if ok, _, _ := m.appendEntries(2, "m2", 2, 1, nil, 4); !ok || m.commit != 2 {
 			t.Errorf("%v, commits %d, want 2", ok, m.commit)
 		}
-		if ok, _, _ := m.accept(2, "m2", 1, 1, nil, 1); !ok || m.commit != 2 {
+		if ok, _, _ := m.appendEntries(2, "m2", 1, 1, nil, 1); !ok || m.commit != 2 {
 			t.Errorf("%v, the commit index went back to %d", ok, m.commit)
 		}
 		defer func() {
@@ -212,13 +213,13 @@ func TestFollowersCommit(t *testing.T) {
 				t.Error("a committed entry was overwritten")
 			}
 		}()
-		m.take(entry{index: 2, term: 2})
+		m.storeEntry(entry{index: 2, term: 2})
 	})
 }
 
 // TestCommitOnlyCurrentTerm checks that a majority commits only entries of the leader's term, and
 // older ones with them (section 5.4.2).
-func TestCommitOfTheOwnTerm(t *testing.T) {
+func TestCommitOnlyCurrentTerm(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		log    []entry
@@ -236,11 +237,11 @@ func TestCommitOfTheOwnTerm(t *testing.T) {
 		{"as a follower", terms(1, 2, 3), 3, [2]uint64{3, 3}, follower, 0},
 	} {
 		f, m := single(t, c.log, 3)
-		f.as(0, func() {
+		f.runOn(0, func() {
 			m.role = c.role
 			m.peers = map[string]*progress{"m2": {match: c.match[0]}, "m3": {match: c.match[1]}}
 			m.s.synced = c.synced
-			m.advance()
+			m.advanceCommit()
 			if m.commit != c.want {
 				t.Errorf("%s: commits %d, want %d", c.name, m.commit, c.want)
 			}
@@ -251,9 +252,9 @@ func TestCommitOfTheOwnTerm(t *testing.T) {
 
 // TestHandleResponse checks how responses update a peer's progress, that a higher term deposes the
 // leader, and that stale responses are ignored.
-func TestAnswers(t *testing.T) {
+func TestHandleResponse(t *testing.T) {
 	f, m := single(t, terms(1, 1, 1, 1, 1), 2)
-	f.as(0, func() {
+	f.runOn(0, func() {
 		lead := func() *progress {
 			m.role, m.s.term, m.commit = leader, 2, 0
 			p := &progress{next: 4, waiting: true}
@@ -276,17 +277,17 @@ func TestAnswers(t *testing.T) {
 			{"a response from an earlier term", 1, true, 5, 4, 0, true},
 		} {
 			p := lead()
-			m.answered(p, c.term, c.ok, c.match, 2, 0)
+			m.handleResponse(p, c.term, c.ok, c.match, 2, 0)
 			if p.next != c.next || p.match != c.known || p.waiting != c.waiting || m.role != leader {
 				t.Errorf("%s: %+v", c.name, *p)
 			}
 		}
 		p := lead()
 		p.match = 5
-		if m.answered(p, 2, true, 3, 2, 0); p.match != 5 {
+		if m.handleResponse(p, 2, true, 3, 2, 0); p.match != 5 {
 			t.Errorf("a delayed response lowered match to %d", p.match)
 		}
-		m.answered(p, 2, true, 5, 7, 0)
+		m.handleResponse(p, 2, true, 5, 7, 0)
 		if m.role != follower || m.s.term != 7 || m.s.vote != "" {
 			t.Errorf("after a higher term: role %d, term %d", m.role, m.s.term)
 		}
@@ -317,25 +318,28 @@ func TestStore(t *testing.T) {
 	if s.last() != 4 || s.synced != 4 || s.first() != 3 {
 		t.Errorf("after a crash: %+v", s)
 	}
-	s.cut(4)
+	s.truncate(4)
 	if s.last() != 3 || s.synced != 3 {
 		t.Errorf("after a cut: %+v", s)
 	}
-	s.cut(9) // past the end
+	s.truncate(9) // past the end
 	s.trim(100)
-	if s.last() != 3 || s.first() != 0 || s.before != 2 {
+	if s.last() != 3 || s.first() != 0 || s.trimmedTerm != 2 {
 		t.Errorf("after a trim of all: %+v", s)
 	}
-	founded := []journal.Member{{ID: "a"}}
-	if got := s.members(founded); got[0].ID != "a" {
+	initial := []journal.Member{{ID: "a"}}
+	if got := s.members(initial); got[0].ID != "a" {
 		t.Errorf("%v", got)
 	}
 	s.snap = &snapshot{index: 3, members: []journal.Member{{ID: "b"}}}
-	if got := s.members(founded); got[0].ID != "b" {
+	if got := s.members(initial); got[0].ID != "b" {
 		t.Errorf("%v", got)
 	}
-	s.log = []entry{{index: 4, term: 3, members: []journal.Member{{ID: "c"}}}, {index: 5, term: 3, members: []journal.Member{{ID: "d"}}}, {index: 6, term: 3}}
-	if got := s.members(founded); got[0].ID != "d" {
+	s.log = []entry{
+		{index: 4, term: 3, members: []journal.Member{{ID: "c"}}},
+		{index: 5, term: 3, members: []journal.Member{{ID: "d"}}}, {index: 6, term: 3},
+	}
+	if got := s.members(initial); got[0].ID != "d" {
 		t.Errorf("not the last change: %v", got)
 	}
 }
@@ -344,7 +348,7 @@ func TestStore(t *testing.T) {
 // fails its proposals, and that one with a majority does not.
 func TestLease(t *testing.T) {
 	for _, cut := range []int{1, 2} {
-		f := newFleet(t, 3, 3)
+		f := newTestCluster(t, 3, 3)
 		f.run(2 * time.Second)
 		l := f.leader()
 		var outcome error
@@ -366,9 +370,9 @@ func TestLease(t *testing.T) {
 
 // TestRejoinKeepsLeader checks that a member that rejoins after a long partition has not raised its
 // term and does not depose the leader.
-func TestReturnDeposesNobody(t *testing.T) {
+func TestRejoinKeepsLeader(t *testing.T) {
 	for seed := range uint64(10) {
-		f := newFleet(t, seed, 3)
+		f := newTestCluster(t, seed, 3)
 		f.run(2 * time.Second)
 		l := f.leader()
 		term, outcast := f.live[l].s.term, (l+1)%3
@@ -384,7 +388,8 @@ func TestReturnDeposesNobody(t *testing.T) {
 		f.w.Net.HealAll()
 		f.run(35 * time.Second)
 		if f.leader() != l || f.live[l].s.term != term {
-			t.Errorf("seed %d: member %d of term %d leads, before %d of term %d", seed, f.leader(), f.live[l].s.term, l, term)
+			t.Errorf("seed %d: member %d of term %d leads, before %d of term %d",
+				seed, f.leader(), f.live[l].s.term, l, term)
 		}
 	}
 }
@@ -392,7 +397,7 @@ func TestReturnDeposesNobody(t *testing.T) {
 // TestWipedMember checks that a wiped member catches up, both from the log and from a snapshot.
 func TestWipedMember(t *testing.T) {
 	for _, snapshots := range []bool{false, true} {
-		f := newFleet(t, 5, 3)
+		f := newTestCluster(t, 5, 3)
 		f.run(2 * time.Second)
 		l := f.leader()
 		for i := range 20 {
@@ -400,7 +405,7 @@ func TestWipedMember(t *testing.T) {
 		}
 		f.run(3 * time.Second)
 		if snapshots {
-			f.as(l, func() {
+			f.runOn(l, func() {
 				index, err := f.live[l].Snapshot(background)
 				if err != nil || index == 0 || f.live[l].s.first() != 0 {
 					t.Errorf("%d, %v, the log begins at %d", index, err, f.live[l].s.first())
@@ -416,8 +421,10 @@ func TestWipedMember(t *testing.T) {
 		f.sms[v] = newRecorder(f, v)
 		f.restart(v)
 		f.run(f.w.Sched.Elapsed() + 3*time.Second)
-		if got, want := datas(f.sms[v]), datas(f.sms[l]); len(want) != 20 || !slices.Equal(got, want) || (f.sms[v].Restores() > 0) != snapshots {
-			t.Errorf("snapshots %v: it has %d entries of %d, restored %d times", snapshots, len(got), len(want), f.sms[v].Restores())
+		if got, want := datas(f.sms[v]), datas(f.sms[l]); len(want) != 20 || !slices.Equal(got, want) ||
+			(f.sms[v].Restores() > 0) != snapshots {
+			t.Errorf("snapshots %v: it has %d entries of %d, restored %d times",
+				snapshots, len(got), len(want), f.sms[v].Restores())
 		}
 	}
 }
@@ -426,7 +433,7 @@ func TestWipedMember(t *testing.T) {
 // crashes around the same time.
 func TestSnapshotAtEveryPoint(t *testing.T) {
 	for seed := range uint64(40) {
-		f := newFleet(t, seed, 3)
+		f := newTestCluster(t, seed, 3)
 		f.run(2 * time.Second)
 		rng := rand.New(rand.NewPCG(seed, 4))
 		acked := 0
@@ -451,7 +458,8 @@ func TestSnapshotAtEveryPoint(t *testing.T) {
 		want := datas(f.sms[f.leader()])
 		for i, sm := range f.sms {
 			if got := datas(sm); !slices.Equal(got, want) || len(got) < acked || len(sm.Violations()) > 0 {
-				t.Errorf("seed %d: member %d has %d entries, the leader %d, %d were acknowledged; %v", seed, i, len(got), len(want), acked, sm.Violations())
+				t.Errorf("seed %d: member %d has %d entries, the leader %d, %d were acknowledged; %v",
+					seed, i, len(got), len(want), acked, sm.Violations())
 			}
 		}
 	}
@@ -460,11 +468,11 @@ func TestSnapshotAtEveryPoint(t *testing.T) {
 // TestMembershipRules checks that only the leader changes the membership, one change at a time, and
 // that a leader that removes itself is replaced.
 func TestMembershipRules(t *testing.T) {
-	f := newFleet(t, 2, 3)
+	f := newTestCluster(t, 2, 3)
 	f.run(2 * time.Second)
 	l := f.leader()
 	m, other := f.live[l], f.live[(l+1)%3]
-	f.as((l+1)%3, func() {
+	f.runOn((l+1)%3, func() {
 		if err := other.Add(background, journal.Member{ID: "x"}); !dfs.IsKind(err, dfs.NotLeader) {
 			t.Errorf("a follower adds: %v", err)
 		}
@@ -475,7 +483,7 @@ func TestMembershipRules(t *testing.T) {
 			t.Errorf("a follower transfers: %v", err)
 		}
 	})
-	f.as(l, func() {
+	f.runOn(l, func() {
 		if err := m.Remove(background, "nobody"); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("removing an unknown member: %v", err)
 		}
@@ -503,7 +511,9 @@ func TestMembershipRules(t *testing.T) {
 		t.Fatalf("member %d leads after %d removed itself", now, l)
 	}
 	all, err := f.live[now].Members(background)
-	if err != nil || len(all) != 2 || slices.ContainsFunc(all, func(x journal.Member) bool { return x.ID == f.ids[l] || x.Leader != (x.ID == f.ids[now]) }) {
+	if err != nil || len(all) != 2 || slices.ContainsFunc(all, func(x journal.Member) bool {
+		return x.ID == f.ids[l] || x.Leader != (x.ID == f.ids[now])
+	}) {
 		t.Errorf("%v, %v", all, err)
 	}
 }
@@ -511,12 +521,13 @@ func TestMembershipRules(t *testing.T) {
 // TestBounds checks the limits on the size and number of proposals, and that a proposal waiting for
 // a slot honors its context.
 func TestBounds(t *testing.T) {
-	f := newFleet(t, 2, 3)
+	f := newTestCluster(t, 2, 3)
 	f.run(2 * time.Second)
 	l := f.leader()
 	m := f.live[l]
-	f.as(l, func() {
-		if _, err := m.Propose(background, make([]byte, maxEntryBytes+1)).Wait(background); !dfs.IsKind(err, dfs.InvalidArgument) {
+	f.runOn(l, func() {
+		if _, err := m.Propose(background, make([]byte, maxEntryBytes+1)).Wait(background); !dfs.IsKind(err,
+			dfs.InvalidArgument) {
 			t.Errorf("%v", err)
 		}
 		if index, err := m.Propose(background, nil).Wait(background); err != nil || index == 0 {
@@ -548,7 +559,7 @@ func TestBounds(t *testing.T) {
 
 // TestOpenRefusesLoss checks that Open fails if the state machine is ahead of the log.
 func TestOpenRefusesLoss(t *testing.T) {
-	f := newFleet(t, 4, 3)
+	f := newTestCluster(t, 4, 3)
 	f.run(2 * time.Second)
 	for i := range 5 {
 		f.propose(f.leader(), fmt.Sprint(i), func(error) {})
@@ -560,7 +571,7 @@ func TestOpenRefusesLoss(t *testing.T) {
 	f.nodes[v].Restart()
 	kept := *f.q.stores[f.ids[v]]
 	open := func() (err error) {
-		f.as(v, func() { _, err = f.q.Open(f.nodes[v], f.ids[v], f.sms[v]) })
+		f.runOn(v, func() { _, err = f.q.Open(f.nodes[v], f.ids[v], f.sms[v]) })
 		return err
 	}
 	f.q.Wipe(f.ids[v])
@@ -573,19 +584,21 @@ func TestOpenRefusesLoss(t *testing.T) {
 	}
 }
 
-func newRecorder(f *fleet, i int) *journaltest.Recorder { return journaltest.NewRecorder(f.nodes[i]) }
+func newRecorder(f *testCluster, i int) *journaltest.Recorder {
+	return journaltest.NewRecorder(f.nodes[i])
+}
 
 // TestAppliesOnlySyncedEntries checks that a leader does not apply a committed entry before it has
 // synced the entry locally.
-func TestAppliesWhatIsSafe(t *testing.T) {
+func TestAppliesOnlySyncedEntries(t *testing.T) {
 	f, m := single(t, terms(1, 2, 3), 3)
 	m.q.timing.Sync = 50 * time.Millisecond
-	f.as(0, func() {
+	f.runOn(0, func() {
 		m.role, m.term = leader, 3
-		m.peers = map[string]*progress{"m2": {match: 3, heard: m.now()}, "m3": {match: 3, heard: m.now()}}
+		m.peers = map[string]*progress{"m2": {match: 3, lastContact: m.now()}, "m3": {match: 3, lastContact: m.now()}}
 		m.s.synced = 2
-		m.advance()
-		m.change()
+		m.advanceCommit()
+		m.notify()
 		_ = f.nodes[0].Sleep(background, 10*time.Millisecond)
 		if m.commit != 3 || f.sms[0].AppliedIndex() != 2 {
 			t.Errorf("committed %d, applied %d, want 3 and 2", m.commit, f.sms[0].AppliedIndex())
@@ -601,7 +614,7 @@ func TestAppliesWhatIsSafe(t *testing.T) {
 // TestWipedMajority checks that two empty members of three elect no leader, whether the survivor is
 // running or not.
 func TestWipedMajority(t *testing.T) {
-	f := newFleet(t, 5, 3)
+	f := newTestCluster(t, 5, 3)
 	f.run(2 * time.Second)
 	for i := range 3 {
 		f.crash(i)

@@ -16,7 +16,7 @@ import (
 var background = context.Background()
 
 // testCluster is a Raft cluster with its nodes and state machines.
-type fleet struct {
+type testCluster struct {
 	t     *testing.T
 	w     *world.World
 	q     *Quorum
@@ -26,26 +26,26 @@ type fleet struct {
 	sms   []*journaltest.Recorder
 }
 
-func newFleet(t *testing.T, seed uint64, size int) *fleet {
-	f := &fleet{t: t, w: world.New(seed)}
+func newTestCluster(t *testing.T, seed uint64, size int) *testCluster {
+	f := &testCluster{t: t, w: world.New(seed)}
 	t.Cleanup(f.w.Close)
-	var founders []journal.Member
+	var initialMembers []journal.Member
 	for i := range size {
 		id := fmt.Sprintf("m%d", i+1)
-		founders = append(founders, journal.Member{ID: id, Address: id + ":1", Voter: true})
+		initialMembers = append(initialMembers, journal.Member{ID: id, Address: id + ":1", Voter: true})
 		n := f.w.NewNode(id, world.NodeConfig{Rack: fmt.Sprint("r", i)})
 		f.ids, f.nodes = append(f.ids, id), append(f.nodes, n)
 		f.sms = append(f.sms, journaltest.NewRecorder(n))
 	}
 	f.live = make([]*Member, size)
-	f.q = NewQuorum(f.w, founders, DefaultTiming)
+	f.q = NewQuorum(f.w, initialMembers, DefaultTiming)
 	for i := range size {
 		f.open(i)
 	}
 	return f
 }
 
-func (f *fleet) open(i int) {
+func (f *testCluster) open(i int) {
 	f.nodes[i].Go("open", func() {
 		m, err := f.q.Open(f.nodes[i], f.ids[i], f.sms[i])
 		if err != nil {
@@ -57,32 +57,32 @@ func (f *fleet) open(i int) {
 }
 
 // crash crashes a member and reverts its state machine to the last flush.
-func (f *fleet) crash(i int) {
+func (f *testCluster) crash(i int) {
 	f.nodes[i].Crash()
 	f.q.Crashed(f.ids[i])
 	f.live[i] = nil
 	f.sms[i] = f.sms[i].Crash()
 }
 
-func (f *fleet) restart(i int) {
+func (f *testCluster) restart(i int) {
 	f.nodes[i].Restart()
 	f.open(i)
 }
 
 // run runs the simulation until the given time.
-func (f *fleet) run(to time.Duration) {
+func (f *testCluster) run(to time.Duration) {
 	f.t.Helper()
 	if err := f.w.Sched.Run(to); err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func (f *fleet) leader() int {
-	return slices.IndexFunc(f.live, func(m *Member) bool { return m != nil && !m.over() && m.role == leader })
+func (f *testCluster) leader() int {
+	return slices.IndexFunc(f.live, func(m *Member) bool { return m != nil && !m.stopped() && m.role == leader })
 }
 
 // propose proposes data on member i and passes the result to done.
-func (f *fleet) propose(i int, data string, done func(err error)) {
+func (f *testCluster) propose(i int, data string, done func(err error)) {
 	m := f.live[i]
 	f.nodes[i].Go("proposer", func() {
 		ctx, cancel := f.nodes[i].WithTimeout(background, 30*time.Second)
@@ -104,7 +104,7 @@ func datas(r *journaltest.Recorder) []string {
 // acknowledged entry.
 func TestElectsAndReplicates(t *testing.T) {
 	for _, size := range []int{1, 3, 5} {
-		f := newFleet(t, 1, size)
+		f := newTestCluster(t, 1, size)
 		f.run(2 * time.Second)
 		l := f.leader()
 		if l < 0 {
@@ -133,7 +133,7 @@ func TestElectsAndReplicates(t *testing.T) {
 // TestLeaderDies checks that a new leader is elected within a second of a crash.
 func TestLeaderDies(t *testing.T) {
 	for seed := range uint64(20) {
-		f := newFleet(t, seed, 3)
+		f := newTestCluster(t, seed, 3)
 		f.run(2 * time.Second)
 		old := f.leader()
 		f.crash(old)
@@ -152,7 +152,7 @@ func TestChaos(t *testing.T) {
 	elections, lost := 0, 0
 	for seed := range uint64(50) {
 		size := 3 + 2*int(seed%2)
-		f := newFleet(t, seed, size)
+		f := newTestCluster(t, seed, size)
 		rng := rand.New(rand.NewPCG(seed, 99))
 		f.q.timing.Sync = []time.Duration{DefaultTiming.Sync, 5 * time.Millisecond, 30 * time.Millisecond}[rng.IntN(3)]
 		acked := map[string]bool{}
@@ -169,7 +169,7 @@ func TestChaos(t *testing.T) {
 					leaders[m.s.term] = f.ids[i]
 				}
 			}
-			f.mischief(rng, size)
+			f.randomFault(rng, size)
 			for range rng.IntN(5) {
 				if l := f.leader(); l >= 0 {
 					data := fmt.Sprintf("p%05d", proposed)
@@ -245,7 +245,7 @@ func TestChaos(t *testing.T) {
 }
 
 // randomFault injects or heals one random fault.
-func (f *fleet) mischief(rng *rand.Rand, size int) {
+func (f *testCluster) randomFault(rng *rand.Rand, size int) {
 	i := rng.IntN(size)
 	switch rng.IntN(10) {
 	case 0:

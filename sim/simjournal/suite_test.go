@@ -12,31 +12,31 @@ import (
 )
 
 // suiteCluster implements the conformance suite's cluster in a simulated world.
-type virtual struct {
+type suiteCluster struct {
 	w     *world.World
 	q     *Quorum
 	test  *world.Node
 	nodes []*world.Node
 }
 
-func newVirtual(seed uint64, members int) *virtual {
-	v := &virtual{w: world.New(seed)}
+func newSuiteCluster(seed uint64, members int) *suiteCluster {
+	v := &suiteCluster{w: world.New(seed)}
 	v.test = v.w.NewNode("test", world.NodeConfig{})
-	var founders []journal.Member
+	var initialMembers []journal.Member
 	for i := range members + 1 { // and a spare
 		v.nodes = append(v.nodes, v.w.NewNode(v.id(i), world.NodeConfig{Rack: fmt.Sprint("r", i)}))
 		if i < members {
-			founders = append(founders, v.Member(i))
+			initialMembers = append(initialMembers, v.Member(i))
 		}
 	}
-	v.q = NewQuorum(v.w, founders, DefaultTiming)
+	v.q = NewQuorum(v.w, initialMembers, DefaultTiming)
 	return v
 }
 
-func (*virtual) id(i int) string { return fmt.Sprintf("m%d", i+1) }
+func (*suiteCluster) id(i int) string { return fmt.Sprintf("m%d", i+1) }
 
 // Host implements journaltest.Hosted.
-func (v *virtual) Host(i int) host.Host {
+func (v *suiteCluster) Host(i int) host.Host {
 	if i < 0 {
 		return v.test
 	}
@@ -44,23 +44,23 @@ func (v *virtual) Host(i int) host.Host {
 }
 
 // Open implements journaltest.Cluster. It restarts a crashed node on its existing disk.
-func (v *virtual) Open(i int, sm journal.StateMachine) (journal.Journal, error) {
+func (v *suiteCluster) Open(i int, sm journal.StateMachine) (journal.Journal, error) {
 	if !v.nodes[i].Alive() {
-		v.between(v.nodes[i].Restart)
+		v.inTimer(v.nodes[i].Restart)
 	}
 	return v.q.Open(v.nodes[i], v.id(i), sm)
 }
 
 // Kill implements journaltest.Cluster.
-func (v *virtual) Kill(i int) {
-	v.between(func() {
+func (v *suiteCluster) Kill(i int) {
+	v.inTimer(func() {
 		v.nodes[i].Crash()
 		v.q.Crashed(v.id(i))
 	})
 }
 
 // inTimer runs f in a timer callback, where crashing and restarting nodes is allowed.
-func (v *virtual) between(f func()) {
+func (v *suiteCluster) inTimer(f func()) {
 	done := v.test.NewEvent()
 	v.w.Sched.After(0, func() {
 		f()
@@ -70,10 +70,10 @@ func (v *virtual) between(f func()) {
 }
 
 // Wipe implements journaltest.Cluster.
-func (v *virtual) Wipe(i int) { v.q.Wipe(v.id(i)) }
+func (v *suiteCluster) Wipe(i int) { v.q.Wipe(v.id(i)) }
 
 // Member implements journaltest.Cluster.
-func (v *virtual) Member(i int) journal.Member {
+func (v *suiteCluster) Member(i int) journal.Member {
 	return journal.Member{ID: v.id(i), Address: v.id(i) + ":1", Voter: true}
 }
 
@@ -85,9 +85,9 @@ func TestConformance(t *testing.T) {
 			t.Run(fmt.Sprintf("%d members, seed %d", members, seed), func(t *testing.T) {
 				journaltest.Run(t, journaltest.Driver{
 					Members: members, Durable: true,
-					New: func(*testing.T) journaltest.Cluster { return newVirtual(seed, members) },
+					New: func(*testing.T) journaltest.Cluster { return newSuiteCluster(seed, members) },
 					Drive: func(t *testing.T, c journaltest.Cluster, body func()) {
-						v := c.(*virtual)
+						v := c.(*suiteCluster)
 						defer v.w.Close()
 						v.test.Go("suite", func() {
 							body()

@@ -19,14 +19,18 @@ func TestCallerDies(t *testing.T) {
 		do    func(ctx context.Context, h ufs.Store) error
 		there map[string]bool // whether each path must exist afterwards
 	}{
-		{"before it arrives", 40 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e", ufs.RenameOptions{}) }, map[string]bool{"d/0": true, "e/0": false}},
-		{"after it has arrived", 60 * time.Millisecond, func(ctx context.Context, h ufs.Store) error { return h.Rename(ctx, "d", "e", ufs.RenameOptions{}) }, map[string]bool{"d/0": false, "e/0": true}},
+		{"before it arrives", 40 * time.Millisecond, func(ctx context.Context, h ufs.Store) error {
+			return h.Rename(ctx, "d", "e", ufs.RenameOptions{})
+		}, map[string]bool{"d/0": true, "e/0": false}},
+		{"after it has arrived", 60 * time.Millisecond, func(ctx context.Context, h ufs.Store) error {
+			return h.Rename(ctx, "d", "e", ufs.RenameOptions{})
+		}, map[string]bool{"d/0": false, "e/0": true}},
 		{"while it writes", 350 * time.Millisecond, func(ctx context.Context, h ufs.Store) error {
-			return writeFile(ctx, h, "f", make([]byte, 4*pieceBytes))
+			return writeFile(ctx, h, "f", make([]byte, 4*chunkBytes))
 		},
 			map[string]bool{"f": false, "d/0": true}},
 	} {
-		s, w := empty(t, Model{Latency: every(100 * time.Millisecond), StreamBytes: 10 * pieceBytes})
+		s, w := empty(t, Model{Latency: every(100 * time.Millisecond), StreamBytes: 10 * chunkBytes})
 		if err := s.Declare(Dataset{Dir: "d", File: "%01d", Files: 1}); err != nil {
 			t.Fatal(err)
 		}
@@ -40,7 +44,7 @@ func TestCallerDies(t *testing.T) {
 			t.Fatal(err)
 		}
 		for path, want := range tt.there {
-			if _, err := s.Look(path); (err == nil) != want || err != nil && !dfs.IsKind(err, dfs.NotFound) {
+			if _, err := s.Peek(path); (err == nil) != want || err != nil && !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("%s: %s is there: %v, want %v (%v)", tt.name, path, err == nil, want, err)
 			}
 		}
@@ -50,7 +54,7 @@ func TestCallerDies(t *testing.T) {
 // TestBrokenStreams checks that streams fail at the modeled rate and that the byte counter is
 // exact.
 func TestBrokenStreams(t *testing.T) {
-	const files, size = 400, 2 * pieceBytes
+	const files, size = 400, 2 * chunkBytes
 	s, w := empty(t, Model{Breaks: 0.1})
 	if err := s.Declare(Dataset{Dir: "d", File: "%03d", Files: files, Size: size}); err != nil {
 		t.Fatal(err)

@@ -56,14 +56,15 @@ type pattern struct {
 var numbered = regexp.MustCompile(`^([^%]*)%0([1-9])d([^%]*)$`)
 
 // parsePattern parses a pattern and checks that numbers up to limit fit its width.
-func parsePattern(text string, most int) (pattern, error) {
+func parsePattern(text string, limit int) (pattern, error) {
 	m := numbered.FindStringSubmatch(text)
 	if m == nil {
-		return pattern{}, fmt.Errorf("%q is no pattern: want a name with one fixed-width number, such as file-%%06d", text)
+		return pattern{}, fmt.Errorf("%q is no pattern: want a name with one fixed-width number, such as file-%%06d",
+			text)
 	}
 	p := pattern{before: m[1], after: m[3], width: int(m[2][0] - '0')}
-	if len(strconv.Itoa(most)) > p.width {
-		return pattern{}, fmt.Errorf("%q is too narrow for the number %d: make it wider", text, most)
+	if len(strconv.Itoa(limit)) > p.width {
+		return pattern{}, fmt.Errorf("%q is too narrow for the number %d: make it wider", text, limit)
 	}
 	return p, nil
 }
@@ -120,21 +121,22 @@ func (d Dataset) check() (*set, error) {
 	if d.Files < 1 || d.Size < 0 {
 		err = fmt.Errorf("%d files of %d bytes: want 1 file or more, of 0 bytes or more", d.Files, d.Size)
 	}
-	most := max(d.Files-1, 0)
+	limit := max(d.Files-1, 0)
 	var wrong error
-	if s.file, wrong = parsePattern(d.File, most); wrong != nil {
+	if s.file, wrong = parsePattern(d.File, limit); wrong != nil {
 		err = errors.Join(err, fmt.Errorf("file: %w", wrong))
 	}
 	if strings.Contains(d.Dir, "%") {
 		last := ""
 		s.parent, last = ufs.Split(d.Dir)
-		if s.dirs, wrong = parsePattern(last, most/s.PerDir); wrong != nil {
+		if s.dirs, wrong = parsePattern(last, limit/s.PerDir); wrong != nil {
 			err = errors.Join(err, fmt.Errorf("dir: the last component of %q: %w", d.Dir, wrong))
 		}
 	} else {
 		s.PerDir = max(d.Files, 1)
 	}
-	if wrong := errors.Join(ufs.CheckPath("declare", s.parent), ufs.CheckPath("declare", strings.ReplaceAll(d.File, "%", "0"))); wrong != nil {
+	if wrong := errors.Join(ufs.CheckPath("declare", s.parent),
+		ufs.CheckPath("declare", strings.ReplaceAll(d.File, "%", "0"))); wrong != nil {
 		err = errors.Join(err, wrong)
 	}
 	if err != nil {
@@ -186,10 +188,10 @@ func (l *level) node(i int) *node {
 	if l.directories {
 		first := i * l.set.PerDir
 		files := &level{set: l.set, first: first, count: min(l.set.PerDir, l.set.Files-first)}
-		return &node{dir: true, mode: 0o755, modTime: before, below: files}
+		return &node{dir: true, mode: 0o755, modTime: initialTime, declared: files}
 	}
 	id := l.set.content(i)
-	return &node{id: id, size: l.set.Size, mode: 0o644, modTime: before, print: uint64(id)}
+	return &node{id: id, size: l.set.Size, mode: 0o644, modTime: initialTime, fingerprintID: uint64(id)}
 }
 
 // after returns the first number whose name sorts after name, which need not match the pattern.

@@ -63,7 +63,10 @@ func TestPatterns(t *testing.T) {
 		}
 		last = name
 	}
-	for _, foreign := range []string{"", "part-", "part-.tar", "part-01.tar", "part-0001.tar", "part-0x1.tar", "part--01.tar", "part-001.tar ", "Part-001.tar", "part-001tar"} {
+	for _, foreign := range []string{
+		"", "part-", "part-.tar", "part-01.tar", "part-0001.tar", "part-0x1.tar", "part--01.tar", "part-001.tar ",
+		"Part-001.tar", "part-001tar",
+	} {
 		if i := p.index(foreign); i != -1 {
 			t.Errorf("%q matches number %d", foreign, i)
 		}
@@ -92,7 +95,7 @@ func FuzzPattern(f *testing.F) {
 
 // TestInvalidDatasets checks that Declare reports all errors of an invalid dataset and leaves the
 // store unchanged.
-func TestDatasetsThatCannotBe(t *testing.T) {
+func TestInvalidDatasets(t *testing.T) {
 	good := Dataset{Dir: "train/%03d", File: "%04d", Files: 2500, PerDir: 1000, Size: 10}
 	for _, test := range []struct {
 		name   string
@@ -147,11 +150,11 @@ func TestDeclaredFiles(t *testing.T) {
 				path := d.Path(i)
 				dir, name := ufs.Split(path)
 				listed[dir] = append(listed[dir], name)
-				e, err := s.Look(path)
+				e, err := s.Peek(path)
 				if err != nil || e.Dir || e.Size != d.Size || e.Name != name || e.Fingerprint == "" {
 					t.Fatalf("%s is %+v, %v", path, e, err)
 				}
-				if got := string(read(t, s, path)); got != string(d.Content(i).Make(int(d.Size))) {
+				if got := string(read(t, s, path)); got != string(d.Content(i).Bytes(int(d.Size))) {
 					t.Fatalf("%s has the wrong content", path)
 				}
 			}
@@ -165,7 +168,7 @@ func TestDeclaredFiles(t *testing.T) {
 					}
 				}
 			}
-			if _, err := s.Look(d.Path(d.Files)); !dfs.IsKind(err, dfs.NotFound) {
+			if _, err := s.Peek(d.Path(d.Files)); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("the file after the last: %v", err)
 			}
 			if err := s.Declare(d); err == nil {
@@ -193,7 +196,7 @@ func TestHugeDatasetCostsNothing(t *testing.T) {
 	if err := s.Declare(d); err != nil {
 		t.Fatal(err)
 	}
-	if e, err := s.Look(d.Path(d.Files - 1)); err != nil || e.Size != 1<<40 {
+	if e, err := s.Peek(d.Path(d.Files - 1)); err != nil || e.Size != 1<<40 {
 		t.Errorf("the last: %+v, %v", e, err)
 	}
 	if got := names(t, s, "big", "099997"); !slices.Equal(got, []string{"099998", "099999"}) {
@@ -209,7 +212,7 @@ func TestHugeDatasetCostsNothing(t *testing.T) {
 
 // TestPutChangesFingerprint checks that every Put gives a new fingerprint, even for the same
 // content.
-func TestPutIsAnotherVersion(t *testing.T) {
+func TestPutChangesFingerprint(t *testing.T) {
 	s, _ := empty(t, Model{})
 	d := Dataset{Dir: "d", File: "%01d", Files: 2, Size: 50}
 	if err := s.Declare(d); err != nil {
@@ -217,7 +220,7 @@ func TestPutIsAnotherVersion(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for round := range 5 {
-		e, err := s.Look(d.Path(1))
+		e, err := s.Peek(d.Path(1))
 		if err != nil || seen[e.Fingerprint] {
 			t.Fatalf("round %d: %+v, %v, seen before: %v", round, e, err, seen[e.Fingerprint])
 		}
@@ -226,7 +229,9 @@ func TestPutIsAnotherVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for path, kind := range map[string]dfs.Kind{"": dfs.IsDirectory, "d": dfs.IsDirectory, "d/0/x": dfs.NotDirectory, "a/../b": dfs.InvalidArgument} {
+	for path, kind := range map[string]dfs.Kind{
+		"": dfs.IsDirectory, "d": dfs.IsDirectory, "d/0/x": dfs.NotDirectory, "a/../b": dfs.InvalidArgument,
+	} {
 		if err := s.Put(path, 1, 1); !dfs.IsKind(err, kind) {
 			t.Errorf("put at %q: %v, want %v", path, err, kind)
 		}

@@ -84,7 +84,9 @@ func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 	case 0, 1, 2:
 		what, do = "remove "+from, func(s ufs.Store) error { return s.Remove(ctx, from) }
 	case 3, 4, 5, 6:
-		what, do = "rename "+from+" to "+to, func(s ufs.Store) error { return s.Rename(ctx, from, to, ufs.RenameOptions{}) }
+		what, do = "rename "+from+" to "+to, func(s ufs.Store) error {
+			return s.Rename(ctx, from, to, ufs.RenameOptions{})
+		}
 	case 7:
 		what, do = "mkdir "+from, func(s ufs.Store) error { return s.Mkdir(ctx, from, ufs.Attributes{Mode: 0o750}) }
 	default:
@@ -100,7 +102,7 @@ func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 
 // TestDeclaredMatchesWritten checks that, under random operations, a declared dataset behaves like
 // the same files written to the in-memory driver.
-func TestDeclaredIsAsWritten(t *testing.T) {
+func TestDeclaredMatchesWritten(t *testing.T) {
 	d := Dataset{Dir: "set/%02d", File: "f%02d", Files: 11, PerDir: 4, Size: 5}
 	for seed := range uint64(30) {
 		s, _ := empty(t, Model{})
@@ -109,7 +111,7 @@ func TestDeclaredIsAsWritten(t *testing.T) {
 		}
 		plain := mem.New(w0)
 		for i := range d.Files {
-			if err := writeFile(context.Background(), plain, d.Path(i), d.Content(i).Make(int(d.Size))); err != nil {
+			if err := writeFile(context.Background(), plain, d.Path(i), d.Content(i).Bytes(int(d.Size))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -120,7 +122,8 @@ func TestDeclaredIsAsWritten(t *testing.T) {
 			got, want := snapshot(t, s, "", map[string]string{}), snapshot(t, plain, "", map[string]string{})
 			for path, data := range want {
 				if got[path] != data {
-					t.Fatalf("seed %d: %q holds %q, want %q, after\n%s", seed, path, got[path], data, strings.Join(done, "\n"))
+					t.Fatalf("seed %d: %q holds %q, want %q, after\n%s",
+						seed, path, got[path], data, strings.Join(done, "\n"))
 				}
 			}
 			for path := range got {
@@ -134,16 +137,17 @@ func TestDeclaredIsAsWritten(t *testing.T) {
 
 // TestGeneratedContentIsNotStored checks that a sink stores bytes only if they deviate from
 // generated content, and reads back correctly for any chunking.
-func TestWrittenContentIsKeptSmall(t *testing.T) {
+func TestGeneratedContentIsNotStored(t *testing.T) {
 	id := Dataset{Dir: "d", File: "%01d", Files: 1}.Content(0)
 	const size = 4000
 	for _, test := range []struct {
 		name  string
 		wrong int // index of the modified byte, or -1
 		plain bool
-	}{{"as declared", -1, false}, {"first byte", 0, true}, {"within the first words", 9, true}, {"in the middle", 1999, true}, {"last byte", size - 1, true}} {
+	}{{"as declared", -1, false}, {"first byte", 0, true}, {"within the first words", 9, true},
+		{"in the middle", 1999, true}, {"last byte", size - 1, true}} {
 		for _, pieces := range [][]int{{size}, {1, 2, 3, 5, 7, 11, 13}, {15, 1}, {1000}} {
-			data := id.Make(size)
+			data := id.Bytes(size)
 			if test.wrong >= 0 {
 				data[test.wrong] ^= 0x40
 			}

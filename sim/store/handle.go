@@ -24,16 +24,16 @@ var (
 )
 
 // unreachableTimeout is how long a request waits during a network partition.
-const unreachedAfter = 5 * time.Second
+const unreachableTimeout = 5 * time.Second
 
 // checkReachable times out if the network between the node and the store is cut in either
 // direction.
-func (h *handle) reached(ctx context.Context, op, path string) error {
+func (h *handle) checkReachable(ctx context.Context, op, path string) error {
 	net := h.s.w.Net
 	if !net.IsCut(h.n.Name(), h.s.name) && !net.IsCut(h.s.name, h.n.Name()) {
 		return nil
 	}
-	if err := h.n.Sleep(ctx, unreachedAfter); err != nil {
+	if err := h.n.Sleep(ctx, unreachableTimeout); err != nil {
 		return dfs.Wrap(err, op, path)
 	}
 	return dfs.Errorf(dfs.Unavailable, op, path, "the store is unreachable: the request timed out")
@@ -57,7 +57,7 @@ func (h *handle) request(ctx context.Context, kind Request, path string, do func
 	if h.n == nil {
 		return do()
 	}
-	if err := h.reached(ctx, kind.String(), path); err != nil {
+	if err := h.checkReachable(ctx, kind.String(), path); err != nil {
 		return err
 	}
 	there, back, lost, err := h.s.admit(kind, path)
@@ -79,7 +79,7 @@ func (h *handle) request(ctx context.Context, kind Request, path string, do func
 
 // Stat implements ufs.Store.
 func (h *handle) Stat(ctx context.Context, path string) (e ufs.Entry, err error) {
-	err = h.request(ctx, Stat, path, func() error { e, err = h.s.Look(path); return err })
+	err = h.request(ctx, Stat, path, func() error { e, err = h.s.Peek(path); return err })
 	return e, err
 }
 
@@ -196,7 +196,9 @@ func (h *handle) Symlink(ctx context.Context, path, target string, a ufs.Attribu
 }
 
 // SetAttr implements ufs.AttrSetter. It does not validate the owner or the group.
-func (h *handle) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error {
+func (h *handle) SetAttr(
+	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
+) error {
 	return h.request(ctx, SetAttr, path, func() error {
 		old, err := h.s.files.lookup("set attributes", path)
 		if err != nil {

@@ -33,7 +33,7 @@ func every(d time.Duration) (l Latencies) {
 }
 
 // TestInvalidModels checks that New rejects an invalid model and names each invalid field.
-func TestModelsThatCannotBe(t *testing.T) {
+func TestInvalidModels(t *testing.T) {
 	nan := math.NaN()
 	for _, test := range []struct {
 		m    Model
@@ -63,15 +63,18 @@ func TestModelsThatCannotBe(t *testing.T) {
 }
 
 // TestInvalidFaults checks that SetFaults rejects invalid faults and keeps the previous ones.
-func TestTroublesThatCannotBe(t *testing.T) {
+func TestInvalidFaults(t *testing.T) {
 	s, _ := empty(t, Model{})
-	was := Trouble{Slow: 3}
-	if err := s.Set(was); err != nil {
+	was := Faults{Slow: 3}
+	if err := s.SetFaults(was); err != nil {
 		t.Fatal(err)
 	}
-	for _, bad := range []Trouble{{Slow: 0.5}, {Slow: -1}, {Slow: math.Inf(1)}, {Slow: math.NaN()}, {Errors: 1.1}, {Errors: math.NaN()}, {Capacity: -0.1}, {Capacity: 2}} {
-		if err := s.Set(bad); err == nil || s.trouble != was {
-			t.Errorf("%+v: %v, in force %+v", bad, err, s.trouble)
+	for _, bad := range []Faults{
+		{Slow: 0.5}, {Slow: -1}, {Slow: math.Inf(1)}, {Slow: math.NaN()}, {Errors: 1.1}, {Errors: math.NaN()},
+		{Capacity: -0.1}, {Capacity: 2},
+	} {
+		if err := s.SetFaults(bad); err == nil || s.faults != was {
+			t.Errorf("%+v: %v, in force %+v", bad, err, s.faults)
 		}
 	}
 }
@@ -96,23 +99,26 @@ func TestRequestsTakeTheirTime(t *testing.T) {
 	onNode(t, w, s, func(n *world.Node, h ufs.Store) {
 		ctx := context.Background()
 		for _, slow := range []float64{0, 1, 7} {
-			if err := s.Set(Trouble{Slow: slow}); err != nil {
+			if err := s.SetFaults(Faults{Slow: slow}); err != nil {
 				t.Error(err)
 			}
 			began := n.Now()
 			_, err := h.Stat(ctx, "")
-			if took, want := n.Now().Sub(began), time.Duration(max(slow, 1)*1e8); err != nil || took < want || took > want+time.Millisecond {
+			if took, want := n.Now().Sub(began), time.Duration(max(slow, 1)*1e8); err != nil || took < want ||
+				took > want+time.Millisecond {
 				t.Errorf("slow %v: %v, want %v, %v", slow, took, want, err)
 			}
 		}
-		_ = s.Set(Trouble{})
-		for name, patience := range map[string]time.Duration{"early": 40 * time.Millisecond, "late": 60 * time.Millisecond} {
-			short, cancel := n.WithTimeout(ctx, patience)
+		_ = s.SetFaults(Faults{})
+		for name, timeout := range map[string]time.Duration{
+			"early": 40 * time.Millisecond, "late": 60 * time.Millisecond,
+		} {
+			short, cancel := n.WithTimeout(ctx, timeout)
 			err := h.Mkdir(short, name, ufs.Attributes{Mode: 0o755})
 			cancel()
-			_, there := s.Look(name)
+			_, there := s.Peek(name)
 			if err == nil || (there == nil) != (name == "late") {
-				t.Errorf("timed out after %v: %v, then %v", patience, err, there)
+				t.Errorf("timed out after %v: %v, then %v", timeout, err, there)
 			}
 		}
 	})
@@ -122,12 +128,12 @@ func TestRequestsTakeTheirTime(t *testing.T) {
 // after it.
 func TestOutage(t *testing.T) {
 	s, w := empty(t, Model{})
-	if err := s.Put("f", 5, 3*pieceBytes); err != nil {
+	if err := s.Put("f", 5, 3*chunkBytes); err != nil {
 		t.Fatal(err)
 	}
 	onNode(t, w, s, func(_ *world.Node, h ufs.Store) {
 		ctx := context.Background()
-		r, err := h.Open(ctx, "f", 0, 3*pieceBytes)
+		r, err := h.Open(ctx, "f", 0, 3*chunkBytes)
 		if err != nil {
 			t.Error(err)
 			return
@@ -137,11 +143,11 @@ func TestOutage(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		p := make([]byte, 2*pieceBytes)
-		if n, err := r.Read(p); n != pieceBytes || err != nil {
+		p := make([]byte, 2*chunkBytes)
+		if n, err := r.Read(p); n != chunkBytes || err != nil {
 			t.Errorf("a piece: %d, %v", n, err)
 		}
-		_ = s.Set(Trouble{Down: true})
+		_ = s.SetFaults(Faults{Down: true})
 		n, readErr := r.Read(p)
 		taken, writeErr := writing.Write(p)
 		if n != 0 || taken != 0 || !dfs.IsKind(readErr, dfs.Unavailable) || !dfs.IsKind(writeErr, dfs.Unavailable) {
@@ -150,35 +156,36 @@ func TestOutage(t *testing.T) {
 		if err := h.Remove(ctx, "f"); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("remove: %v", err)
 		}
-		_ = s.Set(Trouble{})
-		if n, err := r.Read(p); n != pieceBytes || err != nil {
+		_ = s.SetFaults(Faults{})
+		if n, err := r.Read(p); n != chunkBytes || err != nil {
 			t.Errorf("resumed stream: %d, %v", n, err)
 		}
 		if _, err := h.Stat(ctx, "f"); err != nil {
 			t.Errorf("the file was removed during the outage: %v", err)
 		}
 	})
-	if c := s.Counts(); c.Errors != 3 || c.ReadBytes != 2*pieceBytes || c.WrittenBytes != 0 {
+	if c := s.Counts(); c.Errors != 3 || c.ReadBytes != 2*chunkBytes || c.WrittenBytes != 0 {
 		t.Errorf("counts: %+v", c)
 	}
 }
 
 // TestConcurrencyLimit checks that requests over the limit are throttled without effect, and that
 // Capacity scales the limit.
-func TestRequestsAtATime(t *testing.T) {
+func TestConcurrencyLimit(t *testing.T) {
 	for _, test := range []struct {
 		capacity float64
 		done     int
 	}{{0, 4}, {0.5, 2}} {
 		s, w := empty(t, Model{Latency: every(time.Second), Requests: 4})
-		_ = s.Set(Trouble{Capacity: test.capacity})
+		_ = s.SetFaults(Faults{Capacity: test.capacity})
 		onNode(t, w, s, func(n *world.Node, h ufs.Store) {
 			for round := range 3 {
 				throttled, left := 0, 10
 				end := n.NewEvent()
 				for i := range left {
 					n.Go("request", func() {
-						err := h.Mkdir(context.Background(), fmt.Sprintf("%d-%d", round, i), ufs.Attributes{Mode: 0o755})
+						err := h.Mkdir(context.Background(), fmt.Sprintf("%d-%d", round, i),
+							ufs.Attributes{Mode: 0o755})
 						if dfs.IsKind(err, dfs.Unavailable) {
 							throttled++
 						}
@@ -240,7 +247,8 @@ func TestBandwidth(t *testing.T) {
 			began, left, end := n.Now(), test.streams, n.NewEvent()
 			for i := range test.streams {
 				n.Go("read", func() {
-					if data, err := readRange(context.Background(), h, fmt.Sprintf("d/%d", i), 0, size); err != nil || len(data) != size {
+					if data, err := readRange(context.Background(), h, fmt.Sprintf("d/%d", i), 0, size); err != nil ||
+						len(data) != size {
 						t.Errorf("read %d bytes, %v", len(data), err)
 					}
 					if left--; left == 0 {
@@ -258,14 +266,14 @@ func TestBandwidth(t *testing.T) {
 
 // TestPartition checks that a cut in either direction makes a node's requests time out without
 // effect, while other nodes are served.
-func TestCutOff(t *testing.T) {
+func TestPartition(t *testing.T) {
 	for _, cut := range [][2]string{{"client", "store"}, {"store", "client"}} {
 		s, w := empty(t, Model{})
 		onNode(t, w, s, func(n *world.Node, h ufs.Store) {
 			w.Net.Cut(cut[0], cut[1])
 			began := n.Now()
 			err := h.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755})
-			if took := n.Now().Sub(began); !dfs.IsKind(err, dfs.Unavailable) || took != unreachedAfter {
+			if took := n.Now().Sub(began); !dfs.IsKind(err, dfs.Unavailable) || took != unreachableTimeout {
 				t.Errorf("cut from %s to %s: %v after %v", cut[0], cut[1], err, took)
 			}
 			other := s.On(w.NewNode("other", world.NodeConfig{}))
@@ -301,7 +309,7 @@ func TestLostReplies(t *testing.T) {
 		if _, err := writing.Commit(ctx); !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("first commit: %v", err)
 		}
-		made, err := s.Look("f")
+		made, err := s.Peek("f")
 		if err != nil || made.Size != 4 {
 			t.Errorf("after it: %+v, %v", made, err)
 		}
@@ -316,7 +324,7 @@ func TestLostReplies(t *testing.T) {
 		if _, err := writing.Commit(ctx); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("commit after abort: %v", err)
 		}
-		if _, err := s.Look("f"); err != nil {
+		if _, err := s.Peek("f"); err != nil {
 			t.Errorf("Abort undid a commit: %v", err)
 		}
 	})

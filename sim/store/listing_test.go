@@ -11,7 +11,7 @@ import (
 
 // TestListWhileRemoving checks that a multi-page listing returns each file once while the caller
 // removes them, and includes a file added ahead of the cursor.
-func TestListingWhileFilesGo(t *testing.T) {
+func TestListWhileRemoving(t *testing.T) {
 	s, _ := empty(t, Model{})
 	const files = 2*listPage + 500
 	if err := s.Declare(Dataset{Dir: "d", File: "f%05d", Files: files}); err != nil {
@@ -19,7 +19,8 @@ func TestListingWhileFilesGo(t *testing.T) {
 	}
 	ctx, seen := context.Background(), 0
 	for e, err := range s.List(ctx, "d", "") {
-		if want := fmt.Sprintf("f%05d", seen); err != nil || seen < files && e.Name != want || seen == files && e.Name != "late" {
+		if want := fmt.Sprintf("f%05d", seen); err != nil || seen < files && e.Name != want ||
+			seen == files && e.Name != "late" {
 			t.Fatalf("entry %d is %q, %v", seen, e.Name, err)
 		}
 		if seen == 10 {
@@ -49,8 +50,8 @@ func TestAttributesOfDeclaredFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := s.Store.(*handle)
-	was, _ := s.Look("d/0")
-	neighbour, _ := s.Look("d/1")
+	was, _ := s.Peek("d/0")
+	neighbour, _ := s.Peek("d/1")
 	stamp := time.Unix(99, 0)
 	for i, set := range []func() error{
 		func() error { return h.SetAttr(context.Background(), "d/0", new(uint32(0o17600)), nil, nil, nil) },
@@ -61,15 +62,15 @@ func TestAttributesOfDeclaredFiles(t *testing.T) {
 			t.Errorf("step %d: %v", i, err)
 		}
 	}
-	now, err := s.Look("d/0")
+	now, err := s.Peek("d/0")
 	was.Mode, was.Owner, was.Group, was.ModTime = 0o7600, "ann", "staff", stamp
 	if err != nil || now != was {
 		t.Errorf("%+v, want %+v; %v", now, was, err)
 	}
-	if got := string(read(t, s, "d/0")); got != string(d.Content(0).Make(30)) {
+	if got := string(read(t, s, "d/0")); got != string(d.Content(0).Bytes(30)) {
 		t.Error("the content changed")
 	}
-	if after, _ := s.Look("d/1"); after != neighbour {
+	if after, _ := s.Peek("d/1"); after != neighbour {
 		t.Errorf("the neighbor changed to %+v", after)
 	}
 	if err := h.SetAttr(context.Background(), "d/7", new(uint32(0)), nil, nil, nil); !dfs.IsKind(err, dfs.NotFound) {

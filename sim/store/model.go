@@ -25,13 +25,15 @@ const (
 	requests
 )
 
-var requestNames = [requests]string{"stat", "list", "open", "create", "commit", "remove", "rename", "mkdir", "set attributes"}
+var requestNames = [requests]string{
+	"stat", "list", "open", "create", "commit", "remove", "rename", "mkdir", "set attributes",
+}
 
 // String returns the operation name used in errors.
 func (r Request) String() string { return requestNames[r] }
 
 // mutates reports whether the request modifies the store. Create does not; only Commit does.
-func (r Request) changes() bool { return r >= Commit }
+func (r Request) mutates() bool { return r >= Commit }
 
 // Latency is the lognormal distribution of a request's duration, excluding data transfer. The zero
 // value takes no time.
@@ -76,7 +78,8 @@ var ObjectStore = Model{
 	Latency: Latencies{
 		Stat: {15 * time.Millisecond, 80 * time.Millisecond}, List: {40 * time.Millisecond, 250 * time.Millisecond},
 		Open: {25 * time.Millisecond, 150 * time.Millisecond}, Create: {20 * time.Millisecond, 100 * time.Millisecond},
-		Commit: {50 * time.Millisecond, 300 * time.Millisecond}, Remove: {25 * time.Millisecond, 120 * time.Millisecond},
+		Commit: {50 * time.Millisecond, 300 * time.Millisecond},
+		Remove: {25 * time.Millisecond, 120 * time.Millisecond},
 		Rename: {80 * time.Millisecond, 500 * time.Millisecond}, Mkdir: {25 * time.Millisecond, 150 * time.Millisecond},
 		SetAttr: {40 * time.Millisecond, 200 * time.Millisecond},
 	},
@@ -88,7 +91,10 @@ func (m Model) Check() error {
 	var err error
 	for kind, l := range m.Latency {
 		if l.Median < 0 || l.P99 < 0 || l.P99 > 0 && l.P99 < l.Median {
-			err = errors.Join(err, fmt.Errorf("latency of %v is %v, 99%% within %v: want 0 or more, and the second no less than the first", Request(kind), l.Median, l.P99))
+			err = errors.Join(err,
+				fmt.Errorf(
+					"latency of %v is %v, 99%% within %v: want 0 or more, and the second no less than the first",
+					Request(kind), l.Median, l.P99))
 		}
 	}
 	limit := func(name string, value float64) {
@@ -112,7 +118,7 @@ func (m Model) Check() error {
 }
 
 // Faults is the set of faults currently injected into the store. The zero value means none.
-type Trouble struct {
+type Faults struct {
 	Down     bool    // outage: all requests and streams fail
 	Slow     float64 // factor on latencies and transfer times; 0 means 1
 	Errors   float64 // additional fraction of requests that fail
@@ -123,7 +129,7 @@ type Trouble struct {
 }
 
 // Check validates the faults and reports all errors at once.
-func (t Trouble) Check() error {
+func (t Faults) Check() error {
 	var err error
 	if !(t.Slow == 0 || t.Slow >= 1 && t.Slow <= 1e6) {
 		err = fmt.Errorf("slow by %v: want 1 to 1e6", t.Slow)
@@ -141,10 +147,10 @@ func (t Trouble) Check() error {
 }
 
 // slow returns the slowdown factor, which is at least 1.
-func (t Trouble) slow() float64 { return max(t.Slow, 1) }
+func (t Faults) slow() float64 { return max(t.Slow, 1) }
 
 // capacity returns the remaining fraction of the request limits.
-func (t Trouble) capacity() float64 {
+func (t Faults) capacity() float64 {
 	if t.Capacity == 0 {
 		return 1
 	}

@@ -41,14 +41,14 @@ import (
 // are not counted, never hit a fault, and may be made outside a simulated goroutine.
 type Store struct {
 	ufs.Store
-	w       *world.World
-	name    string // node name, for network partitions
-	files   tree
-	model   Model
-	trouble Trouble
-	broken  map[string]dfs.Kind // see Break
-	rng     *rand.Rand
-	counts  Counts
+	w      *world.World
+	name   string // node name, for network partitions
+	files  tree
+	model  Model
+	faults Faults
+	broken map[string]dfs.Kind // see Break
+	rng    *rand.Rand
+	counts Counts
 
 	free   int64   // when all queued transfers will have finished
 	ends   []int64 // end times of active requests, if they are limited
@@ -69,7 +69,9 @@ func New(w *world.World, name string, m Model) (*Store, error) {
 		return nil, fmt.Errorf("under store %s: %w", name, err)
 	}
 	w.NewNode(name, world.NodeConfig{})
-	s := &Store{w: w, name: name, files: newTree(), model: m, rng: w.Stream("under store " + name), tokens: m.RequestRate}
+	s := &Store{
+		w: w, name: name, files: newTree(), model: m, rng: w.Stream("under store " + name), tokens: m.RequestRate,
+	}
 	s.Store = &handle{s: s}
 	return s, nil
 }
@@ -83,12 +85,12 @@ func (s *Store) Declare(d Dataset) error {
 	if n := s.files.get(set.parent); n != nil && !s.files.isEmpty(n, set.parent) {
 		return fmt.Errorf("dataset at %q: %q is not empty; declare into a directory of its own", d.Dir, set.parent)
 	}
-	if err := s.files.mkdir("declare", set.parent, 0o755, before); err != nil {
+	if err := s.files.mkdir("declare", set.parent, 0o755, initialTime); err != nil {
 		return err
 	}
 	n := *s.files.get(set.parent)
-	n.below = set.top()
-	s.files.forget(set.parent)
+	n.declared = set.top()
+	s.files.dropTombstones(set.parent)
 	s.files.set(set.parent, &n)
 	return nil
 }
@@ -103,7 +105,7 @@ func (s *Store) Put(path string, id content.ID, size int64) error {
 }
 
 // Peek returns the entry at path, without latency or faults.
-func (s *Store) Look(path string) (ufs.Entry, error) {
+func (s *Store) Peek(path string) (ufs.Entry, error) {
 	n, err := s.files.lookup("look at", path)
 	if err != nil {
 		return ufs.Entry{}, err
@@ -113,11 +115,11 @@ func (s *Store) Look(path string) (ufs.Entry, error) {
 }
 
 // SetFaults replaces the injected faults. Requests in progress are affected from their next step.
-func (s *Store) Set(t Trouble) error {
+func (s *Store) SetFaults(t Faults) error {
 	if err := t.Check(); err != nil {
 		return fmt.Errorf("under-store faults: %w", err)
 	}
-	s.trouble = t
+	s.faults = t
 	return nil
 }
 
@@ -132,13 +134,13 @@ func (s *Store) Break(path string, kind dfs.Kind) (repair func()) {
 }
 
 // HasContent reports whether path is a file with exactly the given content.
-func (s *Store) Holds(path string, id content.ID, size int64) bool {
+func (s *Store) HasContent(path string, id content.ID, size int64) bool {
 	n := s.files.get(path)
 	if n == nil || n.dir || n.size != size {
 		return false
 	}
 	if n.data != nil {
-		return id.Wrong(n.data, 0) < 0
+		return id.FirstMismatch(n.data, 0) < 0
 	}
 	return n.id == id
 }
@@ -161,34 +163,34 @@ func (s *Store) admit(kind Request, path string) (there, back time.Duration, los
 	z, chance, reply := s.rng.NormFloat64(), s.rng.Float64(), s.rng.Float64()
 	now := int64(s.w.Sched.Elapsed())
 	switch {
-	case s.trouble.Down:
+	case s.faults.Down:
 		s.counts.Errors++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store is down: retry later")
 	case s.broken[path] != dfs.Unknown:
 		s.counts.Errors++
 		err = dfs.Errorf(s.broken[path], kind.String(), path, "the store refuses requests for this path")
-	case !s.room(now):
+	case !s.withinLimits(now):
 		s.counts.Throttled++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "throttled: reduce the request rate")
 		kind = Stat // a throttled request fails quickly
-	case chance < s.model.ErrorRate+s.trouble.Errors:
+	case chance < s.model.ErrorRate+s.faults.Errors:
 		s.counts.Errors++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store had an internal error: try again")
 	}
-	d := time.Duration(float64(s.model.Latency[kind].at(z)) * s.trouble.slow())
+	d := time.Duration(float64(s.model.Latency[kind].at(z)) * s.faults.slow())
 	if err == nil {
 		s.busy(now + int64(d))
 	}
-	if !kind.changes() {
+	if !kind.mutates() {
 		return d, 0, false, err
 	}
-	return d / 2, d - d/2, reply < s.model.LostReplies+s.trouble.LostReplies, err
+	return d / 2, d - d/2, reply < s.model.LostReplies+s.faults.LostReplies, err
 }
 
 // withinLimits reports whether the concurrency and rate limits allow another request, and takes a
 // token if so. Rejected requests consume nothing.
-func (s *Store) room(now int64) bool {
-	left := s.trouble.capacity()
+func (s *Store) withinLimits(now int64) bool {
+	left := s.faults.capacity()
 	if limit := int(float64(s.model.Requests) * left); s.model.Requests > 0 && len(s.ends) >= limit {
 		s.prune(now)
 		if len(s.ends) >= limit {
@@ -234,7 +236,7 @@ func (s *Store) prune(now int64) {
 // order.
 func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 	now := int64(s.w.Sched.Elapsed())
-	bytes, end := float64(size)*s.trouble.slow(), now
+	bytes, end := float64(size)*s.faults.slow(), now
 	if s.model.StreamBytes > 0 {
 		end += int64(bytes / s.model.StreamBytes * 1e9)
 	}
@@ -243,7 +245,7 @@ func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 		end = max(end, s.free)
 	}
 	if s.model.StreamBytes > 0 || s.model.TotalBytes > 0 {
-		end = max(end, now+int64(n.Card(size, to)))
+		end = max(end, now+int64(n.ReserveNIC(size, to)))
 		s.busy(end)
 	}
 	return time.Duration(end - now)
@@ -252,5 +254,5 @@ func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 // breaks reports whether a stream fails within its next size bytes. The model's probability is
 // proportional to size, so it barely depends on the chunking.
 func (s *Store) breaks(size int) bool {
-	return s.rng.Float64() < s.model.Breaks*float64(size)/(1<<20)+s.trouble.Breaks
+	return s.rng.Float64() < s.model.Breaks*float64(size)/(1<<20)+s.faults.Breaks
 }

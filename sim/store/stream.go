@@ -10,21 +10,21 @@ import (
 )
 
 // chunkBytes is the unit in which streams share bandwidth.
-const pieceBytes = 1 << 20
+const chunkBytes = 1 << 20
 
 // transferChunk waits for size bytes to be transferred. The whole chunk fails in an outage, in a
 // partition, or at random.
-func (h *handle) piece(ctx context.Context, op, path string, size int, to bool) error {
+func (h *handle) transferChunk(ctx context.Context, op, path string, size int, to bool) error {
 	if h.n == nil {
 		return nil
 	}
-	if err := h.reached(ctx, op, path); err != nil {
+	if err := h.checkReachable(ctx, op, path); err != nil {
 		return err
 	}
 	if err := h.wait(ctx, h.s.transfer(h.n, size, to)); err != nil {
 		return dfs.Wrap(err, op, path)
 	}
-	if h.s.breaks(size) || h.s.trouble.Down {
+	if h.s.breaks(size) || h.s.faults.Down {
 		h.s.counts.Errors++
 		return dfs.Errorf(dfs.Unavailable, op, path, "the stream broke: resume at the last offset")
 	}
@@ -53,8 +53,8 @@ func (r *reader) Read(p []byte) (int, error) {
 	if r.at >= r.end {
 		return 0, io.EOF
 	}
-	p = p[:min(int64(len(p)), r.end-r.at, pieceBytes)]
-	if err := r.h.piece(r.ctx, "read", r.path, len(p), false); err != nil {
+	p = p[:min(int64(len(p)), r.end-r.at, chunkBytes)]
+	if err := r.h.transferChunk(r.ctx, "read", r.path, len(p), false); err != nil {
 		return 0, err
 	}
 	r.n.fill(p, r.at)
@@ -70,25 +70,25 @@ func (r *reader) Close() error { return nil }
 
 // writer buffers one file until Commit. It is not safe for concurrent use.
 type writer struct {
-	h    *handle
-	ctx  context.Context
-	path string
-	o    ufs.CreateOptions
-	sink sink
-	done *node // set by Commit
-	over bool  // set by Abort
+	h       *handle
+	ctx     context.Context
+	path    string
+	o       ufs.CreateOptions
+	sink    sink
+	done    *node // set by Commit
+	aborted bool  // set by Abort
 }
 
 // Write implements io.Writer. After an error it returns the number of bytes accepted, and writing
 // may resume from there.
 func (w *writer) Write(p []byte) (int, error) {
-	if w.done != nil || w.over {
+	if w.done != nil || w.aborted {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer was already committed or aborted")
 	}
 	taken := 0
 	for taken < len(p) {
-		next := p[taken:min(taken+pieceBytes, len(p))]
-		if err := w.h.piece(w.ctx, "write", w.path, len(next), true); err != nil {
+		next := p[taken:min(taken+chunkBytes, len(p))]
+		if err := w.h.transferChunk(w.ctx, "write", w.path, len(next), true); err != nil {
 			return taken, err
 		}
 		w.sink.add(next)
@@ -101,7 +101,7 @@ func (w *writer) Write(p []byte) (int, error) {
 // first one created.
 func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 	lost := w.done != nil
-	if w.over {
+	if w.aborted {
 		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path, "the writer was already aborted")
 	}
 	err = w.h.request(ctx, Commit, w.path, func() error {
@@ -130,7 +130,7 @@ func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 }
 
 // Abort implements ufs.Writer. It does not undo a Commit.
-func (w *writer) Abort() { w.over, w.sink = true, sink{} }
+func (w *writer) Abort() { w.aborted, w.sink = true, sink{} }
 
 // sink accumulates written data, as a content ID for as long as the bytes match one.
 type sink struct {
@@ -149,16 +149,16 @@ func (k *sink) add(p []byte) {
 		k.data = append(k.data, p...)
 	case !k.known:
 		k.data = append(k.data, p...)
-		if id, ok := content.Begins(k.data); ok {
+		if id, ok := content.FromPrefix(k.data); ok {
 			k.id = id
-			if k.known = id.Wrong(k.data, 0) < 0; k.known {
+			if k.known = id.FirstMismatch(k.data, 0) < 0; k.known {
 				k.data = nil
 			} else {
 				k.plain = true
 			}
 		}
-	case k.id.Wrong(p, k.size) >= 0:
-		k.data = append(k.id.Make(int(k.size)), p...)
+	case k.id.FirstMismatch(p, k.size) >= 0:
+		k.data = append(k.id.Bytes(int(k.size)), p...)
 		k.plain, k.known = true, false
 	}
 	k.size += int64(len(p))

@@ -122,7 +122,9 @@ func (b *bridge) Mkdir(ctx context.Context, path string, mode ufs.Attributes) (e
 	return err
 }
 
-func (b *bridge) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) (err error) {
+func (b *bridge) SetAttr(
+	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
+) (err error) {
 	inner, _ := ufs.As[ufs.AttrSetter](b.Store)
 	b.do(ctx, func(ctx context.Context) { err = inner.SetAttr(ctx, path, mode, owner, group, modTime) })
 	return err
@@ -153,7 +155,8 @@ func TestConformance(t *testing.T) {
 				b := &bridge{w: w, n: w.NewNode("n", world.NodeConfig{}), t: t}
 				b.Store = s.On(b.n)
 				if test.retried {
-					b.Store = ufs.Final(ufs.Retry(b.n, ufs.Metrics(b.n, b.Store, &ufs.Counters{}), ufs.RetryOptions{Attempts: 20, Budget: 1000}))
+					b.Store = ufs.Final(ufs.Retry(b.n, ufs.Metrics(b.n, b.Store, &ufs.Counters{}),
+						ufs.RetryOptions{Attempts: 20, Budget: 1000}))
 				}
 				return b
 			}, ufstest.Options{Retried: test.retried, Model: func() ufs.Store { return mem.New(w0) }})

@@ -31,37 +31,39 @@ type tree struct {
 
 // node is a file, a directory, a symbolic link, or the tombstone of a declared entry.
 type node struct {
-	dir, gone    bool
-	below        *level // the declared entries of this directory
-	id           content.ID
-	size         int64
-	data         []byte // immutable content, if it is not generated from id
-	mode         uint32
-	owner, group string
-	modTime      time.Time
-	print        uint64
-	symlink      string // the target, if the node is a symbolic link
+	dir, tombstone bool
+	declared       *level // the declared entries of this directory
+	id             content.ID
+	size           int64
+	data           []byte // immutable content, if it is not generated from id
+	mode           uint32
+	owner, group   string
+	modTime        time.Time
+	fingerprintID  uint64
+	symlink        string // the target, if the node is a symbolic link
 }
 
 // initialTime is the modification time of declared entries.
 // UTC, as masters decode it, so that they can share inodes.
-var before = time.Unix(sched.Epoch, 0).Add(-time.Hour).UTC()
+var initialTime = time.Unix(sched.Epoch, 0).Add(-time.Hour).UTC()
 
-func newTree() tree { return tree{root: &node{dir: true, mode: 0o755, modTime: before}} }
+func newTree() tree { return tree{root: &node{dir: true, mode: 0o755, modTime: initialTime}} }
 
 // key returns the map key of a directory entry. Names never contain NUL.
 func key(dir, name string) string { return dir + "\x00" + name }
 
 // entry converts the node to a ufs.Entry. As in real stores, directories have no fingerprint.
 func (n *node) entry(name string) ufs.Entry {
-	e := ufs.Entry{Name: name, Dir: n.dir, Size: n.size, ModTime: n.modTime, Mode: n.mode, Owner: n.owner, Group: n.group}
+	e := ufs.Entry{
+		Name: name, Dir: n.dir, Size: n.size, ModTime: n.modTime, Mode: n.mode, Owner: n.owner, Group: n.group,
+	}
 	if e.Symlink = n.symlink; !n.dir && n.symlink == "" {
 		e.Fingerprint = n.fingerprint()
 	}
 	return e
 }
 
-func (n *node) fingerprint() string { return fmt.Sprintf("%x-%d", n.print, n.size) }
+func (n *node) fingerprint() string { return fmt.Sprintf("%x-%d", n.fingerprintID, n.size) }
 
 // fill reads len(p) bytes at offset. The range must be within the file.
 func (n *node) fill(p []byte, offset int64) {
@@ -75,12 +77,12 @@ func (n *node) fill(p []byte, offset int64) {
 // child returns the entry name of dir, which is at path, or nil.
 func (t *tree) child(dir *node, path, name string) *node {
 	if n, ok := t.nodes.Get(key(path, name)); ok {
-		if n.gone {
+		if n.tombstone {
 			return nil
 		}
 		return n
 	}
-	return dir.below.child(name)
+	return dir.declared.child(name)
 }
 
 // lookup returns the node at path, or a NotFound or NotDirectory error. Stored nodes take
@@ -130,7 +132,7 @@ func (t *tree) stored(dir, after string, visit func(name string, n *node) bool) 
 // children visits the stored and declared children of a directory whose names sort after after, in
 // order.
 func (t *tree) children(n *node, dir, after string, visit func(name string, n *node) bool) {
-	l, next, more := n.below, 0, true
+	l, next, more := n.declared, 0, true
 	if l == nil {
 		l = &level{}
 	} else {
@@ -145,7 +147,7 @@ func (t *tree) children(n *node, dir, after string, visit func(name string, n *n
 		if next < end && l.pattern().name(next) == name {
 			next++
 		}
-		if more && !c.gone {
+		if more && !c.tombstone {
 			more = visit(name, c)
 		}
 		return more
@@ -157,7 +159,7 @@ func (t *tree) children(n *node, dir, after string, visit func(name string, n *n
 
 // page returns a copy of up to limit entries of a directory. Unmappable names do not count, so only
 // the last page is short.
-func (t *tree) page(dir, after string, most int) ([]ufs.Entry, error) {
+func (t *tree) page(dir, after string, limit int) ([]ufs.Entry, error) {
 	n, err := t.lookup("list", dir)
 	if err != nil {
 		return nil, err
@@ -170,7 +172,7 @@ func (t *tree) page(dir, after string, most int) ([]ufs.Entry, error) {
 		if ufs.WhyUnmappable(name) == "" {
 			entries = append(entries, c.entry(name))
 		}
-		return len(entries) < most
+		return len(entries) < limit
 	})
 	return entries, nil
 }
@@ -180,4 +182,178 @@ func (t *tree) isEmpty(n *node, dir string) bool {
 	empty := true
 	t.children(n, dir, "", func(string, *node) bool { empty = false; return false })
 	return empty
+}
+
+// set stores a node at a path whose parent exists. It also materializes any declared ancestors,
+// stopping at the first one that is already in the map.
+func (t *tree) set(path string, n *node) {
+	if path == "" {
+		t.root = n
+		return
+	}
+	dir, name := ufs.Split(path)
+	if dir != "" {
+		parentDir, parentName := ufs.Split(dir)
+		if _, kept := t.nodes.Get(key(parentDir, parentName)); !kept {
+			t.set(dir, t.get(dir))
+		}
+	}
+	t.nodes.Set(key(dir, name), n)
+}
+
+// detach removes the node at path. A declared node is replaced by a tombstone, which uses memory
+// until its directory is removed.
+func (t *tree) detach(path string) {
+	dir, name := ufs.Split(path)
+	if parent := t.get(dir); parent.declared.child(name) != nil {
+		t.set(path, &node{tombstone: true})
+		return
+	}
+	t.nodes.Delete(key(dir, name))
+}
+
+// dropTombstones removes the tombstones in an empty directory.
+func (t *tree) dropTombstones(dir string) {
+	var names []string
+	t.stored(dir, "", func(name string, _ *node) bool { names = append(names, name); return true })
+	for _, name := range names {
+		t.nodes.Delete(key(dir, name))
+	}
+}
+
+// mkdir creates path and its parents with the same mode.
+func (t *tree) mkdir(op, path string, mode uint32, now time.Time) error {
+	n, err := t.lookup(op, path)
+	switch {
+	case err == nil && n.dir:
+		return nil
+	case err == nil:
+		return dfs.Errorf(dfs.NotDirectory, op, path, "a file of that name exists")
+	case !dfs.IsKind(err, dfs.NotFound):
+		return err
+	}
+	parent, _ := ufs.Split(path)
+	if err := t.mkdir(op, parent, mode, now); err != nil {
+		return err
+	}
+	t.set(path, &node{dir: true, mode: mode & 0o7777, modTime: now})
+	return nil
+}
+
+// put creates or replaces a file. Each call yields a new fingerprint, even for identical content.
+func (t *tree) put(op, path string, n *node) error {
+	if old := t.get(path); old != nil && old.dir {
+		return dfs.Errorf(dfs.IsDirectory, op, path, "a directory has that name")
+	}
+	parent, _ := ufs.Split(path)
+	if err := t.mkdir(op, parent, 0o755, n.modTime); err != nil {
+		return err
+	}
+	t.version++
+	n.fingerprintID = t.version
+	t.set(path, n)
+	return nil
+}
+
+// canCreate returns an error if a file cannot be created at path. Missing parents are allowed, as
+// in an object store.
+func (t *tree) canCreate(path string) error {
+	if path == "" {
+		return dfs.Errorf(dfs.IsDirectory, "create", path, "the path must not be the root")
+	}
+	if err := ufs.CheckPath("create", path); err != nil {
+		return err
+	}
+	n, err := t.lookup("create", path)
+	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+	if n != nil && n.dir {
+		return dfs.Errorf(dfs.IsDirectory, "create", path, "a directory has that name")
+	}
+	return nil
+}
+
+// checkReplace returns an error if a file created with o may not replace what is at path.
+func (t *tree) checkReplace(op, path string, o ufs.CreateOptions) error {
+	switch old := t.get(path); {
+	case old == nil:
+		return nil
+	case o.Exclusive:
+		return ufs.ErrExists(op, path)
+	case old.symlink != "":
+		return ufs.ErrIsSymlink(op, path)
+	}
+	return nil
+}
+
+// remove removes a file or an empty directory.
+func (t *tree) remove(path string) error {
+	n, err := t.lookup("remove", path)
+	switch {
+	case err != nil:
+		return err
+	case path == "":
+		return dfs.Errorf(dfs.InvalidArgument, "remove", path, "cannot remove the root")
+	case n.dir && !t.isEmpty(n, path):
+		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
+	}
+	if n.dir {
+		t.dropTombstones(path)
+	}
+	t.detach(path)
+	return nil
+}
+
+// rename is atomic: it validates everything before making any change. Declared files move with
+// their directory's node in constant time, and keep the content derived from their original paths.
+func (t *tree) rename(from, to string, now time.Time) error {
+	if err := ufs.CheckRename(from, to); err != nil {
+		return err
+	}
+	n, err := t.lookup("rename", from)
+	if err != nil || from == to {
+		return err
+	}
+	target, err := t.lookup("rename", to)
+	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+	if target != nil {
+		if err := ufs.CheckReplace(n.dir, target.dir, target.dir && !t.isEmpty(target, to), to); err != nil {
+			return err
+		}
+		t.dropTombstones(to)
+	}
+	parent, _ := ufs.Split(to)
+	if err := t.mkdir("rename", parent, 0o755, now); err != nil {
+		return err
+	}
+	if target != nil && ufs.IsStaged(from) {
+		n.mode, n.owner, n.group = target.mode&(0o1777|n.mode), target.owner, target.group
+	}
+	t.detach(from)
+	t.set(to, n)
+	if n.dir {
+		t.move(from, to)
+	}
+	return nil
+}
+
+// move rekeys all stored descendants of from, including tombstones, which must keep hiding the
+// declared files.
+func (t *tree) move(from, to string) {
+	type child struct {
+		name string
+		n    *node
+	}
+	var all []child
+	t.stored(from, "", func(name string, n *node) bool { all = append(all, child{name, n}); return true })
+	for _, c := range all {
+		t.nodes.Delete(key(from, c.name))
+		t.nodes.Set(key(to, c.name), c.n)
+		if c.n.dir {
+			t.move(ufs.Join(from, c.name), ufs.Join(to, c.name))
+		}
+	}
 }

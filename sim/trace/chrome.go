@@ -47,7 +47,9 @@ func Chrome(w io.Writer, r Record, origin any) error {
 	if err != nil {
 		return fmt.Errorf("trace's origin: %w", err)
 	}
-	fmt.Fprintf(b, "{\"forebay\": %s,\n\"displayTimeUnit\": \"ms\",\n\"otherData\": {\"droppedEvents\": %d},\n\"traceEvents\": [", head, r.Dropped)
+	fmt.Fprintf(b,
+		"{\"forebay\": %s,\n\"displayTimeUnit\": \"ms\",\n\"otherData\": {\"droppedEvents\": %d},\n\"traceEvents\": [",
+		head, r.Dropped)
 	separator := "\n"
 	for e := range chromeEvents(r) {
 		text, err := json.Marshal(e)
@@ -64,15 +66,15 @@ func Chrome(w io.Writer, r Record, origin any) error {
 // chromeEvents yields the process and thread names, and then the events in time order.
 func chromeEvents(r Record) func(yield func(chromeEvent) bool) {
 	return func(yield func(chromeEvent) bool) {
-		l := place(r.Events)
+		l := layOut(r.Events)
 		for _, e := range l.names {
 			if !yield(e) {
 				return
 			}
 		}
-		there := served(r.Events)
+		serverSpans := served(r.Events)
 		for i := range r.Events {
-			for _, e := range l.events(&r.Events[i], l.at[i], there) {
+			for _, e := range l.events(&r.Events[i], l.at[i], serverSpans) {
 				if !yield(e) {
 					return
 				}
@@ -99,7 +101,7 @@ type row struct {
 
 // layOut assigns each event to the first free lane of its row, because viewers drop spans that
 // partly overlap on one thread. Rows are sorted by node and then by kind.
-func place(all []Event) layout {
+func layOut(all []Event) layout {
 	rows := map[[2]string]*row{}
 	of := make([]*row, len(all))
 	lane := make([]int, len(all))
@@ -111,7 +113,7 @@ func place(all []Event) layout {
 			r = &row{node: e.Node, name: name, order: order}
 			rows[[2]string{e.Node, name}] = r
 		}
-		of[i], lane[i] = r, r.take(e)
+		of[i], lane[i] = r, r.assignLane(e)
 	}
 	sorted := make([]*row, 0, len(rows))
 	for _, r := range rows { // sorted below
@@ -120,18 +122,19 @@ func place(all []Event) layout {
 	slices.SortFunc(sorted, func(a, b *row) int {
 		return cmp.Or(compareNodes(a.node, b.node), cmp.Compare(a.order, b.order), strings.Compare(a.name, b.name))
 	})
-	return number(sorted, of, lane)
+	return assignIDs(sorted, of, lane)
 }
 
 // assignIDs numbers the processes and threads from 1. The numbers depend on the filter.
-func number(rows []*row, of []*row, lane []int) layout {
+func assignIDs(rows []*row, of []*row, lane []int) layout {
 	l := layout{at: make([]thread, len(of))}
 	first := map[*row]thread{}
 	pid, tid := 0, 0
 	for i, r := range rows {
 		if i == 0 || rows[i-1].node != r.node {
 			pid, tid = pid+1, 0
-			l.names = append(l.names, metadata("process_name", pid, 0, "name", r.node), metadata("process_sort_index", pid, 0, "sort_index", pid))
+			l.names = append(l.names, metadata("process_name", pid, 0, "name", r.node),
+				metadata("process_sort_index", pid, 0, "sort_index", pid))
 		}
 		first[r] = thread{pid, tid + 1}
 		for n := range max(len(r.lanes), 1) {
@@ -140,7 +143,8 @@ func number(rows []*row, of []*row, lane []int) layout {
 			if n > 0 {
 				name = fmt.Sprint(name, " ", n+1)
 			}
-			l.names = append(l.names, metadata("thread_name", pid, tid, "name", name), metadata("thread_sort_index", pid, tid, "sort_index", tid))
+			l.names = append(l.names, metadata("thread_name", pid, tid, "name", name),
+				metadata("thread_sort_index", pid, tid, "sort_index", tid))
 		}
 	}
 	for i, r := range of {
@@ -156,7 +160,7 @@ func metadata(name string, pid, tid int, key string, value any) chromeEvent {
 
 // assignLane returns the first free lane for an event, and lane 0 for an instant. Events must be
 // passed in order of their start times.
-func (r *row) take(e *Event) int {
+func (r *row) assignLane(e *Event) int {
 	if !e.Span {
 		return 0
 	}
@@ -185,13 +189,17 @@ func rowOf(e *Event) (name string, order int) {
 }
 
 // categories maps each kind to its category in a trace file.
-var categories = map[Kind]string{Operation: "operation", Call: "call", Serve: "serve", Fault: "fault", Process: "process", Machine: "machine",
-	Leadership: "leadership", Violation: "violation", Log: "log"}
+var categories = map[Kind]string{
+	Operation: "operation", Call: "call", Serve: "serve", Fault: "fault", Process: "process", Machine: "machine",
+	Leadership: "leadership", Violation: "violation", Log: "log",
+}
 
 // events converts an event to its trace entries. It adds an arrow endpoint only if both sides of
 // the RPC were recorded.
-func (l *layout) events(e *Event, at thread, there map[uint64]int) []chromeEvent {
-	self := chromeEvent{Name: oneLine(e.Text()), Cat: categories[e.Kind], Phase: "i", At: microseconds(e.At), Pid: at.pid, Tid: at.tid}
+func (l *layout) events(e *Event, at thread, serverSpans map[uint64]int) []chromeEvent {
+	self := chromeEvent{
+		Name: oneLine(e.Text()), Cat: categories[e.Kind], Phase: "i", At: microseconds(e.At), Pid: at.pid, Tid: at.tid,
+	}
 	if e.Outcome != "" {
 		self.Args = map[string]any{"outcome": e.Outcome}
 	}
@@ -204,7 +212,7 @@ func (l *layout) events(e *Event, at thread, there map[uint64]int) []chromeEvent
 	}
 	took := microseconds(e.Took)
 	self.Phase, self.Took = "X", &took
-	if _, both := there[e.Flow]; !both {
+	if _, both := serverSpans[e.Flow]; !both {
 		return []chromeEvent{self}
 	}
 	arrow := chromeEvent{Name: "call", Cat: "call", Phase: "s", At: self.At, Pid: at.pid, Tid: at.tid, ID: e.Flow}

@@ -68,7 +68,8 @@ func validate(t *testing.T, text []byte) map[string]int {
 				t.Errorf("instant %q has scope %q", e.Name, e.S)
 			}
 		case "s", "f":
-			if e.ID == 0 || e.Ts > until[at] || e.Ph == "f" && (e.Bp != "e" || arrows[e.ID] != "s") || e.Ph == "s" && arrows[e.ID] != "" {
+			if e.ID == 0 || e.Ts > until[at] || e.Ph == "f" && (e.Bp != "e" || arrows[e.ID] != "s") ||
+				e.Ph == "s" && arrows[e.ID] != "" {
 				t.Errorf("arrow %+v: other end %q", e, arrows[e.ID])
 			}
 			arrows[e.ID] += e.Ph
@@ -89,7 +90,9 @@ func validate(t *testing.T, text []byte) map[string]int {
 func TestChrome(t *testing.T) {
 	r := trace.New(0, trace.Filter{})
 	begin := func(kind trace.Kind, node, what string, ms int, flow uint64) *trace.Span {
-		return r.Begin(trace.Event{At: time.Duration(ms) * time.Millisecond, Kind: kind, Node: node, Peer: "m1", What: what, Flow: flow})
+		return r.Begin(trace.Event{
+			At: time.Duration(ms) * time.Millisecond, Kind: kind, Node: node, Peer: "m1", What: what, Flow: flow,
+		})
 	}
 	end := func(s *trace.Span, ms int, outcome string) { s.End(time.Duration(ms)*time.Millisecond, outcome) }
 	a, b := begin(trace.Call, "c10", "one", 10, 1), begin(trace.Call, "c10", "two \"quoted\"\nline", 11, 2)

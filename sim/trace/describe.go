@@ -25,13 +25,13 @@ func serviceName(full string) string {
 
 // maxDescribed is the number of operations of a batch that are described. The rest are only
 // counted.
-const mostDescribed = 3
+const maxDescribed = 3
 
 // describeBatch summarizes a batch, such as "create_file /a, get_status /b", using the protobuf
 // field names.
 func describeBatch(b *pb.OperationBatch) string {
 	var words []string
-	for _, op := range b.Operations[:min(len(b.Operations), mostDescribed)] {
+	for _, op := range b.Operations[:min(len(b.Operations), maxDescribed)] {
 		m := op.ProtoReflect()
 		kind := m.WhichOneof(m.Descriptor().Oneofs().ByName("kind"))
 		if kind == nil {
@@ -40,14 +40,16 @@ func describeBatch(b *pb.OperationBatch) string {
 		}
 		words = append(words, strings.TrimSpace(string(kind.Name())+" "+fields(m.Get(kind).Message())))
 	}
-	if more := len(b.Operations) - mostDescribed; more > 0 {
+	if more := len(b.Operations) - maxDescribed; more > 0 {
 		words = append(words, fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(words, ", ")
 }
 
 // describedFields lists the message fields that appear in descriptions, in order.
-var told = []protoreflect.Name{"path", "source", "target", "inode", "version", "ufs_path", "offset", "length"}
+var describedFields = []protoreflect.Name{
+	"path", "source", "target", "inode", "version", "ufs_path", "offset", "length",
+}
 
 // describe summarizes a message, or returns "". It uses reflection, so new RPCs with the usual
 // field names need no code here.
@@ -62,7 +64,7 @@ func describe(m any) string {
 // and numbers as name=value.
 func fields(m protoreflect.Message) string {
 	var words []string
-	for _, name := range told {
+	for _, name := range describedFields {
 		f := m.Descriptor().Fields().ByName(name)
 		if f == nil || !m.Has(f) || f.IsList() {
 			continue

@@ -77,7 +77,7 @@ func New(keep int, f Filter) *Recorder {
 type Span struct {
 	r     *Recorder
 	e     Event
-	place int // index in r.open
+	index int // index in r.open
 	ended bool
 }
 
@@ -88,7 +88,7 @@ func (r *Recorder) Begin(e Event) *Span {
 	}
 	r.seq++
 	e.seq, e.Span = r.seq, true
-	s := &Span{r: r, e: e, place: len(r.open)}
+	s := &Span{r: r, e: e, index: len(r.open)}
 	r.open = append(r.open, s)
 	if e.Kind == Operation {
 		r.users[e.Node] = s
@@ -105,7 +105,7 @@ func (s *Span) End(at time.Duration, outcome string) {
 	r := s.r
 	s.ended = true
 	last := r.open[len(r.open)-1]
-	r.open[s.place], last.place = last, s.place
+	r.open[s.index], last.index = last, s.index
 	r.open = r.open[:len(r.open)-1]
 	if r.users[s.e.Node] == s {
 		delete(r.users, s.e.Node)
@@ -116,7 +116,7 @@ func (s *Span) End(at time.Duration, outcome string) {
 }
 
 // Annotate appends text to the span's description.
-func (s *Span) Says(what string) {
+func (s *Span) Annotate(what string) {
 	if s != nil && what != "" {
 		s.e.What += " " + what
 	}
@@ -133,7 +133,7 @@ func (r *Recorder) Instant(e Event) {
 }
 
 // endNodeSpans ends all open spans of a crashed node, in the order in which they began.
-func (r *Recorder) died(node string, at time.Duration) {
+func (r *Recorder) endNodeSpans(node string, at time.Duration) {
 	all := slices.DeleteFunc(slices.Clone(r.open), func(s *Span) bool { return s.e.Node != node })
 	slices.SortFunc(all, func(a, b *Span) int { return cmp.Compare(a.e.seq, b.e.seq) })
 	for _, s := range all {

@@ -20,7 +20,8 @@ type Filter struct {
 func ParseFilter(from, to time.Duration, nodes, match string) (f Filter, err error) {
 	f.From, f.To = from, to
 	if from < 0 || to < 0 || to > 0 && to < from {
-		err = fmt.Errorf("from %v to %v is not a valid interval: want nonnegative times, with the end after the start", from, to)
+		err = fmt.Errorf(
+			"from %v to %v is not a valid interval: want nonnegative times, with the end after the start", from, to)
 	}
 	for node := range strings.SplitSeq(nodes, ",") {
 		if node = strings.TrimSpace(node); node != "" {

@@ -17,7 +17,7 @@ import (
 // Observe makes r record the RPCs, process events and elections in w.
 func (r *Recorder) Observe(w *world.World) {
 	if r != nil {
-		w.Observe(&observer{r: r, now: w.Sched.Elapsed, open: map[end]*Span{}, flows: map[end]uint64{}})
+		w.Observe(&observer{r: r, now: w.Sched.Elapsed, open: map[endpoint]*Span{}, flows: map[endpoint]uint64{}})
 	}
 }
 
@@ -26,13 +26,13 @@ func (r *Recorder) Observe(w *world.World) {
 type observer struct {
 	r     *Recorder
 	now   func() time.Duration
-	open  map[end]*Span
-	flows map[end]uint64 // keyed by the client endpoint
+	open  map[endpoint]*Span
+	flows map[endpoint]uint64 // keyed by the client endpoint
 	flow  uint64
 }
 
 // endpoint identifies one side of an RPC or of a batch within it. batch is 0 for the RPC itself.
-type end struct {
+type endpoint struct {
 	call, batch uint64
 	server      bool
 }
@@ -48,7 +48,7 @@ func (o *observer) Note(node, kind, text string) {
 	}
 	o.r.Instant(Event{At: o.now(), Kind: k, Node: node, What: text})
 	if k == Process && text == "crashes" {
-		o.r.died(node, o.now())
+		o.r.endNodeSpans(node, o.now())
 		for e, s := range o.open { // the order does not matter
 			if s.ended {
 				delete(o.open, e)
@@ -60,13 +60,13 @@ func (o *observer) Note(node, kind, text string) {
 
 // Call implements world.Observer.
 func (o *observer) Call(s world.CallStep) {
-	e := end{call: s.ID, server: s.AtServer}
+	e := endpoint{call: s.ID, server: s.AtServer}
 	switch s.Step {
 	case world.CallBegan:
 		o.begin(e, s, methodName(s.Method), s.Since)
 	case world.CallArrived:
 		o.begin(e, s, methodName(s.Method), o.now())
-	case world.CallSent, world.CallTook:
+	case world.CallSent, world.CallReceived:
 		o.message(e, s)
 	case world.CallAnswered, world.CallEnded:
 		outcome := callOutcome(s.Err)
@@ -80,12 +80,12 @@ func (o *observer) Call(s world.CallStep) {
 
 // message extracts a description from a message. Each batch on a long-lived stream becomes its own
 // span, matched by batch ID; a response to an unknown batch is ignored.
-func (o *observer) message(e end, s world.CallStep) {
-	asked := (s.Step == world.CallSent) != s.AtServer // the message is a request
+func (o *observer) message(e endpoint, s world.CallStep) {
+	isRequest := (s.Step == world.CallSent) != s.AtServer // the message is a request
 	switch m := s.Message.(type) {
 	case *proto.OperationBatch:
 		if !strings.HasSuffix(s.Method, "/Stream") {
-			o.says(e, describeBatch(m))
+			o.annotate(e, describeBatch(m))
 			return
 		}
 		e.batch = m.BatchId
@@ -97,16 +97,16 @@ func (o *observer) message(e end, s world.CallStep) {
 			o.finish(e, resultOutcome(m))
 		}
 	default:
-		if asked {
-			o.says(e, describe(m))
+		if isRequest {
+			o.annotate(e, describe(m))
 		}
 	}
 }
 
 // begin starts the span of one endpoint. The client side allocates the flow ID, and the server side
 // reuses it if it is still known.
-func (o *observer) begin(e end, s world.CallStep, what string, at time.Duration) {
-	client := end{call: e.call, batch: e.batch}
+func (o *observer) begin(e endpoint, s world.CallStep, what string, at time.Duration) {
+	client := endpoint{call: e.call, batch: e.batch}
 	event := Event{At: at, Kind: Call, Node: s.From, Peer: s.To, What: what}
 	if e.server {
 		event.Kind, event.Node, event.Peer, event.Row = Serve, s.To, s.From, serviceName(s.Method)
@@ -119,12 +119,12 @@ func (o *observer) begin(e end, s world.CallStep, what string, at time.Duration)
 }
 
 // annotate adds the first description of an RPC to its span, and its path to the current operation.
-func (o *observer) says(e end, what string) {
+func (o *observer) annotate(e endpoint, what string) {
 	s := o.open[e]
 	if s == nil || what == "" || strings.Contains(s.e.What, " ") {
 		return
 	}
-	s.Says(what)
+	s.Annotate(what)
 	if !e.server {
 		o.path(world.CallStep{From: s.e.Node}, what)
 	}
@@ -138,14 +138,14 @@ func (o *observer) path(s world.CallStep, what string) {
 	}
 	for word := range strings.FieldsSeq(what) {
 		if strings.HasPrefix(word, "/") {
-			user.Says(strings.TrimSuffix(word, ","))
+			user.Annotate(strings.TrimSuffix(word, ","))
 			return
 		}
 	}
 }
 
 // finish ends the span of one endpoint. The client side also releases the flow ID.
-func (o *observer) finish(e end, outcome string) {
+func (o *observer) finish(e endpoint, outcome string) {
 	if s := o.open[e]; s != nil {
 		s.End(o.now(), outcome)
 		delete(o.open, e)
@@ -156,7 +156,7 @@ func (o *observer) finish(e end, outcome string) {
 }
 
 // finishBatches ends the batches that were still in flight when their stream ended.
-func (o *observer) finishBatches(e end, outcome string) {
+func (o *observer) finishBatches(e endpoint, outcome string) {
 	if outcome == "" {
 		outcome = "the stream ended"
 	}
@@ -166,13 +166,13 @@ func (o *observer) finishBatches(e end, outcome string) {
 }
 
 // batchesOf returns the open batches of a stream, sorted by ID.
-func (o *observer) batchesOf(e end) (all []end) {
+func (o *observer) batchesOf(e endpoint) (all []endpoint) {
 	for other := range o.open { // sorted below
 		if other.call == e.call && other.server == e.server && other.batch != 0 {
 			all = append(all, other)
 		}
 	}
-	slices.SortFunc(all, func(a, b end) int { return cmp.Compare(a.batch, b.batch) })
+	slices.SortFunc(all, func(a, b endpoint) int { return cmp.Compare(a.batch, b.batch) })
 	return all
 }
 

@@ -66,7 +66,8 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 			last = at
 		}
 		for i := range spans {
-			if !strings.Contains(text.String(), fmt.Sprintf("thing-%d | of two lines", i)) && !strings.Contains(file.String(), fmt.Sprintf("thing-%d ", i)) {
+			if !strings.Contains(text.String(), fmt.Sprintf("thing-%d | of two lines", i)) &&
+				!strings.Contains(file.String(), fmt.Sprintf("thing-%d ", i)) {
 				t.Errorf("seed %d: event %d is in neither output", seed, i)
 			}
 		}

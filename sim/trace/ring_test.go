@@ -37,14 +37,15 @@ func TestRecorderAgainstList(t *testing.T) {
 			node := name(rng.IntN(3))
 			switch k := rng.IntN(10); {
 			case k < 4:
-				under = append(under, open{r.Begin(Event{At: now, Kind: Operation, Node: node, What: name(i)}), name(i), node})
+				under = append(under,
+					open{r.Begin(Event{At: now, Kind: Operation, Node: node, What: name(i)}), name(i), node})
 			case k < 6:
 				r.Instant(Event{At: now, Kind: Log, Node: node, What: name(i)})
 				ended = append(ended, name(i))
 			case k < 9 && len(under) > 0:
 				end(rng.IntN(len(under)), "")
 			case k == 9:
-				r.died(node, now)
+				r.endNodeSpans(node, now)
 				for j := 0; j < len(under); {
 					if under[j].node != node {
 						j++
@@ -62,7 +63,8 @@ func TestRecorderAgainstList(t *testing.T) {
 		record := r.Record(now)
 		var got []string
 		for i, e := range record.Events {
-			if i > 0 && e.At < record.Events[i-1].At || e.Outcome == "twice" || e.Open != slices.ContainsFunc(under, func(o open) bool { return o.what == e.What }) {
+			if i > 0 && e.At < record.Events[i-1].At || e.Outcome == "twice" ||
+				e.Open != slices.ContainsFunc(under, func(o open) bool { return o.what == e.What }) {
 				t.Fatalf("seed %d: event %d is %+v", seed, i, e)
 			}
 			got = append(got, e.What)
@@ -70,7 +72,8 @@ func TestRecorderAgainstList(t *testing.T) {
 		slices.Sort(got)
 		slices.Sort(want)
 		if !slices.Equal(got, want) || record.Dropped != max(len(ended)-keep, 0) {
-			t.Fatalf("seed %d, %d kept: %v with %d dropped, want %v with %d", seed, keep, got, record.Dropped, want, max(len(ended)-keep, 0))
+			t.Fatalf("seed %d, %d kept: %v with %d dropped, want %v with %d",
+				seed, keep, got, record.Dropped, want, max(len(ended)-keep, 0))
 		}
 	}
 }

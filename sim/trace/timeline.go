@@ -51,11 +51,11 @@ func Timeline(w io.Writer, r Record) error {
 		fmt.Fprintf(b, "# %d earlier events were dropped: narrow the filter or raise --keep to see them\n", r.Dropped)
 	}
 	fmt.Fprintf(b, "%14s  %-*s  %9s  what\n", "seconds", width, "node", "took")
-	there := served(r.Events)
-	for _, l := range lines(r.Events, there) {
+	serverSpans := served(r.Events)
+	for _, l := range lines(r.Events, serverSpans) {
 		e := &r.Events[l.event]
 		server := ""
-		if s, ok := there[e.Flow]; ok && e.Kind == Call {
+		if s, ok := serverSpans[e.Flow]; ok && e.Kind == Call {
 			server = " (server " + brief(r.Events[s].Took) + ")"
 		}
 		took, text := l.text(e, server)
@@ -105,10 +105,10 @@ func served(all []Event) map[uint64]int {
 
 // lines returns the sorted lines of a timeline. It omits server spans that appear on their client's
 // line.
-func lines(all []Event, there map[uint64]int) (out []line) {
+func lines(all []Event, serverSpans map[uint64]int) (out []line) {
 	for i := range all {
 		e := &all[i]
-		if at, ok := there[e.Flow]; ok && e.Kind == Serve && at == i {
+		if at, ok := serverSpans[e.Flow]; ok && e.Kind == Serve && at == i {
 			continue
 		}
 		out = append(out, line{at: e.At, seq: e.seq, event: i})

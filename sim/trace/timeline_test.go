@@ -22,9 +22,12 @@ func TestTimeline(t *testing.T) {
 	span(3001.5, 3003, trace.Event{Kind: trace.Operation, Node: "c12", What: "write /f"}, "")
 	span(3001.6, 3002.5, trace.Event{Kind: trace.Call, Node: "c12", Peer: "m1", What: "create_file /f", Flow: 7}, "")
 	span(3001.7, 3002.2, trace.Event{Kind: trace.Serve, Node: "m1", Peer: "c12", What: "create_file /f", Flow: 7}, "")
-	span(3990, 4200, trace.Event{Kind: trace.Call, Node: "c12", Peer: "m1", What: "remove /g", Flow: 8}, "Unavailable: reset\nby peer")
-	span(3995, 4000, trace.Event{Kind: trace.Serve, Node: "m1", Peer: "c12", What: "remove /g", Flow: 8}, "its process died")
-	span(5000, 5001, trace.Event{Kind: trace.Serve, Node: "m2", Peer: "c3", What: "list_status /", Flow: 9}, "NotFound: away")
+	span(3990, 4200, trace.Event{Kind: trace.Call, Node: "c12", Peer: "m1", What: "remove /g", Flow: 8},
+		"Unavailable: reset\nby peer")
+	span(3995, 4000, trace.Event{Kind: trace.Serve, Node: "m1", Peer: "c12", What: "remove /g", Flow: 8},
+		"its process died")
+	span(5000, 5001,
+		trace.Event{Kind: trace.Serve, Node: "m2", Peer: "c3", What: "list_status /", Flow: 9}, "NotFound: away")
 	span(6000, 27_000, trace.Event{Kind: trace.Operation, Node: "c3", What: "list"}, "")
 	r.Instant(trace.Event{At: ms(4000.0001), Kind: trace.Process, Node: "m1", What: "crashes"})
 	r.Instant(trace.Event{At: ms(4100), Kind: trace.Leadership, Node: "m2", What: "leads term 2"})
@@ -61,7 +64,7 @@ func TestTimeline(t *testing.T) {
 
 // TestSimultaneousEvents checks that starts and ends at the same virtual time appear in the order
 // in which they happened.
-func TestOneMoment(t *testing.T) {
+func TestSimultaneousEvents(t *testing.T) {
 	r := trace.New(0, trace.Filter{})
 	tell := func(what string) {
 		r.Instant(trace.Event{At: time.Second, Kind: trace.Machine, Node: "m1", What: what})
@@ -78,7 +81,9 @@ func TestOneMoment(t *testing.T) {
 		t.Fatal(err)
 	}
 	after := out.String()
-	for _, want := range []string{"FAULT early\n", "first", "FAULT late\n", "second", "FAULT early ends", "third", "FAULT late ends"} {
+	for _, want := range []string{
+		"FAULT early\n", "first", "FAULT late\n", "second", "FAULT early ends", "third", "FAULT late ends",
+	} {
 		_, rest, ok := strings.Cut(after, want)
 		if !ok {
 			t.Fatalf("%q is missing or too early:\n%s", want, &out)
@@ -92,7 +97,7 @@ func TestOneMoment(t *testing.T) {
 func TestNothingRecorded(t *testing.T) {
 	var r *trace.Recorder
 	s := r.Begin(trace.Event{})
-	s.Says("x")
+	s.Annotate("x")
 	s.End(0, "")
 	r.Instant(trace.Event{})
 	r.Logger(nil).Error("discarded")

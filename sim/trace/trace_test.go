@@ -36,7 +36,9 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 			for turn := 0; ; turn++ {
 				ctx, cancel := n.WithTimeout(context.Background(), 20*time.Second)
 				p := dfs.Path(fmt.Sprintf("/f%d-%d", i, turn))
-				span := r.Begin(trace.Event{At: w.Sched.Elapsed(), Kind: trace.Operation, Node: n.Name(), What: "write"})
+				span := r.Begin(trace.Event{
+					At: w.Sched.Elapsed(), Kind: trace.Operation, Node: n.Name(), What: "write",
+				})
 				err := k.WriteFile(ctx, p, make([]byte, 3000))
 				if err == nil {
 					_, err = k.ReadFile(ctx, p)
@@ -54,7 +56,9 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 	var leader int
 	w.Sched.After(6*time.Second, func() {
 		leader = c.Leader()
-		fault := r.Begin(trace.Event{At: w.Sched.Elapsed(), Kind: trace.Fault, Node: trace.RunNode, What: "kill-leader"})
+		fault := r.Begin(trace.Event{
+			At: w.Sched.Elapsed(), Kind: trace.Fault, Node: trace.RunNode, What: "kill-leader",
+		})
 		c.CrashMaster(leader)
 		w.Sched.After(3*time.Second, func() {
 			c.Masters[leader].Restart()
@@ -129,8 +133,12 @@ func TestWhatIsRecorded(t *testing.T) {
 	if leads != 2 || both < 200 {
 		t.Errorf("%d elections were won, %d calls have both ends", leads, both)
 	}
-	has("the master's death", func(e *trace.Event) bool { return e.Kind == trace.Process && e.Node[0] == 'm' && e.What == "crashes" })
-	has("its return", func(e *trace.Event) bool { return e.Kind == trace.Process && strings.HasPrefix(e.What, "restarts") })
+	has("the master's death", func(e *trace.Event) bool {
+		return e.Kind == trace.Process && e.Node[0] == 'm' && e.What == "crashes"
+	})
+	has("its return", func(e *trace.Event) bool {
+		return e.Kind == trace.Process && strings.HasPrefix(e.What, "restarts")
+	})
 	has("the fault", func(e *trace.Event) bool {
 		return e.Kind == trace.Fault && e.Took == 3*time.Second && e.At == 6*time.Second
 	})
@@ -138,10 +146,12 @@ func TestWhatIsRecorded(t *testing.T) {
 		return e.Kind == trace.Operation && strings.HasPrefix(e.What, "write /f0-") && e.Outcome == ""
 	})
 	has("a batch at the client", func(e *trace.Event) bool {
-		return e.Kind == trace.Call && strings.HasPrefix(e.What, "create_file /f1-") && e.Outcome == "" && e.Took < time.Second
+		return e.Kind == trace.Call && strings.HasPrefix(e.What, "create_file /f1-") && e.Outcome == "" &&
+			e.Took < time.Second
 	})
 	has("a batch at the server", func(e *trace.Event) bool {
-		return e.Kind == trace.Serve && strings.Contains(e.What, "complete_file") && e.Row == "Metadata" && e.Peer[0] == 'c'
+		return e.Kind == trace.Serve && strings.Contains(e.What, "complete_file") &&
+			e.Row == "Metadata" && e.Peer[0] == 'c'
 	})
 	has("a read", func(e *trace.Event) bool {
 		return e.Kind == trace.Call && strings.HasPrefix(e.What, "Data.Read") && strings.Contains(e.What, "length=3000")
@@ -158,7 +168,9 @@ func TestWhatIsRecorded(t *testing.T) {
 	has("what a dead client was doing", func(e *trace.Event) bool {
 		return e.Node == "c2" && e.Kind == trace.Call && e.Outcome == "its process died" && e.End() == 11*time.Second
 	})
-	has("what is under way at the end", func(e *trace.Event) bool { return e.Open && e.End() == r.End && e.Outcome == "has not ended" })
+	has("what is under way at the end", func(e *trace.Event) bool {
+		return e.Open && e.End() == r.End && e.Outcome == "has not ended"
+	})
 }
 
 // TestFilter checks that each filter option selects exactly the right events.
@@ -175,14 +187,17 @@ func TestFilter(t *testing.T) {
 			return e.End() >= 5*time.Second && e.At <= 7*time.Second
 		}},
 		{"nodes", 0, 0, "c1, w2", "", func(e *trace.Event) bool {
-			return e.Node == trace.RunNode || slices.Contains([]string{"c1", "w2"}, e.Node) || slices.Contains([]string{"c1", "w2"}, e.Peer)
+			return e.Node == trace.RunNode || slices.Contains([]string{"c1", "w2"}, e.Node) ||
+				slices.Contains([]string{"c1", "w2"}, e.Peer)
 		}},
 		{"text", 0, 0, "", `write|^-> m\d  create_file /f0`, func(e *trace.Event) bool {
 			text := e.Text()
-			return strings.Contains(text, "write") || strings.HasPrefix(text, "-> m") && strings.Contains(text, "  create_file /f0")
+			return strings.Contains(text, "write") ||
+				strings.HasPrefix(text, "-> m") && strings.Contains(text, "  create_file /f0")
 		}},
 		{"outcome", 0, 0, "", "not leader|process died", func(e *trace.Event) bool {
-			return strings.Contains(e.Outcome, "not leader") || strings.Contains(e.Outcome, "process died") || strings.Contains(e.Text(), "not leader")
+			return strings.Contains(e.Outcome, "not leader") || strings.Contains(e.Outcome, "process died") ||
+				strings.Contains(e.Text(), "not leader")
 		}},
 		{"all of it", 4 * time.Second, 0, "c2", "f1-", func(e *trace.Event) bool {
 			return e.End() >= 4*time.Second && (e.Node == "c2" || e.Peer == "c2") && strings.Contains(e.Text(), "f1-")
@@ -209,7 +224,7 @@ func TestFilter(t *testing.T) {
 }
 
 // TestInvalidFilters checks that ParseFilter reports all errors at once.
-func TestFiltersThatCannotBe(t *testing.T) {
+func TestInvalidFilters(t *testing.T) {
 	_, err := trace.ParseFilter(3*time.Second, time.Second, "", "a(")
 	if err == nil || !strings.Contains(err.Error(), "from 3s to 1s") || !strings.Contains(err.Error(), `"a("`) {
 		t.Errorf("%v", err)
@@ -231,7 +246,8 @@ func TestBound(t *testing.T) {
 		}
 	}
 	if len(some.Events) != 50+open || some.Dropped != len(all.Events)-open-50 {
-		t.Errorf("%d events kept of %d, %d of them open, and %d dropped", len(some.Events), len(all.Events), open, some.Dropped)
+		t.Errorf("%d events kept of %d, %d of them open, and %d dropped",
+			len(some.Events), len(all.Events), open, some.Dropped)
 	}
 	first := slices.MinFunc(some.Events, func(a, b trace.Event) int { return int(a.End() - b.End()) })
 	later := 0
@@ -244,7 +260,8 @@ func TestBound(t *testing.T) {
 		t.Errorf("%d events ended after the first of %d that were kept", later, len(some.Events))
 	}
 	var out bytes.Buffer
-	if err := trace.Timeline(&out, some); err != nil || !strings.HasPrefix(out.String(), fmt.Sprintf("# %d earlier events were dropped", some.Dropped)) {
+	if err := trace.Timeline(&out, some); err != nil ||
+		!strings.HasPrefix(out.String(), fmt.Sprintf("# %d earlier events were dropped", some.Dropped)) {
 		t.Errorf("%v: %.100s", err, &out)
 	}
 }

@@ -31,7 +31,7 @@ const (
 //
 // Flow control is per stream. gRPC's connection window is not modeled, so a slow stream never
 // blocks others.
-type half struct {
+type direction struct {
 	queue    []frame
 	closed   bool // half-closed, or the status has arrived
 	err      error
@@ -39,7 +39,7 @@ type half struct {
 	last     int        // size of the last message received
 	consumed int        // bytes received but not yet returned to the sender's window
 	window   int        // bytes that the sender may still send
-	room     host.Event // wakes a blocked sender
+	writable host.Event // wakes a blocked sender
 }
 
 // set sets and clears an optional event.
@@ -65,11 +65,11 @@ type call struct {
 	server     context.Context // the handler's context
 	stop       context.CancelFunc
 	stream     bool
-	givenUp    bool // the client canceled, possibly before the handler started
+	canceled   bool // the client canceled, possibly before the handler started
 	served     bool // the handler has returned
 	finished   bool // the client has the status
-	fromClient half
-	fromServer half
+	fromClient direction
+	fromServer direction
 
 	header, trailer metadata.MD // set by the handler
 	headerSent      bool
@@ -108,14 +108,14 @@ func (k *call) abort() {
 // cancelServer cancels the handler's context, or marks the call so that the handler starts out
 // canceled.
 func (k *call) cancelServer() {
-	k.givenUp = true
+	k.canceled = true
 	if k.stop != nil && !k.served {
 		k.stop()
 	}
 }
 
 // release frees the call's client context.
-func (k *call) leave() {
+func (k *call) release() {
 	k.detach()
 	k.cancel()
 }
@@ -124,7 +124,7 @@ func (k *call) leave() {
 func (k *call) open(first *frame) {
 	md, _ := metadata.FromOutgoingContext(k.ctx)
 	md = md.Copy()
-	left, bounded := k.left()
+	left, bounded := k.remaining()
 	size := headerBytes
 	if first != nil {
 		size += first.size
@@ -140,7 +140,7 @@ func (k *call) open(first *frame) {
 
 // remaining returns the time until the call's deadline. Like grpc-timeout it is sent as a duration,
 // so clock skew has no effect and the handler's deadline is later by the latency.
-func (k *call) left() (time.Duration, bool) {
+func (k *call) remaining() (time.Duration, bool) {
 	at, bounded := k.ctx.Deadline()
 	return at.Sub(k.x.client.Now()), bounded
 }
@@ -184,7 +184,7 @@ func (k *call) finish(err error, last *frame) {
 	}
 	k.fromServer.closed, k.fromServer.err = true, err
 	set(&k.fromServer.ready)
-	set(&k.fromClient.room)
+	set(&k.fromClient.writable)
 	set(&k.headerReady)
 	k.detach()
 	k.x.remove(k)
@@ -195,7 +195,7 @@ func (k *call) finish(err error, last *frame) {
 
 // fillCallOptions fills in the header, trailer and peer requested by the call options, and runs
 // OnFinish.
-func (k *call) tell() {
+func (k *call) fillCallOptions() {
 	for _, o := range k.opts {
 		switch o := o.(type) {
 		case grpc.HeaderCallOption:
@@ -223,7 +223,7 @@ func asStatus(err error) error {
 
 // receive decodes the next message of h into into. Queued messages are delivered before the status.
 // Window updates go through back in units of a quarter window, to limit the number of messages.
-func (k *call) receive(ctx context.Context, atServer bool, h *half, back *pipe, into any) error {
+func (k *call) receive(ctx context.Context, atServer bool, h *direction, back *pipe, into any) error {
 	n := k.end(atServer)
 	for len(h.queue) == 0 {
 		if h.closed {
@@ -249,7 +249,7 @@ func (k *call) receive(ctx context.Context, atServer bool, h *half, back *pipe, 
 		h.consumed = 0
 		back.send(frameBytes, func() {
 			if h.window += room; h.window > 0 {
-				set(&h.room)
+				set(&h.writable)
 			}
 		})
 	}
@@ -260,12 +260,12 @@ func (k *call) receive(ctx context.Context, atServer bool, h *half, back *pipe, 
 
 // push waits for window space and sends a message, without waiting for its arrival. Like gRPC's
 // SendMsg, it returns io.EOF if the stream has ended.
-func (k *call) push(ctx context.Context, n *Node, h *half, way *pipe, f frame, over func() bool) error {
+func (k *call) push(ctx context.Context, n *Node, h *direction, link *pipe, f frame, over func() bool) error {
 	for h.window <= 0 && !over() {
-		if h.room == nil {
-			h.room = n.NewEvent()
+		if h.writable == nil {
+			h.writable = n.NewEvent()
 		}
-		if err := h.room.Wait(ctx); err != nil {
+		if err := h.writable.Wait(ctx); err != nil {
 			return status.FromContextError(err).Err()
 		}
 	}
@@ -274,7 +274,7 @@ func (k *call) push(ctx context.Context, n *Node, h *half, way *pipe, f frame, o
 		return io.EOF
 	}
 	h.window -= f.size
-	way.send(f.size, func() {
+	link.send(f.size, func() {
 		if h.closed {
 			f.data.Free()
 			return

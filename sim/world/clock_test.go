@@ -56,7 +56,7 @@ func TestDrift(t *testing.T) {
 }
 
 // TestInvalidDrift checks that SetDrift rejects out-of-range rates.
-func TestDriftsThatCannotBe(t *testing.T) {
+func TestInvalidDrift(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	n := w.NewNode("n", NodeConfig{})
@@ -69,7 +69,7 @@ func TestDriftsThatCannotBe(t *testing.T) {
 
 // TestFastClockMakesProgress checks that repeatedly sleeping for the remaining time terminates on a
 // fast clock.
-func TestFastClockMovesOn(t *testing.T) {
+func TestFastClockMakesProgress(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	n := w.NewNode("n", NodeConfig{})

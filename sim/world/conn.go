@@ -19,25 +19,25 @@ const connectTimeout = time.Second
 // after a failure. It does not back off between attempts, so that callers' own retry behavior stays
 // visible. After its node restarts, every call fails with Canceled.
 type conn struct {
-	node   *Node
-	life   int
-	target string
-	now    *session
-	dial   host.Event // set when the current connection attempt ends; nil if there is none
-	closed bool
+	node        *Node
+	incarnation int
+	target      string
+	current     *session
+	dial        host.Event // set when the current connection attempt ends; nil if there is none
+	closed      bool
 }
 
 // Dial implements host.Host. It never fails and sends nothing; a bad target fails the first call.
 func (n *Node) Dial(target string) (host.Conn, error) {
-	return &conn{node: n, life: n.life, target: target}, nil
+	return &conn{node: n, incarnation: n.incarnation, target: target}, nil
 }
 
 // Close implements host.Conn. Calls in progress fail immediately, and their handlers are canceled
 // one message later. It is idempotent.
 func (c *conn) Close() error {
 	c.closed = true
-	if x := c.now; x != nil && !x.ended {
-		c.now = nil
+	if x := c.current; x != nil && !x.ended {
+		c.current = nil
 		x.fail("the client closed it")
 		x.s2c.closed = true
 		x.ended = true
@@ -57,8 +57,8 @@ func (c *conn) session(ctx context.Context) (*session, error) {
 		if c.closed {
 			return nil, status.Error(codes.Canceled, "the connection is closed")
 		}
-		if c.now != nil && !c.now.ended {
-			return c.now, nil
+		if c.current != nil && !c.current.ended {
+			return c.current, nil
 		}
 		if c.dial == nil {
 			return c.connect(ctx)
@@ -102,8 +102,8 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 	if s == nil || !s.serving || s.draining || !to.Alive() {
 		return nil, refused("connection refused")
 	}
-	c.now = net.connect(c.node, s)
-	return c.now, nil
+	c.current = net.connect(c.node, s)
+	return c.current, nil
 }
 
 // Invoke implements grpc.ClientConnInterface. If ctx ends, it returns immediately, and the server
@@ -113,7 +113,7 @@ func (c *conn) Invoke(ctx context.Context, method string, args, reply any, opts 
 	if err != nil {
 		return err
 	}
-	defer k.leave()
+	defer k.release()
 	err = k.invoke(args, reply)
 	ended := CallStep{Step: CallEnded, Err: err}
 	if err == nil {
@@ -136,7 +136,7 @@ func (k *call) invoke(args, reply any) error {
 		k.fromServer.ready = k.x.client.NewEvent()
 		_ = k.fromServer.ready.Wait(context.Background()) // also set when ctx ends
 	}
-	k.tell()
+	k.fillCallOptions()
 	if k.fromServer.err != nil {
 		return k.fromServer.err
 	}
@@ -149,7 +149,9 @@ func (k *call) invoke(args, reply any) error {
 // NewStream implements grpc.ClientConnInterface. It returns once the header is sent; an unknown
 // method fails the first receive. The caller must read the stream to its end or cancel ctx, or the
 // call stays open until the session ends.
-func (c *conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *conn) NewStream(
+	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	k, err := c.begin(ctx, method, opts)
 	if err != nil {
 		return nil, err
@@ -162,13 +164,13 @@ func (c *conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 
 // begin starts a call, connecting if necessary. It fails if the node has restarted since Dial.
 func (c *conn) begin(ctx context.Context, method string, opts []grpc.CallOption) (*call, error) {
-	if c.life != c.node.life {
+	if c.incarnation != c.node.incarnation {
 		return nil, status.Error(codes.Canceled, "the connection belongs to an earlier incarnation")
 	}
 	since := c.node.w.Sched.Elapsed()
 	x, err := c.session(ctx)
 	if err != nil {
-		c.unreached(method, since, err)
+		c.observeDialFailure(method, since, err)
 		return nil, err
 	}
 	k, err := newCall(ctx, x, method, opts)

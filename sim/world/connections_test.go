@@ -29,11 +29,22 @@ func TestDialing(t *testing.T) {
 		{"no such host", func(*pair) {}, "nobody:1", codes.Unavailable, "no such host", 0},
 		{"no such port", func(*pair) {}, "server:2", codes.Unavailable, "refused", 2 * time.Millisecond},
 		{"dead", func(p *pair) { p.server.Crash() }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
-		{"restarted without a server", func(p *pair) { p.server.Crash(); p.server.Restart() }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
-		{"not serving yet", func(p *pair) { _, _ = p.server.Listen("server:3") }, "server:3", codes.Unavailable, "refused", 2 * time.Millisecond},
-		{"outbound cut", func(p *pair) { p.w.Net.Cut("client", "server") }, "server:1", codes.Unavailable, "timed out", connectTimeout},
-		{"inbound cut", func(p *pair) { p.w.Net.Cut("server", "client") }, "server:1", codes.Unavailable, "timed out", connectTimeout},
-		{"dies meanwhile", func(p *pair) { p.w.Sched.After(time.Millisecond, p.server.Crash) }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
+		{"restarted without a server", func(p *pair) {
+			p.server.Crash()
+			p.server.Restart()
+		}, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
+		{"not serving yet", func(p *pair) {
+			_, _ = p.server.Listen("server:3")
+		}, "server:3", codes.Unavailable, "refused", 2 * time.Millisecond},
+		{"outbound cut", func(p *pair) {
+			p.w.Net.Cut("client", "server")
+		}, "server:1", codes.Unavailable, "timed out", connectTimeout},
+		{"inbound cut", func(p *pair) {
+			p.w.Net.Cut("server", "client")
+		}, "server:1", codes.Unavailable, "timed out", connectTimeout},
+		{"dies meanwhile", func(p *pair) {
+			p.w.Sched.After(time.Millisecond, p.server.Crash)
+		}, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
 		{"restarts meanwhile", func(p *pair) {
 			p.w.Sched.After(time.Millisecond, func() { p.server.Crash(); p.server.Restart(); p.serve() })
 		}, "server:1", codes.OK, "", 2 * time.Millisecond},
@@ -49,7 +60,8 @@ func TestDialing(t *testing.T) {
 				}
 				err = p.call(testpb.NewTestServiceClient(conn), time.Minute)
 				took := p.w.Sched.Elapsed()
-				if status.Code(err) != c.code || !strings.Contains(fmt.Sprint(err), c.text) || took < c.took || took > c.took+10*time.Millisecond {
+				if status.Code(err) != c.code || !strings.Contains(fmt.Sprint(err), c.text) || took < c.took ||
+					took > c.took+10*time.Millisecond {
 					t.Errorf("%v after %v", err, took)
 				}
 			})
@@ -64,7 +76,9 @@ func TestDialingIsShared(t *testing.T) {
 	p.w.Net.Topology = Topology{Far: 100 * time.Millisecond}
 	p.run(func(c client) {
 		results := map[int]error{}
-		for i, timeout := range []time.Duration{50 * time.Millisecond, 80 * time.Millisecond, time.Minute, time.Minute} {
+		for i, timeout := range []time.Duration{
+			50 * time.Millisecond, 80 * time.Millisecond, time.Minute, time.Minute,
+		} {
 			p.client.Go("caller", func() { results[i] = p.call(c, timeout) })
 		}
 		_ = p.client.Sleep(background, 90*time.Millisecond)
@@ -85,7 +99,7 @@ func TestDialingIsShared(t *testing.T) {
 
 // TestCloseWhileDialing checks that calls fail with Canceled if the connection is closed during or
 // before the handshake.
-func TestCloseMeanwhile(t *testing.T) {
+func TestCloseWhileDialing(t *testing.T) {
 	p := newPair(t, 1)
 	p.w.Net.Topology = Topology{Far: 100 * time.Millisecond}
 	p.run(func(client) {
@@ -109,7 +123,7 @@ func TestCloseMeanwhile(t *testing.T) {
 		if len(errs) != 3 || p.echo.calls != 0 {
 			t.Errorf("%d calls ended, %d were served", len(errs), p.echo.calls)
 		}
-		p.quiet()
+		p.checkIdle()
 	})
 }
 
@@ -137,20 +151,24 @@ func TestCloseWithCalls(t *testing.T) {
 		if p.echo.canceled != 2 {
 			t.Errorf("%d of 2 handlers were canceled", p.echo.canceled)
 		}
-		p.quiet()
+		p.checkIdle()
 	})
 }
 
 // TestLostCancellation checks that a handler is canceled by the keepalive or a reset even if the
 // client's cancellation message is lost.
-func TestLostWordOfTheEnd(t *testing.T) {
+func TestLostCancellation(t *testing.T) {
 	for name, end := range map[string]struct {
 		giveUp func(p *pair, close func() error, cancel func())
 		lost   func(p *pair)
 		within time.Duration
 	}{
-		"canceled, then partitioned": {func(_ *pair, _ func() error, cancel func()) { cancel() }, func(*pair) {}, brokenAfter},
-		"closed, then partitioned":   {func(_ *pair, closed func() error, _ func()) { _ = closed() }, func(*pair) {}, brokenAfter},
+		"canceled, then partitioned": {func(_ *pair, _ func() error, cancel func()) {
+			cancel()
+		}, func(*pair) {}, keepaliveTimeout},
+		"closed, then partitioned": {func(_ *pair, closed func() error, _ func()) {
+			_ = closed()
+		}, func(*pair) {}, keepaliveTimeout},
 		"canceled, then crashed": {func(_ *pair, _ func() error, cancel func()) { cancel() },
 			func(p *pair) { p.w.Net.HealAll(); p.client.Crash() }, time.Second},
 		"closed, then crashed": {func(_ *pair, closed func() error, _ func()) { _ = closed() },
@@ -173,7 +191,7 @@ func TestLostWordOfTheEnd(t *testing.T) {
 			if p.echo.canceled != 1 {
 				t.Errorf("%d handlers ended", p.echo.canceled)
 			}
-			p.quiet()
+			p.checkIdle()
 		})
 	}
 }
@@ -214,7 +232,7 @@ func TestClientDiesWithStreams(t *testing.T) {
 
 // TestCrashDuringPartition checks that the keepalive detects a partitioned peer's crash, and that
 // its restarted server is reachable afterwards.
-func TestDeathBehindACut(t *testing.T) {
+func TestCrashDuringPartition(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
 	p.run(func(c client) {
@@ -224,7 +242,8 @@ func TestDeathBehindACut(t *testing.T) {
 		p.w.Sched.After(2*time.Second, func() { p.server.Restart(); p.serve() })
 		began := p.w.Sched.Elapsed()
 		_, err := stream.Recv()
-		if took := p.w.Sched.Elapsed() - began; status.Code(err) != codes.Unavailable || took < 10*time.Second || took > brokenAfter+2*time.Second {
+		if took := p.w.Sched.Elapsed() - began; status.Code(err) != codes.Unavailable || took < 10*time.Second ||
+			took > keepaliveTimeout+2*time.Second {
 			t.Errorf("%v after %v", err, took)
 		}
 		p.w.Net.HealAll()
@@ -235,7 +254,7 @@ func TestDeathBehindACut(t *testing.T) {
 }
 
 // TestOldIncarnation checks that a connection created before a restart cannot be used after it.
-func TestOldLives(t *testing.T) {
+func TestOldIncarnation(t *testing.T) {
 	p := newPair(t, 1)
 	var old client
 	p.client.Go("first incarnation", func() {
@@ -248,7 +267,8 @@ func TestOldLives(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.run(func(c client) {
-		if err := p.call(old, time.Second); status.Code(err) != codes.Canceled || !strings.Contains(err.Error(), "earlier incarnation") {
+		if err := p.call(old, time.Second); status.Code(err) != codes.Canceled ||
+			!strings.Contains(err.Error(), "earlier incarnation") {
 			t.Errorf("%v", err)
 		}
 		if err := p.call(c, time.Second); err != nil {
@@ -300,13 +320,15 @@ func TestStopWithStreams(t *testing.T) {
 
 // TestHandlerIgnoresContext checks that Stop abandons a handler that ignores cancellation, and that
 // its response is dropped.
-func TestHandlerThatDoesNotHeed(t *testing.T) {
+func TestHandlerIgnoresContext(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
-	p.server.servers["server:1"].methods["/grpc.testing.TestService/UnaryCall"] = &method{unary: func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
-		_ = p.server.Sleep(background, 30*time.Minute)
-		return &testpb.SimpleResponse{}, nil
-	}}
+	p.server.servers["server:1"].methods["/grpc.testing.TestService/UnaryCall"] = &method{
+		unary: func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
+			_ = p.server.Sleep(background, 30*time.Minute)
+			return &testpb.SimpleResponse{}, nil
+		},
+	}
 	s := p.server.servers["server:1"]
 	p.run(func(c client) {
 		p.server.Go("stop", func() {
@@ -314,14 +336,15 @@ func TestHandlerThatDoesNotHeed(t *testing.T) {
 			ctx, cancel := p.server.WithTimeout(background, time.Second)
 			defer cancel()
 			s.Stop(ctx)
-			if at := p.w.Sched.Elapsed(); at != 2*time.Second+cutOffGrace {
+			if at := p.w.Sched.Elapsed(); at != 2*time.Second+cancelGrace {
 				t.Errorf("stopped at %v", at)
 			}
 		})
-		if err := p.call(c, 2*time.Hour); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "server stopped") {
+		if err := p.call(c, 2*time.Hour); status.Code(err) != codes.Unavailable ||
+			!strings.Contains(err.Error(), "server stopped") {
 			t.Errorf("%v", err)
 		}
 		_ = p.client.Sleep(background, 40*time.Minute)
-		p.quiet()
+		p.checkIdle()
 	})
 }

@@ -16,7 +16,7 @@ type Costs interface {
 	// Message returns the CPU time that one endpoint spends on a message.
 	Message(m Message) time.Duration
 	// Wakeup returns the CPU time to wake a goroutine that waited for an event.
-	Turn() time.Duration
+	Wakeup() time.Duration
 	// Start returns the delay before a new goroutine runs, given the current wait for a core. It
 	// uses no CPU.
 	Start(queue time.Duration) time.Duration
@@ -72,7 +72,7 @@ func (w *World) vary(d time.Duration, spread float64) time.Duration {
 	if spread <= 0 {
 		return d
 	}
-	return time.Duration(float64(Spread(w.costsRand(), d, spread)) * math.Exp(-spread*spread/2))
+	return time.Duration(float64(LogNormal(w.costsRand(), d, spread)) * math.Exp(-spread*spread/2))
 }
 
 // costsRand returns the random source for cost variation.
@@ -87,7 +87,7 @@ func (w *World) costsRand() *rand.Rand {
 // waits for the world to catch up, so that the core is not reserved in the meantime.
 func (n *Node) spend(d time.Duration) {
 	ctx := context.Background() // never canceled
-	if n.w.Sched.Elapsed() > n.w.Sched.Reached() {
+	if n.w.Sched.Elapsed() > n.w.Sched.EventTime() {
 		_ = n.Sleep(ctx, 0)
 	}
 	_ = n.Compute(ctx, d)
@@ -117,6 +117,6 @@ func (e *queuedEvent) Wait(ctx context.Context) error {
 		return nil
 	}
 	err := e.Event.Wait(ctx)
-	e.n.spend(e.n.w.Costs.Turn())
+	e.n.spend(e.n.w.Costs.Wakeup())
 	return err
 }

@@ -11,14 +11,14 @@ import (
 )
 
 // fixedCosts implements Costs with constant values and records the charged messages.
-type priced struct {
-	seen                       []Message
-	send, receive, serve, turn time.Duration
-	start, idle                time.Duration
-	spread, spin               float64
+type fixedCosts struct {
+	seen                         []Message
+	send, receive, serve, wakeup time.Duration
+	start, idle                  time.Duration
+	spread, spin                 float64
 }
 
-func (p *priced) Message(m Message) time.Duration {
+func (p *fixedCosts) Message(m Message) time.Duration {
 	p.seen = append(p.seen, m)
 	switch {
 	case m.Server:
@@ -28,17 +28,17 @@ func (p *priced) Message(m Message) time.Duration {
 	}
 	return p.receive
 }
-func (p *priced) Turn() time.Duration                     { return p.turn }
-func (p *priced) Start(queue time.Duration) time.Duration { return p.start + queue/2 }
-func (p *priced) Idle(time.Duration) time.Duration        { return p.idle }
-func (p *priced) Spin() float64                           { return p.spin }
-func (p *priced) Spread() float64                         { return p.spread }
+func (p *fixedCosts) Wakeup() time.Duration                   { return p.wakeup }
+func (p *fixedCosts) Start(queue time.Duration) time.Duration { return p.start + queue/2 }
+func (p *fixedCosts) Idle(time.Duration) time.Duration        { return p.idle }
+func (p *fixedCosts) Spin() float64                           { return p.spin }
+func (p *fixedCosts) Spread() float64                         { return p.spread }
 
 // TestCostsOfACall checks that each endpoint is charged, on its own cores, for the request and the
 // response.
 func TestCostsOfACall(t *testing.T) {
 	p := newPair(t, 1)
-	costs := &priced{send: 3 * time.Millisecond, receive: 5 * time.Millisecond, serve: 7 * time.Millisecond}
+	costs := &fixedCosts{send: 3 * time.Millisecond, receive: 5 * time.Millisecond, serve: 7 * time.Millisecond}
 	p.w.Costs = costs
 	p.run(func(c client) {
 		before := p.w.Sched.Elapsed()
@@ -51,8 +51,8 @@ func TestCostsOfACall(t *testing.T) {
 		if took := p.w.Sched.Elapsed() - before; took < want || took > want+3*time.Millisecond {
 			t.Errorf("a call took %v, want about %v", took, want)
 		}
-		if p.client.Used() != 8*time.Millisecond || p.server.Used() != 14*time.Millisecond {
-			t.Errorf("charged %v and %v", p.client.Used(), p.server.Used())
+		if p.client.CPUTime() != 8*time.Millisecond || p.server.CPUTime() != 14*time.Millisecond {
+			t.Errorf("charged %v and %v", p.client.CPUTime(), p.server.CPUTime())
 		}
 	})
 	order := []struct{ server, sends bool }{{false, true}, {true, false}, {true, true}, {false, false}}
@@ -60,7 +60,8 @@ func TestCostsOfACall(t *testing.T) {
 		t.Fatalf("charged for %d messages", len(costs.seen))
 	}
 	for i, m := range costs.seen {
-		if m.Server != order[i].server || m.Sends != order[i].sends || m.Body == nil || m.Method != "/grpc.testing.TestService/UnaryCall" || m.Bytes < frameBytes {
+		if m.Server != order[i].server || m.Sends != order[i].sends || m.Body == nil ||
+			m.Method != "/grpc.testing.TestService/UnaryCall" || m.Bytes < frameBytes {
 			t.Errorf("message %d: %+v", i, m)
 		}
 	}
@@ -70,7 +71,7 @@ func TestCostsOfACall(t *testing.T) {
 // message.
 func TestCostsOfAStream(t *testing.T) {
 	p := newPair(t, 1)
-	costs := &priced{}
+	costs := &fixedCosts{}
 	p.w.Costs = costs
 	p.run(func(c client) {
 		s, err := c.FullDuplexCall(background)
@@ -108,7 +109,9 @@ func TestCostsOfAStream(t *testing.T) {
 // TestIdle checks that the idle cost is charged to an idle receiver but not to a busy one.
 func TestIdle(t *testing.T) {
 	p := newPair(t, 1)
-	p.w.Costs = &priced{send: time.Millisecond, receive: time.Millisecond, serve: time.Millisecond, idle: 4 * time.Millisecond}
+	p.w.Costs = &fixedCosts{
+		send: time.Millisecond, receive: time.Millisecond, serve: time.Millisecond, idle: 4 * time.Millisecond,
+	}
 	p.run(func(c client) {
 		before := p.w.Sched.Elapsed()
 		if err := p.call(c, time.Minute); err != nil {
@@ -117,17 +120,17 @@ func TestIdle(t *testing.T) {
 		if took := p.w.Sched.Elapsed() - before; took < 12*time.Millisecond || took > 15*time.Millisecond {
 			t.Errorf("a call took %v", took)
 		}
-		if p.client.Used() != 6*time.Millisecond || p.server.Used() != 6*time.Millisecond {
-			t.Errorf("an idle client and server used %v and %v", p.client.Used(), p.server.Used())
+		if p.client.CPUTime() != 6*time.Millisecond || p.server.CPUTime() != 6*time.Millisecond {
+			t.Errorf("an idle client and server used %v and %v", p.client.CPUTime(), p.server.CPUTime())
 		}
 		_ = p.client.Sleep(background, time.Second)
 		p.server.Go("busy", func() { _ = p.server.Compute(background, time.Second) })
 		_ = p.client.Sleep(background, time.Millisecond)
-		before = p.server.Used()
+		before = p.server.CPUTime()
 		if err := p.call(c, time.Minute); err != nil {
 			t.Error(err)
 		}
-		if used := p.server.Used() - before; used != 2*time.Millisecond {
+		if used := p.server.CPUTime() - before; used != 2*time.Millisecond {
 			t.Errorf("a busy server used %v more", used)
 		}
 	})
@@ -135,7 +138,7 @@ func TestIdle(t *testing.T) {
 
 // TestSyncTransactions checks that a sync starts a transaction on an idle disk and otherwise joins
 // the next one.
-func TestSyncOneAfterTheOther(t *testing.T) {
+func TestSyncTransactions(t *testing.T) {
 	m := NewMachine(1)
 	for _, c := range []struct{ at, takes, want time.Duration }{
 		{0, 5, 5},   // the first transaction ends at 5
@@ -158,7 +161,7 @@ func TestSyncOneAfterTheOther(t *testing.T) {
 func TestSpreadOfCosts(t *testing.T) {
 	used := func(seed uint64, spread float64) time.Duration {
 		p := newPair(t, seed)
-		p.w.Costs = &priced{serve: time.Millisecond, spread: spread}
+		p.w.Costs = &fixedCosts{serve: time.Millisecond, spread: spread}
 		p.run(func(c client) {
 			for range 1000 {
 				if err := p.call(c, time.Minute); err != nil {
@@ -166,7 +169,7 @@ func TestSpreadOfCosts(t *testing.T) {
 				}
 			}
 		})
-		return p.server.Used()
+		return p.server.CPUTime()
 	}
 	if even := used(1, 0); even != 2*time.Second {
 		t.Errorf("without a spread %v", even)
@@ -207,10 +210,10 @@ func TestSharedMachine(t *testing.T) {
 
 // TestWakeupAndStartCosts checks that woken goroutines queue for a core, and that new ones are
 // delayed without using one.
-func TestTurns(t *testing.T) {
+func TestWakeupAndStartCosts(t *testing.T) {
 	w := New(1)
 	defer w.Close()
-	w.Costs = &priced{turn: 2 * time.Millisecond, start: 7 * time.Millisecond}
+	w.Costs = &fixedCosts{wakeup: 2 * time.Millisecond, start: 7 * time.Millisecond}
 	n := w.NewNode("n", NodeConfig{Cores: 1})
 	e := n.NewEvent()
 	var woke []time.Duration
@@ -241,8 +244,8 @@ func TestTurns(t *testing.T) {
 			t.Errorf("waiter %d resumed at %v, want %v", i, at, want)
 		}
 	}
-	if n.Used() != 6*time.Millisecond {
-		t.Errorf("charged %v", n.Used())
+	if n.CPUTime() != 6*time.Millisecond {
+		t.Errorf("charged %v", n.CPUTime())
 	}
 }
 
@@ -250,7 +253,7 @@ func TestTurns(t *testing.T) {
 func TestStartWhenBusy(t *testing.T) {
 	w := New(1)
 	defer w.Close()
-	w.Costs = &priced{start: time.Millisecond}
+	w.Costs = &fixedCosts{start: time.Millisecond}
 	n := w.NewNode("n", NodeConfig{Cores: 1})
 	n.Go("busy", func() { _ = n.Compute(background, 20*time.Millisecond) }) // starts at 1 ms
 	w.Sched.After(11*time.Millisecond, func() {
@@ -268,10 +271,10 @@ func TestStartWhenBusy(t *testing.T) {
 
 // TestGroupCommit checks that concurrent syncs share a transaction, that their bytes queue, and
 // that their CPU time is charged.
-func TestSyncsTogether(t *testing.T) {
+func TestGroupCommit(t *testing.T) {
 	w := New(1)
 	defer w.Close()
-	disk := DiskConfig{Rate: 1e6, ReadRate: 1e15, Op: 1, Sync: 5 * time.Millisecond, Together: true,
+	disk := DiskConfig{Rate: 1e6, ReadRate: 1e15, Op: 1, Sync: 5 * time.Millisecond, GroupCommit: true,
 		CPU: DiskCPU{Create: time.Millisecond, KiB: 2 * time.Millisecond, Sync: 3 * time.Millisecond}}
 	on := NewMachine(4)
 	var ends []time.Duration
@@ -299,11 +302,12 @@ func TestSyncsTogether(t *testing.T) {
 	}
 	// Each node uses 6 ms of CPU and 1 ms for its bytes. The first sync takes 5 ms, and the others
 	// share the next 5 ms.
-	if first, last := ends[0], ends[3]; first < 11*time.Millisecond || first > 13*time.Millisecond || ends[1] != last || last-first != 5*time.Millisecond {
+	if first, last := ends[0], ends[3]; first < 11*time.Millisecond || first > 13*time.Millisecond ||
+		ends[1] != last || last-first != 5*time.Millisecond {
 		t.Errorf("the syncs ended at %v", ends)
 	}
-	if nodes[2].Used() != 6*time.Millisecond {
-		t.Errorf("charged %v", nodes[2].Used())
+	if nodes[2].CPUTime() != 6*time.Millisecond {
+		t.Errorf("charged %v", nodes[2].CPUTime())
 	}
 	began := w.Sched.Elapsed()
 	nodes[0].Go("flush", func() {
@@ -342,14 +346,14 @@ func TestCrashOnASharedMachine(t *testing.T) {
 
 // TestLogNormal checks the median and the 90th percentile, and that a zero spread draws no random
 // number.
-func TestSpread(t *testing.T) {
+func TestLogNormal(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	rng := w.Stream("spread")
 	above, far := 0, 0
 	const draws = 20_000
 	for range draws {
-		switch d := Spread(rng, time.Millisecond, 0.5); {
+		switch d := LogNormal(rng, time.Millisecond, 0.5); {
 		case d > 1898*time.Microsecond: // exp(0.5*1.2816)
 			far++
 			above++
@@ -361,7 +365,7 @@ func TestSpread(t *testing.T) {
 		t.Errorf("of %d draws %d were above the median and %d above the 90th percentile", draws, above, far)
 	}
 	next := w.Stream("spread")
-	if Spread(next, time.Second, 0) != time.Second || next.Uint64() != w.Stream("spread").Uint64() {
+	if LogNormal(next, time.Second, 0) != time.Second || next.Uint64() != w.Stream("spread").Uint64() {
 		t.Error("a zero spread drew a random number or changed the duration")
 	}
 }
@@ -370,7 +374,7 @@ func TestSpread(t *testing.T) {
 func TestSpin(t *testing.T) {
 	for busy, want := range map[bool]time.Duration{false: 200 * time.Millisecond, true: 150 * time.Millisecond} {
 		p := newPair(t, 1)
-		p.w.Costs = &priced{serve: 100 * time.Millisecond, spin: 0.25}
+		p.w.Costs = &fixedCosts{serve: 100 * time.Millisecond, spin: 0.25}
 		if busy {
 			p.server.on = NewMachine(1)
 			p.server.on.Slack = 0.001 // keeps the core busy when the work ends
@@ -378,8 +382,9 @@ func TestSpin(t *testing.T) {
 		p.run(func(c client) {
 			before := p.w.Sched.Elapsed()
 			err := p.call(c, time.Minute)
-			if took := p.w.Sched.Elapsed() - before; err != nil || took.Truncate(10*time.Millisecond) != 150*time.Millisecond || p.server.Used() != want {
-				t.Errorf("busy %v: a call took %v, and %v of the server: %v", busy, took, p.server.Used(), err)
+			if took := p.w.Sched.Elapsed() - before; err != nil ||
+				took.Truncate(10*time.Millisecond) != 150*time.Millisecond || p.server.CPUTime() != want {
+				t.Errorf("busy %v: a call took %v, and %v of the server: %v", busy, took, p.server.CPUTime(), err)
 			}
 		})
 	}
@@ -401,7 +406,8 @@ func TestQueueSpread(t *testing.T) {
 		}
 		sum, last = sum+took, took
 	}
-	if mean := sum / pieces; overtaken < pieces/4 || mean.Round(100*time.Millisecond) != time.Second || n.Queue() != pieces*time.Millisecond {
+	if mean := sum / pieces; overtaken < pieces/4 || mean.Round(100*time.Millisecond) != time.Second ||
+		n.Queue() != pieces*time.Millisecond {
 		t.Errorf("%d overtook, the mean is %v, and the core is busy for %v", overtaken, mean, n.Queue())
 	}
 }
@@ -418,7 +424,7 @@ func TestCostOfNewFiles(t *testing.T) {
 			}
 		}
 	})
-	if err := w.Sched.Run(time.Second); err != nil || n.Used() != 2*time.Millisecond {
-		t.Errorf("two new files cost %v: %v", n.Used(), err)
+	if err := w.Sched.Run(time.Second); err != nil || n.CPUTime() != 2*time.Millisecond {
+		t.Errorf("two new files cost %v: %v", n.CPUTime(), err)
 	}
 }

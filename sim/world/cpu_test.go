@@ -21,8 +21,8 @@ func TestStreamMessagesTakeCores(t *testing.T) {
 		}
 		return cost
 	}
-	if p.server.Queue() != 0 || p.server.Used() != 0 || p.server.Cores() != defaultCores {
-		t.Errorf("at rest: a queue of %v, %v used, %d cores", p.server.Queue(), p.server.Used(), p.server.Cores())
+	if p.server.Queue() != 0 || p.server.CPUTime() != 0 || p.server.Cores() != defaultCores {
+		t.Errorf("at rest: a queue of %v, %v used, %d cores", p.server.Queue(), p.server.CPUTime(), p.server.Cores())
 	}
 	for i := range p.server.on.cores { // busy for a second
 		p.server.on.cores[i] = int64(time.Second)
@@ -41,11 +41,12 @@ func TestStreamMessagesTakeCores(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if at := p.w.Sched.Elapsed(); at < time.Second+messages*cost || at > time.Second+messages*cost+100*time.Millisecond {
+		if at := p.w.Sched.Elapsed(); at < time.Second+messages*cost ||
+			at > time.Second+messages*cost+100*time.Millisecond {
 			t.Errorf("%d messages were answered at %v", messages, at)
 		}
 	})
-	if used := p.server.Used(); used != messages*cost {
+	if used := p.server.CPUTime(); used != messages*cost {
 		t.Errorf("%v used, want %v", used, messages*cost)
 	}
 }
@@ -65,7 +66,7 @@ func TestRegistrationsCost(t *testing.T) {
 
 // TestCrashedServersAreCollected checks that a client's connection does not keep a crashed server's
 // services in memory.
-func TestDeadServersAreLetGo(t *testing.T) {
+func TestCrashedServersAreCollected(t *testing.T) {
 	p := newPair(t, 1)
 	var gone atomic.Bool
 	p.run(func(c testpb.TestServiceClient) {

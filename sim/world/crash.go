@@ -30,7 +30,10 @@ const tornBlock = 4096
 // crash replaces the disk's contents with a possible post-crash state.
 func (d *disk) crash() {
 	after := d.mem.Synced() // exactly the synced state
-	c := &crash{d: d, before: d.mem, after: after, luck: d.rng.IntN(101), asWas: map[string]bool{}, fresh: map[string]bool{}}
+	c := &crash{
+		d: d, before: d.mem, after: after, survivalPercent: d.rng.IntN(101), unchanged: map[string]bool{},
+		fresh: map[string]bool{},
+	}
 	c.syncDirectories(c.before, "") // changes what is synced, so it must come after the copy
 	c.durable = c.before.Synced()
 	c.rename(d.renames)
@@ -46,16 +49,16 @@ func (d *disk) crash() {
 // some crashes lose almost everything and some almost nothing. That finds more bugs than a fixed
 // rate.
 type crash struct {
-	d       *disk
-	before  *memfs.FS
-	durable *memfs.FS
-	after   *memfs.FS       // the result
-	luck    int             // percentage of unsynced changes that survive
-	asWas   map[string]bool // names involved in renames that were lost
-	fresh   map[string]bool // targets of surviving renames whose source name was not synced
+	d               *disk
+	before          *memfs.FS
+	durable         *memfs.FS
+	after           *memfs.FS       // the result
+	survivalPercent int             // percentage of unsynced changes that survive
+	unchanged       map[string]bool // names involved in renames that were lost
+	fresh           map[string]bool // targets of surviving renames whose source name was not synced
 }
 
-func (c *crash) lucky() bool { return c.d.rng.IntN(100) < c.luck }
+func (c *crash) survives() bool { return c.d.rng.IntN(100) < c.survivalPercent }
 
 // must panics on an error, which on an in-memory file system indicates a bug in this file.
 func (c *crash) must(err error) {
@@ -80,7 +83,7 @@ func (c *crash) syncDirectories(fs *memfs.FS, dir string) {
 // and entry later builds it from durable.
 func (c *crash) rename(all []renamed) {
 	happened, made := 0, map[string]bool{} // made holds names that were re-created since the last sync
-	for happened < len(all) && c.lucky() {
+	for happened < len(all) && c.survives() {
 		r := all[happened]
 		if r.from == "" {
 			made[r.to] = true
@@ -106,7 +109,7 @@ func (c *crash) rename(all []renamed) {
 	}
 	for _, r := range all[happened:] {
 		if r.from != "" {
-			c.asWas[r.from], c.asWas[r.to] = true, true
+			c.unchanged[r.from], c.unchanged[r.to] = true, true
 		}
 	}
 }
@@ -135,17 +138,17 @@ func (c *crash) directory(dir string) {
 		switch {
 		case c.fresh[path] && was:
 			c.entry(path, false)
-		case c.asWas[path]:
+		case c.unchanged[path]:
 		case !was: // its removal was not synced
-			if c.lucky() {
+			if c.survives() {
 				c.must(c.after.RemoveAll(path))
 			}
 		case is && c.replaced(path): // keep either the old or the new entry
-			if c.lucky() {
+			if c.survives() {
 				c.must(c.after.RemoveAll(path))
 				c.entry(path, false)
 			}
-		case is || c.lucky():
+		case is || c.survives():
 			c.entry(path, is)
 		}
 	}
@@ -187,16 +190,16 @@ func (c *crash) sync(f vfs.File, err error) {
 // block comes from one of them. Blocks past the synced length always come from the current content.
 func (c *crash) tear(old, now []byte) []byte {
 	length := len(old)
-	if grown := len(now) - len(old); grown > 0 && c.lucky() {
+	if grown := len(now) - len(old); grown > 0 && c.survives() {
 		length += c.d.rng.IntN(grown + 1)
-	} else if grown < 0 && c.lucky() {
+	} else if grown < 0 && c.survives() {
 		length = len(now)
 	}
 	out := make([]byte, length)
 	for from := 0; from < length; from += tornBlock {
 		to := min(from+tornBlock, length)
 		source := old
-		if from >= len(old) || same(old, now, from, to) || c.lucky() {
+		if from >= len(old) || same(old, now, from, to) || c.survives() {
 			source = now
 		}
 		copy(out[from:to], source[min(from, len(source)):min(to, len(source))])

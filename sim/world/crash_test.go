@@ -34,7 +34,7 @@ func (i *inode) tag(version uint32) []byte {
 }
 
 // nameState holds the files that a name has referred to since its directory was last synced.
-type place struct {
+type nameState struct {
 	synced  *inode // nil if the name did not exist
 	touched bool   // created, renamed or removed since then
 	since   []*inode
@@ -42,19 +42,22 @@ type place struct {
 
 // diskModel pairs a disk with its model.
 type diskModel struct {
-	t      *testing.T
-	fs     vfs.FS
-	rng    *rand.Rand
-	dirs   []string
-	files  map[string]*inode // the current files
-	places map[string]*place
-	ids    uint32
-	all    []*inode
-	log    []string
+	t     *testing.T
+	fs    vfs.FS
+	rng   *rand.Rand
+	dirs  []string
+	files map[string]*inode // the current files
+	names map[string]*nameState
+	ids   uint32
+	all   []*inode
+	log   []string
 }
 
 func newDiskModel(t *testing.T, fs vfs.FS, rng *rand.Rand) *diskModel {
-	m := &diskModel{t: t, fs: fs, rng: rng, dirs: []string{"", "d", "e", "d/s"}, files: map[string]*inode{}, places: map[string]*place{}}
+	m := &diskModel{
+		t: t, fs: fs, rng: rng, dirs: []string{"", "d", "e", "d/s"}, files: map[string]*inode{},
+		names: map[string]*nameState{},
+	}
 	for _, dir := range m.dirs[1:] {
 		m.must(fs.MkdirAll(dir, 0o755))
 	}
@@ -75,11 +78,11 @@ func (m *diskModel) note(format string, args ...any) {
 	m.log = append(m.log, fmt.Sprintf(format, args...))
 }
 
-func (m *diskModel) at(path string) *place {
-	if m.places[path] == nil {
-		m.places[path] = &place{}
+func (m *diskModel) at(path string) *nameState {
+	if m.names[path] == nil {
+		m.names[path] = &nameState{}
 	}
-	return m.places[path]
+	return m.names[path]
 }
 
 // touch records that a name now refers to another file, or to none.
@@ -117,9 +120,9 @@ func (m *diskModel) syncDir(dir string) {
 	m.must(err)
 	m.must(d.Sync())
 	m.must(d.Close())
-	for path, p := range m.places {
+	for path, p := range m.names {
 		if parent(path) == dir {
-			*p = place{synced: m.files[path]}
+			*p = nameState{synced: m.files[path]}
 		}
 	}
 	m.note("sync dir %q", dir)
@@ -197,13 +200,14 @@ type found struct {
 }
 
 // decode identifies a file after the crash. All its blocks must be intact and belong to one inode.
-func (m *diskModel) look(path string, data []byte) found {
+func (m *diskModel) decode(path string, data []byte) found {
 	f := found{length: len(data)}
 	for from := 0; from+blockFill <= len(data); from += tornBlock {
 		block := data[from:min(from+tornBlock, len(data))]
 		id, version := binary.BigEndian.Uint32(block), binary.BigEndian.Uint32(block[4:])
 		if id == 0 || int(id) > len(m.all) {
-			m.t.Fatalf("%s: block %d belongs to no file: %x\n%s", path, from/tornBlock, block[:8], strings.Join(m.log, "\n"))
+			m.t.Fatalf("%s: block %d belongs to no file: %x\n%s",
+				path, from/tornBlock, block[:8], strings.Join(m.log, "\n"))
 		}
 		owner := m.all[id-1]
 		if f.owner != nil && f.owner != owner {
@@ -231,8 +235,8 @@ func (m *diskModel) check(fs vfs.FS) (survivors int) {
 			if slices.Contains(m.dirs, path) {
 				continue
 			}
-			f := m.look(path, m.read(fs, path))
-			m.checkPlace(path, f)
+			f := m.decode(path, m.read(fs, path))
+			m.checkName(path, f)
 			if f.owner != nil {
 				names[f.owner] = path
 				survivors++
@@ -242,7 +246,7 @@ func (m *diskModel) check(fs vfs.FS) (survivors int) {
 	bad := func(format string, args ...any) {
 		m.t.Fatalf(format+"\n%s", append(args, strings.Join(m.log, "\n"))...)
 	}
-	for path, p := range m.places {
+	for path, p := range m.names {
 		if p.synced == nil || len(p.synced.synced) == 0 {
 			continue
 		}
@@ -266,7 +270,7 @@ func (m *diskModel) lives(i *inode) bool {
 }
 
 // checkName checks that a surviving file may have this name and these contents.
-func (m *diskModel) checkPlace(path string, f found) {
+func (m *diskModel) checkName(path string, f found) {
 	bad := func(format string, args ...any) {
 		m.t.Fatalf(path+": "+format+"\n%s", append(args, strings.Join(m.log, "\n"))...)
 	}
@@ -323,7 +327,8 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		n.Crash()
 		n.Restart()
 		if again := tree(m, n.FS()); !slices.Equal(again, before) {
-			t.Fatalf("seed %d: a second crash, with nothing written in between, changed the disk:\n%v\n%v", seed, before, again)
+			t.Fatalf("seed %d: a second crash, with nothing written in between, changed the disk:\n%v\n%v",
+				seed, before, again)
 		}
 		w.Close()
 	}
@@ -521,13 +526,13 @@ func TestTear(t *testing.T) {
 		for i := range now {
 			now[i] = 'n'
 		}
-		for _, luck := range []int{0, 50, 100} {
-			c := &crash{d: &disk{rng: rng}, luck: luck}
+		for _, survivalPercent := range []int{0, 50, 100} {
+			c := &crash{d: &disk{rng: rng}, survivalPercent: survivalPercent}
 			got := c.tear(old, now)
 			if len(got) < min(len(old), len(now)) || len(got) > max(len(old), len(now)) {
 				t.Fatalf("seed %d: length %d of %d and %d", seed, len(got), len(old), len(now))
 			}
-			if luck == 0 && string(got) != string(old) {
+			if survivalPercent == 0 && string(got) != string(old) {
 				t.Fatalf("seed %d: the file changed at a survival rate of 0", seed)
 			}
 			for i, b := range got {

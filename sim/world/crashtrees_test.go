@@ -45,7 +45,7 @@ func shuffleTrees(fs vfs.FS, rng *rand.Rand) {
 
 // TestCrashResultIsDurable checks that whatever survives one crash also survives the next, even
 // after directory renames.
-func TestWhatACrashLeavesLasts(t *testing.T) {
+func TestCrashResultIsDurable(t *testing.T) {
 	for seed := range uint64(200) {
 		w, rng := New(seed), rand.New(rand.NewPCG(seed, 8))
 		n := w.NewNode("n", NodeConfig{})
@@ -54,10 +54,10 @@ func TestWhatACrashLeavesLasts(t *testing.T) {
 			n.Restart()
 			return walk(n.FS(), "")
 		}
-		for life := range 3 {
+		for incarnation := range 3 {
 			shuffleTrees(n.FS(), rng)
 			if first, second := crashed(), crashed(); !slices.Equal(first, second) {
-				t.Fatalf("seed %d, incarnation %d: one crash left\n%v, the next\n%v", seed, life, first, second)
+				t.Fatalf("seed %d, incarnation %d: one crash left\n%v, the next\n%v", seed, incarnation, first, second)
 			}
 		}
 		w.Close()

@@ -15,13 +15,13 @@ import (
 // DiskConfig describes a disk's performance. Zero values select the defaults, which resemble a data
 // center NVMe disk.
 type DiskConfig struct {
-	Rate     float64       // bytes per second for reads and writes
-	ReadRate float64       // bytes per second for reads, such as from the page cache; 0 means Rate
-	Op       time.Duration // fixed time per read
-	Sync     time.Duration // fixed time per sync
-	CPU      DiskCPU
-	Together bool    // concurrent syncs share the fixed time, and only their bytes queue
-	Spread   float64 // standard deviation of the logarithm of sync times, with GroupCommit
+	Rate        float64       // bytes per second for reads and writes
+	ReadRate    float64       // bytes per second for reads, such as from the page cache; 0 means Rate
+	Op          time.Duration // fixed time per read
+	Sync        time.Duration // fixed time per sync
+	CPU         DiskCPU
+	GroupCommit bool    // concurrent syncs share the fixed time, and only their bytes queue
+	Spread      float64 // standard deviation of the logarithm of sync times, with GroupCommit
 }
 
 // withDefaults returns c with defaults for its zero fields.
@@ -70,7 +70,9 @@ type renamed struct{ from, to string }
 const maxRenames = 1000
 
 func newDisk(n *Node, cfg DiskConfig, shared bool) *disk {
-	d := &disk{w: n.w, n: n, shared: shared, cfg: cfg.withDefaults(), rng: n.w.stream("disk of " + n.name), mem: memfs.New()}
+	d := &disk{
+		w: n.w, n: n, shared: shared, cfg: cfg.withDefaults(), rng: n.w.stream("disk of " + n.name), mem: memfs.New(),
+	}
 	d.FS = d.mem
 	return d
 }
@@ -87,27 +89,28 @@ func (d *disk) use(fixed time.Duration, bytes int, rate float64) {
 // idle until then.
 func (d *disk) work(cpu time.Duration) {
 	if cpu > 0 {
-		d.w.Sched.Spend(max(cpu, d.n.core(d.w.Sched.Reached(), cpu)-d.ahead()))
+		d.w.Sched.Spend(max(cpu, d.n.core(d.w.Sched.EventTime(), cpu)-d.ahead()))
 	}
 }
 
 // ahead returns how far the running goroutine's local clock is ahead of the world's.
-func (d *disk) ahead() time.Duration { return d.w.Sched.Elapsed() - d.w.Sched.Reached() }
+func (d *disk) ahead() time.Duration { return d.w.Sched.Elapsed() - d.w.Sched.EventTime() }
 
 func (d *disk) written(n int) { d.work(d.cfg.CPU.KiB * time.Duration(n) / 1024) }
 
 // sync charges for syncing a handle's writes, and commits the affected renames.
 func (d *disk) sync(f *diskFile) {
 	d.work(d.cfg.CPU.Sync)
-	if d.cfg.Together {
+	if d.cfg.GroupCommit {
 		bytes := d.w.vary(time.Duration(d.faults.slowed(float64(f.unsynced)/d.cfg.Rate*1e9)), d.cfg.Spread)
-		d.w.Sched.Spend(max(bytes, d.n.on.disk(d.w.Sched.Reached(), bytes)-d.ahead()))
-		d.w.Sched.Spend(d.n.on.sync(d.w.Sched.Elapsed(), time.Duration(d.faults.slowed(float64(Spread(d.rng, d.cfg.Sync, d.cfg.Spread))))))
+		d.w.Sched.Spend(max(bytes, d.n.on.disk(d.w.Sched.EventTime(), bytes)-d.ahead()))
+		d.w.Sched.Spend(d.n.on.sync(d.w.Sched.Elapsed(),
+			time.Duration(d.faults.slowed(float64(LogNormal(d.rng, d.cfg.Sync, d.cfg.Spread))))))
 	} else {
 		d.use(d.cfg.Sync, f.unsynced, d.cfg.Rate)
 	}
 	f.unsynced = 0
-	f.confirm()
+	f.commitRenames()
 }
 
 // wrap adds costs and faults to an open file. Opening is free, because names are assumed to be
@@ -255,7 +258,7 @@ func (f *diskFile) Sync() error {
 // commitRenames handles the sync of a directory. If a pending rename involves the directory, all
 // pending renames are committed together with their directories, like one journal transaction.
 // Otherwise a file could be lost between two names.
-func (f *diskFile) confirm() {
+func (f *diskFile) commitRenames() {
 	d := f.d
 	here := func(r renamed) bool {
 		return d.parent(r.to) == *f.directory || r.from != "" && d.parent(r.from) == *f.directory

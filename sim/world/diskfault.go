@@ -26,9 +26,9 @@ type DiskFaults struct {
 // Check validates the faults and reports all errors at once.
 func (f DiskFaults) Check() error {
 	var err error
-	share := func(name string, value, most float64) {
-		if !(value >= 0 && value <= most) {
-			err = errors.Join(err, fmt.Errorf("%s: %v, want 0 to %v", name, value, most))
+	share := func(name string, value, limit float64) {
+		if !(value >= 0 && value <= limit) {
+			err = errors.Join(err, fmt.Errorf("%s: %v, want 0 to %v", name, value, limit))
 		}
 	}
 	share("read errors", f.ReadErrors, 1)
@@ -60,7 +60,7 @@ func (n *Node) SetDiskFaults(f DiskFaults) error {
 func (n *Node) DiskFaults() DiskFaults { return n.disk.faults.DiskFaults }
 
 // FlippedBits returns the number of bits that faults have flipped in reads and writes.
-func (n *Node) Rotten() uint64 { return n.disk.faults.rotten }
+func (n *Node) FlippedBits() uint64 { return n.disk.faults.flippedBits }
 
 // DiskHit describes one disk operation that a fault affected.
 type DiskHit struct {
@@ -75,9 +75,9 @@ func (n *Node) OnDiskHit(f func(DiskHit)) { n.disk.faults.onHit = f }
 // diskFaults is the fault state of one disk.
 type diskFaults struct {
 	DiskFaults
-	rng    *rand.Rand // nil until a fault is set
-	rotten uint64
-	onHit  func(DiskHit) // may be nil
+	rng         *rand.Rand // nil until a fault is set
+	flippedBits uint64
+	onHit       func(DiskHit) // may be nil
 }
 
 // sequential is the placeholder offset of Read and Write.
@@ -112,23 +112,25 @@ func (x *diskFaults) writing(p []byte, path string, offset int64) ([]byte, error
 	}
 	if x.RotWrites > 0 {
 		p = slices.Clone(p)
-		x.rot(p, path, offset, x.RotWrites)
+		x.flipBits(p, path, offset, x.RotWrites)
 	}
 	return p, nil
 }
 
 // read flips bits in data that was just read.
-func (x *diskFaults) read(p []byte, path string, offset int64) { x.rot(p, path, offset, x.RotReads) }
+func (x *diskFaults) read(p []byte, path string, offset int64) {
+	x.flipBits(p, path, offset, x.RotReads)
+}
 
 // flipBits flips on average perMiB bits per MiB of p, at exponentially distributed intervals.
-func (x *diskFaults) rot(p []byte, path string, offset int64, perMiB float64) {
+func (x *diskFaults) flipBits(p []byte, path string, offset int64, perMiB float64) {
 	if perMiB <= 0 {
 		return
 	}
 	gap := float64(8<<20) / perMiB
 	for bit := x.rng.ExpFloat64() * gap; bit < float64(len(p)*8); bit += 1 + x.rng.ExpFloat64()*gap {
 		p[int(bit)/8] ^= 1 << (int(bit) % 8)
-		x.rotten++
+		x.flippedBits++
 		h := DiskHit{Path: path, Offset: offset}
 		if offset != sequential {
 			h.Offset += int64(bit) / 8

@@ -19,19 +19,19 @@ import (
 )
 
 // diskTest is a node for testing disk faults.
-type bench struct {
+type diskTest struct {
 	t *testing.T
 	w *World
 	n *Node
 }
 
-func newBench(t *testing.T, seed uint64) *bench {
+func newDiskTest(t *testing.T, seed uint64) *diskTest {
 	w := New(seed)
 	t.Cleanup(w.Close)
-	return &bench{t, w, w.NewNode("n", NodeConfig{})}
+	return &diskTest{t, w, w.NewNode("n", NodeConfig{})}
 }
 
-func (b *bench) run(task func()) {
+func (b *diskTest) run(task func()) {
 	b.t.Helper()
 	ended := false
 	b.n.Go("test", func() { task(); ended = true; b.w.Sched.Stop() })
@@ -40,7 +40,7 @@ func (b *bench) run(task func()) {
 	}
 }
 
-func (b *bench) fault(f DiskFaults) {
+func (b *diskTest) fault(f DiskFaults) {
 	b.t.Helper()
 	if err := b.n.SetDiskFaults(f); err != nil {
 		b.t.Error(err)
@@ -48,7 +48,7 @@ func (b *bench) fault(f DiskFaults) {
 }
 
 // file creates and syncs a file with the given content.
-func (b *bench) file(name string, content []byte) vfs.File {
+func (b *diskTest) file(name string, content []byte) vfs.File {
 	b.t.Helper()
 	f, err := b.n.FS().Create(name, vfs.WriteCategoryUnspecified)
 	if err == nil {
@@ -68,7 +68,7 @@ func (b *bench) file(name string, content []byte) vfs.File {
 }
 
 // content returns a file's content, and checks that Read and ReadAt agree.
-func (b *bench) content(name string) []byte {
+func (b *diskTest) content(name string) []byte {
 	b.t.Helper()
 	f, err := b.n.FS().Open(name)
 	if err != nil {
@@ -76,7 +76,8 @@ func (b *bench) content(name string) []byte {
 	}
 	one, err := io.ReadAll(f)
 	other := make([]byte, len(one))
-	if _, atErr := f.ReadAt(other, 0); err != nil || atErr != nil && !errors.Is(atErr, io.EOF) || !bytes.Equal(one, other) {
+	if _, atErr := f.ReadAt(other, 0); err != nil || atErr != nil && !errors.Is(atErr, io.EOF) ||
+		!bytes.Equal(one, other) {
 		b.t.Errorf("%s: %v, %v, or the two ways of reading differ", name, err, atErr)
 	}
 	return one
@@ -107,15 +108,20 @@ func gaps(a, b []byte) (nearest, widest int) {
 }
 
 // TestInvalidDiskFaults checks that SetDiskFaults reports all errors and keeps the previous faults.
-func TestDiskFaultsThatCannotBe(t *testing.T) {
-	b := newBench(t, 1)
+func TestInvalidDiskFaults(t *testing.T) {
+	b := newDiskTest(t, 1)
 	b.fault(DiskFaults{Full: true})
-	wrong := DiskFaults{ReadErrors: -0.1, WriteErrors: 1.1, SyncErrors: math.NaN(), Slow: 0.5, RotReads: -1, RotWrites: 1<<20 + 1}
+	wrong := DiskFaults{
+		ReadErrors: -0.1, WriteErrors: 1.1, SyncErrors: math.NaN(), Slow: 0.5, RotReads: -1, RotWrites: 1<<20 + 1,
+	}
 	err := b.n.SetDiskFaults(wrong)
 	if err == nil {
 		t.Fatal("invalid faults were accepted")
 	}
-	for _, want := range []string{"node n", "read errors: -0.1", "write errors: 1.1", "sync errors: NaN", "slow by 0.5", "bits read wrong, a MiB: -1", "bits stored wrong"} {
+	for _, want := range []string{
+		"node n", "read errors: -0.1", "write errors: 1.1", "sync errors: NaN", "slow by 0.5",
+		"bits read wrong, a MiB: -1", "bits stored wrong",
+	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q does not contain %q", err, want)
 		}
@@ -125,8 +131,10 @@ func TestDiskFaultsThatCannotBe(t *testing.T) {
 			t.Errorf("Slow %v was accepted", slow)
 		}
 	}
-	most := DiskFaults{Full: true, ReadErrors: 1, WriteErrors: 1, SyncErrors: 1, Slow: 1e6, RotReads: 1 << 20, RotWrites: 1 << 20}
-	if err := errors.Join(most.Check(), DiskFaults{}.Check(), DiskFaults{Slow: 1}.Check()); err != nil {
+	limit := DiskFaults{
+		Full: true, ReadErrors: 1, WriteErrors: 1, SyncErrors: 1, Slow: 1e6, RotReads: 1 << 20, RotWrites: 1 << 20,
+	}
+	if err := errors.Join(limit.Check(), DiskFaults{}.Check(), DiskFaults{Slow: 1}.Check()); err != nil {
 		t.Error(err)
 	}
 	b.run(func() {
@@ -163,8 +171,8 @@ func TestDiskErrors(t *testing.T) {
 		{"sync", DiskFaults{SyncErrors: 1}, "sync, sync data", syscall.EIO},
 		{"none", DiskFaults{}, "", 0},
 	} {
-		for _, way := range slices.Sorted(maps.Keys(ways)) {
-			b := newBench(t, 1)
+		for _, link := range slices.Sorted(maps.Keys(ways)) {
+			b := newDiskTest(t, 1)
 			b.run(func() {
 				b.file("f", []byte("old")).Close()
 				f, err := b.n.FS().OpenReadWrite("f", vfs.WriteCategoryUnspecified)
@@ -172,21 +180,21 @@ func TestDiskErrors(t *testing.T) {
 					panic(err)
 				}
 				b.fault(fault.f)
-				err = ways[way](f)
-				if slices.Contains(strings.Split(fault.fails, ", "), way) {
+				err = ways[link](f)
+				if slices.Contains(strings.Split(fault.fails, ", "), link) {
 					if !errors.Is(err, fault.with) {
-						t.Errorf("%s with fault %s: %v, want %v", way, fault.name, err, fault.with)
+						t.Errorf("%s with fault %s: %v, want %v", link, fault.name, err, fault.with)
 					}
 				} else if err != nil {
-					t.Errorf("%s with fault %s: %v", way, fault.name, err)
+					t.Errorf("%s with fault %s: %v", link, fault.name, err)
 				}
 				b.fault(DiskFaults{})
 				want := "old"
-				if err == nil && strings.HasPrefix(way, "write") {
+				if err == nil && strings.HasPrefix(link, "write") {
 					want = "new"
 				}
 				if got := b.content("f"); string(got) != want {
-					t.Errorf("%s with fault %s left %q, want %q", way, fault.name, got, want)
+					t.Errorf("%s with fault %s left %q, want %q", link, fault.name, got, want)
 				}
 			})
 		}
@@ -198,7 +206,7 @@ func TestDiskErrors(t *testing.T) {
 func TestFailedSync(t *testing.T) {
 	lost := 0
 	for seed := range uint64(20) {
-		b := newBench(t, seed)
+		b := newDiskTest(t, seed)
 		var f vfs.File
 		write := func(text string) {
 			if _, err := f.WriteAt([]byte(text), 0); err != nil {
@@ -245,10 +253,10 @@ func TestFailedSync(t *testing.T) {
 
 // TestDiskErrorRates checks that failures occur at the configured rates and are determined by the
 // seed.
-func TestDiskChances(t *testing.T) {
+func TestDiskErrorRates(t *testing.T) {
 	const tries = 4000
 	draw := func(seed uint64) (failures string) {
-		b := newBench(t, seed)
+		b := newDiskTest(t, seed)
 		b.run(func() {
 			f := b.file("f", []byte("x"))
 			b.fault(DiskFaults{ReadErrors: 0.25, WriteErrors: 0.05, SyncErrors: 0.5})
@@ -292,7 +300,7 @@ func TestDiskChances(t *testing.T) {
 
 // TestSlowDisk checks that Slow multiplies the time of reads and syncs while it is set.
 func TestSlowDisk(t *testing.T) {
-	b := newBench(t, 1)
+	b := newDiskTest(t, 1)
 	b.n.disk.cfg = DiskConfig{Rate: 1e6, Op: time.Millisecond, Sync: 10 * time.Millisecond}
 	f := b.n.FS()
 	var times [3][]time.Duration
@@ -321,7 +329,8 @@ func TestSlowDisk(t *testing.T) {
 			return errors.Join(err, readErr)
 		})
 	}
-	if want := []time.Duration{60 * time.Millisecond, 21 * time.Millisecond}; !slices.Equal(times[0], want) || !slices.Equal(times[2], want) {
+	if want := []time.Duration{60 * time.Millisecond, 21 * time.Millisecond}; !slices.Equal(times[0], want) ||
+		!slices.Equal(times[2], want) {
 		t.Errorf("a disk without fault took %v, then %v, want %v", times[0], times[2], want)
 	}
 	if want := []time.Duration{480 * time.Millisecond, 168 * time.Millisecond}; !slices.Equal(times[1], want) {
@@ -331,9 +340,9 @@ func TestSlowDisk(t *testing.T) {
 
 // TestBitRot checks the rate and count of flipped bits, that read errors are transient and write
 // errors permanent, and that the caller's buffer is not modified.
-func TestRot(t *testing.T) {
+func TestBitRot(t *testing.T) {
 	const size, rate = 4 << 20, 300
-	b := newBench(t, 1)
+	b := newDiskTest(t, 1)
 	original := make([]byte, size)
 	source := rand.NewChaCha8([32]byte{})
 	_, _ = source.Read(original)
@@ -358,7 +367,7 @@ func TestRot(t *testing.T) {
 	b.run(func() {
 		b.file("f", slices.Clone(original)) // with -race, Pebble's file system may modify its argument
 		b.fault(DiskFaults{RotReads: rate})
-		one, counted := read("f"), b.n.Rotten()
+		one, counted := read("f"), b.n.FlippedBits()
 		near("read", flipped(original, one))
 		if nearest, widest := gaps(original, one); nearest > size/(rate*size>>20)/2 || widest < 2*size/(rate*size>>20) {
 			t.Errorf("flipped bits are too regular: %d to %d bytes apart", nearest, widest)
@@ -374,31 +383,31 @@ func TestRot(t *testing.T) {
 			t.Errorf("%v, %v, or a sequential read flipped no bits", err, readErr)
 		}
 		b.fault(DiskFaults{})
-		if before := b.n.Rotten(); !bytes.Equal(read("f"), original) || b.n.Rotten() != before {
+		if before := b.n.FlippedBits(); !bytes.Equal(read("f"), original) || b.n.FlippedBits() != before {
 			t.Error("read faults changed the stored data or continued after they were cleared")
 		}
 
 		b.fault(DiskFaults{RotWrites: rate})
-		counted = b.n.Rotten()
+		counted = b.n.FlippedBits()
 		b.file("g", given)
 		if !bytes.Equal(given, original) {
 			t.Error("the caller's buffer was modified")
 		}
 		stored := read("g")
 		near("stored", flipped(original, stored))
-		if !bytes.Equal(read("g"), stored) || int(b.n.Rotten()-counted) != flipped(original, stored) {
-			t.Errorf("the stored data changed, or %d bits were counted", b.n.Rotten()-counted)
+		if !bytes.Equal(read("g"), stored) || int(b.n.FlippedBits()-counted) != flipped(original, stored) {
+			t.Errorf("the stored data changed, or %d bits were counted", b.n.FlippedBits()-counted)
 		}
 	})
 }
 
 // TestBitRotCoversAllBits checks that every bit of a buffer can be flipped.
-func TestRotTouchesAllBits(t *testing.T) {
+func TestBitRotCoversAllBits(t *testing.T) {
 	x := diskFaults{rng: rand.New(rand.NewPCG(1, 1))}
 	var seen [16]byte
 	for range 2000 {
 		var p [16]byte
-		x.rot(p[:], "", 0, 1<<18)
+		x.flipBits(p[:], "", 0, 1<<18)
 		for i := range p {
 			seen[i] |= p[i]
 		}
@@ -410,7 +419,7 @@ func TestRotTouchesAllBits(t *testing.T) {
 
 // TestDiskFaultsAreIndependent checks that the random draws of disk faults do not affect crashes,
 // the node's random source or other disks.
-func TestDiskFaultsAreApart(t *testing.T) {
+func TestDiskFaultsAreIndependent(t *testing.T) {
 	outcome := func(seed uint64, f DiskFaults) string {
 		w := New(seed)
 		t.Cleanup(w.Close)

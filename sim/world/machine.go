@@ -66,7 +66,7 @@ func (m *Machine) sync(at, d time.Duration) time.Duration {
 
 // LogNormal returns a lognormal random duration with the given median. If spread is zero, it
 // returns the median without drawing from rng.
-func Spread(rng *rand.Rand, median time.Duration, spread float64) time.Duration {
+func LogNormal(rng *rand.Rand, median time.Duration, spread float64) time.Duration {
 	if spread <= 0 {
 		return median
 	}
@@ -74,7 +74,7 @@ func Spread(rng *rand.Rand, median time.Duration, spread float64) time.Duration 
 }
 
 // CPUTime returns the total CPU time charged to the node, across restarts.
-func (n *Node) Used() time.Duration { return n.used }
+func (n *Node) CPUTime() time.Duration { return n.used }
 
 // Flush queues d of work on the machine's disk and waits for it. It models writes outside the
 // node's file system, such as those of a local under store.

@@ -12,7 +12,7 @@ import (
 
 // TestComputeCanceled checks that Compute honors its context, that the core stays reserved
 // afterwards, and that zero work takes no time.
-func TestComputeEnds(t *testing.T) {
+func TestComputeCanceled(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	n := w.NewNode("n", NodeConfig{Cores: 1})
@@ -22,7 +22,8 @@ func TestComputeEnds(t *testing.T) {
 		}
 		ctx, cancel := n.WithTimeout(background, time.Second)
 		defer cancel()
-		if err := n.Compute(ctx, time.Minute); !errors.Is(err, context.DeadlineExceeded) || w.Sched.Elapsed() != time.Second {
+		if err := n.Compute(ctx, time.Minute); !errors.Is(err, context.DeadlineExceeded) ||
+			w.Sched.Elapsed() != time.Second {
 			t.Errorf("%v at %v", err, w.Sched.Elapsed())
 		}
 		if err := n.Compute(ctx, 0); !errors.Is(err, context.DeadlineExceeded) {
@@ -35,7 +36,8 @@ func TestComputeEnds(t *testing.T) {
 	if err := w.Sched.Run(time.Hour); err != nil {
 		t.Error(err)
 	}
-	if d := DefaultCPU("/forebay.v1.Files/Stat", 10_240) - DefaultCPU("/forebay.v1.Files/Stat", 0); d != 10*perKiloByte {
+	if d := DefaultCPU("/forebay.v1.Files/Stat", 10_240) - DefaultCPU("/forebay.v1.Files/Stat",
+		0); d != 10*perKiloByte {
 		t.Errorf("10 KiB cost %v", d)
 	}
 	if DefaultCPU(blockStreams+"Heartbeat", 0) != heartbeatCost {
@@ -51,7 +53,8 @@ func TestSkew(t *testing.T) {
 		p.server.SetSkew(skew)
 		p.echo.delay = time.Minute
 		p.run(func(c client) {
-			if err := p.call(c, 10*time.Second); status.Code(err) != codes.DeadlineExceeded || p.w.Sched.Elapsed() != 10*time.Second {
+			if err := p.call(c, 10*time.Second); status.Code(err) != codes.DeadlineExceeded ||
+				p.w.Sched.Elapsed() != 10*time.Second {
 				t.Errorf("skew %v: %v at %v", skew, err, p.w.Sched.Elapsed())
 			}
 			_ = p.client.Sleep(background, time.Second)
@@ -108,7 +111,7 @@ func TestHistoriesUnderFaults(t *testing.T) {
 
 // TestRandomSources checks that a node's random source is independent of other activity and changes
 // on restart.
-func TestStreamsOfRandomness(t *testing.T) {
+func TestRandomSources(t *testing.T) {
 	draw := func(bother func(w *World)) (node, next uint64) {
 		w := New(9)
 		defer w.Close()
@@ -123,7 +126,7 @@ func TestStreamsOfRandomness(t *testing.T) {
 	three, four := draw(func(w *World) {
 		m := w.NewNode("m", NodeConfig{})
 		m.Rand().Uint64()
-		w.Net.Post(m, m, "x", 1, func() {})
+		w.Net.SendDatagram(m, m, "x", 1, func() {})
 		_ = w.Net.latency(m.nic, m.nic)
 	})
 	if one != three || two != four || one == two {
@@ -132,7 +135,7 @@ func TestStreamsOfRandomness(t *testing.T) {
 }
 
 // TestRestartWhileAlive checks that restarting a running node panics and that Crash is idempotent.
-func TestRestartOfTheLiving(t *testing.T) {
+func TestRestartWhileAlive(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	n := w.NewNode("n", NodeConfig{Zone: "z"})

@@ -31,7 +31,7 @@ func (w *World) codecFor(opts []grpc.CallOption) (codec, error) {
 	if c == nil {
 		return codec{}, status.Errorf(codes.Internal, "no codec %q is registered", name)
 	}
-	return codec{c, w.Copies}, nil
+	return codec{c, w.CopyMessages}, nil
 }
 
 // frame is a message in flight. The code that dequeues or drops it must free its buffers.
@@ -51,14 +51,14 @@ func (c codec) encode(m any) (frame, error) {
 }
 
 // zeroCopyBytes is the minimum size of a response that is passed by reference.
-const handOverBytes = 32 << 10
+const zeroCopyBytes = 32 << 10
 
 // encodeResponse is like encode, but passes large responses by reference while still charging for
 // their size. Otherwise 30,000 clients that each list 3,000 workers would copy 11 GB. Neither
 // servers nor clients modify such responses.
-func (c codec) answer(m any) (frame, error) {
+func (c codec) encodeResponse(m any) (frame, error) {
 	if whole, ok := m.(proto.Message); ok && !c.copies && c.Name() == protocodec.Name {
-		if size := (proto.MarshalOptions{UseCachedSize: true}).Size(whole); size >= handOverBytes {
+		if size := (proto.MarshalOptions{UseCachedSize: true}).Size(whole); size >= zeroCopyBytes {
 			return frame{whole: whole, size: size + frameBytes}, nil
 		}
 	}

@@ -1,6 +1,7 @@
 package world
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"time"
 )
@@ -13,14 +14,16 @@ type Topology struct {
 }
 
 // DefaultTopology resembles a data center.
-var DefaultTopology = Topology{Rack: 25 * time.Microsecond, Zone: 60 * time.Microsecond, Far: 400 * time.Microsecond, Jitter: 0.2}
+var DefaultTopology = Topology{
+	Rack: 25 * time.Microsecond, Zone: 60 * time.Microsecond, Far: 400 * time.Microsecond, Jitter: 0.2,
+}
 
 // TCP retransmission delays and the gRPC keepalive timeout. They match host.Real, because
 // production timeouts interact with them.
 const (
-	firstRetransmit = 200 * time.Millisecond
-	maxRetransmit   = 5 * time.Second
-	brokenAfter     = 15 * time.Second
+	firstRetransmit  = 200 * time.Millisecond
+	maxRetransmit    = 5 * time.Second
+	keepaliveTimeout = 15 * time.Second
 )
 
 // nic is a node's network interface, with one queue in each direction. A crash does not clear the
@@ -63,25 +66,25 @@ func newNet(w *World) *Net {
 // break if the cut lasts for the keepalive timeout, even when they are idle. Cutting a link that is
 // already cut has no effect.
 func (n *Net) Cut(from, to string) {
-	way := [2]string{from, to}
-	if n.cut[way] != 0 {
+	link := [2]string{from, to}
+	if n.cut[link] != 0 {
 		return
 	}
 	n.notePartition([]string{from}, []string{to}, "cannot send to")
-	n.stop(way)
+	n.cutLink(link)
 }
 
 // cutLink cuts a link that is not yet cut, and starts its keepalive timer.
-func (n *Net) stop(way [2]string) {
+func (n *Net) cutLink(link [2]string) {
 	n.cuts++
 	mark := n.cuts
-	n.cut[way] = mark
-	n.w.Sched.After(brokenAfter, func() {
-		if n.cut[way] != mark {
+	n.cut[link] = mark
+	n.w.Sched.After(keepaliveTimeout, func() {
+		if n.cut[link] != mark {
 			return
 		}
-		for _, s := range n.between(way[0], way[1]) {
-			s.broke("the peer was unreachable for 15 s")
+		for _, s := range n.between(link[0], link[1]) {
+			s.abort("the peer was unreachable for 15 s")
 		}
 	})
 }
@@ -108,9 +111,9 @@ func (n *Net) Partition(a, b []string) {
 	n.notePartition(a, b, "is partitioned from")
 	for _, x := range a {
 		for _, y := range b {
-			for _, way := range [][2]string{{x, y}, {y, x}} {
-				if n.cut[way] == 0 {
-					n.stop(way)
+			for _, link := range [][2]string{{x, y}, {y, x}} {
+				if n.cut[link] == 0 {
+					n.cutLink(link)
 				}
 			}
 		}
@@ -155,11 +158,11 @@ func (n *Net) latency(from, to *nic) time.Duration {
 type pipe struct {
 	net         *Net
 	from, to    *nic
-	first, last *parcel // queue of undelivered messages
-	unsent      *parcel // first message that the NICs have not fully accepted
+	first, last *packet // queue of undelivered messages
+	unsent      *packet // first message that the NICs have not fully accepted
 	passed      int64   // when the accepted bytes will have passed the NICs
 	credit      int32   // bytes left in the current quantum
-	tries       int16   // retransmissions of the first message
+	retransmits int16   // retransmissions of the first message
 	closed      bool    // messages in flight are dropped
 }
 
@@ -167,18 +170,18 @@ type pipe struct {
 // Linux's segmentation offload size.
 const quantum = 64 << 10
 
-type parcel struct {
+type packet struct {
 	left   int // bytes that the NICs have not accepted
 	at     int64
 	arrive func()
-	next   *parcel
+	next   *packet
 }
 
 // send transmits size bytes and then calls arrive from a timer callback, so arrive must not block.
 // send never blocks or fails; session.fail reports broken connections.
 func (p *pipe) send(size int, arrive func()) {
 	p.net.count(size)
-	sent := &parcel{left: size, arrive: arrive}
+	sent := &packet{left: size, arrive: arrive}
 	if p.first == nil {
 		p.first = sent
 	} else {
@@ -236,11 +239,11 @@ func (p *pipe) arrived() {
 	}
 	now := int64(p.net.w.Sched.Elapsed())
 	if p.net.isCut(p.from, p.to) {
-		p.tries = min(p.tries+1, 10)
-		p.wait(now + int64(min(firstRetransmit<<p.tries, maxRetransmit)))
+		p.retransmits = min(p.retransmits+1, 10)
+		p.wait(now + int64(min(firstRetransmit<<p.retransmits, maxRetransmit)))
 		return
 	}
-	p.tries = 0
+	p.retransmits = 0
 	first := p.first
 	if p.first = first.next; p.first == nil {
 		p.last = nil
@@ -274,4 +277,54 @@ func occupy(free *int64, at int64, size int, rate float64) int64 {
 	}
 	*free = max(*free, at) + int64(float64(size)/rate*1e9)
 	return *free
+}
+
+// SendDatagram sends a connectionless message of size bytes, and runs arrive in a new goroutine on
+// the receiver. Datagrams may be reordered but are never duplicated.
+//
+// A datagram is dropped if the sender has already crashed, with probability Loss, if the link is
+// cut when it arrives, or if the receiver has crashed since it was sent.
+func (n *Net) SendDatagram(from, to *Node, name string, size int, arrive func()) {
+	if !from.Alive() {
+		return
+	}
+	start := int64(n.w.Sched.Elapsed())
+	n.count(size)
+	at := n.carry(from.nic, to.nic, size) + int64(n.latency(from.nic, to.nic))
+	// There is no retransmission, so that the journal's own retries are exercised.
+	if n.Loss > 0 && n.rng.Float64() < n.Loss {
+		return
+	}
+	incarnation := to.incarnation
+	n.w.Sched.After(time.Duration(at-start), func() {
+		if to.incarnation == incarnation && to.Alive() && !n.isCut(from.nic, to.nic) {
+			to.Go(name, arrive)
+		}
+	})
+}
+
+// ReserveNIC queues size bytes on the node's NIC, outbound or inbound, and returns the time until
+// they have passed. It is for traffic with something outside Net, such as the under store. It does
+// not block or count a message.
+func (n *Node) ReserveNIC(size int, out bool) time.Duration {
+	free := &n.nic.receiveFree
+	if out {
+		free = &n.nic.sendFree
+	}
+	now := int64(n.w.Sched.Elapsed())
+	return time.Duration(occupy(free, now, size, n.nic.rate) - now)
+}
+
+// NICRate returns the NIC's bandwidth in bytes per second in each direction. A negative rate means
+// unlimited.
+func (n *Node) NICRate() float64 { return n.nic.rate }
+
+// SetNICRate changes the NIC's bandwidth for data that is not yet queued. It panics on zero; use
+// Net.Cut instead.
+func (n *Node) SetNICRate(bytesPerSecond float64) {
+	if bytesPerSecond == 0 {
+		panic(fmt.Sprintf("world: node %q with a NIC rate of 0: cut the network instead", n.name))
+	}
+	n.nic.rate = bytesPerSecond
+	n.w.Note(n.name, "nic", fmt.Sprintf("NIC rate is %.3g bytes per second", bytesPerSecond))
 }

@@ -37,7 +37,9 @@ func (p *pair) open(ctx context.Context, c client) duplex {
 
 // handle replaces the handler of a streaming method.
 func (p *pair) handle(name string, handler grpc.StreamHandler) {
-	p.server.servers["server:1"].methods["/grpc.testing.TestService/"+name] = &method{stream: &grpc.StreamDesc{Handler: handler}}
+	p.server.servers["server:1"].methods["/grpc.testing.TestService/"+name] = &method{
+		stream: &grpc.StreamDesc{Handler: handler},
+	}
 }
 
 // steady sets a constant latency of one millisecond.
@@ -46,7 +48,7 @@ func (p *pair) steady() {
 }
 
 // checkIdle checks that no handlers or connections are left.
-func (p *pair) quiet() {
+func (p *pair) checkIdle() {
 	p.t.Helper()
 	for addr, s := range p.server.servers {
 		if len(s.open) > 0 {
@@ -114,7 +116,7 @@ func TestPipesUnderCuts(t *testing.T) {
 
 // TestKeepaliveRestartsWithCut checks that the keepalive timeout counts from the start of the
 // current cut, and breaks only the affected connections.
-func TestCutsAreCounted(t *testing.T) {
+func TestKeepaliveRestartsWithCut(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()
 	third := p.w.NewNode("third", NodeConfig{})
@@ -129,7 +131,8 @@ func TestCutsAreCounted(t *testing.T) {
 		at(12*time.Second, func() { p.w.Net.Heal("client", "server") })
 		at(13*time.Second, func() { p.w.Net.Cut("client", "server") })
 		_, err := stream.Recv()
-		if took := p.w.Sched.Elapsed() - began; status.Code(err) != codes.Unavailable || took != 13*time.Second+brokenAfter {
+		if took := p.w.Sched.Elapsed() - began; status.Code(err) != codes.Unavailable ||
+			took != 13*time.Second+keepaliveTimeout {
 			t.Errorf("%v after %v", err, took)
 		}
 		if bystander.Send(&testpb.StreamingOutputCallRequest{Payload: payload(1)}) != nil {
@@ -226,7 +229,8 @@ func TestTopology(t *testing.T) {
 	top := Topology{Rack: 100 * time.Microsecond, Zone: 300 * time.Microsecond, Far: time.Millisecond}
 	w.Net.Topology = top
 	at := func(name, rack, zone string) *nic { return w.NewNode(name, NodeConfig{Rack: rack, Zone: zone}).nic }
-	here, near, zone, far, twin := at("here", "r1", "z1"), at("near", "r1", "z1"), at("zone", "r2", "z1"), at("far", "r3", "z2"), at("twin", "r1", "z2")
+	here, near, zone, far, twin := at("here", "r1", "z1"), at("near", "r1", "z1"), at("zone", "r2", "z1"),
+		at("far", "r3", "z2"), at("twin", "r1", "z2")
 	for _, c := range []struct {
 		to   *nic
 		want time.Duration
@@ -267,7 +271,7 @@ func TestTopology(t *testing.T) {
 
 // TestNICSharing checks that flows share the sender's and the receiver's NIC, that the two
 // directions are independent, and that loopback and unlimited NICs take no time.
-func TestSharingOfCards(t *testing.T) {
+func TestNICSharing(t *testing.T) {
 	const mb = 1_000_000
 	for _, c := range []struct {
 		name  string
@@ -310,7 +314,7 @@ func TestSharingOfCards(t *testing.T) {
 }
 
 // TestSlowLinkIsIsolated checks that a slow link to a node does not delay other links to it.
-func TestSlowWayHoldsNobodyElse(t *testing.T) {
+func TestSlowLinkIsIsolated(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	a, b, c := w.NewNode("a", NodeConfig{}), w.NewNode("b", NodeConfig{}), w.NewNode("c", NodeConfig{})
@@ -321,15 +325,15 @@ func TestSlowWayHoldsNobodyElse(t *testing.T) {
 		return 1
 	}
 	var slow, quick time.Duration
-	w.Net.Post(b, a, "slow", 1000, func() { slow = w.Sched.Elapsed() })
-	w.Net.Post(c, a, "quick", 1000, func() { quick = w.Sched.Elapsed() })
+	w.Net.SendDatagram(b, a, "slow", 1000, func() { slow = w.Sched.Elapsed() })
+	w.Net.SendDatagram(c, a, "quick", 1000, func() { quick = w.Sched.Elapsed() })
 	if err := w.Sched.Run(time.Hour); err != nil || slow < 10*time.Second || quick > time.Millisecond || quick == 0 {
 		t.Errorf("%v; the slow message took %v, the other %v", err, slow, quick)
 	}
 }
 
 // TestSendDatagram checks the conditions under which a datagram is delivered or dropped.
-func TestPost(t *testing.T) {
+func TestSendDatagram(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		setup func(w *World, a, b *Node)
@@ -343,7 +347,9 @@ func TestPost(t *testing.T) {
 			w.Net.Cut("a", "b")
 			w.Sched.After(time.Microsecond, w.Net.HealAll)
 		}, 1},
-		{"cut when it arrives", func(w *World, _, _ *Node) { w.Sched.After(time.Microsecond, func() { w.Net.Cut("a", "b") }) }, 0},
+		{"cut when it arrives", func(w *World, _, _ *Node) {
+			w.Sched.After(time.Microsecond, func() { w.Net.Cut("a", "b") })
+		}, 0},
 		{"the sender is dead", func(_ *World, a, _ *Node) { a.Crash() }, 0},
 		{"the sender dies after it left", func(w *World, a, _ *Node) { w.Sched.After(time.Microsecond, a.Crash) }, 1},
 		{"the receiver is dead", func(_ *World, _, b *Node) { b.Crash() }, 0},
@@ -355,7 +361,7 @@ func TestPost(t *testing.T) {
 		a, b := w.NewNode("a", NodeConfig{}), w.NewNode("b", NodeConfig{})
 		arrived := 0
 		c.setup(w, a, b)
-		w.Net.Post(a, b, "letter", 100, func() {
+		w.Net.SendDatagram(a, b, "letter", 100, func() {
 			arrived++
 			if err := b.Sleep(background, time.Second); err != nil {
 				// Arrive runs in a goroutine, so it may block.
@@ -374,21 +380,21 @@ func TestPost(t *testing.T) {
 
 // TestDatagramsReorder checks that datagrams can be reordered, are lost at the configured rate, and
 // use NIC bandwidth.
-func TestPostsOvertake(t *testing.T) {
+func TestDatagramsReorder(t *testing.T) {
 	w := New(1)
 	defer w.Close()
 	a, b := w.NewNode("a", NodeConfig{NIC: 1e9}), w.NewNode("b", NodeConfig{NIC: 1e9})
 	w.Net.Topology = Topology{Rack: time.Millisecond, Jitter: 1}
 	var got []int
 	for i := range 1000 {
-		w.Net.Post(a, b, "letter", 10, func() { got = append(got, i) })
+		w.Net.SendDatagram(a, b, "letter", 10, func() { got = append(got, i) })
 	}
 	if err := w.Sched.Run(time.Minute); err != nil || len(got) != 1000 || slices.IsSorted(got) {
 		t.Errorf("%v; %d arrived, in order %v", err, len(got), slices.IsSorted(got))
 	}
 	w.Net.Loss, got = 0.5, nil
 	for i := range 1000 {
-		w.Net.Post(a, b, "letter", 10, func() { got = append(got, i) })
+		w.Net.SendDatagram(a, b, "letter", 10, func() { got = append(got, i) })
 	}
 	if err := w.Sched.Run(2 * time.Minute); err != nil || len(got) < 400 || len(got) > 600 {
 		t.Errorf("%v; %d of 1000 arrived at 50%% loss", err, len(got))
@@ -396,7 +402,7 @@ func TestPostsOvertake(t *testing.T) {
 	w.Net.Loss, w.Net.Topology = 0, Topology{}
 	var took time.Duration
 	began := w.Sched.Elapsed()
-	w.Net.Post(a, b, "parcel", 50_000_000, func() { took = w.Sched.Elapsed() - began })
+	w.Net.SendDatagram(a, b, "parcel", 50_000_000, func() { took = w.Sched.Elapsed() - began })
 	if err := w.Sched.Run(time.Hour); err != nil || took != 50*time.Millisecond {
 		t.Errorf("%v; 50 MB took %v, want 50 ms", err, took)
 	}

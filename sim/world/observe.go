@@ -24,7 +24,7 @@ const (
 	CallBegan Step = iota
 	CallSent
 	CallArrived
-	CallTook
+	CallReceived
 	CallAnswered
 	CallEnded
 )
@@ -69,7 +69,7 @@ func (k *call) message(step Step, atServer bool, m any, err error) {
 }
 
 // observeDialFailure reports the start and end of a call that could not connect.
-func (c *conn) unreached(method string, since time.Duration, err error) {
+func (c *conn) observeDialFailure(method string, since time.Duration, err error) {
 	w := c.node.w
 	if w.observer == nil {
 		return
@@ -82,19 +82,19 @@ func (c *conn) unreached(method string, since time.Duration, err error) {
 }
 
 // maxNoted limits the node names per note and the notes per partition.
-const mostNoted = 8
+const maxNoted = 8
 
 // notePartition reports a change in the connectivity between the nodes of a and b.
 func (n *Net) notePartition(a, b []string, what string) {
 	if n.w.observer == nil {
 		return
 	}
-	others := strings.Join(b[:min(len(b), mostNoted)], ", ")
-	if more := len(b) - mostNoted; more > 0 {
+	others := strings.Join(b[:min(len(b), maxNoted)], ", ")
+	if more := len(b) - maxNoted; more > 0 {
 		others += fmt.Sprintf(" and %d more", more)
 	}
 	for i, node := range a {
-		if more := len(a) - mostNoted; i == mostNoted-1 && more > 0 {
+		if more := len(a) - maxNoted; i == maxNoted-1 && more > 0 {
 			n.w.Note(node, "network", fmt.Sprintf("%s %s, as are %d more nodes", what, others, more))
 			return
 		}

@@ -14,13 +14,16 @@ import (
 
 // listener is an Observer that records events as text.
 type listener struct {
-	w    *World
-	told []string
-	id   map[uint64]bool
+	w      *World
+	events []string
+	id     map[uint64]bool
 }
 
 func (l *listener) Call(s CallStep) {
-	names := map[Step]string{CallBegan: "began", CallSent: "sent", CallArrived: "arrived", CallTook: "took", CallAnswered: "answered", CallEnded: "ended"}
+	names := map[Step]string{
+		CallBegan: "began", CallSent: "sent", CallArrived: "arrived", CallReceived: "took", CallAnswered: "answered",
+		CallEnded: "ended",
+	}
 	at := s.From
 	if s.AtServer {
 		at = s.To
@@ -40,20 +43,20 @@ func (l *listener) Call(s CallStep) {
 		text += ", " + status.Code(s.Err).String()
 	}
 	l.id[s.ID] = true
-	l.told = append(l.told, text)
+	l.events = append(l.events, text)
 }
 
 func (l *listener) Note(node, kind, text string) {
-	l.told = append(l.told, kind+" "+node+" "+text)
+	l.events = append(l.events, kind+" "+node+" "+text)
 }
 
 // observed runs task on the client and returns the observed events and the number of calls.
-func observed(t *testing.T, task func(p *pair, c testpb.TestServiceClient)) (told []string, calls int) {
+func observed(t *testing.T, task func(p *pair, c testpb.TestServiceClient)) (events []string, calls int) {
 	p := newPair(t, 1)
 	l := &listener{w: p.w, id: map[uint64]bool{}}
 	p.w.Observe(l)
 	p.run(func(c testpb.TestServiceClient) { task(p, c) })
-	return l.told, len(l.id)
+	return l.events, len(l.id)
 }
 
 // TestObserver checks the order of the steps of unary and streaming calls at both endpoints.
@@ -68,27 +71,42 @@ func TestObserver(t *testing.T) {
 			ctx, cancel := p.client.WithTimeout(background, time.Second)
 			defer cancel()
 			_, _ = c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(5)})
-		}, []string{"began at client", "sent at client, 5 bytes", "arrived at server", "took at server, 5 bytes", "answered at server", "ended at client, 5 bytes back"}, 1},
+		}, []string{
+			"began at client", "sent at client, 5 bytes", "arrived at server", "took at server, 5 bytes",
+			"answered at server", "ended at client, 5 bytes back",
+		}, 1},
 		{"refused by the handler", func(p *pair, c testpb.TestServiceClient) {
 			_, _ = c.UnaryCall(background, &testpb.SimpleRequest{}) // it has no deadline
-		}, []string{"began at client", "sent at client, 0 bytes", "arrived at server", "answered at server, InvalidArgument", "ended at client, InvalidArgument"}, 1},
+		}, []string{
+			"began at client", "sent at client, 0 bytes", "arrived at server", "answered at server, InvalidArgument",
+			"ended at client, InvalidArgument",
+		}, 1},
 		{"given up", func(p *pair, c testpb.TestServiceClient) {
 			p.echo.delay = time.Minute
 			_ = p.call(c, time.Second)
 			_ = p.client.Sleep(background, time.Second)
-		}, []string{"began at client", "sent at client, 10 bytes", "arrived at server", "took at server, 10 bytes", "ended at client, DeadlineExceeded", "answered at server, Canceled"}, 1},
+		}, []string{
+			"began at client", "sent at client, 10 bytes", "arrived at server", "took at server, 10 bytes",
+			"ended at client, DeadlineExceeded", "answered at server, Canceled",
+		}, 1},
 		{"no server after a restart", func(p *pair, c testpb.TestServiceClient) {
 			p.w.Sched.After(0, func() { p.server.Crash(); p.server.Restart() })
 			_ = p.client.Sleep(background, time.Millisecond)
 			_ = p.call(c, time.Second)
-		}, []string{"process server crashes", "process server restarts, incarnation 2", "began at client", "ended at client, Unavailable"}, 1},
+		}, []string{
+			"process server crashes", "process server restarts, incarnation 2", "began at client",
+			"ended at client, Unavailable",
+		}, 1},
 		{"a stream", func(p *pair, c testpb.TestServiceClient) {
 			s, _ := c.FullDuplexCall(background)
 			_ = s.Send(&testpb.StreamingOutputCallRequest{Payload: payload(3)})
 			_, _ = s.Recv()
 			_ = s.CloseSend()
 			_, _ = s.Recv()
-		}, []string{"began at client", "sent at client, 3 bytes", "arrived at server", "took at server, 3 bytes", "sent at server, 3 bytes back", "took at client, 3 bytes back", "answered at server", "ended at client"}, 1},
+		}, []string{
+			"began at client", "sent at client, 3 bytes", "arrived at server", "took at server, 3 bytes",
+			"sent at server, 3 bytes back", "took at client, 3 bytes back", "answered at server", "ended at client",
+		}, 1},
 		{"paused", func(p *pair, _ testpb.TestServiceClient) {
 			p.server.Pause()
 			p.server.Pause()
@@ -138,7 +156,7 @@ func TestNotes(t *testing.T) {
 	_ = n.SetDiskFaults(DiskFaults{Full: true, ReadErrors: 0.1, Slow: 2, RotWrites: 3})
 	_ = n.SetDiskFaults(DiskFaults{ReadErrors: 9})
 	_ = n.SetDiskFaults(DiskFaults{})
-	n.SetCardRate(2e6)
+	n.SetNICRate(2e6)
 	w.Net.Cut("n0", "n1")
 	w.Net.Cut("n0", "n1")
 	w.Net.Heal("n0", "n1")
@@ -154,13 +172,14 @@ func TestNotes(t *testing.T) {
 		"network n0 is partitioned from n1, n2",
 		"network n0 is reconnected to n1, n2",
 	}
-	if !slices.Equal(l.told, want) {
-		t.Errorf("told\n%q\nwant\n%q", l.told, want)
+	if !slices.Equal(l.events, want) {
+		t.Errorf("told\n%q\nwant\n%q", l.events, want)
 	}
-	l.told = nil
+	l.events = nil
 	w.Net.Partition(names, names[:9])
-	if len(l.told) != 8 || l.told[0] != "network n0 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more" ||
-		l.told[7] != "network n7 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more, as are 4 more nodes" {
-		t.Errorf("told %q", l.told)
+	if len(l.events) != 8 ||
+		l.events[0] != "network n0 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more" ||
+		l.events[7] != "network n7 is partitioned from n0, n1, n2, n3, n4, n5, n6, n7 and 1 more, as are 4 more nodes" {
+		t.Errorf("told %q", l.events)
 	}
 }

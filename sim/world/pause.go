@@ -12,7 +12,7 @@ func (n *Node) Pause() {
 	if n.Alive() && !n.Paused() {
 		n.group.Pause()
 		n.w.Note(n.name, "process", "is paused")
-		n.unanswered(n.group.Resumes())
+		n.scheduleKeepalive(n.group.Resumes())
 	}
 }
 
@@ -29,17 +29,17 @@ func (n *Node) Paused() bool { return n.group.Paused() }
 
 // scheduleKeepalive periodically breaks the connections of a process for as long as it stays
 // paused.
-func (n *Node) unanswered(resumes int) {
+func (n *Node) scheduleKeepalive(resumes int) {
 	group := n.group
-	n.w.Sched.After(brokenAfter, func() {
+	n.w.Sched.After(keepaliveTimeout, func() {
 		if !group.Paused() || group.Resumes() != resumes {
 			return
 		}
 		for _, x := range slices.Clone(n.w.Net.sessions) {
 			if (x.client == n) != (x.server.node == n) { // a loopback connection is paused at both ends
-				x.broke("the peer did not respond for 15 s")
+				x.abort("the peer did not respond for 15 s")
 			}
 		}
-		n.unanswered(resumes)
+		n.scheduleKeepalive(resumes)
 	})
 }

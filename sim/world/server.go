@@ -63,7 +63,8 @@ func (n *Node) Listen(addr string) (host.Server, error) {
 // check the type of impl.
 func (s *server) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for i := range desc.Methods {
-		s.methods["/"+desc.ServiceName+"/"+desc.Methods[i].MethodName] = &method{impl: impl, unary: desc.Methods[i].Handler}
+		s.methods["/"+desc.ServiceName+"/"+desc.Methods[i].MethodName] = &method{impl: impl,
+			unary: desc.Methods[i].Handler}
 	}
 	for i := range desc.Streams {
 		s.methods["/"+desc.ServiceName+"/"+desc.Streams[i].StreamName] = &method{impl: impl, stream: &desc.Streams[i]}
@@ -77,7 +78,7 @@ func (s *server) Addr() string { return s.addr }
 func (s *server) Serve() { s.serving = true }
 
 // cancelGrace is how long Stop waits for canceled handlers, as in host.Real.
-const cutOffGrace = time.Second
+const cancelGrace = time.Second
 
 // Stop implements host.Server. It rejects new calls and waits for those in progress. If ctx ends
 // first, it cancels them and waits at most cancelGrace longer.
@@ -85,24 +86,24 @@ func (s *server) Stop(ctx context.Context) {
 	s.draining = true
 	delete(s.node.servers, s.addr)
 	if s.waitIdle(ctx) == nil {
-		s.hangUp()
+		s.closeSessions()
 		return
 	}
 	for _, k := range slices.Clone(s.open) {
 		k.cancelServer()
 	}
-	grace, cancel := s.node.WithTimeout(context.Background(), cutOffGrace)
+	grace, cancel := s.node.WithTimeout(context.Background(), cancelGrace)
 	defer cancel()
 	_ = s.waitIdle(grace) // abandon handlers that ignore cancellation
-	s.hangUp()
+	s.closeSessions()
 }
 
 // closeSessions closes all connections to the server, so that clients reconnect.
-func (s *server) hangUp() {
+func (s *server) closeSessions() {
 	net := s.node.w.Net
 	for _, x := range slices.Clone(net.sessions) {
 		if x.server == s && !x.ended {
-			x.s2c.send(frameBytes, func() { x.broke("the server stopped") })
+			x.s2c.send(frameBytes, func() { x.abort("the server stopped") })
 		}
 	}
 }
@@ -123,7 +124,9 @@ func (s *server) waitIdle(ctx context.Context) error {
 // accept starts the handler of a call that has just arrived.
 func (s *server) accept(k *call, md metadata.MD, left time.Duration, bounded bool) {
 	if s.dead || s.draining || !s.node.Alive() {
-		k.x.s2c.send(frameBytes, func() { k.finish(status.Error(codes.Unavailable, "connection to "+s.addr+": closing"), nil) })
+		k.x.s2c.send(frameBytes, func() {
+			k.finish(status.Error(codes.Unavailable, "connection to "+s.addr+": closing"), nil)
+		})
 		return
 	}
 	s.open = append(s.open, k)
@@ -142,7 +145,7 @@ func (s *server) serve(k *call, md metadata.MD, left time.Duration, bounded bool
 	} else {
 		k.server, k.stop = s.node.WithCancel(ctx)
 	}
-	if k.givenUp {
+	if k.canceled {
 		k.stop()
 	}
 	last, err := s.handle(k, bounded)
@@ -178,19 +181,20 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 		return nil, m.stream.Handler(m.impl, &serverStream{k})
 	}
 	if !bounded { // as in host.Real
-		return nil, status.Errorf(codes.InvalidArgument, "%s: the request has no deadline; set one on the caller's context", k.method)
+		return nil, status.Errorf(codes.InvalidArgument,
+			"%s: the request has no deadline; set one on the caller's context", k.method)
 	}
 	out, err := m.unary(m.impl, k.server, func(into any) error {
 		size := k.fromClient.queue[0].size
 		err := k.codec.decode(k.fromClient.queue[0], into)
-		k.message(CallTook, true, into, err)
+		k.message(CallReceived, true, into, err)
 		k.charge(true, false, into, size)
 		return err
 	}, nil)
 	if err != nil {
 		return nil, err
 	}
-	f, err := k.codec.answer(out)
+	f, err := k.codec.encodeResponse(out)
 	k.charge(true, true, out, f.size)
 	return &f, err
 }

@@ -12,18 +12,18 @@ import (
 // session is an established connection between two processes. It ends when either one crashes, the
 // keepalive times out, or the client closes it.
 type session struct {
-	client   *Node
-	server   *server
-	lives    [2]int // incarnations of the client and the server
-	c2s, s2c pipe
-	calls    []*call // calls in progress, in start order
-	ended    bool    // the client starts no more calls on it
-	gone     bool    // closed at both ends
+	client       *Node
+	server       *server
+	incarnations [2]int // incarnations of the client and the server
+	c2s, s2c     pipe
+	calls        []*call // calls in progress, in start order
+	ended        bool    // the client starts no more calls on it
+	closed       bool    // closed at both ends
 }
 
 // connect creates a session. conn.connect has already waited for the handshake.
 func (n *Net) connect(client *Node, s *server) *session {
-	x := &session{client: client, server: s, lives: [2]int{client.life, s.node.life},
+	x := &session{client: client, server: s, incarnations: [2]int{client.incarnation, s.node.incarnation},
 		c2s: pipe{net: n, from: client.nic, to: s.node.nic}, s2c: pipe{net: n, from: s.node.nic, to: client.nic}}
 	n.sessions = append(n.sessions, x)
 	if n.pairs != nil {
@@ -52,9 +52,11 @@ func pairOf(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 // clientAlive and serverAlive report whether the process at each end is still the one that
 // connected.
 
-func (x *session) clientLives() bool { return x.client.life == x.lives[0] && x.client.Alive() }
-func (x *session) serverLives() bool {
-	return x.server.node.life == x.lives[1] && x.server.node.Alive()
+func (x *session) clientAlive() bool {
+	return x.client.incarnation == x.incarnations[0] && x.client.Alive()
+}
+func (x *session) serverAlive() bool {
+	return x.server.node.incarnation == x.incarnations[1] && x.server.node.Alive()
 }
 
 func (x *session) add(k *call) { x.calls = append(x.calls, k) }
@@ -76,11 +78,13 @@ func without(calls []*call, k *call) []*call {
 // close removes the session and drops its messages in flight. The caller must end its calls with
 // fail and cancel.
 func (x *session) close(n *Net) {
-	x.ended, x.gone = true, true
+	x.ended, x.closed = true, true
 	x.c2s.closed, x.s2c.closed = true, true
 	if i := slices.Index(n.sessions, x); i >= 0 {
 		n.sessions = slices.Delete(n.sessions, i, i+1)
-		if left := slices.DeleteFunc(n.pairs[x.pair()], func(other *session) bool { return other == x }); len(left) > 0 {
+		if left := slices.DeleteFunc(n.pairs[x.pair()], func(other *session) bool {
+			return other == x
+		}); len(left) > 0 {
 			n.pairs[x.pair()] = left
 		} else {
 			delete(n.pairs, x.pair())
@@ -89,8 +93,8 @@ func (x *session) close(n *Net) {
 }
 
 // abort closes the session and ends its calls at both ends immediately.
-func (x *session) broke(why string) {
-	if x.gone {
+func (x *session) abort(why string) {
+	if x.closed {
 		return
 	}
 	x.close(x.client.w.Net)
@@ -100,7 +104,7 @@ func (x *session) broke(why string) {
 
 // fail ends all calls at the client with Unavailable. Their outcome at the server is unknown.
 func (x *session) fail(why string) {
-	if !x.clientLives() {
+	if !x.clientAlive() {
 		return
 	}
 	err := status.Error(codes.Unavailable, fmt.Sprintf("connection to %s: %s", x.server.addr, why))
@@ -112,7 +116,7 @@ func (x *session) fail(why string) {
 // cancel cancels all of the session's handlers, including those whose cancellation message was lost
 // with the connection.
 func (x *session) cancel() {
-	if !x.serverLives() {
+	if !x.serverAlive() {
 		return
 	}
 	for _, k := range slices.Clone(x.server.open) {
@@ -136,7 +140,7 @@ func (n *Net) reset(dead *Node) {
 		}
 		x.c2s.closed, x.s2c.closed = true, true
 		tell := func() {
-			if x.gone {
+			if x.closed {
 				return
 			}
 			x.close(n)
@@ -147,7 +151,7 @@ func (n *Net) reset(dead *Node) {
 			}
 		}
 		if n.isCut(from, to) {
-			n.w.Sched.After(brokenAfter, tell)
+			n.w.Sched.After(keepaliveTimeout, tell)
 			continue
 		}
 		n.w.Sched.After(time.Duration(n.latency(from, to)), tell)

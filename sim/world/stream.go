@@ -66,17 +66,18 @@ func (s *clientStream) SendMsg(m any) error {
 func (s *clientStream) RecvMsg(m any) error {
 	k := s.k
 	err := k.receive(k.ctx, false, &k.fromServer, &k.x.c2s, m)
-	k.message(CallTook, false, m, err)
+	k.message(CallReceived, false, m, err)
 	if err == nil && s.desc.ServerStreams {
 		return nil
 	}
 	if err == nil { // the single response is followed by the status
 		err = s.status()
 	} else if errors.Is(err, io.EOF) && !s.desc.ServerStreams {
-		err = status.Error(codes.Internal, "cardinality violation: received no response message from non-server-streaming RPC")
+		err = status.Error(codes.Internal,
+			"cardinality violation: received no response message from non-server-streaming RPC")
 	}
-	k.tell()
-	k.leave()
+	k.fillCallOptions()
+	k.release()
 	return err
 }
 
@@ -100,7 +101,7 @@ func (s *clientStream) end(err error) {
 	}
 	k.finish(err, nil)
 	k.x.c2s.send(frameBytes, k.cancelServer)
-	k.leave()
+	k.release()
 }
 
 // serverStream implements grpc.ServerStream.
@@ -125,7 +126,7 @@ func (s *serverStream) SendMsg(m any) error {
 	if !k.headerSent {
 		_ = transport{k}.SendHeader(nil)
 	}
-	f, err := k.codec.answer(m)
+	f, err := k.codec.encodeResponse(m)
 	if err != nil {
 		return err
 	}
@@ -144,7 +145,7 @@ func (s *serverStream) RecvMsg(m any) error {
 	if err := k.receive(k.server, true, &k.fromClient, &k.x.s2c, m); err != nil {
 		return err
 	}
-	k.message(CallTook, true, m, nil)
+	k.message(CallReceived, true, m, nil)
 	return asStatus(k.chargeMessage())
 }
 

@@ -47,20 +47,20 @@ import (
 // World is a set of nodes that share a virtual clock. It needs no lock, because the scheduler runs
 // one goroutine at a time. Memory exhaustion is not modeled.
 type World struct {
-	Sched    *sched.Scheduler
-	Net      *Net
-	CPU      CPUModel // if nil, requests cost no CPU time
-	costsRng *rand.Rand
-	Costs    Costs // if not nil, replaces CPU; set it before creating nodes
-	Copies   bool  // serialize large responses too; for tests
-	seed     uint64
-	nodes    map[string]*Node
-	order    []*Node // in creation order
+	Sched        *sched.Scheduler
+	Net          *Net
+	CPU          CPUModel // if nil, requests cost no CPU time
+	costsRng     *rand.Rand
+	Costs        Costs // if not nil, replaces CPU; set it before creating nodes
+	CopyMessages bool  // serialize large responses too; for tests
+	seed         uint64
+	nodes        map[string]*Node
+	order        []*Node // in creation order
 
-	observer Observer // may be nil
-	calls    uint64
-	rare     rareRun
-	pathRand *rand.Rand
+	observer    Observer // may be nil
+	calls       uint64
+	hooks       hookState
+	buggifyRand *rand.Rand
 }
 
 // New returns an empty world whose behavior is determined by seed.
@@ -93,17 +93,17 @@ func (n *Node) Zone() string { return n.nic.zone }
 // Node is a machine that runs one process. The disk, NIC, cores and clock survive a crash; group,
 // rng and servers are replaced on restart.
 type Node struct {
-	w         *World
-	name      string
-	nic       *nic
-	disk      *disk
-	on        *Machine
-	used      time.Duration // total CPU time
-	queue     time.Duration // longest wait for a core since the last call of LongestQueue
-	busyUntil time.Duration // when all charged work is done
-	idle      time.Duration // longest idle period since the last idle cost was charged
-	clock     clock
-	life      int // incremented on each start
+	w           *World
+	name        string
+	nic         *nic
+	disk        *disk
+	on          *Machine
+	used        time.Duration // total CPU time
+	queue       time.Duration // longest wait for a core since the last call of LongestQueue
+	busyUntil   time.Duration // when all charged work is done
+	idle        time.Duration // longest idle period since the last idle cost was charged
+	clock       clock
+	incarnation int // incremented on each start
 
 	group   *sched.Group
 	rng     *rand.Rand
@@ -158,9 +158,9 @@ func (w *World) NewNode(name string, cfg NodeConfig) *Node {
 // begin starts a new incarnation, with a new random source so that it does not repeat earlier
 // choices.
 func (n *Node) begin() {
-	n.life++
+	n.incarnation++
 	n.group = n.w.Sched.NewGroup(n.name)
-	n.rng = n.w.stream(n.name + "#" + strconv.Itoa(n.life))
+	n.rng = n.w.stream(n.name + "#" + strconv.Itoa(n.incarnation))
 	n.servers = map[string]*server{}
 }
 
@@ -271,14 +271,14 @@ func (n *Node) SwapDisk(contents *memfs.FS) *memfs.FS {
 	if n.Alive() {
 		panic(fmt.Sprintf("world: node %q is alive, and its disk is in use", n.name))
 	}
-	former := n.disk.mem
+	previous := n.disk.mem
 	n.disk.mem, n.disk.FS, n.disk.renames = contents, contents, nil
 	if names, _ := contents.List(""); len(names) == 0 {
 		n.w.Note(n.name, "disk", "disk is empty")
 	} else {
 		n.w.Note(n.name, "disk", "disk is replaced")
 	}
-	return former
+	return previous
 }
 
 // CopyDisk returns a snapshot of what is synced on the node's disk.
@@ -291,5 +291,9 @@ func (n *Node) Restart() {
 		panic(fmt.Sprintf("world: node %q is alive", n.name))
 	}
 	n.begin()
-	n.w.Note(n.name, "process", "restarts, incarnation "+strconv.Itoa(n.life))
+	n.w.Note(n.name, "process", "restarts, incarnation "+strconv.Itoa(n.incarnation))
 }
+
+// Stream returns a random source for a model outside this package. It depends only on the world's
+// seed and on purpose, which must be unique.
+func (w *World) Stream(purpose string) *rand.Rand { return w.stream("model: " + purpose) }

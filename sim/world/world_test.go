@@ -38,7 +38,9 @@ func (e *echoer) UnaryCall(ctx context.Context, in *testpb.SimpleRequest) (*test
 	return &testpb.SimpleResponse{Payload: in.Payload}, nil
 }
 
-func (e *echoer) FullDuplexCall(stream grpc.BidiStreamingServer[testpb.StreamingOutputCallRequest, testpb.StreamingOutputCallResponse]) error {
+func (e *echoer) FullDuplexCall(
+	stream grpc.BidiStreamingServer[testpb.StreamingOutputCallRequest, testpb.StreamingOutputCallResponse],
+) error {
 	for {
 		in, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -66,7 +68,10 @@ type pair struct {
 func newPair(t *testing.T, seed uint64) *pair {
 	w := New(seed)
 	t.Cleanup(w.Close)
-	p := &pair{t: t, w: w, client: w.NewNode("client", NodeConfig{Rack: "a", Zone: "a"}), server: w.NewNode("server", NodeConfig{Rack: "b", Zone: "b"})}
+	p := &pair{
+		t: t, w: w, client: w.NewNode("client", NodeConfig{Rack: "a", Zone: "a"}),
+		server: w.NewNode("server", NodeConfig{Rack: "b", Zone: "b"}),
+	}
 	p.serve()
 	return p
 }
@@ -126,7 +131,8 @@ func TestLatency(t *testing.T) {
 		ctx, cancel := p.client.WithTimeout(background, time.Minute)
 		defer cancel()
 		before = p.w.Sched.Elapsed()
-		if _, err := c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(12_500_000)}); err != nil { // 10 ms at 10 Gbit/s, each way
+		if _, err := c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(12_500_000)}); err != nil {
+			// 10 ms at 10 Gbit/s, each way.
 			t.Error(err)
 		}
 		if took := p.w.Sched.Elapsed() - before; took.Round(time.Millisecond) != 30*time.Millisecond {
@@ -144,10 +150,12 @@ func TestCrash(t *testing.T) {
 	p.w.Sched.After(3*time.Second, func() { p.server.Restart(); p.serve() })
 	p.run(func(c testpb.TestServiceClient) {
 		err := p.call(c, time.Minute)
-		if at := p.w.Sched.Elapsed(); status.Code(err) != codes.Unavailable || at < time.Second || at > time.Second+10*time.Millisecond {
+		if at := p.w.Sched.Elapsed(); status.Code(err) != codes.Unavailable || at < time.Second ||
+			at > time.Second+10*time.Millisecond {
 			t.Errorf("a call during the crash: %v at %v", err, at)
 		}
-		if err := p.call(c, time.Minute); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "refused") {
+		if err := p.call(c, time.Minute); status.Code(err) != codes.Unavailable ||
+			!strings.Contains(err.Error(), "refused") {
 			t.Errorf("a call after the crash: %v", err)
 		}
 		_ = p.client.Sleep(background, 5*time.Second)
@@ -198,7 +206,8 @@ func TestPartition(t *testing.T) {
 		}
 		before = p.w.Sched.Elapsed()
 		p.w.Net.Cut("server", "client") // drops only responses
-		if _, err := stream.Recv(); status.Code(err) != codes.Unavailable || p.w.Sched.Elapsed()-before != brokenAfter {
+		if _, err := stream.Recv(); status.Code(err) != codes.Unavailable ||
+			p.w.Sched.Elapsed()-before != keepaliveTimeout {
 			t.Errorf("a silent stream: %v after %v", err, p.w.Sched.Elapsed()-before)
 		}
 		_ = p.client.Sleep(background, time.Second)
@@ -263,8 +272,8 @@ func TestFlowControl(t *testing.T) {
 			}
 		})
 		_ = p.client.Sleep(background, time.Minute)
-		if most := 2*windowBytes/size + 4; sent < 8 || sent > most {
-			t.Errorf("%d MiB were sent to stalled readers, want 8 to %d", sent, most)
+		if limit := 2*windowBytes/size + 4; sent < 8 || sent > limit {
+			t.Errorf("%d MiB were sent to stalled readers, want 8 to %d", sent, limit)
 		}
 		for range messages {
 			if _, err := stream.Recv(); err != nil {

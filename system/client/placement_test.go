@@ -106,7 +106,7 @@ func TestRanksRemembered(t *testing.T) {
 	}
 }
 
-// TestPlaces: copies get distinct workers, failed ones are passed over.
+// TestNodePlacement: copies get distinct workers, failed ones are passed over.
 func TestPlaces(t *testing.T) {
 	live := newRing(testWorkers(1, 1, 1))
 	p := &places{live: live, ranked: live.rank(testBlock(1), 3), inUse: map[dfs.WorkerID]bool{}, failed: map[dfs.WorkerID]bool{}}

@@ -106,7 +106,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestListing checks that tasks are bounded in files and bytes, are contiguous, and never span two
+// TestSyntheticInventory checks that tasks are bounded in files and bytes, are contiguous, and never span two
 // roots.
 func TestListing(t *testing.T) {
 	l := NewListing(&proto.JobRange{After: "/before"})

@@ -220,7 +220,7 @@ func TestStopTwice(t *testing.T) {
 	}
 }
 
-// TestOnce: the work is done once; the others get its result, wait for it, and give up with their own contexts; on both hosts.
+// TestExactlyOnce: the work is done once; the others get its result, wait for it, and give up with their own contexts; on both hosts.
 func TestOnce(t *testing.T) {
 	body := func(t *testing.T, h host.Host) {
 		ctx := context.Background()

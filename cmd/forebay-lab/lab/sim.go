@@ -247,7 +247,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 			// Keep sweeping if a failing seed cannot be saved; the other results are still useful.
 			onOutcome := func(o scenario.Outcome) {
 				if o.Failure != (scenario.Failure{}) {
-					fmt.Fprintf(cmd.ErrOrStderr(), "sim: seed %d: %s\n", o.Seed, o.Failure.What)
+					fmt.Fprintf(cmd.ErrOrStderr(), "sim: seed %d: %s\n", o.Seed, o.Failure.Message)
 					saveErr = firstError(saveErr, saveFailure(cmd.Context(), save, o))
 				} else if n := o.Seed - opts.First + 1; n%50 == 0 {
 					fmt.Fprintf(cmd.ErrOrStderr(), "sim: %d of %d seeds\n", n, opts.Count)
@@ -265,8 +265,8 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 			if asJSON {
 				err = firstError(err, writeJSON(out, w))
 			} else {
-				for _, name := range slices.Sorted(maps.Keys(w.Sometimes)) {
-					fmt.Fprintf(out, "sometimes %-70s %d seeds\n", name, w.Sometimes[name])
+				for _, name := range slices.Sorted(maps.Keys(w.Coverage)) {
+					fmt.Fprintf(out, "sometimes %-70s %d seeds\n", name, w.Coverage[name])
 				}
 				fmt.Fprintf(out, "seeds %d, operations %d, faults %d, history %s\nsimulated %.0f s in %.1f s: %.1f "+
 					"times real time\nfailed seeds %d\n", w.Seeds,
@@ -283,7 +283,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 			case len(w.Failed) > 0:
 				return fmt.Errorf("sim: %d seeds failed, first seed %d; reproduce with: sim sweep --first-seed %d "+
 					"--seeds 1 --faults %s --metadata-cache=%v --profile=%s",
-					len(w.Failed), w.Failed[0], w.Failed[0], faults, opts.KeepStatuses, opts.Profile)
+					len(w.Failed), w.Failed[0], w.Failed[0], faults, opts.MetadataCache, opts.Profile)
 			case len(w.Missed(opts)) > 0 && !allowUnreached && opts.Profile == "":
 				return fmt.Errorf("sim: no seed reached %v: run more seeds", w.Missed(opts))
 			}
@@ -300,7 +300,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile to `file`")
 	f.BoolVar(&allowUnreached, "allow-unreached", false,
 		"do not fail if an operation, fault or probe is never reached (for short sweeps)")
-	f.BoolVar(&opts.KeepStatuses, "metadata-cache", false, "enable the clients' metadata cache, as FUSE mounts do")
+	f.BoolVar(&opts.MetadataCache, "metadata-cache", false, "enable the clients' metadata cache, as FUSE mounts do")
 	f.StringVar(&save, "save", "sim-failures", "`directory` for failing seeds; empty disables saving")
 	f.BoolVar(&asJSON, "json", false, "print the result as JSON")
 	return cmd

@@ -146,7 +146,7 @@ func TestSaveFailure(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := scenario.Outcome{
-		Seed: 5, Scenario: s, Report: report, Failure: scenario.Failure{Sort: "test", What: "planted"},
+		Seed: 5, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "test", Message: "planted"},
 	}
 	if err := saveFailure(t.Context(), "", o); err != nil {
 		t.Error(err)

@@ -73,6 +73,6 @@ func printFailure(cmd *cobra.Command, o scenario.Outcome) {
 	case o.Failure == scenario.Failure{}:
 		fmt.Fprintln(w, "the run passed: no violations")
 	case len(o.Report.Violations) == 0:
-		fmt.Fprintf(w, "FAILED with a %s: %s\n", o.Failure.Sort, o.Failure.What)
+		fmt.Fprintf(w, "FAILED with a %s: %s\n", o.Failure.Kind, o.Failure.Message)
 	}
 }

@@ -120,12 +120,12 @@ func writeShrunk(cmd *cobra.Command, r *shrink.Result, file string) error {
 	if r.Last.Report != nil { // The last run completed even if the search was interrupted.
 		run.History = r.Last.Report.History
 	}
-	run.Note = r.Words()
+	run.Note = r.Summary()
 	if err := run.Save(file); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(),
 		"%s\nseed %d fails with %s: %s\nwritten to %s; inspect it with 'sim replay %s'\n",
-		r.Words(), r.Last.Seed, r.Last.Failure.Sort, r.Last.Failure.What, file, file)
+		r.Summary(), r.Last.Seed, r.Last.Failure.Kind, r.Last.Failure.Message, file, file)
 	return err
 }

@@ -77,7 +77,7 @@ func TestWriteShrunk(t *testing.T) {
 	before.Clients = 9
 	r := &shrink.Result{
 		Runs: 5, Done: true, First: scenario.Outcome{Scenario: &before}, Last: scenario.Outcome{
-			Seed: 4, Scenario: s, Report: report, Failure: scenario.Failure{Sort: "a-sort", What: "some words"},
+			Seed: 4, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "a-sort", Message: "some words"},
 		},
 	}
 	file := filepath.Join(t.TempDir(), "small.yaml")

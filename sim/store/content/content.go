@@ -35,7 +35,7 @@ func Of(path string, version uint64) ID {
 }
 
 // Bytes returns the first size bytes of the content.
-func (id ID) Make(size int) []byte {
+func (id ID) Bytes(size int) []byte {
 	data := make([]byte, size)
 	id.Fill(data, 0)
 	return data
@@ -59,7 +59,7 @@ func (id ID) Fill(p []byte, offset int64) {
 
 // FirstMismatch returns the index of the first byte of p that differs from the content at offset,
 // or -1.
-func (id ID) Wrong(p []byte, offset int64) int {
+func (id ID) FirstMismatch(p []byte, offset int64) int {
 	i, at := uint64(offset)/wordBytes, 0
 	if skip := int(offset % wordBytes); skip > 0 {
 		w := id.bytes(i)
@@ -87,7 +87,7 @@ func (id ID) Wrong(p []byte, offset int64) int {
 
 // FromPrefix returns the only ID whose content starts with the first eight bytes of p. It does not
 // check the remaining bytes. ok is false if p is too short.
-func Begins(p []byte) (id ID, ok bool) {
+func FromPrefix(p []byte) (id ID, ok bool) {
 	if len(p) < wordBytes {
 		return 0, false
 	}

@@ -10,7 +10,7 @@ import (
 // TestRanges checks that ranges of any alignment match the whole content.
 func TestRanges(t *testing.T) {
 	id := Of("a/b", 3)
-	whole := id.Make(100)
+	whole := id.Bytes(100)
 	for from := range 40 {
 		for to := from; to <= len(whole); to++ {
 			part := make([]byte, to-from)
@@ -18,7 +18,7 @@ func TestRanges(t *testing.T) {
 			if !bytes.Equal(part, whole[from:to]) {
 				t.Fatalf("bytes %d to %d are not those of the whole", from, to)
 			}
-			if at := id.Wrong(part, int64(from)); at >= 0 {
+			if at := id.FirstMismatch(part, int64(from)); at >= 0 {
 				t.Fatalf("bytes %d to %d: wrong at %d", from, to, at)
 			}
 		}
@@ -33,7 +33,7 @@ func TestEachWrongBitIsFound(t *testing.T) {
 		id.Fill(p, from)
 		for bit := range len(p) * 8 {
 			p[bit/8] ^= 1 << (bit % 8)
-			if at := id.Wrong(p, from); at != bit/8 {
+			if at := id.FirstMismatch(p, from); at != bit/8 {
 				t.Errorf("offset %d: bit %d is flipped, found at %d", from, bit, at)
 			}
 			p[bit/8] ^= 1 << (bit % 8)
@@ -46,7 +46,7 @@ func TestContentsDiffer(t *testing.T) {
 	seen := map[string]string{}
 	for _, path := range []string{"", "a", "b", "ab", "a/b", "ba", "a\x00"} {
 		for version := range uint64(50) {
-			whole := Of(path, version).Make(800)
+			whole := Of(path, version).Bytes(800)
 			for i := 0; i < len(whole); i += 8 {
 				what := fmt.Sprintf("%q version %d at %d", path, version, i)
 				if other := seen[string(whole[i:i+8])]; other != "" {
@@ -59,15 +59,15 @@ func TestContentsDiffer(t *testing.T) {
 }
 
 // TestFromPrefix checks that eight bytes identify a content and seven do not.
-func TestBegins(t *testing.T) {
+func TestFromPrefix(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
 		id := ID(r.Uint64())
-		if got, ok := Begins(id.Make(8)); !ok || got != id {
+		if got, ok := FromPrefix(id.Bytes(8)); !ok || got != id {
 			t.Fatalf("%x: %x, %v", id, got, ok)
 		}
 	}
-	if _, ok := Begins(ID(1).Make(7)); ok {
+	if _, ok := FromPrefix(ID(1).Bytes(7)); ok {
 		t.Error("FromPrefix accepted seven bytes")
 	}
 }
@@ -80,11 +80,11 @@ func BenchmarkFill(b *testing.B) {
 	}
 }
 
-func BenchmarkWrong(b *testing.B) {
-	p := Of("f", 1).Make(1 << 20)
+func BenchmarkFirstMismatch(b *testing.B) {
+	p := Of("f", 1).Bytes(1 << 20)
 	b.SetBytes(int64(len(p)))
 	for range b.N {
-		if Of("f", 1).Wrong(p, 0) >= 0 {
+		if Of("f", 1).FirstMismatch(p, 0) >= 0 {
 			b.Fatal("wrong")
 		}
 	}

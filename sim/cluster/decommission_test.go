@@ -1,0 +1,275 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// waitForDecommission polls a decommissioning worker's status, across failovers, until want returns
+// true.
+func (b *testCluster) waitForDecommission(
+	id string, want func(*proto.DecommissioningWorker) bool,
+) (last *proto.DecommissioningWorker) {
+	b.t.Helper()
+	for range 120 {
+		b.step("get decommission status", func(ctx context.Context) error {
+			all, err := b.client.Decommission(ctx)
+			for _, w := range all {
+				if w.Id == id {
+					last = w
+				}
+			}
+			return err
+		})
+		if last != nil && want(last) {
+			return last
+		}
+		b.advance(time.Second)
+	}
+	b.t.Fatalf("timed out at %v; worker status: %v", b.w.Sched.Elapsed(), last)
+	return nil
+}
+
+func (b *testCluster) decommission(workers ...string) {
+	b.t.Helper()
+	b.step("decommission", func(ctx context.Context) error {
+		_, err := b.client.Decommission(ctx, workers...)
+		return err
+	})
+}
+
+// writeUnpersisted writes ASYNC_THROUGH files. Every second file has two replicas.
+func (b *testCluster) writeUnpersisted(from, to int) {
+	b.t.Helper()
+	b.step("write", func(ctx context.Context) error {
+		for i := from; i < to; i++ {
+			if err := b.client.WriteFile(ctx, name(i), data(i), client.WithWriteType(dfs.WriteAsyncThrough),
+				client.WithDurableReplicas(int32(1+i%2))); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// slowCommitStore takes a second to commit a file, and verySlow stretches that to about 15 minutes,
+// during which only workers have the data.
+var (
+	slowCommitStore = store.Model{Latency: store.Latencies{store.Commit: {Median: time.Second, P99: time.Second}}}
+	verySlow        = store.Faults{Slow: 1000}
+)
+
+func canStop(w *proto.DecommissioningWorker) bool { return w.Ready }
+
+// TestDecommission checks that decommissioning a worker, and wiping it as soon as it is ready,
+// loses no acknowledged data and preserves replica counts. Meanwhile clients write, the under store
+// stalls, and the leader and another worker crash.
+func TestDecommission(t *testing.T) {
+	for seed := range uint64(3) {
+		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 4, Jobs: true, Store: slowCommitStore})
+		if err := b.c.Store.SetFaults(verySlow); err != nil {
+			t.Fatal(err)
+		}
+		b.writeUnpersisted(0, 40)
+		id := string(b.c.Worker(0).ID())
+		b.decommission("w1:" + workerPort)
+		b.writeUnpersisted(40, 60)
+		leader := b.c.Leader()
+		b.c.CrashMaster(leader)
+		b.writeUnpersisted(60, 80)
+		b.c.Workers[2].Crash()
+		b.advance(time.Duration(seed) * 15 * time.Second) // long enough with seed 2 to be declared lost
+		b.restart(leader, 2)
+		b.c.Workers[0].Crash() // decommissioning must survive the restart
+		b.restart(-1, 0)
+		b.writeUnpersisted(80, 90)
+		b.waitForDecommission(id, canStop)
+		b.c.Workers[0].Crash()
+		b.c.Workers[0].Wipe()
+		b.read(90)
+		b.advance(40 * time.Second) // until the master drops the worker's blocks
+		for i := range 90 {
+			if n := b.replicaCount(name(i)); n < 1+i%2 {
+				t.Errorf("seed %d: %s is on %d workers", seed, name(i), n)
+			}
+		}
+		if err := b.c.Store.SetFaults(store.Faults{}); err != nil {
+			t.Fatal(err)
+		}
+		b.advance(12 * time.Minute) // stalled uploads time out after five minutes
+		for i := range 90 {
+			if e, err := b.c.Store.Peek(string(name(i)[1:])); err != nil || e.Size != int64(len(data(i))) {
+				t.Errorf("seed %d: %s in the under store: %v, %v", seed, name(i), e, err)
+			}
+		}
+	}
+}
+
+// TestDecommissionTooFewWorkers checks that decommissioning keeps the data and reports the reason
+// when too few workers remain, and resumes automatically once it can. A recommissioned worker must
+// accept writes again.
+func TestDecommissionTooFewWorkers(t *testing.T) {
+	b := newTestCluster(t, 7, Config{Workers: 2, Jobs: true, WorkerBytes: 8 << 20, Store: slowCommitStore})
+	if err := b.c.Store.SetFaults(verySlow); err != nil {
+		t.Fatal(err)
+	}
+	b.writeUnpersisted(0, 40) // every second file is on both workers
+	id, other := string(b.c.Worker(0).ID()), string(b.c.Worker(1).ID())
+	problem := func(w *proto.DecommissioningWorker) bool { return w.Problem != "" }
+	b.decommission(id)
+	if w := b.waitForDecommission(id, problem); w.Ready || w.Files == 0 ||
+		!strings.Contains(w.Problem, "start more workers") {
+		t.Errorf("too few workers: %v", w)
+	}
+	b.advance(10 * time.Second)
+	for i := range 40 { // single-replica files must move even though the others are blocked
+		blocks := []client.BlockLocation(nil)
+		b.step("locate", func(ctx context.Context) (err error) {
+			blocks, err = b.client.Locate(ctx, name(i))
+			return err
+		})
+		if len(blocks) != 1 || !slices.Contains(blocks[0].Workers, dfs.WorkerID(other)) {
+			t.Errorf("%s is at %v", name(i), blocks)
+		}
+	}
+	b.decommission(other)
+	b.advance(15 * time.Second)
+	b.read(40) // both workers are decommissioning
+	b.step("recommission one", func(ctx context.Context) error {
+		_, err := b.client.Recommission(ctx, other)
+		return err
+	})
+	b.step("remove", func(ctx context.Context) error {
+		for i := 1; i < 40; i += 2 {
+			if err := b.client.Remove(ctx, name(i), client.RemoveOptions{}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	b.waitForDecommission(id, canStop)
+	b.step("recommission both", func(ctx context.Context) error {
+		left, err := b.client.Recommission(ctx, id)
+		if len(left) != 0 {
+			t.Errorf("%v are still decommissioning", left)
+		}
+		return err
+	})
+	b.advance(2 * time.Second)
+	b.writeUnpersisted(1, 2) // needs two replicas
+}
+
+// TestDecommissionNoFreeSpace checks that decommissioning keeps the data and reports the reason
+// when the other workers are full, and finishes once space is freed.
+func TestDecommissionNoFreeSpace(t *testing.T) {
+	b := newTestCluster(t, 3, Config{Workers: 2, Jobs: true, WorkerBytes: 16 << 20})
+	written := 0
+	b.step("fill the workers", func(ctx context.Context) error {
+		for ; ; written++ {
+			bounded, cancel := b.n.WithTimeout(ctx, 3*time.Second)
+			err := b.client.WriteFile(bounded, name(written), bytes.Repeat(data(written), 20),
+				client.WithWriteType(dfs.WriteMustCache))
+			cancel()
+			if err != nil && written < 10 {
+				return err
+			}
+			if err != nil {
+				return nil
+			}
+		}
+	})
+	id := string(b.c.Worker(0).ID())
+	b.decommission(id)
+	if w := b.waitForDecommission(id, func(w *proto.DecommissioningWorker) bool {
+		return w.Problem != ""
+	}); w.Ready || !strings.Contains(w.Problem, "no other worker has room") {
+		t.Errorf("the others are full: %v", w)
+	}
+	b.step("free space", func(ctx context.Context) error {
+		for i := range written / 2 {
+			if err := b.client.Remove(ctx, name(i), client.RemoveOptions{}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	b.waitForDecommission(id, canStop)
+	b.c.Workers[0].Crash()
+	b.c.Workers[0].Wipe()
+	b.step("read", func(ctx context.Context) error {
+		for i := written / 2; i < written; i++ {
+			if got, err := b.client.ReadFile(ctx, name(i)); err != nil || !bytes.Equal(got, bytes.Repeat(data(i), 20)) {
+				return fmt.Errorf("%s: %d bytes, %w", name(i), len(got), err)
+			}
+		}
+		return nil
+	})
+}
+
+// TestDecommissionLargeFiles checks that multi-block files stay intact when a worker is
+// decommissioned while clients rename, remove and overwrite them.
+func TestDecommissionLargeFiles(t *testing.T) {
+	const files = 24
+	b := newTestCluster(t, 21, Config{Masters: 1, Workers: 3, Jobs: true})
+	whole := func(i int) []byte { return bytes.Repeat(data(i), 50+i*3) } // 2 to 6 MB
+	write := func(ctx context.Context, p dfs.Path, i int) error {
+		return b.client.WriteFile(ctx, p, whole(i), client.WithWriteType(dfs.WriteMustCache),
+			client.WithBlockSize(1<<20), client.WithOverwrite())
+	}
+	b.step("write", func(ctx context.Context) error {
+		for i := range files {
+			if err := write(ctx, name(i), i); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	id := string(b.c.Worker(2).ID())
+	b.decommission(id)
+	want := map[dfs.Path]int{}
+	b.step("change", func(ctx context.Context) error {
+		for i := range files {
+			err, p := error(nil), name(i)
+			switch i % 4 {
+			case 0:
+				err = b.client.Remove(ctx, p, client.RemoveOptions{})
+			case 1:
+				err = b.client.Rename(ctx, p, p+"-moved")
+				want[p+"-moved"] = i
+			case 2:
+				err = write(ctx, p, i+1)
+				want[p] = i + 1
+			default:
+				want[p] = i
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w", p, err)
+			}
+			if err := b.n.Sleep(ctx, 100*time.Millisecond); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	b.waitForDecommission(id, canStop)
+	b.c.Workers[2].Crash()
+	b.c.Workers[2].Wipe()
+	b.step("read", func(ctx context.Context) error {
+		for p, i := range want {
+			if got, err := b.client.ReadFile(ctx, p); err != nil || !bytes.Equal(got, whole(i)) {
+				return fmt.Errorf("%s: %d bytes of %d, %w", p, len(got), len(whole(i)), err)
+			}
+		}
+		return nil
+	})
+}

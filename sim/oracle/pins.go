@@ -1,0 +1,72 @@
+package oracle
+
+import (
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/worker/blockstore"
+)
+
+// Pins checks that workers do not evict pinned pages. It tracks file versions that were pinned
+// before any page was cached. A worker that holds such a page must keep it for as long as the
+// version is tracked and the worker does not restart.
+type Pins struct {
+	log     *Log
+	tracked []*trackedFile
+}
+
+type trackedFile struct {
+	status *dfs.FileStatus
+	held   []cachedPages
+}
+
+// cachedPages lists the pages that one worker held at the last check.
+type cachedPages struct {
+	worker  string
+	process any // changes when the worker restarts
+	pages   []int64
+}
+
+// NewPins returns an oracle that tracks no files.
+func NewPins(book *Log) *Pins { return &Pins{log: book} }
+
+// Track starts tracking a file version.
+func (o *Pins) Track(s *dfs.FileStatus) { o.tracked = append(o.tracked, &trackedFile{status: s}) }
+
+// Untrack stops tracking a file version. Call it before the file is unpinned, freed, changed or
+// removed.
+func (o *Pins) Untrack(f dfs.FileVersion) {
+	o.tracked = slices.DeleteFunc(o.tracked, func(w *trackedFile) bool { return w.status.File() == f })
+}
+
+// Check compares a worker's pages with those at the previous check. A missing page is excused if
+// damaged reports that a disk fault affected it.
+func (o *Pins) Check(
+	worker string, process any, store *blockstore.Store, damaged func(f dfs.FileVersion, offset int64) bool,
+) {
+	for _, w := range o.tracked {
+		ref := &blockstore.Ref{
+			File: w.status.File(), Length: w.status.Length, BlockSize: w.status.BlockSize,
+			Persisted: true, Pinned: true,
+		}
+		var pages []int64
+		for at := int64(0); at < ref.Length; at += dfs.PageSizeBytes {
+			if store.Has(ref, at) {
+				pages = append(pages, at)
+			}
+		}
+		i := slices.IndexFunc(w.held, func(h cachedPages) bool { return h.worker == worker })
+		if i < 0 {
+			w.held = append(w.held, cachedPages{worker, process, pages})
+			continue
+		}
+		h := &w.held[i]
+		for _, at := range h.pages {
+			if h.process == process && !slices.Contains(pages, at) && !damaged(ref.File, at) {
+				o.log.Report("kept", "worker %s: the page at %d of %s was evicted although it is pinned",
+					worker, at, w.status.Path)
+			}
+		}
+		h.process, h.pages = process, pages
+	}
+}

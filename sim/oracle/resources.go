@@ -1,0 +1,50 @@
+package oracle
+
+import (
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Capacity checks that no tier of a worker exceeds its capacity. The caller skips workers that have
+// just started: recovery adopts everything on the disk, including evictions that a crash undid, and
+// the evictor needs time to catch up (see tier.ForceReserve).
+type Capacity struct{ Log *Log }
+
+// Check checks the tiers of one worker.
+func (o Capacity) Check(worker string, tiers []*proto.TierInfo) {
+	for _, t := range tiers {
+		if t.UsedBytes > t.CapacityBytes || t.UsedBytes < 0 {
+			o.Log.Report("capacity", "worker %s: tier %s holds %d bytes of %d",
+				worker, t.Name, t.UsedBytes, t.CapacityBytes)
+		}
+	}
+}
+
+// BlockMap checks that the leader's block map matches the workers' contents once the cluster is
+// idle. A block missing from the map may be the only replica, and an extra one misdirects readers.
+// It also checks that workers do not retain unevictable blocks of deleted files or versions.
+type BlockMap struct{ Log *Log }
+
+// Check compares the numbers of distinct blocks in the block map and on the workers. orphans lists
+// the blocks of deleted files that workers still hold.
+func (o BlockMap) Check(known, held int, orphans []dfs.BlockID) {
+	if known != held {
+		o.Log.Report("blockmap", "the block map has %d blocks, but workers hold %d", known, held)
+	}
+	if len(orphans) > 0 {
+		o.Log.Report("blockmap",
+			"workers hold blocks of %d deleted files or versions; the first is inode %d, version %d",
+			len(orphans), orphans[0].File.Inode, orphans[0].File.Version)
+	}
+}
+
+// Leaks checks that the resources in use are bounded after the workload ends and the cluster
+// settles. The bounds can be generous, because a leak grows with the workload.
+type Leaks struct{ Log *Log }
+
+// Check reports a violation if more than bound resources are left.
+func (o Leaks) Check(what string, left, bound int) {
+	if left > bound {
+		o.Log.Report("leaks", "%d %s are left, want at most %d", left, what, bound)
+	}
+}

@@ -1,0 +1,106 @@
+package scenario
+
+import "time"
+
+// FaultImpact describes the effect of one fault on clients. It covers the time until the next
+// fault, or until impactWindow after the fault ends.
+type FaultImpact struct {
+	Kind   string        `json:"kind"`
+	At     time.Duration `json:"atNs"`
+	For    time.Duration `json:"forNs"`
+	Failed int           `json:"failed"` // number of failed operations
+	// LastFailure is the time from At to the last failure, and Worst is the longest operation
+	// latency.
+	LastFailure time.Duration `json:"lastFailureNs"`
+	Worst       time.Duration `json:"worstNs"`
+	// For leader faults, Serving is the time from At until a master served again, and Complete
+	// until its block map covered all live workers. Blocks is the size of the map at that point.
+	// Zero means not observed.
+	Serving  time.Duration `json:"servingNs,omitempty"`
+	Complete time.Duration `json:"blockMapNs,omitempty"`
+	Blocks   int64         `json:"blocks,omitempty"`
+
+	leader    bool // the fault targets the leader
+	recovered bool // Complete has been measured
+}
+
+const (
+	maxImpacts   = 1000 // further faults are not reported
+	impactWindow = time.Minute
+	// recoveryStep is the resolution of Serving and Complete.
+	recoveryStep = 10 * time.Millisecond
+)
+
+// beginImpact starts measuring the impact of a fault. All later failures are attributed to it, even
+// if an earlier fault caused them.
+func (r *run) beginImpact(f Fault) {
+	t := &FaultImpact{
+		Kind: f.Kind, At: r.w.Sched.Elapsed(), For: f.For, leader: f.Kind == kindKillLeader || f.Kind == kindCutLeader,
+	}
+	if len(r.report.Impacts) < maxImpacts {
+		r.report.Impacts = append(r.report.Impacts, t)
+	}
+}
+
+// currentImpact returns the impact that is being measured, or nil.
+func (r *run) currentImpact() *FaultImpact {
+	if n := len(r.report.Impacts); n > 0 {
+		if t := r.report.Impacts[n-1]; r.w.Sched.Elapsed() <= t.At+t.For+impactWindow || t.recovering() {
+			return t
+		}
+	}
+	return nil
+}
+
+func (t *FaultImpact) recovering() bool { return t.leader && !t.recovered }
+
+// recordImpact attributes a finished operation, which started at before, to the current fault.
+func (r *run) recordImpact(before time.Duration, err error) {
+	t := r.currentImpact()
+	if t == nil {
+		return
+	}
+	now := r.w.Sched.Elapsed()
+	t.Worst = max(t.Worst, now-before)
+	if err != nil {
+		t.Failed++
+		t.LastFailure = now - t.At
+	}
+}
+
+// measureRecovery records when a leader serves again and when all live workers have registered with
+// it, including partitioned ones.
+func (r *run) measureRecovery() {
+	t := r.currentImpact()
+	if t == nil || !t.recovering() {
+		return
+	}
+	i := r.cluster.Leader()
+	if i < 0 {
+		return
+	}
+	now := r.w.Sched.Elapsed()
+	if t.Serving == 0 {
+		t.Serving = now - t.At
+	}
+	living := 0
+	for _, n := range r.cluster.Workers {
+		if n.Alive() {
+			living++
+		}
+	}
+	m := r.cluster.Master(i)
+	if m.RegisteredWorkers() >= living {
+		t.Complete, t.Blocks, t.recovered = now-t.At, int64(m.Gauges()["blocks"]()), true
+	}
+}
+
+// nextStep returns the time at which the simulation must next stop for a measurement. Short steps
+// are expensive, so they are used only while a leader recovers.
+func (r *run) nextStep(at, limit time.Duration) time.Duration {
+	next := min(at-at%r.sampler.series.Step+r.sampler.series.Step, limit)
+	if t := r.currentImpact(); t != nil && t.recovering() {
+		next = min(next, at+recoveryStep)
+	}
+	return next
+}

@@ -1,0 +1,72 @@
+package scenario
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestLongOperationsFinish checks that, without faults, every multi-step operation completes with
+// every write type. One that always stopped early would check nothing.
+func TestLongOperationsFinish(t *testing.T) {
+	for _, kind := range []dfs.WriteType{
+		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough,
+	} {
+		s := &Scenario{
+			Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 40 * time.Second, Rate: 2,
+			Files: 3, FileSize: 5000,
+			MetadataCache: true, WriteTypes: map[string]int{kind.String(): 1}, Mix: map[string]int{"write": 1},
+		}
+		for _, name := range longOperations {
+			s.Mix[name] = 1
+		}
+		report := mustRun(t, s, 1)
+		for _, name := range longOperations {
+			if k := report.Kinds[name]; k == nil || k.Failed > 0 {
+				t.Errorf("%v: %s: %+v", kind, name, k)
+			}
+		}
+		if len(report.Violations) > 0 {
+			t.Errorf("%v: %v", kind, report.Violations)
+		}
+	}
+}
+
+// TestReadersDetectWrongContent checks that readRanges and walk detect a file with another write's
+// content.
+func TestReadersDetectWrongContent(t *testing.T) {
+	inCluster(t, 0, func(ctx context.Context, u *user) {
+		ok(t, u.write(ctx))
+		p, _ := u.pickOwn()
+		ok(t, u.c.WriteFile(ctx, p, oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
+		for _, name := range []string{"browse", "walk"} {
+			for range 10 {
+				before := u.r.violations.Count
+				if ok(t, operations[name](u, ctx)); u.r.violations.Count == before {
+					t.Errorf("%s did not detect the wrong content", name)
+				}
+			}
+		}
+	})
+}
+
+// TestRunStepsStops checks that runSteps stops at the first error, which is a violation only if it
+// contradicts an earlier step.
+func TestRunStepsStops(t *testing.T) {
+	for kind, want := range map[dfs.Kind]int{dfs.Unavailable: 0, dfs.NotFound: 1} {
+		report := inCluster(t, 0, func(_ context.Context, u *user) {
+			err := u.runSteps("test", "/f",
+				func() error { return dfs.Errorf(kind, "step", "/f", "no") },
+				func() error { t.Error("a step ran after an error"); return nil })
+			if !dfs.IsKind(err, kind) {
+				t.Error(err)
+			}
+		})
+		if len(report.Violations) != want {
+			t.Errorf("%v: %v", kind, report.Violations)
+		}
+	}
+}
