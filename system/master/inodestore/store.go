@@ -100,14 +100,19 @@ type Table byte
 
 // The tables, each described as key -> value. ‖ denotes concatenation.
 const (
-	TableMeta Table = 'm' // TableMeta holds the journal position, the ID counters and the cluster ID.
+	// TableMeta holds the journal position, the ID counters and the cluster ID.
+	TableMeta Table = 'm'
 	// TableLocation maps inode ID -> parent ID, name. It has every directory, and every file that
 	// is unpersisted or pinned, or has a TTL or a minimum replication.
 	TableLocation Table = 'l'
-	TableSession  Table = 's' // TableSession maps session ID [‖ first sequence] -> session, cached responses.
-	TableMount    Table = 'M' // TableMount maps mount ID -> under-store mount.
-	TableTTL      Table = 't' // TableTTL is the set of expiry time ‖ inode ID.
-	TablePersist  Table = 'p' // TablePersist maps inode ID -> pending persist request.
+	// TableSession maps session ID [‖ first sequence] -> session, cached responses.
+	TableSession Table = 's'
+	// TableMount maps mount ID -> under-store mount.
+	TableMount Table = 'M'
+	// TableTTL is the set of expiry time ‖ inode ID.
+	TableTTL Table = 't'
+	// TablePersist maps inode ID -> pending persist request.
+	TablePersist Table = 'p'
 	// TableOpenWrite maps inode ID -> version, session, write type, parent ID, name.
 	TableOpenWrite Table = 'w'
 	// TableIntent maps session ID ‖ sequence -> optional plan, for each mutation that may have
@@ -116,24 +121,29 @@ const (
 	// TablePurgeQueue is the purge queue. It maps a removed directory's ID -> its remaining
 	// contents.
 	TablePurgeQueue Table = 'g'
-	TableReplicas   Table = 'r' // TableReplicas is the set of IDs of files with a minimum replication.
+	// TableReplicas is the set of IDs of files with a minimum replication.
+	TableReplicas Table = 'r'
 	// TableJob maps job ID -> job, job ID ‖ task ID -> unfinished task, and 0 -> last job ID.
-	TableJob      Table = 'j'
-	TableDirs     Table = 'd' // TableDirs maps directory ID -> number of subdirectories.
-	TableDirTimes Table = 'T' // TableDirTimes maps directory ID -> when its entries last changed.
+	TableJob Table = 'j'
+	// TableDirs maps directory ID -> number of subdirectories.
+	TableDirs Table = 'd'
+	// TableDirTimes maps directory ID -> when its entries last changed.
+	TableDirTimes Table = 'T'
 	// TableHardLink is the set of file ID ‖ inode ID of each hard link other than the primary link.
 	TableHardLink Table = 'h'
 	// TablePrimarySwap maps the ID of a file that is moving to another of its hard links in the
 	// under store -> that link's inode ID.
 	TablePrimarySwap Table = 'x'
-	TableLock        Table = 'k' // TableLock maps inode ID -> the file's locks and their owners.
+	// TableLock maps inode ID -> the file's locks and their owners.
+	TableLock Table = 'k'
 	// TableAccess maps an inode ID, a mount ID or 0 -> the latest time, in hours since 1970, at
 	// which that file, any file of that mount, or any file may have been read.
 	TableAccess Table = 'a'
 	// TableUnmappable maps directory ID -> proto.Unmappable, the under store entries that no path
 	// can name.
 	TableUnmappable Table = 'u'
-	TableRename     Table = 'R' // TableRename maps directory ID -> its unfinished rename in an object store.
+	// TableRename maps directory ID -> its unfinished rename in an object store.
+	TableRename Table = 'R'
 )
 
 // Reader reads the applied state. Its methods are safe for concurrent use with each other and with
