@@ -1,21 +1,16 @@
-// Package catchup measures how masters come back from far behind while clients work: one that was down for millions of operations, and
-// a new one with nothing. It tells how long each takes, what it costs the clients in latency, and what the processes take in memory and
-// on disk meanwhile.
+// Package catchup measures how a lagging master catches up under load. It covers a follower that
+// missed millions of operations and a new, empty master. For each it reports the time to catch up,
+// the effect on client latency, and peak memory and disk usage.
 //
-// The clients are of two kinds: some make one directory at a time and are the ones whose latency counts, others make files in batches and
-// are the load. The figures before, between and after belong to the same run, and only their ratios are worth quoting.
+// Some clients create one directory at a time and have their latency measured. Another creates
+// files in batches as background load. Latency is also measured before, between and after the
+// catch-ups, and only ratios within one run are meaningful.
 //
-// # What may be compared
+// All processes share one machine, so a master that loads a snapshot competes with the others for
+// CPU and disk. The latencies and catch-up times are therefore upper bounds for a real deployment.
 //
-// All processes share one machine, so that a master which loads a snapshot takes processor and disk from those that
-// serve, as it would not on a machine of its own. The latencies are therefore an upper bound of what clients feel, and
-// the times to catch up one of what a new machine takes. Memory and disk are the same either way.
-//
-// # What would make a run wrong
-//
-// Clients must not fail while a majority is up, and their errors end the run: figures of a cluster that refused
-// operations would be better than those of one that did them. The follower counts as back when it has applied what was
-// committed at that moment, and not when its process answers.
+// Any client error fails the run, because a majority is always up. A follower has caught up when it
+// has applied the leader's current commit index.
 package catchup
 
 import (
@@ -36,44 +31,40 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Config says how much to measure.
-//
-// Nothing has a default here.
+// Config configures a run. There are no defaults.
 type Config struct {
-	Binary     string
-	Operations int           // by which the follower is behind
-	Window     time.Duration // in which latency is measured without anybody catching up
-	Callers    int           // whose latency counts
-	Pace       time.Duration // of a caller between two operations
-	Load       time.Duration // between two batches of the load
-	Patience   time.Duration // for each that catches up
-	Out        io.Writer     // of progress
+	Binary        string
+	Operations    int           // number of operations that the follower misses
+	Window        time.Duration // length of each baseline phase
+	Callers       int           // number of clients whose latency is measured
+	Interval      time.Duration // delay between two operations of one caller
+	BatchInterval time.Duration // delay between two batches of background load
+	Timeout       time.Duration // time limit for each catch-up
+	Out           io.Writer     // progress output
 }
 
-// The phases of a run, in their order.
+// The phases of a run, in order.
 const (
 	Before  = "before"
-	Behind  = "behind" // a follower comes back that missed Operations
+	Behind  = "behind" // a follower that missed Config.Operations restarts
 	Between = "between"
 	Empty   = "empty" // a new master joins
 	After   = "after"
 )
 
-// run is one measurement.
-//
-// One goroutine goes through the phases and writes the report. Callers and the load share the door and the samples with
-// it, which lock by themselves.
+// run is the state of one run. One goroutine drives the phases and writes the report. The clients
+// share conn and samples with it, which are safe for concurrent use.
 type run struct {
 	cfg     Config
 	dir     string
 	c       *testcluster.Cluster
-	door    *door
+	conn    *leaderConn
 	samples *samples
 	report  *Report
 }
 
-// Run starts three masters, and ends with none. An error is of a master that did not catch up in time, or of an operation that failed
-// though a majority was up all the time.
+// Run starts three masters, measures both catch-ups and stops the cluster. It fails if a master
+// does not catch up in time or if any operation fails.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	dir, err := os.MkdirTemp("", "forebay-catchup-")
 	if err != nil {
@@ -90,49 +81,51 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err := c.Ready(ready); err != nil {
 		return nil, err
 	}
-	r := &run{cfg: cfg, dir: dir, c: c, door: &door{c: c}, samples: newSamples(), report: &Report{Operations: cfg.Operations}}
-	defer r.door.close()
-	if err := r.all(ctx); err != nil {
+	r := &run{
+		cfg: cfg, dir: dir, c: c, conn: &leaderConn{c: c}, samples: newSamples(),
+		report: &Report{Operations: cfg.Operations},
+	}
+	defer r.conn.close()
+	if err := r.execute(ctx); err != nil {
 		return nil, fmt.Errorf("catch-up: %w", err)
 	}
 	r.report.summarize(r.samples)
 	return r.report, nil
 }
 
-// all goes through the phases, while the clients work.
-//
-// The follower is killed before the files are made, and not stopped: it comes back to a log that ends anywhere, as after
-// a failure of its machine. Callers begin only then, so that the first phase measures them without the load that put the
-// follower behind.
-func (r *run) all(ctx context.Context) error {
-	follower := r.other(r.c.Leader(ctx))
+// execute kills a follower, applies the operations that it will miss, and then runs the phases
+// under load. SIGKILL leaves the follower's log as a machine failure would. The callers start after
+// the bulk load, so that it does not affect the first baseline.
+func (r *run) execute(ctx context.Context) error {
+	follower := r.follower(r.c.Leader(ctx))
 	follower.Kill()
-	began := time.Now()
-	if _, err := metadata.Fill(ctx, r.door.execute, 1, r.cfg.Operations); err != nil {
-		return fmt.Errorf("make %d files: %w", r.cfg.Operations, err)
+	start := time.Now()
+	if _, err := metadata.Fill(ctx, r.conn.execute, 1, r.cfg.Operations); err != nil {
+		return fmt.Errorf("create %d files: %w", r.cfg.Operations, err)
 	}
-	r.say("%d operations in %v while %s was down", r.cfg.Operations, time.Since(began).Round(time.Millisecond), follower.Name)
-	working, stop := context.WithCancel(ctx)
-	failed := r.work(working)
+	r.logf("%d operations in %v while %s was down",
+		r.cfg.Operations, time.Since(start).Round(time.Millisecond), follower.Name)
+	clientCtx, stop := context.WithCancel(ctx)
+	failed := r.startClients(clientCtx)
 	err := r.phases(ctx, follower)
 	stop()
 	return errors.Join(err, <-failed)
 }
 
-// The empty master comes after the one that was behind, in the same cluster: what it is sent is then as large as the
-// follower's log was long, and the two can be compared.
+// phases runs the phases in order. The empty master joins the same cluster after the follower has
+// caught up, so both receive about the same amount of data.
 func (r *run) phases(ctx context.Context, follower *testcluster.Node) error {
-	r.rest(ctx, Before)
+	r.baseline(ctx, Before)
 	err := r.catchUp(ctx, Behind, follower, func(ctx context.Context) error {
 		if err := follower.Start(); err != nil {
 			return err
 		}
-		return r.reaches(ctx, follower)
+		return r.waitCaughtUp(ctx, follower)
 	})
 	if err != nil {
 		return err
 	}
-	r.rest(ctx, Between)
+	r.baseline(ctx, Between)
 	fresh, err := r.c.Join()
 	if err != nil {
 		return err
@@ -140,49 +133,48 @@ func (r *run) phases(ctx context.Context, follower *testcluster.Node) error {
 	if err := r.catchUp(ctx, Empty, fresh, func(ctx context.Context) error { return r.add(ctx, fresh) }); err != nil {
 		return err
 	}
-	r.rest(ctx, After)
+	r.baseline(ctx, After)
 	return ctx.Err()
 }
 
-// rest measures while nobody catches up.
-func (r *run) rest(ctx context.Context, phase string) {
-	r.samples.begin(phase)
+// baseline measures latency for one window in which no master is catching up.
+func (r *run) baseline(ctx context.Context, phase string) {
+	r.samples.beginPhase(phase)
 	select {
 	case <-ctx.Done():
 	case <-time.After(r.cfg.Window):
 	}
 }
 
-// catchUp measures while somebody does.
-//
-// The watcher ends before the result is looked at, also after an error, so that no process is looked at after the
-// cluster is gone.
-func (r *run) catchUp(ctx context.Context, phase string, who *testcluster.Node, until func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.Patience)
+// catchUp measures a phase that lasts until the function until returns. It always stops the usage
+// sampler first, so that the sampler does not outlive the cluster.
+func (r *run) catchUp(
+	ctx context.Context, phase string, node *testcluster.Node, until func(context.Context) error,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
-	watching, stop := context.WithCancel(ctx)
-	watched := make(chan Use)
-	go func() { watched <- r.watch(watching, phase, who) }()
-	r.samples.begin(phase)
-	began := time.Now()
+	sampleCtx, stop := context.WithCancel(ctx)
+	usageCh := make(chan Usage)
+	go func() { usageCh <- r.sampleUsage(sampleCtx, phase, node) }()
+	r.samples.beginPhase(phase)
+	start := time.Now()
 	err := until(ctx)
-	took := time.Since(began)
+	took := time.Since(start)
 	stop()
-	use := <-watched
+	use := <-usageCh
 	if err != nil {
-		return fmt.Errorf("%s (%s) did not catch up within %v: %w; its log:\n%s", who.Name, phase, r.cfg.Patience, err, who.Log(10))
+		return fmt.Errorf("%s (%s) did not catch up within %v: %w; its log:\n%s",
+			node.Name, phase, r.cfg.Timeout, err, node.Log(10))
 	}
 	use.Took = took
-	r.report.Uses = append(r.report.Uses, use)
-	r.say("%s: %s caught up in %v", phase, who.Name, took.Round(time.Millisecond))
+	r.report.Usages = append(r.report.Usages, use)
+	r.logf("%s: %s caught up in %v", phase, node.Name, took.Round(time.Millisecond))
 	return nil
 }
 
-// reaches waits until a follower has applied all that was committed a moment ago.
-//
-// The target moves, since clients go on. It is taken anew at each look: a follower that had reached where the leader was
-// a second ago could still be falling behind.
-func (r *run) reaches(ctx context.Context, follower *testcluster.Node) error {
+// waitCaughtUp waits until a follower has applied the leader's commit index. It fetches the index
+// again on each poll, because a follower that reached an old index could still be falling behind.
+func (r *run) waitCaughtUp(ctx context.Context, follower *testcluster.Node) error {
 	for {
 		target := r.c.CommitIndex(ctx)
 		if target > 0 && r.c.Report(ctx, follower).GetAppliedIndex() >= target {
@@ -194,31 +186,36 @@ func (r *run) reaches(ctx context.Context, follower *testcluster.Node) error {
 	}
 }
 
-// add makes a new master a voter, asking again for as long as it takes to catch up.
-//
-// The first answer says that the member follows and has no vote yet; adding it again goes on from there. What is
-// measured is therefore the time until it counts for majorities.
+// add adds a new master as a voter. The request fails with a retryable error while the master is
+// still a learner, so add returns when the master counts toward the quorum.
 func (r *run) add(ctx context.Context, fresh *testcluster.Node) error {
-	change := &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Add{Add: &proto.QuorumMember{Id: fresh.Name, Address: fresh.Journal, Voter: true}}}
+	change := &proto.ChangeQuorumRequest{
+		Change: &proto.ChangeQuorumRequest_Add{
+			Add: &proto.QuorumMember{Id: fresh.Name, Address: fresh.Journal, Voter: true},
+		},
+	}
 	for {
-		conn, err := r.door.leader(ctx)
+		conn, err := r.conn.leader(ctx)
 		if err != nil {
 			return err
 		}
 		_, err = proto.NewAdminClient(conn).ChangeQuorum(ctx, change)
-		if err = rpc.FromStatus(err); err == nil || !r.door.again(ctx, err) {
+		if err = rpc.FromStatus(err); err == nil || !r.conn.shouldRetry(ctx, err) {
 			return err
 		}
 	}
 }
 
-// work runs the clients until ctx ends; what it sends is their first error, or nil.
-func (r *run) work(ctx context.Context) <-chan error {
+// startClients runs the clients until ctx is done, and then sends their errors, or nil, on the
+// channel.
+func (r *run) startClients(ctx context.Context) <-chan error {
 	failed := make(chan error, 1)
 	errs := make([]error, r.cfg.Callers+1)
 	var wg sync.WaitGroup
-	// The nonce is of a session of its own: Fill has taken smaller ones.
-	wg.Go(func() { _, errs[r.cfg.Callers] = metadata.Trickle(ctx, r.door.execute, "/load", 1<<60, r.cfg.Load) })
+	// Use a session nonce above those that Fill used.
+	wg.Go(func() {
+		_, errs[r.cfg.Callers] = metadata.Trickle(ctx, r.conn.execute, "/load", 1<<60, r.cfg.BatchInterval)
+	})
 	for i := range r.cfg.Callers {
 		wg.Go(func() { errs[i] = r.caller(ctx, dfs.Path(fmt.Sprintf("/caller-%d", i))) })
 	}
@@ -226,10 +223,9 @@ func (r *run) work(ctx context.Context) <-chan error {
 	return failed
 }
 
-// caller makes one directory after the other.
-//
-// An operation is not cut short at the end of the run: its session would leave it in doubt, and a refusal would be taken
-// for a fault. It is made with a client of its own, which has to find the leader as an application has to.
+// caller creates directories sequentially and records their latency. It has its own client, which
+// must find the leader as an application would. The last operation is not canceled, because that
+// would be reported as a failure.
 func (r *run) caller(ctx context.Context, dir dfs.Path) error {
 	cl, err := r.c.Client(nil)
 	if err != nil {
@@ -241,18 +237,18 @@ func (r *run) caller(ctx context.Context, dir dfs.Path) error {
 		if i >= 0 {
 			path = dfs.Path(fmt.Sprintf("%s/%d", dir, i))
 		}
-		began := time.Now()
+		start := time.Now()
 		if err := cl.Mkdir(context.WithoutCancel(ctx), path); err != nil {
-			return fmt.Errorf("with a majority up: %w", err)
+			return fmt.Errorf("operation failed although a majority is up: %w", err)
 		}
-		r.samples.add(began, time.Since(began))
-		time.Sleep(r.cfg.Pace)
+		r.samples.add(start, time.Since(start))
+		time.Sleep(r.cfg.Interval)
 	}
 	return nil
 }
 
-// other is a master that does not lead.
-func (r *run) other(leader *testcluster.Node) *testcluster.Node {
+// follower returns a master other than leader.
+func (r *run) follower(leader *testcluster.Node) *testcluster.Node {
 	for _, n := range r.c.Nodes("master") {
 		if n != leader {
 			return n
@@ -261,20 +257,18 @@ func (r *run) other(leader *testcluster.Node) *testcluster.Node {
 	return nil
 }
 
-func (r *run) say(format string, args ...any) {
+func (r *run) logf(format string, args ...any) {
 	fmt.Fprintf(r.cfg.Out, "catch-up: "+format+"\n", args...)
 }
 
-// watch samples what the one that catches up takes, and the largest of the others, until ctx ends.
-//
-// Peaks are what an operator must provide for. Between two looks of 200 ms a short one can be missed, but not one of a
-// snapshot that is loaded.
-func (r *run) watch(ctx context.Context, phase string, who *testcluster.Node) Use {
-	use := Use{Phase: phase}
+// sampleUsage records the peak memory and disk usage of node and of the other masters until ctx is
+// done. It samples every 200 ms, which is often enough to see a snapshot being loaded.
+func (r *run) sampleUsage(ctx context.Context, phase string, node *testcluster.Node) Usage {
+	use := Usage{Phase: phase}
 	for first := true; ; first = false {
 		for _, n := range r.c.Nodes("master") {
-			memory, disk := n.Memory(), folderBytes(filepath.Join(r.dir, n.Name))
-			if n == who {
+			memory, disk := n.Memory(), diskUsage(filepath.Join(r.dir, n.Name))
+			if n == node {
 				use.Memory, use.Disk = max(use.Memory, memory), max(use.Disk, disk)
 				continue
 			}

@@ -17,97 +17,99 @@ import (
 	"github.com/forebay/forebay/bench/record"
 )
 
-// Report is what was measured.
-//
-// Its samples are written as raw data, and are no part of the JSON.
+// Report holds the results of a run. The individual samples are written as CSV and omitted from the
+// JSON.
 type Report struct {
-	Operations int
-	Latencies  []Latency // of the phases, in their order
-	Uses       []Use
+	Operations int       `json:"operations"`
+	Latencies  []Latency `json:"latencies"` // one per phase, in order
+	Usages     []Usage   `json:"usages"`
 	samples    []sample
 }
 
-// Latency is of the single operations of one phase.
+// Latency summarizes the measured operations of one phase.
 type Latency struct {
-	Phase            string
-	Operations       int
-	Median, P99      time.Duration
-	Most             time.Duration
-	TimesUndisturbed float64 // its P99 over the one of the phases in which nobody catches up
+	Phase      string        `json:"phase"`
+	Operations int           `json:"operations"`
+	Median     time.Duration `json:"medianNs"`
+	P99        time.Duration `json:"p99Ns"`
+	Max        time.Duration `json:"maxNs"`
+	P99Ratio   float64       `json:"p99Ratio"` // P99 divided by the P99 of the baseline phases
 }
 
-// Use is what one that caught up cost: it, and the largest of the other masters. Memory is resident; disk counts a file once however many
-// names it has.
-//
-// Bytes are the largest that were seen while it caught up; OthersBefore is from when that began.
-type Use struct {
-	Phase                              string
-	Took                               time.Duration
-	Memory, OthersBefore, OthersMemory int64
-	Disk, OthersDisk                   int64
+// Usage holds the duration of one catch-up and the peak resource usage, in bytes, of the
+// catching-up master and of the largest other master. OthersBefore is the others' memory at the
+// start. Memory is the resident set size, and hard-linked files count once.
+type Usage struct {
+	Phase        string        `json:"phase"`
+	Took         time.Duration `json:"tookNs"`
+	Memory       int64         `json:"memoryBytes"`
+	OthersBefore int64         `json:"othersBeforeBytes"`
+	OthersMemory int64         `json:"othersMemoryBytes"`
+	Disk         int64         `json:"diskBytes"`
+	OthersDisk   int64         `json:"othersDiskBytes"`
 }
 
-// sample is one operation.
+// sample is one measured operation.
 type sample struct {
 	phase string
-	at    time.Duration // since the first phase began
+	at    time.Duration // start time, relative to the first phase
 	took  time.Duration
 }
 
-// samples gathers them. It is safe for concurrent use.
-//
-// What it holds grows with the run, by some tens of bytes for each single operation; those of the load are not in it.
+// samples collects the measured operations. It is safe for concurrent use.
 type samples struct {
 	mu    sync.Mutex
-	phase string // operations before the first phase do not count
-	began time.Time
+	phase string // empty before the first phase, when operations are ignored
+	start time.Time
 	all   []sample
 }
 
 func newSamples() *samples { return &samples{} }
 
-// begin names what comes from now on. The run's time begins with its first phase.
-func (s *samples) begin(phase string) {
+// beginPhase starts a phase. The first call also starts the run's clock.
+func (s *samples) beginPhase(phase string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase == "" {
-		s.began = time.Now()
+		s.start = time.Now()
 	}
 	s.phase = phase
 }
 
-// add counts an operation for the phase in which it ended: one that somebody's catching up held up belongs to that.
-func (s *samples) add(began time.Time, took time.Duration) {
+// add records an operation in the phase in which it finished, so that an operation delayed by a
+// catch-up counts toward it.
+func (s *samples) add(start time.Time, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase != "" {
-		s.all = append(s.all, sample{s.phase, began.Sub(s.began), took})
+		s.all = append(s.all, sample{s.phase, start.Sub(s.start), took})
 	}
 }
 
-// summarize makes the figures of the samples.
-//
-// A phase without operations is left out, and not shown with zeros: short ones have none when everybody waited.
+// summarize computes the latency of each phase. It omits phases in which no operation finished.
 func (r *Report) summarize(s *samples) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.samples = s.all
-	calm := took(s.all, Before, Between, After)
+	baseline := latenciesOf(s.all, Before, Between, After)
 	for _, phase := range []string{Before, Behind, Between, Empty, After} {
-		all := took(s.all, phase)
+		all := latenciesOf(s.all, phase)
 		if len(all) == 0 {
 			continue
 		}
-		l := Latency{Phase: phase, Operations: len(all), Median: record.Quantile(all, .5), P99: record.Quantile(all, .99), Most: all[len(all)-1]}
-		if len(calm) > 0 {
-			l.TimesUndisturbed = float64(l.P99) / float64(record.Quantile(calm, .99))
+		l := Latency{
+			Phase: phase, Operations: len(all), Median: record.Quantile(all, .5), P99: record.Quantile(all, .99),
+			Max: all[len(all)-1],
+		}
+		if len(baseline) > 0 {
+			l.P99Ratio = float64(l.P99) / float64(record.Quantile(baseline, .99))
 		}
 		r.Latencies = append(r.Latencies, l)
 	}
 }
 
-// took lists the durations of some phases in their order.
-func took(all []sample, phases ...string) (sorted []time.Duration) {
+// latenciesOf returns the sorted latencies of the given phases.
+func latenciesOf(all []sample, phases ...string) (sorted []time.Duration) {
 	for _, s := range all {
 		if slices.Contains(phases, s.phase) {
 			sorted = append(sorted, s.took)
@@ -117,24 +119,27 @@ func took(all []sample, phases ...string) (sorted []time.Duration) {
 	return sorted
 }
 
-// Table is the report as Markdown.
+// Table formats the report as Markdown.
 func (r *Report) Table() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "A follower is %d operations behind, then a new master joins.\n\n| phase | operations | median ms | p99 ms | most ms | p99 / undisturbed |\n|---|---|---|---|---|---|\n", r.Operations)
+	fmt.Fprintf(&b, "A follower is %d operations behind, then a new master joins.\n\n| phase | operations | median "+
+		"ms | p99 ms | max ms | p99 / baseline |\n|---|---|---|---|---|---|\n", r.Operations)
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.2f", d.Seconds()*1e3) }
 	for _, l := range r.Latencies {
-		fmt.Fprintf(&b, "| %s | %d | %s | %s | %s | %.2f |\n", l.Phase, l.Operations, ms(l.Median), ms(l.P99), ms(l.Most), l.TimesUndisturbed)
+		fmt.Fprintf(&b, "| %s | %d | %s | %s | %s | %.2f |\n",
+			l.Phase, l.Operations, ms(l.Median), ms(l.P99), ms(l.Max), l.P99Ratio)
 	}
-	b.WriteString("\n| who | caught up in s | its memory MiB | others' memory MiB, before | and meanwhile | its disk MiB | others' disk MiB |\n|---|---|---|---|---|---|---|\n")
-	for _, u := range r.Uses {
-		fmt.Fprintf(&b, "| %s | %.1f | %d | %d | %d | %d | %d |\n", u.Phase, u.Took.Seconds(), u.Memory>>20, u.OthersBefore>>20, u.OthersMemory>>20, u.Disk>>20, u.OthersDisk>>20)
+	b.WriteString("\n| phase | catch-up s | memory MiB | others' memory before, MiB | others' peak memory, MiB | " +
+		"disk MiB | others' disk MiB |\n|---|---|---|---|---|---|---|\n")
+	for _, u := range r.Usages {
+		fmt.Fprintf(&b, "| %s | %.1f | %d | %d | %d | %d | %d |\n", u.Phase, u.Took.Seconds(), u.Memory>>20,
+			u.OthersBefore>>20, u.OthersMemory>>20, u.Disk>>20, u.OthersDisk>>20)
 	}
 	return b.String()
 }
 
-// Write puts manifest, table, report and every operation into dir/catch-up/<time>, which it makes and returns.
-//
-// After an error the folder holds what was written before it.
+// Write writes the manifest, report, table and raw data to a new directory dir/EXPERIMENT/TIME and
+// returns it. An error can leave the directory incomplete.
 func (r *Report) Write(dir string, m record.Manifest) (string, error) {
 	to := filepath.Join(dir, m.Experiment, m.Time.Format("20060102-150405"))
 	if err := os.MkdirAll(to, 0o755); err != nil {
@@ -155,11 +160,12 @@ func (r *Report) Write(dir string, m record.Manifest) (string, error) {
 	return to, r.writeRaw(filepath.Join(to, "raw.csv"))
 }
 
-// writeRaw writes each operation as it was: when it began, in the time of the whole run, and how long it took.
+// writeRaw writes the phase, start time and latency of every operation.
 func (r *Report) writeRaw(path string) error {
 	rows := [][]string{{"phase", "at_ms", "took_us"}}
 	for _, s := range r.samples {
-		rows = append(rows, []string{s.phase, strconv.FormatInt(s.at.Milliseconds(), 10), strconv.FormatInt(s.took.Microseconds(), 10)})
+		rows = append(rows,
+			[]string{s.phase, strconv.FormatInt(s.at.Milliseconds(), 10), strconv.FormatInt(s.took.Microseconds(), 10)})
 	}
 	f, err := os.Create(path)
 	if err != nil {
@@ -172,11 +178,9 @@ func (r *Report) writeRaw(path string) error {
 	return f.Close()
 }
 
-// folderBytes is what a folder takes on the disk. Files come and go meanwhile; one that has gone counts nothing.
-//
-// Blocks are counted and not lengths: what is asked is how large a disk must be. Inodes tell files apart, so that the
-// folder must lie on one file system.
-func folderBytes(dir string) (total int64) {
+// diskUsage returns the bytes allocated to the files below dir, counting hard links once and
+// ignoring files that disappear during the walk. dir must be on one file system.
+func diskUsage(dir string) (total int64) {
 	seen := map[uint64]bool{}
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -1,19 +1,21 @@
-// Package clients measures how many clients one master and one worker bear: each is a real client of its own, with a session, streams and
-// work that it checks. It tells latencies, how evenly clients are served, and what the servers' processes need for them.
-//
-// All clients live in this process, and share the machine with the servers: rates are those of both together.
+// Package clients measures how one master and one worker cope with many clients. Each is a real
+// client with its own session, and verifies its results. The report covers latency, fairness across
+// clients and the servers' resource usage. All clients run in this process, on the same machine as
+// the servers.
 //
 // # Connections
 //
-// A machine gives a process some thousands of descriptors, and an address 28,000 ports. So clients share connections, as the threads of an
-// application do, or as many as fit have their own. Those of one connection have a carrier (client.Config), and so share its two streams to the master;
-// each has its own session, watch and streams to the worker. With OwnStreams they share nothing but the connection.
+// A process has limited file descriptors and about 28,000 ports per address, so clients can share
+// connections like the threads of one application. Clients on one connection also share its two
+// streams to the master through client.Config.Carrier, unless DedicatedStreams is set. Each always
+// has its own session and streams to the worker.
 //
 // # Phases
 //
-// Clients arrive (a session, and a file of their own), work at a pace, and work as fast as they can; then one of them asks for many
-// statuses in a call, while the others stay connected; then they work at a pace beside slow and dead clients. An answer that is wrong, late or missing is an error, and one error makes the
-// measurement fail.
+// Clients first connect and create a file each. They then work at a fixed pace, and then as fast as
+// possible. Next, one connection sends large batches of stats while the clients stay connected.
+// Finally, the paced phase is repeated next to slow and dead clients. Any wrong, late or missing
+// response fails the run.
 package clients
 
 import (
@@ -37,35 +39,35 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// Config says how many clients work, and how.
+// Config configures a run.
 type Config struct {
-	Binary      string
-	Clients     int
-	Connections int           // to each server, shared by all clients; 0: two for each client
-	OwnStreams  bool          // clients that share a connection have no carrier
-	Pause       time.Duration // of each client between operations, in the phase at a pace
-	For         time.Duration // each of the two phases of work
-	Statuses    int           // asked for in large calls at the end; rounded up to whole calls
-	Subscribed  int           // of the clients, so many keep statuses and have a watch at the master, as mounts do
-	Stragglers  int           // so many slow and so many dead clients join for a last phase; 0: there is none
-	// Profiles, if set, is a folder that gets the servers' heap profiles.
+	Binary           string
+	Clients          int
+	Connections      int           // shared connections to each server; 0 gives each client its own
+	DedicatedStreams bool          // clients on one connection do not share streams
+	ThinkTime        time.Duration // delay between a client's operations in the paced phase
+	Duration         time.Duration // length of each phase
+	Statuses         int           // number of batched stats, rounded up to whole batches
+	CachingClients   int           // number of clients with a metadata cache, as FUSE mounts have
+	Stragglers       int           // number of slow clients, and of dead clients; 0 skips their phase
+	// Profiles, if set, is a directory for the servers' heap and goroutine profiles.
 	Profiles string
 	Rec      *record.Recorder
 }
 
-// Phase is what the clients saw of one phase, and what the servers' processes needed at its end.
-// Quantiles are of all operations of all clients. Least, Most, Slowest and Fastest are of whole clients, and say what
-// quantiles hide: a few clients that hardly get a turn.
+// Phase holds the results of one phase and the servers' resource usage at its end. The quantiles
+// cover all operations. MinOps, MaxOps, Slowest and Fastest compare whole clients, and so reveal
+// starvation that the quantiles would hide.
 type Phase struct {
 	Name         string          `json:"name"`
 	Operations   int             `json:"operations"`
-	Median       time.Duration   `json:"median_ns"`
-	P99          time.Duration   `json:"p99_ns"`
-	Max          time.Duration   `json:"max_ns"`
-	Least        int             `json:"least_operations_of_a_client"`
-	Most         int             `json:"most_operations_of_a_client"`
-	Slowest      time.Duration   `json:"mean_of_the_slowest_client_ns"`
-	Fastest      time.Duration   `json:"mean_of_the_fastest_client_ns"`
+	Median       time.Duration   `json:"medianNs"`
+	P99          time.Duration   `json:"p99Ns"`
+	Max          time.Duration   `json:"maxNs"`
+	MinOps       int             `json:"minClientOperations"`
+	MaxOps       int             `json:"maxClientOperations"`
+	Slowest      time.Duration   `json:"slowestClientMeanNs"`
+	Fastest      time.Duration   `json:"fastestClientMeanNs"`
 	Master       Usage           `json:"master"`
 	Worker       Usage           `json:"worker"`
 	Latencies    []time.Duration `json:"-"`
@@ -73,48 +75,50 @@ type Phase struct {
 	firstFailure error
 }
 
-// Report is all phases of a run without an error.
+// Report holds the results of a successful run.
 type Report struct {
 	Clients     int     `json:"clients"`
 	Connections int     `json:"connections"` // to each server
-	Idle        Usage   `json:"master_before"`
+	Idle        Usage   `json:"masterIdle"`
 	Phases      []Phase `json:"phases"`
 }
 
-// Reserved descriptors of this process are for all that are no clients' connections.
-const reserved = 300
+// reservedFDs is the number of file descriptors kept for uses other than client connections.
+const reservedFDs = 300
 
-// perStraggler are the descriptors that a slow client and a dead one leave open.
-const perStraggler = 4
+// fdsPerStraggler is the number of file descriptors that one slow and one dead client hold.
+const fdsPerStraggler = 4
 
-// fits tells why so many clients cannot have connections of their own.
-// It first raises the soft limit to the hard one: Go does so for this process by itself, and would give children the
-// old one. It counts two connections for each client, to the master and to the worker.
-func (cfg Config) fits() error {
+// checkFDLimit raises the soft limit on file descriptors to the hard limit, and returns an error if
+// the connections do not fit. Go already raises its own limit, but child processes would inherit
+// the old one.
+func (cfg Config) checkFDLimit() error {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return err
 	}
 	limit.Cur = limit.Max
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil { // the servers' processes get it, too
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil { // inherited by the servers
 		return err
 	}
-	most := int(min(limit.Max, math.MaxInt32)) - reserved - perStraggler*cfg.Stragglers
-	if need := max(2*cfg.Connections, 0); need > most {
-		return fmt.Errorf("clients: %d connections to each of 2 servers: this process may have %d descriptors; ask for at most %d", cfg.Connections, limit.Max, most/2)
+	available := int(min(limit.Max, math.MaxInt32)) - reservedFDs - fdsPerStraggler*cfg.Stragglers
+	if need := max(2*cfg.Connections, 0); need > available {
+		return fmt.Errorf(
+			"clients: %d connections to each of 2 servers exceed the limit of %d file descriptors; use at most %d",
+			cfg.Connections, limit.Max, available/2)
 	}
-	if cfg.Connections == 0 && 2*cfg.Clients > most {
-		return fmt.Errorf("clients: %d clients with 2 connections each: this process may have %d descriptors; ask for at most %d clients, or let them share connections",
-			cfg.Clients, limit.Max, most/2)
+	if cfg.Connections == 0 && 2*cfg.Clients > available {
+		return fmt.Errorf("clients: %d clients with 2 connections each exceed the limit of %d file descriptors; use "+
+			"at most %d clients, or share connections",
+			cfg.Clients, limit.Max, available/2)
 	}
 	return nil
 }
 
-// Run starts a master and a worker, and measures. It returns no report when anything was wrong.
-// Ports of the servers' pages for metrics and profiles are taken beforehand, as the cluster's own configuration has
-// them off. Clients are closed before the servers end, since that is where they end their sessions.
+// Run starts a master and a worker with their HTTP endpoints enabled, and runs all phases. It
+// closes the clients before the servers, so that they can end their sessions.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
-	if err := cfg.fits(); err != nil {
+	if err := cfg.checkFDLimit(); err != nil {
 		return nil, err
 	}
 	dir, err := os.MkdirTemp("", "forebay-bench-")
@@ -126,10 +130,14 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	doors := map[string]string{"master": fmt.Sprintf("127.0.0.1:%d", port), "worker": fmt.Sprintf("127.0.0.1:%d", port+1)}
-	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", Env: []string{
-		"FOREBAY_MASTER_HTTP_ADDRESS=" + doors["master"], "FOREBAY_WORKER_HTTP_ADDRESS=" + doors["worker"],
-		"FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true"}})
+	httpAddrs := map[string]string{
+		"master": fmt.Sprintf("127.0.0.1:%d", port), "worker": fmt.Sprintf("127.0.0.1:%d", port+1),
+	}
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", Env: []string{
+			"FOREBAY_MASTER_HTTP_ADDRESS=" + httpAddrs["master"], "FOREBAY_WORKER_HTTP_ADDRESS=" + httpAddrs["worker"],
+			"FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true"},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +147,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err := c.Ready(ready); err != nil {
 		return nil, err
 	}
-	f := &fleet{cfg: cfg, ctx: ctx, c: c, doors: doors, shared: newLines(host.NewReal(), cfg.Connections)}
+	f := &fleet{cfg: cfg, ctx: ctx, c: c, httpAddrs: httpAddrs, shared: newConnPool(host.NewReal(), cfg.Connections)}
 	defer f.close()
 	if err := f.prepare(); err != nil {
 		return nil, err
@@ -147,44 +155,43 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	return f.run()
 }
 
-// fleet is all clients.
-// Its phases run one after the other. In each a member belongs to one goroutine, and between them to the fleet's.
+// fleet is the set of clients. During a phase each member is used by one goroutine.
 type fleet struct {
-	cfg      Config
-	ctx      context.Context
-	c        *testcluster.Cluster
-	doors    map[string]string // where the servers' processes tell of themselves
-	shared   *lines
-	all      []*member
-	carriers []*client.Client // one for each connection, or none
+	cfg       Config
+	ctx       context.Context
+	c         *testcluster.Cluster
+	httpAddrs map[string]string // HTTP addresses of the servers, by role
+	shared    *connPool
+	all       []*member
+	carriers  []*client.Client // one per connection, if streams are shared
 }
 
-// member is one client and what it knows.
-// An error ends its work for the phase, which then fails as a whole.
+// member is one client and its expected state. It stops working after its first error, which fails
+// the phase.
 type member struct {
-	number int
-	c      *client.Client
-	path   dfs.Path // its own file
-	mode   uint32   // that the file must have
-	step   int
-	files  int             // how many shared ones there are
-	seen   []time.Duration // of this phase
-	err    error
+	number    int
+	c         *client.Client
+	path      dfs.Path // the client's own file
+	mode      uint32   // the file's expected mode
+	step      int
+	files     int             // number of shared files
+	latencies []time.Duration // latencies in the current phase
+	err       error
 }
 
-// The files that all clients read.
+// The shared files that all clients read.
 const (
-	mostFiles = 1000 // and no more than there are clients
-	fileBytes = 4 << 10
+	maxSharedFiles = 1000 // also limited to the number of clients
+	fileBytes      = 4 << 10
 )
 
-// files is how many shared files there are. They take 4 MB at most, so all are cached: what is measured is clients,
-// and no disk.
-func (f *fleet) files() int { return min(f.cfg.Clients, mostFiles) }
+// files returns the number of shared files. They total at most 4 MB, so all are cached and the disk
+// plays no role.
+func (f *fleet) files() int { return min(f.cfg.Clients, maxSharedFiles) }
 
 func filePath(i int) dfs.Path { return dfs.Path(fmt.Sprintf("/shared/%04d", i)) }
 
-// content is what a shared file holds: its number, and bytes that differ from those beside them.
+// content returns the contents of shared file i, which are unique to it.
 func content(i int) []byte {
 	b := make([]byte, fileBytes)
 	for j := range b {
@@ -194,11 +201,11 @@ func content(i int) []byte {
 	return b
 }
 
-// patience is how long an operation may take. When all clients work as fast as they can, each waits for all others: latency is their number
-// over the rate, some seconds on a small machine, and more when others use it.
-const patience = 2 * time.Minute
+// opTimeout is the time limit for an operation. At full speed each client queues behind all others,
+// so latency reaches several seconds on a small machine.
+const opTimeout = 2 * time.Minute
 
-// prepare writes the shared files and makes the folders of the clients' own.
+// prepare writes the shared files and creates the directories for the clients' own files.
 func (f *fleet) prepare() error {
 	c, err := f.c.Client(nil)
 	if err != nil {
@@ -210,29 +217,29 @@ func (f *fleet) prepare() error {
 			return err
 		}
 	}
-	for i := range f.cfg.Clients/perFolder + 1 {
+	for i := range f.cfg.Clients/clientsPerDir + 1 {
 		if err := c.Mkdir(f.ctx, dfs.Path(fmt.Sprintf("/own/%03d", i))); err != nil {
 			return err
 		}
 	}
-	return inTurns(f.files(), 16, func(i int) error {
+	return forEach(f.files(), 16, func(i int) error {
 		return c.WriteFile(f.ctx, filePath(i), content(i), client.WithWriteType(dfs.WriteMustCache))
 	})
 }
 
-// perFolder is how many clients have their files in one folder, so that none grows with their number.
-const perFolder = 300
+// clientsPerDir limits the size of the directories that hold the clients' files.
+const clientsPerDir = 300
 
-// inTurns does n pieces of work, some at a time, and returns the first error in their order.
-// Work that has an error does not keep the rest from being begun.
-func inTurns(n, atATime int, one func(i int) error) error {
-	errs, turn := make([]error, n), make(chan struct{}, atATime)
+// forEach calls fn for 0 to n-1 with limited concurrency. It makes every call, and returns the
+// error with the lowest index.
+func forEach(n, concurrency int, fn func(i int) error) error {
+	errs, slots := make([]error, n), make(chan struct{}, concurrency)
 	var wg sync.WaitGroup
 	for i := range n {
-		turn <- struct{}{}
+		slots <- struct{}{}
 		wg.Go(func() {
-			errs[i] = one(i)
-			<-turn
+			errs[i] = fn(i)
+			<-slots
 		})
 	}
 	wg.Wait()
@@ -244,10 +251,10 @@ func inTurns(n, atATime int, one func(i int) error) error {
 	return nil
 }
 
-// gather makes the clients, which ask nobody yet.
-func (f *fleet) gather() error {
-	for i := 0; i < f.cfg.Connections && !f.cfg.OwnStreams; i++ {
-		c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout = f.shared.host(i), patience })
+// createClients creates the clients without contacting the servers.
+func (f *fleet) createClients() error {
+	for i := 0; i < f.cfg.Connections && !f.cfg.DedicatedStreams; i++ {
+		c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout = f.shared.host(i), opTimeout })
 		if err != nil {
 			return err
 		}
@@ -255,26 +262,27 @@ func (f *fleet) gather() error {
 	}
 	for i := range f.cfg.Clients {
 		c, err := f.c.Client(func(cfg *client.Config) {
-			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), patience
-			if cfg.KeepStatuses = i < f.cfg.Subscribed; f.carriers != nil {
+			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), opTimeout
+			if cfg.KeepStatuses = i < f.cfg.CachingClients; f.carriers != nil {
 				cfg.Carrier = f.carriers[i%len(f.carriers)]
 			}
 		})
 		if err != nil {
 			return err
 		}
-		f.all = append(f.all, &member{number: i, c: c, path: dfs.Path(fmt.Sprintf("/own/%03d/%05d", i/perFolder, i)), mode: 0o644})
+		f.all = append(f.all,
+			&member{number: i, c: c, path: dfs.Path(fmt.Sprintf("/own/%03d/%05d", i/clientsPerDir, i)), mode: 0o644})
 	}
 	return nil
 }
 
-// run goes through the phases.
+// run runs all phases.
 func (f *fleet) run() (*Report, error) {
 	report := &Report{Clients: f.cfg.Clients, Connections: f.cfg.Connections, Idle: f.usage("master")}
 	if f.cfg.Connections == 0 {
 		report.Connections = f.cfg.Clients
 	}
-	if err := f.gather(); err != nil {
+	if err := f.createClients(); err != nil {
 		return nil, err
 	}
 	for _, phase := range []struct {
@@ -282,10 +290,11 @@ func (f *fleet) run() (*Report, error) {
 		work func()
 	}{
 		{"arrive", func() {
-			_ = inTurns(len(f.all), 256, func(i int) error { f.all[i].do(f.all[i].arrive, f.ctx); return nil }) // errors are the members'
+			// Each member keeps its own error.
+			_ = forEach(len(f.all), 256, func(i int) error { f.all[i].do(f.all[i].arrive, f.ctx); return nil })
 		}},
-		{fmt.Sprintf("an operation each %v", f.cfg.Pause), func() { f.work(f.cfg.Pause) }},
-		{"as fast as they can", func() { f.work(0) }},
+		{fmt.Sprintf("one operation every %v", f.cfg.ThinkTime), func() { f.work(f.cfg.ThinkTime) }},
+		{"at full speed", func() { f.work(0) }},
 	} {
 		p, err := f.phase(phase.name, phase.work)
 		if err != nil {
@@ -297,7 +306,7 @@ func (f *fleet) run() (*Report, error) {
 		return nil, err
 	}
 	if f.cfg.Stragglers > 0 {
-		p, err := f.besideStragglers()
+		p, err := f.runWithStragglers()
 		if err != nil {
 			return nil, err
 		}
@@ -306,19 +315,22 @@ func (f *fleet) run() (*Report, error) {
 	return report, f.profiles()
 }
 
-// phase runs one, records it, and tells its first error.
-// The CPU time of the servers is that of the phase alone, since it is taken before and after. An interrupted phase is
-// an error though no client has seen one.
+// phase runs and records one phase, including the CPU time that it used. It fails if any client
+// failed or the run was interrupted.
 func (f *fleet) phase(name string, work func()) (Phase, error) {
-	server, own, begin := f.c.CPU(""), testcluster.OwnCPU(), time.Now()
+	server, own, start := f.c.CPU(""), testcluster.OwnCPU(), time.Now()
 	work()
-	row := record.Row{Name: name, Run: 1, Wall: time.Since(begin), ServerCPU: f.c.CPU("") - server, ClientCPU: testcluster.OwnCPU() - own}
+	row := record.Row{
+		Name: name, Run: 1, Wall: time.Since(start), ServerCPU: f.c.CPU("") - server,
+		ClientCPU: testcluster.OwnCPU() - own,
+	}
 	p := summarize(name, f.all)
 	if f.ctx.Err() != nil {
 		return p, f.ctx.Err()
 	}
 	if p.errors > 0 {
-		return p, fmt.Errorf("clients: %s: %d of %d clients failed, the first with: %w", name, p.errors, len(f.all), p.firstFailure)
+		return p, fmt.Errorf("clients: %s: %d of %d clients failed; first error: %w",
+			name, p.errors, len(f.all), p.firstFailure)
 	}
 	row.Ops = int64(p.Operations)
 	f.cfg.Rec.Add(row)
@@ -326,9 +338,9 @@ func (f *fleet) phase(name string, work func()) (Phase, error) {
 	return p, nil
 }
 
-// summarize takes what the members saw, and leaves them ready for the next phase.
+// summarize computes a phase's statistics and clears the members' latencies.
 func summarize(name string, all []*member) Phase {
-	p := Phase{Name: name, Least: math.MaxInt, Fastest: math.MaxInt64}
+	p := Phase{Name: name, MinOps: math.MaxInt, Fastest: math.MaxInt64}
 	for _, m := range all {
 		if m.err != nil {
 			if p.errors++; p.firstFailure == nil {
@@ -336,28 +348,29 @@ func summarize(name string, all []*member) Phase {
 			}
 		}
 		sum := time.Duration(0)
-		for _, took := range m.seen {
+		for _, took := range m.latencies {
 			sum += took
 		}
-		p.Least, p.Most = min(p.Least, len(m.seen)), max(p.Most, len(m.seen))
-		if len(m.seen) > 0 {
-			mean := sum / time.Duration(len(m.seen))
+		p.MinOps, p.MaxOps = min(p.MinOps, len(m.latencies)), max(p.MaxOps, len(m.latencies))
+		if len(m.latencies) > 0 {
+			mean := sum / time.Duration(len(m.latencies))
 			p.Slowest, p.Fastest = max(p.Slowest, mean), min(p.Fastest, mean)
 		}
-		p.Latencies = append(p.Latencies, m.seen...)
-		m.seen = nil
+		p.Latencies = append(p.Latencies, m.latencies...)
+		m.latencies = nil
 	}
 	p.Operations = len(p.Latencies)
 	slices.Sort(p.Latencies)
-	p.Median, p.P99, p.Max = record.Quantile(p.Latencies, .5), record.Quantile(p.Latencies, .99), record.Quantile(p.Latencies, 1)
+	p.Median, p.P99, p.Max = record.Quantile(p.Latencies, .5), record.Quantile(p.Latencies, .99),
+		record.Quantile(p.Latencies, 1)
 	return p
 }
 
-// work lets all clients work until the phase is over. With a pause they begin one after the other within it.
-// Else all would ask in the same moment, and again after each pause: that is a storm, and no pace. An operation that
-// has begun counts, however long it takes beyond the end.
+// work runs all clients for one phase. It staggers their first operations over one pause, so that
+// they do not send in bursts. An operation that starts within the phase counts, even if it finishes
+// later.
 func (f *fleet) work(pause time.Duration) {
-	ctx, cancel := context.WithTimeout(f.ctx, f.cfg.For)
+	ctx, cancel := context.WithTimeout(f.ctx, f.cfg.Duration)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i, m := range f.all {
@@ -365,7 +378,7 @@ func (f *fleet) work(pause time.Duration) {
 			m.files = f.files()
 			wait := pause * time.Duration(i) / time.Duration(len(f.all))
 			for m.err == nil && sleep(ctx, wait) {
-				m.do(m.operation, f.ctx) // one that has begun is finished, or the end of the phase would be an error
+				m.do(m.operation, f.ctx) // f.ctx, so that the end of the phase does not cancel it
 				wait = pause
 			}
 		})
@@ -373,7 +386,7 @@ func (f *fleet) work(pause time.Duration) {
 	wg.Wait()
 }
 
-// sleep is false when ctx ends first, or has.
+// sleep waits for d and reports whether it did so before ctx was done.
 func sleep(ctx context.Context, d time.Duration) bool {
 	if d == 0 {
 		return ctx.Err() == nil
@@ -388,22 +401,21 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// do measures one operation.
-// An operation that failed is measured as well; it ends the phase with an error, and its time is never told.
+// do runs one operation and records its latency and error.
 func (m *member) do(operation func(context.Context) error, ctx context.Context) {
-	begin := time.Now()
+	start := time.Now()
 	m.err = operation(ctx)
-	m.seen = append(m.seen, time.Since(begin))
+	m.latencies = append(m.latencies, time.Since(start))
 }
 
-// arrive opens the session and makes the client's file.
+// arrive opens the session and creates the client's file.
 func (m *member) arrive(ctx context.Context) error {
 	return m.c.WriteFile(ctx, m.path, nil, client.WithWriteType(dfs.WriteMustCache), client.WithMode(m.mode))
 }
 
-// operation is the next of its work: it changes its own file, looks at it, and reads two of the shared ones.
-// Half is metadata and half data. Every answer is checked: with shared connections and thousands of streams a reply
-// that reaches the wrong client would look like a fast one.
+// operation performs the next step of a cycle: change the own file's mode, stat it, and read two
+// shared files. It verifies each response, because on shared connections a reply could reach the
+// wrong client.
 func (m *member) operation(ctx context.Context) error {
 	m.step++
 	switch m.step % 4 {
@@ -425,24 +437,23 @@ func (m *member) operation(ctx context.Context) error {
 	return err
 }
 
-// close ends the clients, then what they shared.
-// In this order, since a client that closes tells the master that its session ends, by a connection that others share.
+// close closes the clients before the shared connections, which they need to end their sessions.
 func (f *fleet) close() {
-	_ = inTurns(len(f.all), 64, func(i int) error { return f.all[i].c.Close() })
+	_ = forEach(len(f.all), 64, func(i int) error { return f.all[i].c.Close() })
 	for _, c := range f.carriers {
 		_ = c.Close()
 	}
 	f.shared.close()
 }
 
-// profiles keeps the heap profiles that the configuration asks for.
+// profiles saves the servers' heap and goroutine profiles, if configured.
 func (f *fleet) profiles() error {
 	if f.cfg.Profiles == "" {
 		return nil
 	}
-	for role, door := range f.doors {
+	for role, addr := range f.httpAddrs {
 		for _, kind := range []string{"heap", "goroutine"} {
-			b, err := get(f.ctx, "http://"+door+"/debug/pprof/"+kind)
+			b, err := get(f.ctx, "http://"+addr+"/debug/pprof/"+kind)
 			if err == nil {
 				err = os.WriteFile(filepath.Join(f.cfg.Profiles, role+"-"+kind+".pprof"), b, 0o644)
 			}

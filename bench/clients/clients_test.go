@@ -16,15 +16,16 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// TestRun: clients that share connections, and clients with their own, work on real processes; every phase has operations of each client, and
-// the servers' needs and profiles are told.
+// TestRun checks, with shared and with dedicated connections, that every client works in every
+// phase and that resource usage and profiles are collected.
 func TestRun(t *testing.T) {
 	binary := nodetest.Binary(t)
 	for _, connections := range []int{3, 0} {
 		dir := t.TempDir()
 		rec := record.New("clients", io.Discard)
-		r, err := Run(t.Context(), Config{Binary: binary, Clients: 40, Connections: connections, Pause: 50 * time.Millisecond,
-			For: 400 * time.Millisecond, Statuses: 5000, Profiles: dir, Rec: rec})
+		r, err := Run(t.Context(),
+			Config{Binary: binary, Clients: 40, Connections: connections, ThinkTime: 50 * time.Millisecond,
+				Duration: 400 * time.Millisecond, Statuses: 5000, Profiles: dir, Rec: rec})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +33,8 @@ func TestRun(t *testing.T) {
 			t.Errorf("%+v\n%s", r, rec.Table())
 		}
 		for _, p := range r.Phases {
-			if p.Least < 1 || p.Most < p.Least || p.Median <= 0 || p.Max < p.P99 || p.Slowest < p.Fastest || len(p.Latencies) != p.Operations {
+			if p.MinOps < 1 || p.MaxOps < p.MinOps || p.Median <= 0 || p.Max < p.P99 || p.Slowest < p.Fastest ||
+				len(p.Latencies) != p.Operations {
 				t.Errorf("%+v", p)
 			}
 			for _, u := range []Usage{p.Master, p.Worker} {
@@ -51,8 +53,9 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestTooMany: more connections than this process may have are refused before anything starts, with what would do.
-func TestTooMany(t *testing.T) {
+// TestTooManyConnections checks that exceeding the file descriptor limit fails early and suggests a
+// maximum.
+func TestTooManyConnections(t *testing.T) {
 	for _, cfg := range []Config{{Clients: 1 << 30}, {Clients: 1, Connections: 1 << 30}} {
 		if _, err := Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "at most") {
 			t.Errorf("%+v: %v", cfg, err)
@@ -60,7 +63,7 @@ func TestTooMany(t *testing.T) {
 	}
 }
 
-// TestSummarize: quantiles are of all operations, fairness is between clients, and errors are counted with the first one's client.
+// TestSummarize checks the quantiles, the per-client ranges and the error count.
 func TestSummarize(t *testing.T) {
 	ms := func(values ...int) (out []time.Duration) {
 		for _, v := range values {
@@ -68,36 +71,41 @@ func TestSummarize(t *testing.T) {
 		}
 		return out
 	}
-	all := []*member{{number: 0, seen: ms(10, 30)}, {number: 1, seen: ms(1, 1, 1, 1)}, {number: 2, seen: ms(5), err: errors.New("boom")}}
+	all := []*member{
+		{number: 0, latencies: ms(10, 30)}, {number: 1, latencies: ms(1, 1, 1, 1)},
+		{number: 2, latencies: ms(5), err: errors.New("boom")},
+	}
 	p := summarize("x", all)
-	if p.Operations != 7 || p.Median != time.Millisecond || p.Max != 30*time.Millisecond || p.Least != 1 || p.Most != 4 ||
-		p.Slowest != 20*time.Millisecond || p.Fastest != time.Millisecond || p.errors != 1 || !strings.Contains(p.firstFailure.Error(), "client 2: boom") {
+	if p.Operations != 7 || p.Median != time.Millisecond || p.Max != 30*time.Millisecond ||
+		p.MinOps != 1 || p.MaxOps != 4 ||
+		p.Slowest != 20*time.Millisecond || p.Fastest != time.Millisecond || p.errors != 1 ||
+		!strings.Contains(p.firstFailure.Error(), "client 2: boom") {
 		t.Errorf("%+v", p)
 	}
-	if all[0].seen != nil {
-		t.Error("the next phase would begin with this one's operations")
+	if all[0].latencies != nil {
+		t.Error("summarize did not clear the latencies")
 	}
-	if p := summarize("x", []*member{{}}); p.Least != 0 || p.Slowest != 0 || p.Fastest != math.MaxInt64 {
+	if p := summarize("x", []*member{{}}); p.MinOps != 0 || p.Slowest != 0 || p.Fastest != math.MaxInt64 {
 		t.Errorf("a client that did nothing: %+v", p)
 	}
 }
 
-// TestContents: no two shared files have the same bytes, or one could be taken for another.
+// TestContents checks that the shared files' contents are deterministic and distinct.
 func TestContents(t *testing.T) {
 	seen := map[string]int{}
-	for i := range mostFiles {
+	for i := range maxSharedFiles {
 		b := content(i)
 		if other, ok := seen[string(b)]; ok {
 			t.Fatalf("files %d and %d are the same", i, other)
 		}
 		if !bytes.Equal(b, content(i)) {
-			t.Fatalf("file %d changes", i)
+			t.Fatalf("the content of file %d is not deterministic", i)
 		}
 		seen[string(b)] = i
 	}
 }
 
-// counting is a host that counts its connections.
+// counting is a host that counts dials and closes.
 type counting struct {
 	host.Host
 	dialed, closed int
@@ -111,16 +119,16 @@ type countedConn struct {
 func (c *counting) Dial(string) (host.Conn, error) { c.dialed++; return countedConn{nil, c}, nil }
 func (c countedConn) Close() error                 { c.c.closed++; return nil }
 
-// TestLines: clients share as many connections as they should, whoever closes them; each has its own when none are shared. No client sees
-// the disk of the machine as shared, or it would read past the worker.
-func TestLines(t *testing.T) {
+// TestConnPool checks how many connections are dialed and closed with and without sharing, and that
+// clients cannot use short-circuit reads.
+func TestConnPool(t *testing.T) {
 	for _, test := range []struct{ count, dialed, closed int }{{3, 6, 0}, {0, 20, 20}} {
 		c := &counting{Host: host.NewReal()}
-		l := newLines(c, test.count)
+		l := newConnPool(c, test.count)
 		for i := range 10 {
 			h := l.host(i)
 			if _, ok := h.(host.SharedDisk); ok {
-				t.Error("a client shares the machine's disk")
+				t.Error("a client's host implements SharedDisk")
 			}
 			for _, target := range []string{"master", "worker"} {
 				conn, err := h.Dial(target)
@@ -139,7 +147,7 @@ func TestLines(t *testing.T) {
 	}
 }
 
-// TestMetric: values as Prometheus writes them.
+// TestMetric checks the parsing of the Prometheus text format.
 func TestMetric(t *testing.T) {
 	text := "# HELP go_goroutines x\ngo_goroutines_more 3\ngo_goroutines 1.2e+04\n"
 	if got := metric(text, "go_goroutines"); got != 12000 {

@@ -15,19 +15,22 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// The file that stragglers read is longer than a stream's window, so that the worker is left with bytes that it cannot send.
+// The file that stragglers read is larger than a stream's flow-control window, so the worker blocks
+// sending it.
 const (
-	longPath   = dfs.Path("/long")
-	longBytes  = 16 << 20
-	straggling = "beside slow and dead ones"
+	longPath       = dfs.Path("/long")
+	longBytes      = 16 << 20
+	stragglerPhase = "with slow and dead clients"
 )
 
-// besideStragglers is the phase at a pace once more, so that the two can be compared. Slow clients share the others' connections. Dead ones
-// have gone as a machine does that loses power: the servers are not told.
+// runWithStragglers repeats the paced phase next to slow and dead clients. Slow clients share
+// connections with the others. Dead clients go silent without closing their connections, as after a
+// power loss.
 //
-// They are no members: what they wait for is in no quantile. They are made before the phase begins, so that its CPU time is that of bearing
-// them. The dead die one after the other meanwhile, and only the last ones still have a lease that a change must wait for.
-func (f *fleet) besideStragglers() (Phase, error) {
+// The stragglers' latencies are not measured, and they are created before the phase so that their
+// setup does not count toward its CPU time. By then only the last few dead clients still hold a
+// cache lease that a mutation must wait for.
+func (f *fleet) runWithStragglers() (Phase, error) {
 	long := bytes.Repeat(content(0), longBytes/fileBytes)
 	if err := f.all[0].c.WriteFile(f.ctx, longPath, long, client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		return Phase{}, err
@@ -42,28 +45,29 @@ func (f *fleet) besideStragglers() (Phase, error) {
 		}
 		defer c.Close()
 		slow = append(slow, file)
-		w := &wire{Host: host.NewReal()}
+		w := &blackholeHost{Host: host.NewReal()}
 		defer w.close()
 		if c, _, err = f.straggler(ctx, w, 2*i+1); err != nil {
 			return Phase{}, err
 		}
 		w.cut.Store(true)
-		_ = c.Close() // nobody hears of it, and it costs this process nothing more
+		_ = c.Close() // the servers do not see this, because the proxy is cut
 	}
-	sipped := make(chan error, 1)
-	go func() { sipped <- sip(ctx, slow) }()
-	p, err := f.phase(straggling, func() { f.work(f.cfg.Pause) })
+	slowErr := make(chan error, 1)
+	go func() { slowErr <- readSlowly(ctx, slow) }()
+	p, err := f.phase(stragglerPhase, func() { f.work(f.cfg.ThinkTime) })
 	stop()
-	return p, errors.Join(err, <-sipped)
+	return p, errors.Join(err, <-slowErr)
 }
 
-// straggler makes a client that holds all that one can: a session, the promised status of a file that a member will change, half a write and half a read.
+// straggler creates a client that holds every kind of server resource: a session, a cache lease on
+// a file that a member will change, an unfinished write and an unfinished read.
 func (f *fleet) straggler(ctx context.Context, h host.Host, i int) (*client.Client, *client.File, error) {
-	c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout, cfg.KeepStatuses = h, patience, true })
+	c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout, cfg.KeepStatuses = h, opTimeout, true })
 	if err != nil {
 		return nil, nil, err
 	}
-	file, err := halfWay(ctx, c, dfs.Path(fmt.Sprintf("/unfinished%d", i)))
+	file, err := startPartialIO(ctx, c, dfs.Path(fmt.Sprintf("/unfinished%d", i)))
 	if err == nil {
 		_, err = c.Stat(ctx, f.all[i%len(f.all)].path)
 	}
@@ -74,8 +78,8 @@ func (f *fleet) straggler(ctx context.Context, h host.Host, i int) (*client.Clie
 	return c, file, nil
 }
 
-// halfWay begins a write and a read, which end with ctx.
-func halfWay(ctx context.Context, c *client.Client, path dfs.Path) (*client.File, error) {
+// startPartialIO starts a write and a read, and leaves both unfinished until ctx is done.
+func startPartialIO(ctx context.Context, c *client.Client, path dfs.Path) (*client.File, error) {
 	file, err := c.Open(ctx, longPath)
 	if err != nil {
 		return nil, err
@@ -85,19 +89,20 @@ func halfWay(ctx context.Context, c *client.Client, path dfs.Path) (*client.File
 		_, err = w.Write(make([]byte, dfs.PageSizeBytes))
 	}
 	if err == nil {
-		_, err = file.Read(make([]byte, longBytes)) // asks for all, and takes the first page
+		// Requests the whole file but consumes only the first page.
+		_, err = file.Read(make([]byte, longBytes))
 	}
 	return file, err
 }
 
-// sip reads 4 KiB a second of each file until ctx ends. Slow clients must be served rightly, too.
-// They are behind the first page when it begins, and it ends before their files do.
-func sip(ctx context.Context, files []*client.File) error {
+// readSlowly reads and verifies 4 KiB per second from each file until ctx is done. It starts after
+// the first page and stops before the end of the file.
+func readSlowly(ctx context.Context, files []*client.File) error {
 	got, want := make([]byte, fileBytes), content(0)
 	for left := (longBytes - dfs.PageSizeBytes) / fileBytes; left > 0 && ctx.Err() == nil; left-- {
 		for i, file := range files {
 			if n, err := file.Read(got); ctx.Err() == nil && !bytes.Equal(got[:n], want) {
-				return errors.Join(fmt.Errorf("clients: slow client %d did not get the next bytes of %s", i, longPath), err)
+				return errors.Join(fmt.Errorf("clients: slow client %d read wrong data from %s", i, longPath), err)
 			}
 		}
 		sleep(ctx, time.Second)
@@ -105,76 +110,77 @@ func sip(ctx context.Context, files []*client.File) error {
 	return nil
 }
 
-// wire is a host whose connections pass through this process. Once it is cut they stay open and carry nothing.
-// To close a client would not do: the servers would hear of it and free everything at once.
-// One thing is unlike a dead machine: this kernel goes on acknowledging, so that gRPC's pings find it out and not TCP.
-type wire struct {
+// blackholeHost is a host whose connections go through a proxy in this process. Once cut is set,
+// they stay open but carry nothing, so the servers cannot free the client's resources at once.
+// Unlike with a dead machine, the kernel still acknowledges packets, so gRPC keepalives rather than
+// TCP detect the failure.
+type blackholeHost struct {
 	host.Host
 	cut atomic.Bool
 
-	mu   sync.Mutex
-	ends []func() error
+	mu      sync.Mutex
+	closers []func() error
 }
 
 // Dial implements host.Host.
-func (w *wire) Dial(target string) (host.Conn, error) {
-	address, err := w.before(target)
+func (w *blackholeHost) Dial(target string) (host.Conn, error) {
+	address, err := w.proxyTo(target)
 	if err != nil {
 		return nil, err
 	}
 	return w.Host.Dial(address)
 }
 
-// before gives an address that leads to target, for one connection.
-// A client that connects again is refused, and so cannot come back to life.
-func (w *wire) before(target string) (string, error) {
+// proxyTo returns the address of a proxy to target. It accepts only one connection, so a dead
+// client cannot reconnect.
+func (w *blackholeHost) proxyTo(target string) (string, error) {
 	far, err := net.Dial("tcp", target)
 	if err != nil {
 		return "", err
 	}
-	w.own(far.Close)
+	w.onClose(far.Close)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", err
 	}
-	w.own(l.Close)
+	w.onClose(l.Close)
 	go func() {
 		defer l.Close()
 		if near, err := l.Accept(); err == nil {
 			defer near.Close()
-			go w.carry(near, far)
-			w.carry(far, near)
+			go w.forward(near, far)
+			w.forward(far, near)
 		}
 	}()
 	return l.Addr().String(), nil
 }
 
-// carry passes bytes on, and never the end of a connection.
-func (w *wire) carry(to, from net.Conn) {
-	room := make([]byte, 32<<10)
+// forward copies data until the proxy is cut. It never propagates a close.
+func (w *blackholeHost) forward(to, from net.Conn) {
+	buf := make([]byte, 32<<10)
 	for {
-		n, err := from.Read(room)
+		n, err := from.Read(buf)
 		if err != nil || w.cut.Load() {
 			return
 		}
-		if _, err := to.Write(room[:n]); err != nil {
+		if _, err := to.Write(buf[:n]); err != nil {
 			return
 		}
 	}
 }
 
-// own notes something that close has to end.
-func (w *wire) own(end func() error) {
+// onClose registers a function for close to call.
+func (w *blackholeHost) onClose(end func() error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.ends = append(w.ends, end)
+	w.closers = append(w.closers, end)
 }
 
-// close is for when the wire's client is closed.
-func (w *wire) close() {
+// close closes the proxies. The client must be closed first.
+func (w *blackholeHost) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, end := range w.ends {
+	for _, end := range w.closers {
 		_ = end()
 	}
 }

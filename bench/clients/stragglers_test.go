@@ -16,28 +16,33 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// TestStragglers: the master has a watch for each subscriber; the servers do not know that the dead are dead; and all others are served beside them.
+// TestStragglers checks that the servers keep the stragglers' streams open, and still serve every
+// other client.
 func TestStragglers(t *testing.T) {
 	const subscribed, stragglers = 6, 3
-	r, err := Run(t.Context(), Config{Binary: nodetest.Binary(t), Clients: 10, Connections: 2, Subscribed: subscribed, Stragglers: stragglers,
-		Pause: 50 * time.Millisecond, For: 400 * time.Millisecond, Statuses: 1, Rec: record.New("clients", io.Discard)})
+	r, err := Run(t.Context(), Config{
+		Binary: nodetest.Binary(t), Clients: 10, Connections: 2, CachingClients: subscribed, Stragglers: stragglers,
+		ThinkTime: 50 * time.Millisecond, Duration: 400 * time.Millisecond, Statuses: 1,
+		Rec: record.New("clients", io.Discard),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	before, beside := r.Phases[2], r.Phases[3]
-	if before.Master.Watches < subscribed || beside.Master.Watches < subscribed+stragglers {
-		t.Errorf("%d watches, then %d", before.Master.Watches, beside.Master.Watches)
+	if before.Master.CallbackStreams < subscribed || beside.Master.CallbackStreams < subscribed+stragglers {
+		t.Errorf("%d callback streams, then %d", before.Master.CallbackStreams, beside.Master.CallbackStreams)
 	}
-	if beside.Name != straggling || beside.Least < 1 {
-		t.Errorf("%s: a client had %d operations", beside.Name, beside.Least)
+	if beside.Name != stragglerPhase || beside.MinOps < 1 {
+		t.Errorf("%s: a client had %d operations", beside.Name, beside.MinOps)
 	}
 	if more := beside.Worker.Goroutines - before.Worker.Goroutines; more < 4*stragglers {
-		t.Errorf("the worker has %d more goroutines: want a read and a write of each straggler", more)
+		t.Errorf("the worker has %d more goroutines, want a read and a write per straggler", more)
 	}
 }
 
-// TestWire: once it is cut the server hears nothing, not even that the client has closed; it does when the wire is taken away.
-func TestWire(t *testing.T) {
+// TestBlackholeHost checks that after the cut the server receives nothing, not even the client's
+// close, until the proxy is closed.
+func TestBlackholeHost(t *testing.T) {
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -47,38 +52,38 @@ func TestWire(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	ok(err)
 	defer l.Close()
-	w := &wire{}
+	w := &blackholeHost{}
 	defer w.close()
-	address, err := w.before(l.Addr().String())
+	address, err := w.proxyTo(l.Addr().String())
 	ok(err)
 	near, err := net.Dial("tcp", address)
 	ok(err)
 	far, err := l.Accept()
 	ok(err)
 	defer far.Close()
-	hears := func(within time.Duration) error {
+	receive := func(within time.Duration) error {
 		ok(far.SetReadDeadline(time.Now().Add(within)))
 		_, err := far.Read(make([]byte, 1))
 		return err
 	}
 	_, err = near.Write([]byte{1})
-	ok(errors.Join(err, hears(time.Minute)))
+	ok(errors.Join(err, receive(time.Minute)))
 	w.cut.Store(true)
 	_, err = near.Write([]byte{2})
 	ok(errors.Join(err, near.Close()))
-	if err := hears(50 * time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("over a cut wire: %v", err)
+	if err := receive(50 * time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("read after the cut: %v", err)
 	}
 	w.close()
-	if err := hears(time.Minute); !errors.Is(err, io.EOF) {
-		t.Errorf("without the wire: %v", err)
+	if err := receive(time.Minute); !errors.Is(err, io.EOF) {
+		t.Errorf("read after closing the proxy: %v", err)
 	}
 }
 
-// TestSip: a slow client that gets wrong bytes, or none, fails the phase; the phase's own end does not.
-func TestSip(t *testing.T) {
+// TestReadSlowly checks that wrong or missing data is an error, and that cancellation is not.
+func TestReadSlowly(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
-	if _, err := halfWay(t.Context(), c, "/unfinished"); !dfs.IsKind(err, dfs.NotFound) {
+	if _, err := startPartialIO(t.Context(), c, "/unfinished"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a straggler without its file: %v", err)
 	}
 	ended, end := context.WithCancel(t.Context())
@@ -92,10 +97,11 @@ func TestSip(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.Close()
-		if err := sip(t.Context(), []*client.File{f}); err == nil || !strings.Contains(err.Error(), "slow client 0") {
+		if err := readSlowly(t.Context(), []*client.File{f}); err == nil ||
+			!strings.Contains(err.Error(), "slow client 0") {
 			t.Errorf("%d bytes: %v", len(data), err)
 		}
-		if err := sip(ended, []*client.File{f}); err != nil {
+		if err := readSlowly(ended, []*client.File{f}); err != nil {
 			t.Error(err)
 		}
 	}

@@ -16,27 +16,27 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Usage is what a server's process needs.
+// Usage is the resource usage of a server process.
 type Usage struct {
-	MemoryBytes int64 `json:"memory_bytes"` // resident
-	Descriptors int   `json:"descriptors"`
-	Goroutines  int   `json:"goroutines"`
-	Watches     int   `json:"watches,omitempty"` // subscriptions that a master serves
+	MemoryBytes     int64 `json:"memoryBytes"` // resident set size
+	Descriptors     int   `json:"descriptors"`
+	Goroutines      int   `json:"goroutines"`
+	CallbackStreams int   `json:"callbackStreams,omitempty"` // callback streams, on a master
 }
 
-// usage asks the kernel, and the process itself.
-// A page that does not answer leaves the number of goroutines 0: the rest comes from the kernel, and is worth having.
+// usage returns a server's resource usage from /proc and its metrics endpoint. If the endpoint does
+// not respond, the values from it are 0.
 func (f *fleet) usage(role string) Usage {
 	n := f.c.Nodes(role)[0]
 	u := Usage{MemoryBytes: n.Memory(), Descriptors: n.Descriptors()}
-	if text, err := get(f.ctx, "http://"+f.doors[role]+"/metrics"); err == nil {
+	if text, err := get(f.ctx, "http://"+f.httpAddrs[role]+"/metrics"); err == nil {
 		u.Goroutines = metric(string(text), "go_goroutines")
-		u.Watches = metric(string(text), "forebay_master_watches")
+		u.CallbackStreams = metric(string(text), "forebay_master_watches")
 	}
 	return u
 }
 
-// metric finds a value in the text of /metrics; 0 when it is not there.
+// metric returns the value of a metric in Prometheus text format, or 0 if it is missing.
 func metric(text, name string) int {
 	for line := range strings.SplitSeq(text, "\n") {
 		if value, ok := strings.CutPrefix(line, name+" "); ok {
@@ -47,7 +47,7 @@ func metric(text, name string) int {
 	return 0
 }
 
-// get fetches a page of a server's, within 20 seconds: a server that is busy with all clients answers late.
+// get fetches a URL with a timeout that is long enough for a heavily loaded server.
 func get(ctx context.Context, url string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -55,26 +55,25 @@ func get(ctx context.Context, url string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := http.DefaultClient.Do(request)
+	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s", url, answer.Status)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s", url, response.Status)
 	}
-	return io.ReadAll(answer.Body)
+	return io.ReadAll(response.Body)
 }
 
-// The shape of the batched phase, as in package metadata: a loader that asks for many paths at a time.
+// The batch size and concurrency of the batched phase, which match package metadata.
 const (
 	batchSize     = 512
 	batchInFlight = 4
 )
 
-// batched asks for statuses of the clients' files, many in a call, while all clients stay connected.
-// It has a connection of its own. What counts is the rate that a master reaches while it holds the sessions and
-// streams of all others.
+// batched stats the clients' files in large batches over a separate connection. It measures the
+// master's throughput while it holds all the clients' sessions and streams.
 func (f *fleet) batched() error {
 	conn, err := host.NewReal().Dial(f.c.Masters()[0])
 	if err != nil {
@@ -82,7 +81,7 @@ func (f *fleet) batched() error {
 	}
 	defer conn.Close()
 	master, batches := proto.NewMetadataClient(conn), (f.cfg.Statuses+batchSize-1)/batchSize
-	server, own, begin := f.c.CPU(""), testcluster.OwnCPU(), time.Now()
+	server, own, start := f.c.CPU(""), testcluster.OwnCPU(), time.Now()
 	errs := make([]error, batchInFlight)
 	var wg sync.WaitGroup
 	for caller := range errs {
@@ -98,30 +97,35 @@ func (f *fleet) batched() error {
 			return fmt.Errorf("clients: batched status: %w", err)
 		}
 	}
-	f.cfg.Rec.Add(record.Row{Name: fmt.Sprintf("status batched, %d a call, beside them", batchSize), Run: 1, Ops: int64(batches * batchSize), Wall: time.Since(begin),
-		ServerCPU: f.c.CPU("") - server, ClientCPU: testcluster.OwnCPU() - own})
+	f.cfg.Rec.Add(record.Row{
+		Name: fmt.Sprintf("status batched, %d a call, clients connected", batchSize), Run: 1,
+		Ops: int64(batches * batchSize), Wall: time.Since(start),
+		ServerCPU: f.c.CPU("") - server, ClientCPU: testcluster.OwnCPU() - own,
+	})
 	return nil
 }
 
-// batch asks for the files of batchSize clients from one on, and compares what each must be.
+// batch stats and verifies the files of batchSize clients, starting at index first.
 func (f *fleet) batch(master proto.MetadataClient, first int) error {
 	ctx, cancel := context.WithTimeout(f.ctx, 20*time.Second)
 	defer cancel()
 	b := &proto.OperationBatch{TimeoutNs: int64(20 * time.Second), Identity: &proto.Identity{User: "root"}}
 	for i := range batchSize {
 		path := string(f.all[(first+i)%len(f.all)].path)
-		b.Operations = append(b.Operations, &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path}}})
+		b.Operations = append(b.Operations,
+			&proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path}}})
 	}
-	answer, err := master.Execute(ctx, b)
+	response, err := master.Execute(ctx, b)
 	if err != nil {
 		return err
 	}
-	if len(answer.Results) != batchSize {
-		return fmt.Errorf("%d results for %d operations: %v", len(answer.Results), batchSize, answer.Error)
+	if len(response.Results) != batchSize {
+		return fmt.Errorf("%d results for %d operations: %v", len(response.Results), batchSize, response.Error)
 	}
-	for i, r := range answer.Results {
-		if m := f.all[(first+i)%len(f.all)]; r.Status.GetPath() != string(m.path) || r.Status.GetMode()&0o777 != m.mode {
-			return fmt.Errorf("status of %s with mode %o answered %v", m.path, m.mode, r)
+	for i, r := range response.Results {
+		if m := f.all[(first+i)%len(f.all)]; r.Status.GetPath() != string(m.path) ||
+			r.Status.GetMode()&0o777 != m.mode {
+			return fmt.Errorf("stat of %s, expecting mode %o, returned %v", m.path, m.mode, r)
 		}
 	}
 	return nil

@@ -16,9 +16,9 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// TestShortCrashLoop is the crash loop in small: every part of it runs.
+// TestShortCrashLoop checks that a run of four kills succeeds.
 func TestShortCrashLoop(t *testing.T) {
-	binary := nodetest.Binary(t) // building it must not count against the deadline
+	binary := nodetest.Binary(t) // build before the deadline starts
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
 	r, err := Run(ctx, Config{Binary: binary, Kills: 4, Seed: 3, Out: io.Discard})
@@ -30,7 +30,8 @@ func TestShortCrashLoop(t *testing.T) {
 	}
 }
 
-// TestLostDisks: what a write type promises to survive arrives in the under store though killed workers lose all that they had.
+// TestLostDisks checks that acknowledged files reach the under store although killed workers lose
+// their disks.
 func TestLostDisks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
@@ -43,14 +44,16 @@ func TestLostDisks(t *testing.T) {
 	}
 }
 
-// TestJudgeNotices: a file that changed or vanished behind the load's back is reported; the loop can fail.
-func TestJudgeNotices(t *testing.T) {
+// TestVerifyDetectsViolations checks that changed, lost and resurrected files are reported.
+func TestVerifyDetectsViolations(t *testing.T) {
 	dir := t.TempDir()
 	under := filepath.Join(dir, "under")
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := testcluster.Start(testcluster.Config{Binary: nodetest.Binary(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "64MiB", RootURI: under})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: nodetest.Binary(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "64MiB", RootURI: under,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,32 +74,34 @@ func TestJudgeNotices(t *testing.T) {
 		}
 	}
 	l.remember("/right", []byte("same"))
-	if err := l.judge(ctx); err != nil {
-		t.Errorf("nothing is wrong yet: %v", err)
+	if err := l.verify(ctx); err != nil {
+		t.Errorf("verify failed on a correct cluster: %v", err)
 	}
-	l.forget("/right")
-	if err := l.judge(ctx); err == nil || !strings.Contains(err.Error(), "/right was removed") {
-		t.Errorf("a removed file that is there: %v", err)
+	l.rememberRemoved("/right")
+	if err := l.verify(ctx); err == nil || !strings.Contains(err.Error(), "/right was removed") {
+		t.Errorf("a removed file that still exists: %v", err)
 	}
-	l.gone, l.faults = nil, nil
+	l.removed, l.violations = nil, nil
 	if err := os.WriteFile(filepath.Join(under, "right"), []byte("other"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.arrived(ctx, 0); err == nil || !strings.Contains(err.Error(), "/right in the under store: first at 0") {
-		t.Errorf("other bytes in the under store: %v", err)
+	if _, err := l.waitPersisted(ctx, 0); err == nil ||
+		!strings.Contains(err.Error(), "/right in the under store: first at 0") {
+		t.Errorf("wrong data in the under store: %v", err)
 	}
 	l.remember("/changed", []byte("old"))
 	l.remember("/lost", []byte("x"))
-	err = l.judge(ctx)
-	if err == nil || !strings.Contains(err.Error(), "/changed: wrong bytes") || !strings.Contains(err.Error(), "/lost was acknowledged") {
-		t.Errorf("judgement %v", err)
+	err = l.verify(ctx)
+	if err == nil || !strings.Contains(err.Error(), "/changed: wrong bytes") ||
+		!strings.Contains(err.Error(), "/lost was acknowledged") {
+		t.Errorf("verify: %v", err)
 	}
 }
 
-func TestContentIsItsOwn(t *testing.T) {
+func TestContentIsUnique(t *testing.T) {
 	a, b := content("/a", 1000), content("/b", 1000)
 	if bytes.Equal(a, b) || len(a) < 1000 || !bytes.Equal(a, content("/a", 1000)) {
-		t.Error("content does not tell files apart, or differs from one call to the next")
+		t.Error("content is not deterministic or not unique to its path")
 	}
 	for _, c := range []struct{ got, want, say string }{
 		{"abc", "abd", "first at 2 of 3"}, {"ab", "abc", "2 bytes, want 3"},

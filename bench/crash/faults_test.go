@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// loaded is a load on a cluster in this process, on which nothing dies unless a test does it.
-func loaded(t *testing.T) (l *load, under string) {
+// newEmbeddedLoad returns a load on an in-process cluster.
+func newEmbeddedLoad(t *testing.T) (l *load, under string) {
 	t.Helper()
 	c, under := nodetest.Embedded(t)
 	l = &load{cfg: Config{Seed: 1, Out: io.Discard}, client: c, files: map[dfs.Path]digest{}, report: &Report{}}
@@ -29,41 +29,41 @@ func loaded(t *testing.T) (l *load, under string) {
 	return l, under
 }
 
-// until polls for what the load's goroutines bring about.
-func until(t *testing.T, what string, holds func() bool) {
+// waitFor polls until cond holds.
+func waitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for range 6000 {
-		if holds() {
+		if cond() {
 			return
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	t.Fatalf("%s does not come about", what)
+	t.Fatalf("timed out waiting for %s", what)
 }
 
-// count is how many files are remembered.
+// count returns the number of acknowledged files.
 func (l *load) count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.files)
 }
 
-// TestLoadOnAHealthyCluster: where nothing dies nothing is refused, every write type is in the load, what is remembered is
-// there, and nothing is there that was removed.
+// TestLoadOnAHealthyCluster checks that without faults no operation fails, every write type is
+// used, and the namespace holds exactly the acknowledged files.
 func TestLoadOnAHealthyCluster(t *testing.T) {
-	l, _ := loaded(t)
+	l, _ := newEmbeddedLoad(t)
 	var wg sync.WaitGroup
 	for i := range writers {
 		wg.Go(func() { l.write(t.Context(), i) })
 	}
-	for i := range readersN {
+	for i := range readers {
 		wg.Go(func() { l.readBack(t.Context(), i) })
 	}
-	until(t, "a load of 60 files and 20 reads", func() bool { return l.count() >= 60 && l.reads.Load() >= 20 })
+	waitFor(t, "a load of 60 files and 20 reads", func() bool { return l.count() >= 60 && l.reads.Load() >= 20 })
 	l.stop.Store(true)
 	wg.Wait()
-	if err := l.compare(t.Context()); err != nil || l.refused.Load() != 0 || l.report.Acknowledged != len(l.order) {
-		t.Fatalf("%v, %d refused, %+v", err, l.refused.Load(), l.report)
+	if err := l.compare(t.Context()); err != nil || l.failed.Load() != 0 || l.report.Acknowledged != len(l.order) {
+		t.Fatalf("%v, %d refused, %+v", err, l.failed.Load(), l.report)
 	}
 	kept, moved := map[string]int{}, 0
 	for p := range l.files {
@@ -81,20 +81,23 @@ func TestLoadOnAHealthyCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, ok := l.files[s.Path]; !ok {
-				t.Errorf("%s is there and not remembered", s.Path)
+				t.Errorf("%s exists but was not recorded", s.Path)
 			}
 		}
 	}
 }
 
-// TestReadersNotice: a reader at work sees a file that is gone or has other bytes.
-func TestReadersNotice(t *testing.T) {
-	l, _ := loaded(t)
+// TestReadersDetectViolations checks that a running reader reports a missing, changed or truncated
+// file.
+func TestReadersDetectViolations(t *testing.T) {
+	l, _ := newEmbeddedLoad(t)
 	for name, tt := range map[string]struct {
-		plant func(p dfs.Path) error
-		want  string
+		inject func(p dfs.Path) error
+		want   string
 	}{
-		"gone": {func(p dfs.Path) error { return l.client.Remove(t.Context(), p, client.RemoveOptions{}) }, "acknowledged and is gone"},
+		"gone": {func(p dfs.Path) error {
+			return l.client.Remove(t.Context(), p, client.RemoveOptions{})
+		}, "acknowledged and is gone"},
 		"changed": {func(p dfs.Path) error {
 			return l.client.WriteFile(t.Context(), p, append(content(p, 12)[:11], '?'), client.WithOverwrite())
 		}, "wrong bytes: first at 11 of 12"},
@@ -110,27 +113,27 @@ func TestReadersNotice(t *testing.T) {
 		l.remember(p, content(p, 12)[:12])
 		var wg sync.WaitGroup
 		wg.Go(func() { l.readBack(t.Context(), 0) })
-		until(t, "a read", func() bool { return l.reads.Load() > 0 })
-		if err := l.fault(); err != nil {
-			t.Errorf("%s: a fault before there is one: %v", name, err)
+		waitFor(t, "a read", func() bool { return l.reads.Load() > 0 })
+		if err := l.err(); err != nil {
+			t.Errorf("%s: violation reported too early: %v", name, err)
 		}
-		if err := tt.plant(p); err != nil {
+		if err := tt.inject(p); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "a fault", func() bool { return l.fault() != nil })
+		waitFor(t, "a fault", func() bool { return l.err() != nil })
 		l.stop.Store(true)
 		wg.Wait()
-		err := l.fault()
+		err := l.err()
 		if !strings.Contains(err.Error(), string(p)) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", name, err, tt.want)
 		}
 	}
 }
 
-// TestCompareNotices: what a cluster that healed does not give back is a fault of each file, up to ten; that the master knows
-// the file and says where it is belongs to the report.
-func TestCompareNotices(t *testing.T) {
-	l, _ := loaded(t)
+// TestCompareDetectsViolations checks that compare stops at ten violations, and that the report of
+// an unreadable file describes its inode and the workers.
+func TestCompareDetectsViolations(t *testing.T) {
+	l, _ := newEmbeddedLoad(t)
 	for i := range 30 {
 		p := dfs.Path(fmt.Sprintf("/f%02d", i))
 		data := []byte("acknowledged")
@@ -143,7 +146,7 @@ func TestCompareNotices(t *testing.T) {
 		l.remember(p, []byte("acknowledged"))
 	}
 	err := l.compare(t.Context())
-	if n := len(l.faults); err == nil || n != 10 || l.report.Acknowledged != 30 {
+	if n := len(l.violations); err == nil || n != 10 || l.report.Acknowledged != 30 {
 		t.Errorf("%d faults, report %+v: %v", n, l.report, err)
 	}
 	l = &load{client: l.client, files: map[dfs.Path]digest{}, report: &Report{}}
@@ -151,60 +154,63 @@ func TestCompareNotices(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.remember("/directory", nil) // acknowledged as a file
-	if err := l.compare(t.Context()); err == nil || !strings.Contains(err.Error(), "inode ") || !strings.Contains(err.Error(), "worker ") {
+	if err := l.compare(t.Context()); err == nil || !strings.Contains(err.Error(), "inode ") ||
+		!strings.Contains(err.Error(), "worker ") {
 		t.Errorf("a file that cannot be read: %v", err)
 	}
 }
 
-// TestNothingAcknowledged: a loop in which every operation was refused has not shown that nothing is lost.
+// TestNothingAcknowledged checks that a run in which every operation failed is an error.
 func TestNothingAcknowledged(t *testing.T) {
 	l := &load{files: map[dfs.Path]digest{}, report: &Report{}}
-	l.refused.Store(17)
+	l.failed.Store(17)
 	if err := l.compare(t.Context()); err == nil || !strings.Contains(err.Error(), "nothing was acknowledged: 17") {
 		t.Errorf("%v", err)
 	}
 }
 
-// TestRefusedIsNotRemembered: an operation without an answer may or may not have happened; its path is given up.
-func TestRefusedIsNotRemembered(t *testing.T) {
-	l, _ := loaded(t)
+// TestFailedOperationsAreIgnored checks that a failed write is not recorded, and that a failed read
+// is not a violation.
+func TestFailedOperationsAreIgnored(t *testing.T) {
+	l, _ := newEmbeddedLoad(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	done := make(chan struct{})
 	go func() { defer close(done); l.write(ctx, 0) }()
-	until(t, "refusals", func() bool { return l.refused.Load() >= 5 })
+	waitFor(t, "refusals", func() bool { return l.failed.Load() >= 5 })
 	l.stop.Store(true)
 	<-done
 	l.stop.Store(false)
-	l.remember("/THROUGH/x", []byte("x")) // for a reader, whose errors are no faults either
-	before := l.refused.Load()
+	l.remember("/THROUGH/x", []byte("x")) // gives the reader a file to fail on
+	before := l.failed.Load()
 	done = make(chan struct{})
 	go func() { defer close(done); l.readBack(ctx, 0) }()
-	until(t, "refused reads", func() bool { return l.refused.Load() > before })
+	waitFor(t, "failed reads", func() bool { return l.failed.Load() > before })
 	l.stop.Store(true)
 	<-done
 	delete(l.files, "/THROUGH/x")
-	if len(l.files) != 0 || l.fault() != nil {
-		t.Errorf("%d files are remembered, %v", len(l.files), l.fault())
+	if len(l.files) != 0 || l.err() != nil {
+		t.Errorf("%d files are remembered, %v", len(l.files), l.err())
 	}
 }
 
-// TestFaultsAreJoined: all that was found is kept: the first alone may be a consequence of the others.
-func TestFaultsAreJoined(t *testing.T) {
+// TestViolationsAreJoined checks that all violations are returned, not only the first.
+func TestViolationsAreJoined(t *testing.T) {
 	l := &load{}
-	if l.fault() != nil {
-		t.Error("a fault before there is one")
+	if l.err() != nil {
+		t.Error("a new load has a violation")
 	}
-	l.wrong("one %d", 1)
-	l.wrong("two: %w", os.ErrNotExist)
-	if err := l.fault(); err == nil || !strings.Contains(err.Error(), "one 1") || !dfs.IsKind(err, dfs.Unknown) || !strings.Contains(err.Error(), "two") {
+	l.addViolation("one %d", 1)
+	l.addViolation("two: %w", os.ErrNotExist)
+	if err := l.err(); err == nil || !strings.Contains(err.Error(), "one 1") || !dfs.IsKind(err, dfs.Unknown) ||
+		!strings.Contains(err.Error(), "two") {
 		t.Errorf("%v", err)
 	}
 }
 
-// TestDataIsKeptAfterAFault: Run on a forebay that does not serve fails within its context, says where everything is kept, and
-// counts no kill.
-func TestDataIsKeptAfterAFault(t *testing.T) {
+// TestDataIsKeptOnFailure checks that a run whose cluster never serves fails with its context,
+// keeps its logs and reports where they are.
+func TestDataIsKeptOnFailure(t *testing.T) {
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)
 	binary := filepath.Join(t.TempDir(), "forebay")
@@ -214,7 +220,8 @@ func TestDataIsKeptAfterAFault(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	r, err := Run(ctx, Config{Binary: binary, Kills: 1, Seed: 42, Out: io.Discard})
-	if err == nil || !strings.Contains(err.Error(), "seed 42") || !strings.Contains(err.Error(), tmp) || r == nil || r.Kills != 0 {
+	if err == nil || !strings.Contains(err.Error(), "seed 42") || !strings.Contains(err.Error(), tmp) ||
+		r == nil || r.Kills != 0 {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	if kept, _ := filepath.Glob(filepath.Join(tmp, "forebay-crash-*", "m1.log")); len(kept) != 1 {

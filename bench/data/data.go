@@ -1,10 +1,9 @@
-// Package data measures reads and writes of file data through a real cluster: cold and warm, large files and small ones,
-// and writes by type, with the CPU time of every process.
+// Package data measures file reads and writes through a real cluster: cold and warm reads of large
+// and small files, and writes of each type, with the CPU time of every process.
 //
-// Every byte that is read is compared with what was written, and a cold read is of files that nobody has read in this cluster: each
-// round has originals of its own. What the kernel has cached of them is not controlled: cold means cold for Forebay, and the
-// under store is this machine's memory. Compare cold with warm, and types of writes with each other, on one machine and in one
-// run; a rate by itself says little.
+// Every byte that is read is verified. Each round has its own source files, so cold reads always
+// miss Forebay's cache, although the under store's files are usually in the kernel's page cache.
+// Compare rows within one run rather than absolute rates.
 package data
 
 import (
@@ -25,7 +24,7 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// Config says how much to measure.
+// Config configures a run.
 type Config struct {
 	Binary string
 	Runs   int
@@ -34,22 +33,22 @@ type Config struct {
 
 const threads = 8
 
-// sizes are what is read and written. The names of the measurements say those of full, the only ones that are recorded.
+// sizes holds the file sizes and counts. The measurement names describe full; tests use smaller
+// sizes.
 type sizes struct {
-	large, small int // bytes of a file
-	files        int // of the small size, read in a round
-	written      int // bytes of the large file that is written; small files are written in a quarter of the number read
+	large, small int // file sizes in bytes
+	files        int // small files read per round; a quarter as many are written
+	written      int // size of the large file that is written
 }
 
 var full = sizes{large: 256 << 20, small: 100 << 10, files: 2000, written: 64 << 20}
 
-// Run measures everything: it writes the originals, starts a cluster over them, and runs a round to warm up and cfg.Runs (at
-// least 1) for the record. It needs room for (Runs+1) * 0.5 GB of originals, and as much again in the workers' caches and
-// what is written. An error, the end of ctx included, ends it; the rows recorded by then are not to be used. The processes
-// and the folder are gone when it returns.
+// Run writes the source files, starts a cluster, and runs one warm-up round and cfg.Runs measured
+// rounds. It needs about (Runs+1) GB of disk space, which it frees before returning. After an error
+// the recorded rows must be discarded.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Runs < 1 {
-		return fmt.Errorf("data: %d runs measure nothing: want at least 1", cfg.Runs)
+		return fmt.Errorf("data: %d runs: want at least 1", cfg.Runs)
 	}
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
@@ -57,10 +56,12 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer os.RemoveAll(dir)
 	b := &bench{cfg: cfg, ctx: ctx, sizes: full, under: filepath.Join(dir, "under")}
-	if err := b.originals(); err != nil {
+	if err := b.writeSourceFiles(); err != nil {
 		return err
 	}
-	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 2, Capacity: "3GiB", RootURI: b.under})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 2, Capacity: "3GiB", RootURI: b.under,
+	})
 	if err != nil {
 		return err
 	}
@@ -83,8 +84,7 @@ func Run(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-// bench is the cluster under measurement and the bytes that its files hold. bytes are not changed after
-// originals, so that all threads share them.
+// bench holds the cluster and the files' contents, which are read-only after writeSourceFiles.
 type bench struct {
 	sizes
 	cfg    Config
@@ -95,12 +95,12 @@ type bench struct {
 	bytes  struct{ large, small []byte }
 }
 
-// originals writes what is read cold, one set for each round. It writes below the under store's root, where the cluster finds
-// it when the round loads its metadata. The bytes are random, but the same on every run and machine.
-func (b *bench) originals() error {
+// writeSourceFiles writes one set of files per round directly to the under store. The contents are
+// pseudo-random with a fixed seed.
+func (b *bench) writeSourceFiles() error {
 	rng := rand.NewChaCha8([32]byte{1})
 	b.bytes.large, b.bytes.small = make([]byte, b.large), make([]byte, b.small)
-	_, _ = rng.Read(b.bytes.large) // it cannot fail
+	_, _ = rng.Read(b.bytes.large) // cannot fail
 	_, _ = rng.Read(b.bytes.small)
 	for run := range b.cfg.Runs + 1 {
 		dir := filepath.Join(b.under, fmt.Sprintf("round%d", run))
@@ -111,7 +111,8 @@ func (b *bench) originals() error {
 			return err
 		}
 		for i := range b.files {
-			if err := os.WriteFile(filepath.Join(dir, "small", fmt.Sprintf("%05d", i)), b.bytes.small, 0o644); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, "small", fmt.Sprintf("%05d", i)), b.bytes.small,
+				0o644); err != nil {
 				return err
 			}
 		}
@@ -119,22 +120,25 @@ func (b *bench) originals() error {
 	return nil
 }
 
-// measure records one run, unless it is the warm-up (run 0). CPU is summed over all processes: on a shared machine a
-// rate says little, the work done says more.
+// measure runs work and records it, unless run is 0, the warm-up. It includes the CPU time of all
+// processes, which is more stable than throughput on a shared machine.
 func (b *bench) measure(name string, run int, work func() (ops, size int64, err error)) error {
 	servers := func() time.Duration { return b.c.CPU("") }
-	server, own, begin := servers(), testcluster.OwnCPU(), time.Now()
+	server, own, start := servers(), testcluster.OwnCPU(), time.Now()
 	ops, size, err := work()
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if run > 0 {
-		b.cfg.Rec.Add(record.Row{Name: name, Run: run, Ops: ops, Bytes: size, Wall: time.Since(begin), ServerCPU: servers() - server, ClientCPU: testcluster.OwnCPU() - own})
+		b.cfg.Rec.Add(record.Row{
+			Name: name, Run: run, Ops: ops, Bytes: size, Wall: time.Since(start), ServerCPU: servers() - server,
+			ClientCPU: testcluster.OwnCPU() - own,
+		})
 	}
 	return nil
 }
 
-// round reads its own set of originals, so that cold is cold in each round, and then writes.
+// round reads this round's source files cold and warm, and then measures writes.
 func (b *bench) round(run int) error {
 	root := dfs.Path(fmt.Sprintf("/round%d", run))
 	if _, err := b.client.LoadMetadata(b.ctx, root, true); err != nil {
@@ -156,7 +160,7 @@ func (b *bench) round(run int) error {
 	return b.writes(run)
 }
 
-// readLarge compares every byte on the way: a fast wrong answer would win otherwise.
+// readLarge reads and verifies the large file.
 func (b *bench) readLarge(p dfs.Path) (int64, int64, error) {
 	f, err := b.client.Open(b.ctx, p)
 	if err != nil {
@@ -171,8 +175,8 @@ func (b *bench) readLarge(p dfs.Path) (int64, int64, error) {
 	return 1, n, err
 }
 
-// verifier compares what comes with what should, piece by piece, so that no second copy of a large file is needed. What is
-// left of want at the end did not come: whoever copies compares the count, too.
+// verifier is a writer that compares its input with want, without buffering it. The caller must
+// also check the total length.
 type verifier struct{ want []byte }
 
 // Write implements io.Writer.
@@ -184,9 +188,9 @@ func (v *verifier) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// parallel spreads n pieces of work over the threads, which take the next one when they are free. A thread stops at its
-// first error, and the measurement fails with it.
-func (b *bench) parallel(n int, one func(i int) error) error {
+// parallel calls fn for 0 to n-1 on several goroutines and returns one of their errors. Each
+// goroutine stops at its first error.
+func (b *bench) parallel(n int, fn func(i int) error) error {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	errs := make([]error, threads)
@@ -197,7 +201,7 @@ func (b *bench) parallel(n int, one func(i int) error) error {
 				if i >= n {
 					return
 				}
-				errs[t] = one(i)
+				errs[t] = fn(i)
 			}
 		})
 	}
@@ -210,7 +214,7 @@ func (b *bench) parallel(n int, one func(i int) error) error {
 	return nil
 }
 
-// readSmall opens, reads and closes every file by itself, as a data loader does.
+// readSmall opens, reads and closes each small file, as a data loader does.
 func (b *bench) readSmall(dir dfs.Path) (int64, int64, error) {
 	err := b.parallel(b.files, func(i int) error {
 		got, err := b.client.ReadFile(b.ctx, dir.Join(fmt.Sprintf("%05d", i)))
@@ -222,16 +226,19 @@ func (b *bench) readSmall(dir dfs.Path) (int64, int64, error) {
 	return int64(b.files), int64(b.files) * int64(b.small), err
 }
 
-// writes trusts the acknowledgement, as an application does; that acknowledged bytes are there is what package crash is for.
-// It measures each write type, and takes the files away so that rounds meet the same room.
+// writes measures each write type and then removes the files, so that every round has the same free
+// space. It does not read the data back; package crash tests durability.
 func (b *bench) writes(run int) error {
-	for _, t := range []dfs.WriteType{dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteAsyncThrough} {
+	for _, t := range []dfs.WriteType{
+		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteAsyncThrough,
+	} {
 		dir := dfs.Path(fmt.Sprintf("/%s-%d", t, run))
 		if err := b.client.Mkdir(b.ctx, dir); err != nil {
 			return err
 		}
 		err := b.measure("write 64 MiB "+t.String(), run, func() (int64, int64, error) {
-			return 1, int64(b.written), b.client.WriteFile(b.ctx, dir+"/large", b.bytes.large[:b.written], client.WithWriteType(t))
+			return 1, int64(b.written), b.client.WriteFile(b.ctx, dir+"/large", b.bytes.large[:b.written],
+				client.WithWriteType(t))
 		})
 		if err != nil {
 			return err
@@ -239,7 +246,8 @@ func (b *bench) writes(run int) error {
 		err = b.measure("write 100 KiB files "+t.String()+", 8 threads", run, func() (int64, int64, error) {
 			n := b.files / 4
 			return int64(n), int64(n) * int64(b.small), b.parallel(n, func(i int) error {
-				return b.client.WriteFile(b.ctx, dir.Join(fmt.Sprintf("%05d", i)), b.bytes.small, client.WithWriteType(t))
+				return b.client.WriteFile(b.ctx, dir.Join(fmt.Sprintf("%05d", i)), b.bytes.small,
+					client.WithWriteType(t))
 			})
 		})
 		if err != nil {

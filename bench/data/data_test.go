@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestVerifierNotices: wrong bytes, too many and too few are seen, wherever the pieces are cut.
-func TestVerifierNotices(t *testing.T) {
+// TestVerifier checks that wrong, extra and missing bytes are detected however the input is split.
+func TestVerifier(t *testing.T) {
 	for _, c := range []struct {
 		pieces []string
 		fails  bool

@@ -1,11 +1,11 @@
-// Package demo is Forebay's main job, shown on real processes: a directory of real files is mounted, listed, read cold
-// and warm and compared with the originals, and the leader is killed under a writer. It reports what it saw and fails
-// when any check does.
+// Package demo demonstrates Forebay on real processes, and fails if any of its checks does.
 //
-// The steps, each of which has a check: survey the source; read it natively, noting checksums; mount it read-only; list it and
-// compare names and sizes; read it cold and compare every byte; read it warm, compare again, and see that the bytes came from the
-// cache; kill the leader under a writer, read back what was acknowledged, and see another lead. The figures are those of one run
-// on whatever else the machine does: package metadata and package data measure.
+// It reads a directory of real files natively to get their checksums, and mounts the directory as a
+// read-only under store. It lists the files and reads them cold and then warm, verifying names,
+// sizes and contents, and that warm reads come from the cache. Finally it kills the leader during
+// writes, and verifies that a new leader takes over and no acknowledged write is lost.
+//
+// The timings come from a single run. Use packages metadata and data for benchmarks.
 package demo
 
 import (
@@ -28,47 +28,44 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// Config says what to show.
-// The first file over one of the bounds ends the survey. MaxBytes has to fit into the workers' caches (3 times 2 GiB),
-// or the warm read fails its check.
+// Config configures the demo. The scan of Source stops at the first file that exceeds a limit.
+// MaxBytes must fit in the workers' caches (3 x 2 GiB), or the warm read fails its check.
 type Config struct {
 	Binary   string
-	Source   string // directory of real files; empty: the Go toolchain's own tree
-	MaxFiles int    // of the source that are read
+	Source   string // directory of files to read; empty means GOROOT
+	MaxFiles int    // limit on the files that are read
 	MaxBytes int64
 	Out      io.Writer
 }
 
-// Report is what was seen. It exists only when every check held. Native, Cold and Warm are the times of reading Files files of
-// Bytes bytes by the same number of readers, each byte hashed on the way.
+// Report holds the results of a successful demo. Native, Cold and Warm are the times to read and
+// hash all files with the same number of readers.
 type Report struct {
 	Files          int           `json:"files"`
 	Bytes          int64         `json:"bytes"`
-	List           time.Duration `json:"list_ns"`
-	Native         time.Duration `json:"native_ns"`
-	Cold           time.Duration `json:"cold_ns"`
-	Warm           time.Duration `json:"warm_ns"`
+	List           time.Duration `json:"listNs"`
+	Native         time.Duration `json:"nativeNs"`
+	Cold           time.Duration `json:"coldNs"`
+	Warm           time.Duration `json:"warmNs"`
 	Acknowledged   int           `json:"acknowledged"`
-	FailoverGap    time.Duration `json:"failover_gap_ns"`
-	LeaderBefore   string        `json:"leader_before"`
-	LeaderAfter    string        `json:"leader_after"`
-	CachedFraction float64       `json:"cached_fraction"`
+	FailoverGap    time.Duration `json:"failoverGapNs"`
+	LeaderBefore   string        `json:"leaderBefore"`
+	LeaderAfter    string        `json:"leaderAfter"`
+	CachedFraction float64       `json:"cachedFraction"`
 }
 
-// readers is the same natively and through Forebay: figures of different numbers of them say nothing.
+// readers is the concurrency of both native reads and reads through Forebay.
 const readers = 8
 
-// file is one original.
-// sum is that of the native read, and not of the survey: until then it is empty.
+// file is one source file. readNative sets its checksum.
 type file struct {
-	rel  string
-	size int64
-	sum  [sha256.Size]byte
+	rel      string
+	size     int64
+	checksum [sha256.Size]byte
 }
 
-// Run shows everything and returns an error unless every check held: every name, size and byte as in the source, warm reads
-// from the cache, no write refused or lost over the leader's death, and a new leader. The first that does not hold ends it.
-// The source is only read. The processes and their folder are gone when Run returns, also when ctx ends it.
+// Run runs the demo and returns an error at the first failed check. It does not modify the source
+// directory, and always stops its processes and removes their data before returning.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	dir, err := os.MkdirTemp("", "forebay-demo-")
 	if err != nil {
@@ -76,15 +73,17 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	}
 	defer os.RemoveAll(dir)
 	d := &demo{cfg: cfg, ctx: ctx, report: &Report{}}
-	if err := d.survey(); err != nil {
+	if err := d.scanSource(); err != nil {
 		return nil, err
 	}
 	under := filepath.Join(dir, "under")
 	if err := os.Mkdir(under, 0o755); err != nil {
 		return nil, err
 	}
-	d.say("starting 3 masters and 3 workers in %s", dir)
-	d.c, err = testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: "2GiB", RootURI: under})
+	d.logf("starting 3 masters and 3 workers in %s", dir)
+	d.c, err = testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: "2GiB", RootURI: under,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +95,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	return d.report, d.c.Close()
 }
 
-// demo is a run: what was surveyed, the cluster, and the report as it grows. Its steps run one after the other.
+// demo is the state of one run.
 type demo struct {
 	cfg    Config
 	ctx    context.Context
@@ -106,12 +105,13 @@ type demo struct {
 	report *Report
 }
 
-// say tells what happens while it happens: the demo takes a while, and silence looks like a hang.
-func (d *demo) say(format string, args ...any) { fmt.Fprintf(d.cfg.Out, "demo: "+format+"\n", args...) }
+// logf prints a progress message.
+func (d *demo) logf(format string, args ...any) {
+	fmt.Fprintf(d.cfg.Out, "demo: "+format+"\n", args...)
+}
 
-// steps runs the demo's parts in order on a cluster that is up. The first that fails ends it.
-// The client waits up to 20 seconds for an operation: longer than an election takes, so that a dead leader is a pause
-// and no error.
+// steps waits for the cluster and runs the steps in order, stopping at the first error. The
+// client's timeout is longer than an election, so a leader failure causes only a pause.
 func (d *demo) steps() error {
 	ready, cancel := context.WithTimeout(d.ctx, 30*time.Second)
 	defer cancel()
@@ -131,13 +131,13 @@ func (d *demo) steps() error {
 	return nil
 }
 
-// survey picks regular files of the source, in the order of their names, up to the bounds. A directory that cannot be read is
-// an error: the listing through Forebay would fail at it, too, and later. So is a source without files.
-func (d *demo) survey() error {
+// scanSource selects regular files in name order, up to the limits. An unreadable directory or a
+// source without files is an error.
+func (d *demo) scanSource() error {
 	if d.cfg.Source == "" {
 		out, err := exec.Command("go", "env", "GOROOT").Output()
 		if err != nil {
-			return fmt.Errorf("find the Go toolchain's tree: %w; name another directory with --source", err)
+			return fmt.Errorf("find GOROOT: %w; choose another directory with --source", err)
 		}
 		d.cfg.Source = strings.TrimSpace(string(out))
 	}
@@ -160,22 +160,24 @@ func (d *demo) survey() error {
 	})
 	d.report.Files = len(d.files)
 	if err != nil && !errors.Is(err, stop) {
-		return fmt.Errorf("survey %s: %w; name another directory with --source", d.cfg.Source, err)
+		return fmt.Errorf("scan %s: %w; choose another directory with --source", d.cfg.Source, err)
 	}
 	if len(d.files) == 0 {
-		return fmt.Errorf("survey %s: no regular files; name another directory with --source", d.cfg.Source)
+		return fmt.Errorf("scan %s: no regular files; choose another directory with --source", d.cfg.Source)
 	}
-	d.say("%d files, %.1f MB of %s", len(d.files), megabytes(d.report.Bytes), d.cfg.Source)
+	d.logf("%d files, %.1f MB of %s", len(d.files), megabytes(d.report.Bytes), d.cfg.Source)
 	return nil
 }
 
-// megabytes is in units of 10^6 bytes, as rates of disks and networks are given.
+// megabytes converts bytes to units of 10^6 bytes.
 func megabytes(n int64) float64 { return float64(n) / 1e6 }
 
-// readAll reads every file by several readers, each once, and times it. A reader stops at its first error; the others go on,
-// so that an error may come with those of other readers. got is called by the readers, for different files at a time.
-func (d *demo) readAll(open func(f *file) (io.ReadCloser, error), got func(f *file, sum [sha256.Size]byte, n int64) error) (time.Duration, error) {
-	begin := time.Now()
+// readAll reads every file once with concurrent readers, passes each result to got, and returns the
+// elapsed time. Each reader stops at its first error, and all errors are joined.
+func (d *demo) readAll(
+	open func(f *file) (io.ReadCloser, error), got func(f *file, checksum [sha256.Size]byte, n int64) error,
+) (time.Duration, error) {
+	start := time.Now()
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	errs := make([]error, readers)
@@ -191,11 +193,13 @@ func (d *demo) readAll(open func(f *file) (io.ReadCloser, error), got func(f *fi
 		})
 	}
 	wg.Wait()
-	return time.Since(begin), errors.Join(errs...)
+	return time.Since(start), errors.Join(errs...)
 }
 
-// readOne reads one file to its end and passes on its checksum and length.
-func readOne(f *file, open func(f *file) (io.ReadCloser, error), got func(f *file, sum [sha256.Size]byte, n int64) error) error {
+// readOne reads one file and passes its checksum and length to got.
+func readOne(
+	f *file, open func(f *file) (io.ReadCloser, error), got func(f *file, checksum [sha256.Size]byte, n int64) error,
+) error {
 	r, err := open(f)
 	if err != nil {
 		return err
@@ -209,13 +213,12 @@ func readOne(f *file, open func(f *file) (io.ReadCloser, error), got func(f *fil
 	return got(f, [sha256.Size]byte(h.Sum(nil)), n)
 }
 
-// readNative notes the originals' checksums and lengths, which every later step compares with. It reads the originals once to have them in the kernel's cache, and once for the figure beside ours.
-// A source that changes after this fails the demo, which is about bytes that must be equal: give it one that is at
-// rest.
+// readNative records the source files' checksums and lengths. It reads them twice and times the
+// second pass, which comes from the page cache. The source must not change afterwards.
 func (d *demo) readNative() error {
 	native := func(f *file) (io.ReadCloser, error) { return os.Open(filepath.Join(d.cfg.Source, f.rel)) }
-	keep := func(f *file, sum [sha256.Size]byte, n int64) error {
-		f.sum, f.size = sum, n
+	keep := func(f *file, checksum [sha256.Size]byte, n int64) error {
+		f.checksum, f.size = checksum, n
 		return nil
 	}
 	if _, err := d.readAll(native, keep); err != nil {
@@ -228,16 +231,16 @@ func (d *demo) readNative() error {
 
 const mountPoint = dfs.Path("/data")
 
-// mount puts the source into the namespace, read-only: the demo must not be able to harm real files.
-// Nothing is compared with the source again (SyncInterval): the demo reads what the first listing found.
+// mount adds the source as a read-only under-store mount, with metadata sync disabled.
 func (d *demo) mount() error {
-	return d.client.Mount(d.ctx, client.Mount{Path: mountPoint, URI: d.cfg.Source, ReadOnly: true, Shared: true, SyncInterval: -1})
+	return d.client.Mount(d.ctx,
+		client.Mount{Path: mountPoint, URI: d.cfg.Source, ReadOnly: true, Shared: true, SyncInterval: -1})
 }
 
-// list walks the mount and compares names and sizes with the originals.
-// Files that are listed and were not surveyed are fine: the survey ends at its bounds, and the listing has all.
+// list walks the under-store mount and compares names and sizes with the source. It ignores files
+// beyond the scan's limits.
 func (d *demo) list() error {
-	begin := time.Now()
+	start := time.Now()
 	sizes := map[string]int64{}
 	err := d.client.WalkDir(d.ctx, mountPoint, func(p dfs.Path, s *dfs.FileStatus, err error) error {
 		if err == nil && !s.IsDir() {
@@ -248,17 +251,18 @@ func (d *demo) list() error {
 	if err != nil {
 		return fmt.Errorf("list: %w", err)
 	}
-	d.report.List = time.Since(begin)
+	d.report.List = time.Since(start)
 	for _, f := range d.files {
 		if size, ok := sizes[f.rel]; !ok || size != f.size {
-			return fmt.Errorf("list: %s: %d bytes listed (%v), the original has %d", f.rel, size, ok, f.size)
+			return fmt.Errorf("list: %s: listed with %d bytes (found: %v), the original has %d",
+				f.rel, size, ok, f.size)
 		}
 	}
-	d.say("listed %d files in %.2f s; all names and sizes agree", len(sizes), d.report.List.Seconds())
+	d.logf("listed %d files in %.2f s; all names and sizes agree", len(sizes), d.report.List.Seconds())
 	return nil
 }
 
-// read reads everything through Forebay and compares checksums.
+// read reads all files through Forebay and verifies their checksums.
 func (d *demo) read() (time.Duration, error) {
 	return d.readAll(func(f *file) (io.ReadCloser, error) {
 		p, err := dfs.ParsePath(string(mountPoint) + "/" + filepath.ToSlash(f.rel))
@@ -266,27 +270,25 @@ func (d *demo) read() (time.Duration, error) {
 			return nil, err
 		}
 		return d.client.Open(d.ctx, p)
-	}, func(f *file, sum [sha256.Size]byte, n int64) error {
-		if sum != f.sum || n != f.size {
+	}, func(f *file, checksum [sha256.Size]byte, n int64) error {
+		if checksum != f.checksum || n != f.size {
 			return fmt.Errorf("%s: the bytes differ from the original (%d of %d bytes)", f.rel, n, f.size)
 		}
 		return nil
 	})
 }
 
-// readCold reads what no worker holds yet.
-// The originals are in the kernel's cache since the native read. So the difference between the two is what Forebay
-// takes to fetch and to keep them, and not the disk.
+// readCold reads the files for the first time. The source is in the page cache, so the difference
+// from the native read is Forebay's cost of fetching and caching.
 func (d *demo) readCold() (err error) {
 	if d.report.Cold, err = d.read(); err == nil {
-		d.say("read cold in %.2f s; all checksums agree", d.report.Cold.Seconds())
+		d.logf("read cold in %.2f s; all checksums agree", d.report.Cold.Seconds())
 	}
 	return err
 }
 
-// readWarm reads again, and makes sure that the bytes now came from the workers.
-// A read that is fast because the kernel has the originals would prove nothing: the client's own count says from where
-// its bytes came.
+// readWarm reads the files again, and uses the client's statistics to verify that they came from
+// the workers' cache.
 func (d *demo) readWarm() (err error) {
 	before := d.client.Stats()
 	if d.report.Warm, err = d.read(); err != nil {
@@ -296,7 +298,8 @@ func (d *demo) readWarm() (err error) {
 	total := after.BytesRead - before.BytesRead
 	cached := after.BytesFromCache - before.BytesFromCache
 	d.report.CachedFraction = float64(cached) / float64(max(total, 1))
-	d.say("read warm in %.2f s; all checksums agree, %.1f%% of the bytes came from the workers' cache", d.report.Warm.Seconds(), 100*d.report.CachedFraction)
+	d.logf("read warm in %.2f s; all checksums agree, %.1f%% of the bytes came from the workers' cache",
+		d.report.Warm.Seconds(), 100*d.report.CachedFraction)
 	if d.report.CachedFraction < 0.99 {
 		return fmt.Errorf("warm read: only %.1f%% came from the cache", 100*d.report.CachedFraction)
 	}

@@ -14,13 +14,12 @@ import (
 type written struct {
 	path dfs.Path
 	data []byte
-	at   time.Time // of the acknowledgement
+	at   time.Time // time of the acknowledgement
 }
 
-// failover kills the leader with SIGKILL while a writer goes on, and reads back everything that was acknowledged. The writer
-// has a second before the kill and four after it: several times what an election takes. The dead leader is started again in
-// the end, since a cluster that does not take it back has not survived.
-// acked belongs to the writer until done is received.
+// failover kills the leader during writes and verifies every acknowledged write. The writer runs
+// for one second before the kill and four after it. The old leader is then restarted and must
+// rejoin.
 func (d *demo) failover() error {
 	leader := d.c.Leader(d.ctx)
 	if leader == nil {
@@ -38,7 +37,7 @@ func (d *demo) failover() error {
 		acked, err = d.write(&stop)
 		done <- err
 	}()
-	time.Sleep(time.Second) // the writer is at work
+	time.Sleep(time.Second) // let the writer run
 	killed := time.Now()
 	leader.Kill()
 	time.Sleep(4 * time.Second)
@@ -46,7 +45,7 @@ func (d *demo) failover() error {
 	if err := <-done; err != nil {
 		return fmt.Errorf("failover: a write failed: %w", err)
 	}
-	if err := d.judge(acked, killed); err != nil {
+	if err := d.verifyFailover(acked, killed); err != nil {
 		return err
 	}
 	if err := leader.Start(); err != nil {
@@ -57,12 +56,14 @@ func (d *demo) failover() error {
 	return d.c.Ready(ready)
 }
 
-// write creates one file after the other, each acknowledged before the next, until it is told to stop. A write that fails
-// ends the demo: with two of three masters up, clients may wait and must not see errors.
+// write creates files sequentially until stop is set. Any error fails the demo, because with two of
+// three masters up a write may be delayed but must succeed.
 func (d *demo) write(stop *atomic.Bool) ([]written, error) {
 	var acked []written
 	for i := 0; !stop.Load(); i++ {
-		w := written{path: dfs.Path(fmt.Sprintf("/demo/%06d", i)), data: fmt.Appendf(nil, "record %d of the failover demo\n", i)}
+		w := written{
+			path: dfs.Path(fmt.Sprintf("/demo/%06d", i)), data: fmt.Appendf(nil, "record %d of the failover demo\n", i),
+		}
 		if err := d.client.WriteFile(d.ctx, w.path, w.data); err != nil {
 			return acked, err
 		}
@@ -72,10 +73,9 @@ func (d *demo) write(stop *atomic.Bool) ([]written, error) {
 	return acked, nil
 }
 
-// judge reads back everything that was acknowledged, before and after the kill, and finds the longest gap between two
-// acknowledgements after it: what an application felt of the failover.
-// The write that was under way at the kill is among them: its client repeated it until the next leader answered.
-func (d *demo) judge(acked []written, killed time.Time) error {
+// verifyFailover reads back all acknowledged writes, checks that there is a new leader, and records
+// the longest gap between acknowledgements after the kill.
+func (d *demo) verifyFailover(acked []written, killed time.Time) error {
 	after := 0
 	for i, w := range acked {
 		if w.at.After(killed) {
@@ -98,22 +98,24 @@ func (d *demo) judge(acked []written, killed time.Time) error {
 		return fmt.Errorf("failover: no new leader")
 	}
 	d.report.LeaderAfter = next.Name
-	d.say("killed leader %s: %s leads, longest gap between writes %d ms, all %d acknowledged files (%d after the kill) are there",
+	d.logf("killed leader %s: new leader %s, longest gap between writes %d ms, all %d acknowledged files (%d after "+
+		"the kill) are intact",
 		d.report.LeaderBefore, next.Name, d.report.FailoverGap.Milliseconds(), len(acked), after)
 	return nil
 }
 
-// table prints the figures side by side. Native reads come from the kernel's cache: the strictest comparison there is.
-// It is printed when all checks held, and its last line says so.
+// table prints the final results. It is called only if all checks passed.
 func (d *demo) table() {
 	r := d.report
 	row := func(name string, took time.Duration) {
-		fmt.Fprintf(d.cfg.Out, "%-22s %8d %10.1f %9.2f %10.1f %10.0f\n", name, r.Files, megabytes(r.Bytes), took.Seconds(),
+		fmt.Fprintf(d.cfg.Out, "%-22s %8d %10.1f %9.2f %10.1f %10.0f\n",
+			name, r.Files, megabytes(r.Bytes), took.Seconds(),
 			megabytes(r.Bytes)/took.Seconds(), float64(r.Files)/took.Seconds())
 	}
 	fmt.Fprintf(d.cfg.Out, "\n%-22s %8s %10s %9s %10s %10s\n", "read", "files", "MB", "s", "MB/s", "files/s")
 	row("native (page cache)", r.Native)
 	row("forebay, cold", r.Cold)
 	row("forebay, warm", r.Warm)
-	fmt.Fprintf(d.cfg.Out, "\nfailover: write gap %d ms, %d acknowledged writes, 0 lost\nall checks held\n", r.FailoverGap.Milliseconds(), r.Acknowledged)
+	fmt.Fprintf(d.cfg.Out, "\nfailover: write gap %d ms, %d acknowledged writes, 0 lost\nall checks passed\n",
+		r.FailoverGap.Milliseconds(), r.Acknowledged)
 }

@@ -18,37 +18,44 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// TestStepsNotice plants a fault before one of the demo's steps: that step must fail and name the file, and those before it
-// must not. A demo whose checks hold whatever happens shows nothing.
-func TestStepsNotice(t *testing.T) {
+// TestStepsDetectChanges modifies the source before a step, and checks that exactly that step fails
+// and names the file.
+func TestStepsDetectChanges(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
-	files := map[string][]byte{"a/one": []byte("first"), "a/two": bytes.Repeat([]byte("2"), 70_000), "three": []byte("third"), "zero": nil}
+	files := map[string][]byte{
+		"a/one": []byte("first"), "a/two": bytes.Repeat([]byte("2"), 70_000), "three": []byte("third"), "zero": nil,
+	}
 	for name, tt := range map[string]struct {
-		before string // the step that must notice
-		plant  func(t *testing.T, source string)
+		before string // the step that must fail
+		inject func(t *testing.T, source string)
 		want   []string
 	}{
-		"nothing is wrong":           {"", nil, nil},
-		"a file is gone":             {"native", remove("a/two"), []string{"a/two"}},
-		"a file is not listed":       {"list", remove("three"), []string{"list", "three", "the original has 5"}},
-		"a file grew":                {"list", write("a/one", "first and more"), []string{"list", "a/one", "14 bytes"}},
-		"an empty file is no longer": {"list", write("zero", "x"), []string{"list", "zero"}},
-		"bytes differ":               {"cold", write("a/one", "fIrst"), []string{"a/one", "differ"}},
+		"nothing is wrong":     {"", nil, nil},
+		"a file is gone":       {"native", remove("a/two"), []string{"a/two"}},
+		"a file is not listed": {"list", remove("three"), []string{"list", "three", "the original has 5"}},
+		"a file grew":          {"list", write("a/one", "first and more"), []string{"list", "a/one", "14 bytes"}},
+		"an empty file grew":   {"list", write("zero", "x"), []string{"list", "zero"}},
+		"bytes differ":         {"cold", write("a/one", "fIrst"), []string{"a/one", "differ"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			source := t.TempDir()
 			nodetest.Tree(t, source, files)
-			var said bytes.Buffer
-			d := &demo{cfg: Config{Source: source, MaxFiles: 100, MaxBytes: 1 << 20, Out: &said}, ctx: t.Context(), client: c, report: &Report{}}
+			var output bytes.Buffer
+			d := &demo{
+				cfg: Config{Source: source, MaxFiles: 100, MaxBytes: 1 << 20, Out: &output}, ctx: t.Context(),
+				client: c, report: &Report{},
+			}
 			for _, step := range []struct {
 				name string
 				do   func() error
-			}{{"survey", d.survey}, {"native", d.readNative}, {"list", func() error { return d.mountAndList(t) }}, {"cold", d.readCold}, {"warm", d.readWarm}} {
+			}{{"survey", d.scanSource}, {"native", d.readNative}, {"list", func() error {
+				return d.mountAndList(t)
+			}}, {"cold", d.readCold}, {"warm", d.readWarm}} {
 				if step.name == tt.before {
-					tt.plant(t, source)
+					tt.inject(t, source)
 				}
 				if step.name == "warm" {
-					d.cached(t)
+					d.waitCached(t)
 				}
 				err := step.do()
 				if step.name != tt.before {
@@ -64,17 +71,19 @@ func TestStepsNotice(t *testing.T) {
 				}
 				return
 			}
-			if r := d.report; r.Files != len(files) || r.Bytes != 70_010 || r.Cold <= 0 || r.Warm <= 0 || r.Native <= 0 || r.List <= 0 || r.CachedFraction < 0.99 {
+			if r := d.report; r.Files != len(files) || r.Bytes != 70_010 || r.Cold <= 0 || r.Warm <= 0 ||
+				r.Native <= 0 || r.List <= 0 || r.CachedFraction < 0.99 {
 				t.Errorf("report %+v", r)
 			}
-			if n := strings.Count(said.String(), "all checksums agree"); n != 2 {
-				t.Errorf("%d reads agreed, want the cold and the warm:\n%s", n, &said)
+			if n := strings.Count(output.String(), "all checksums agree"); n != 2 {
+				t.Errorf("%d successful read passes, want 2:\n%s", n, &output)
 			}
 		})
 	}
 }
 
-// mountAndList is two steps in one, so that the mount ends with the test. The mount is read-only: the demo cannot harm it.
+// mountAndList runs the mount and list steps, checks that the under-store mount is read-only, and
+// unmounts it when the test ends.
 func (d *demo) mountAndList(t *testing.T) error {
 	if err := d.mount(); err != nil {
 		return err
@@ -106,8 +115,9 @@ func write(name, text string) func(*testing.T, string) {
 	}
 }
 
-// cached reads until the workers have everything: they may keep a page a moment after they answered with it.
-func (d *demo) cached(t *testing.T) {
+// waitCached reads until all data comes from the cache. A worker may cache a page shortly after
+// returning it.
+func (d *demo) waitCached(t *testing.T) {
 	for range 1000 {
 		before := d.client.Stats()
 		if _, err := d.read(); err != nil {
@@ -117,38 +127,43 @@ func (d *demo) cached(t *testing.T) {
 			return
 		}
 	}
-	t.Fatal("what was read a thousand times is not in the cache")
+	t.Fatal("the files are not cached after 1000 reads")
 }
 
-// TestWarmIsWarm: a warm read of which a part comes from the under store is an error, though its bytes are right: its time
-// would be called the cache's.
+// TestWarmIsWarm checks that a warm read fails if part of it comes from the under store.
 func TestWarmIsWarm(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	source := t.TempDir()
 	nodetest.Tree(t, source, map[string][]byte{"a": make([]byte, 1000), "b": make([]byte, 100)})
-	d := &demo{cfg: Config{Source: source, MaxFiles: 9, MaxBytes: 1 << 20, Out: io.Discard}, ctx: t.Context(), client: c, report: &Report{}}
-	for _, step := range []func() error{d.survey, d.readNative, func() error { return d.mountAndList(t) }} {
+	d := &demo{
+		cfg: Config{Source: source, MaxFiles: 9, MaxBytes: 1 << 20, Out: io.Discard}, ctx: t.Context(), client: c,
+		report: &Report{},
+	}
+	for _, step := range []func() error{d.scanSource, d.readNative, func() error { return d.mountAndList(t) }} {
 		if err := step(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	all := d.files
 	d.files = all[:1]
-	d.cached(t)
+	d.waitCached(t)
 	d.files = all
 	if err := d.readWarm(); err == nil || !strings.Contains(err.Error(), "only 90.9% came from the cache") {
-		t.Errorf("a tenth was cold: %v", err)
+		t.Errorf("with one cold file: %v", err)
 	}
 }
 
-// TestJudgeNotices: a write that was acknowledged and is gone, or reads differently, or none after the kill, or no new
-// leader: each fails the failover.
-func TestJudgeNotices(t *testing.T) {
+// TestVerifyFailover checks that a lost or changed write, no write after the kill, and no new
+// leader are each reported.
+func TestVerifyFailover(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	if err := c.Mkdir(t.Context(), "/demo"); err != nil {
 		t.Fatal(err)
 	}
-	d := &demo{cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{}, report: &Report{LeaderBefore: "m1"}}
+	d := &demo{
+		cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{},
+		report: &Report{LeaderBefore: "m1"},
+	}
 	var stop atomic.Bool
 	go func() {
 		defer stop.Store(true)
@@ -162,7 +177,7 @@ func TestJudgeNotices(t *testing.T) {
 	if err != nil || len(acked) < 5 {
 		t.Fatalf("%d writes, %v", len(acked), err)
 	}
-	began := acked[0].at.Add(-time.Second)
+	start := acked[0].at.Add(-time.Second)
 	changed, lost := acked[2], acked[3]
 	changed.data = []byte("another record")
 	lost.path = "/demo/lost"
@@ -171,20 +186,20 @@ func TestJudgeNotices(t *testing.T) {
 		killed time.Time
 		want   string
 	}{
-		"changed":                {append([]written{changed}, acked...), began, "/demo/000002 was acknowledged"},
-		"lost":                   {append([]written{lost}, acked...), began, "/demo/lost was acknowledged"},
+		"changed":                {append([]written{changed}, acked...), start, "/demo/000002 was acknowledged"},
+		"lost":                   {append([]written{lost}, acked...), start, "/demo/lost was acknowledged"},
 		"nothing after the kill": {acked, acked[len(acked)-1].at, "nothing was written after"},
-		"nothing at all":         {nil, began, "nothing was written after"},
-		"no new leader":          {acked, began, "no new leader"},
+		"nothing at all":         {nil, start, "nothing was written after"},
+		"no new leader":          {acked, start, "no new leader"},
 	} {
-		if err := d.judge(tt.acked, tt.killed); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if err := d.verifyFailover(tt.acked, tt.killed); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", name, err, tt.want)
 		}
 	}
 }
 
-// TestFailoverGap: the gap is the longest between two acknowledgements of which the later came after the kill; a pause before
-// the kill is none of the failover's.
+// TestFailoverGap checks that the gap is the longest interval between acknowledgements that ends
+// after the kill.
 func TestFailoverGap(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
@@ -195,11 +210,14 @@ func TestFailoverGap(t *testing.T) {
 	}{
 		{[]int{0, 900, 910, 920, 1500, 1510}, 915, 580 * time.Millisecond},
 		{[]int{0, 900, 910, 920, 1500, 1510}, 905, 580 * time.Millisecond},
-		{[]int{0, 10, 400, 450}, 20, 390 * time.Millisecond}, // the gap in which the kill lies counts whole
+		// The interval containing the kill counts in full.
+		{[]int{0, 10, 400, 450}, 20, 390 * time.Millisecond},
 		{[]int{0, 10, 20, 30}, 25, 10 * time.Millisecond},
-		{[]int{50, 60}, 10, 10 * time.Millisecond}, // before the first there is nothing to measure from
+		{[]int{50, 60}, 10, 10 * time.Millisecond}, // the first acknowledgement has no interval
 	} {
-		d := &demo{cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{}, report: &Report{}}
+		d := &demo{
+			cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{}, report: &Report{},
+		}
 		var acked []written
 		for _, ms := range tt.acked {
 			w := written{path: dfs.Path(fmt.Sprintf("/%d", ms)), data: []byte("x"), at: at(ms)}
@@ -208,36 +226,41 @@ func TestFailoverGap(t *testing.T) {
 			}
 			acked = append(acked, w)
 		}
-		_ = d.judge(acked, at(tt.killed)) // there is no leader to find
+		_ = d.verifyFailover(acked, at(tt.killed)) // fails because there is no leader
 		if d.report.FailoverGap != tt.want {
 			t.Errorf("%v, killed at %d: gap %v, want %v", tt.acked, tt.killed, d.report.FailoverGap, tt.want)
 		}
 	}
 }
 
-// TestWriteEndsAtItsFirstError: clients may wait over a failover and must not see errors, so that one is the demo's end.
+// TestWriteEndsAtItsFirstError checks that the writer returns its first error.
 func TestWriteEndsAtItsFirstError(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
-	d := &demo{ctx: t.Context(), client: c, report: &Report{}} // there is no /demo to write into
+	d := &demo{ctx: t.Context(), client: c, report: &Report{}} // /demo does not exist
 	acked, err := d.write(&atomic.Bool{})
 	if err == nil || len(acked) != 0 {
 		t.Errorf("%d writes, %v", len(acked), err)
 	}
 }
 
-// TestTable: the figures are those of the report, in the units of the header.
+// TestTable checks the values and units in the table.
 func TestTable(t *testing.T) {
 	var out bytes.Buffer
-	d := &demo{cfg: Config{Out: &out}, report: &Report{Files: 200, Bytes: 50_000_000, Native: 500 * time.Millisecond, Cold: 2 * time.Second, Warm: time.Second,
-		Acknowledged: 321, FailoverGap: 456 * time.Millisecond}}
+	d := &demo{
+		cfg: Config{Out: &out}, report: &Report{
+			Files: 200, Bytes: 50_000_000, Native: 500 * time.Millisecond, Cold: 2 * time.Second, Warm: time.Second,
+			Acknowledged: 321, FailoverGap: 456 * time.Millisecond,
+		},
+	}
 	d.table()
 	var rows [][]string
 	for line := range strings.Lines(out.String()) {
 		rows = append(rows, strings.Fields(line))
 	}
 	for _, want := range []string{
-		"native (page cache) 200 50.0 0.50 100.0 400", "forebay, cold 200 50.0 2.00 25.0 100", "forebay, warm 200 50.0 1.00 50.0 200",
-		"failover: write gap 456 ms, 321 acknowledged writes, 0 lost", "all checks held",
+		"native (page cache) 200 50.0 0.50 100.0 400", "forebay, cold 200 50.0 2.00 25.0 100",
+		"forebay, warm 200 50.0 1.00 50.0 200",
+		"failover: write gap 456 ms, 321 acknowledged writes, 0 lost", "all checks passed",
 	} {
 		found := false
 		for _, row := range rows {
@@ -249,8 +272,8 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestReadAllReadsEachOnce: every file is read once by one of the readers, and closed; an error in the middle of a file has
-// the file's name.
+// TestReadAllReadsEachOnce checks that every file is opened and closed once, and that a read error
+// names the file.
 func TestReadAllReadsEachOnce(t *testing.T) {
 	d := &demo{}
 	for i := range 100 {
@@ -282,11 +305,13 @@ func TestReadAllReadsEachOnce(t *testing.T) {
 		}
 		return r, err
 	}
-	if _, err := d.readAll(torn, func(*file, [32]byte, int64) error { return nil }); err == nil || !strings.Contains(err.Error(), "read 57") {
-		t.Errorf("a file that breaks off: %v", err)
+	if _, err := d.readAll(torn, func(*file, [32]byte, int64) error {
+		return nil
+	}); err == nil || !strings.Contains(err.Error(), "read 57") {
+		t.Errorf("read error in mid-file: %v", err)
 	}
 	if closed[57].Load() != 2 {
-		t.Error("a file that broke off was not closed")
+		t.Error("the file was not closed after a read error")
 	}
 }
 

@@ -1,21 +1,15 @@
-// Package failover takes the leader away from a real cluster again and again, under a steady load of writers, and measures how long
-// their writes stood still each time. It fails when a write was refused, or when anything that was acknowledged is not there in the
-// end.
+// Package failover repeatedly stops the leader of a real cluster under a steady write load, and
+// measures how long writes stall. It fails if any write fails or any acknowledged write is lost.
 //
-// # What is measured
+// A failover's gap is the longest interval between consecutive acknowledgements, across all
+// writers, that ends between this failure and the next. It therefore includes any stall while the
+// old leader rejoins. The worst gap is the same measure for the single writer that waited longest.
 //
-// Every writer notes when each of its operations was acknowledged. The gap of a kill is the longest time between two successive
-// acknowledgements, of all writers together, of which the second came after the kill and before the next one. So it begins with
-// the last write that the old leader acknowledged, and whatever else held writes up on the way back to three masters, such as the
-// return of the old one, counts as well. Worst is the same for the one writer that waited longest: what an unlucky application felt.
+// After each failure the old leader is restarted and must catch up before the next one. A clean
+// failover takes one election; more indicate failed or unnecessary elections.
 //
-// A master that was killed is started again, and the next kill waits until it has caught up. Terms counts the elections: one is the
-// kill's own, others are elections that failed, or that nobody needed.
-//
-// # What is not
-//
-// Everything runs on one machine, whose kernel tells the others at once that a process is gone. With Pause it says nothing, as
-// when a machine or its network dies: then the leader's silence is all that there is to go by.
+// All processes run on one machine, so the kernel closes a killed leader's connections at once.
+// Pause models a dead machine or network, which the followers can detect only by timeout.
 package failover
 
 import (
@@ -33,53 +27,53 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// How a leader is taken away.
-type How string
+// Method is a way to make the leader fail.
+type Method string
 
-// The ways. After Pause the master goes on where it stood, and finds that another leads.
+// The failure methods.
 const (
-	Kill  How = "kill"  // SIGKILL
-	Stop  How = "stop"  // SIGTERM: it hands leadership over first
-	Pause How = "pause" // SIGSTOP for two seconds
+	Kill  Method = "kill"  // SIGKILL
+	Stop  Method = "stop"  // SIGTERM, which transfers leadership first
+	Pause Method = "pause" // SIGSTOP, then SIGCONT after two seconds
 )
 
-// Config says how often, and how.
+// Config configures a run.
 type Config struct {
 	Binary  string
 	Kills   int
-	How     How
+	Method  Method
 	Writers int
-	Seed    uint64 // of the pauses before the kills
+	Seed    uint64 // seeds the delays before the failures
 	Out     io.Writer
 }
 
-// Death is what one kill did.
-type Death struct {
-	At     time.Duration // since the load began
+// Event holds the measurements of one failover.
+type Event struct {
+	At     time.Duration // time since the load started
 	Leader string
 	Next   string
-	Gap    time.Duration // no writer's operation was acknowledged for so long
-	Worst  time.Duration // the longest wait of one writer
-	Terms  uint64        // by which the quorum's term rose: one for each election
-	Back   time.Duration // from the restart of the old leader until it had caught up
+	Gap    time.Duration // longest time without an acknowledgement to any writer
+	Worst  time.Duration // longest wait of a single writer
+	Terms  uint64        // increase in the Raft term, one per election
+	Rejoin time.Duration // time from the old leader's restart until it caught up
 }
 
-// Report is what was seen; it exists only when nothing was refused or lost.
+// Report holds the results of a successful run.
 type Report struct {
-	Deaths       []Death
-	Acknowledged int // operations, each of them looked for in the end
+	Events       []Event
+	Acknowledged int // acknowledged operations, all of which were verified
 	Took         time.Duration
 }
 
 const (
-	opTimeout   = 20 * time.Second
-	readyWithin = 60 * time.Second
-	pausedFor   = 2 * time.Second
-	poll        = 5 * time.Millisecond
+	opTimeout     = 20 * time.Second
+	readyTimeout  = 60 * time.Second
+	pauseDuration = 2 * time.Second
+	pollInterval  = 5 * time.Millisecond
 )
 
-// Run takes leaders away and returns what their writers saw. After an error the processes' logs and data are kept, and the error
-// names their folder.
+// Run runs the experiment. On failure it keeps the logs and data, and the error names their
+// directory.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	dir, err := os.MkdirTemp("", "forebay-failover-")
 	if err != nil {
@@ -89,7 +83,9 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		return nil, err
 	}
-	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "8GiB", RootURI: under})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "8GiB", RootURI: under,
+	})
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -101,7 +97,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	return report, errors.Join(c.Close(), os.RemoveAll(dir))
 }
 
-// run loads the cluster, takes its leaders away, and looks for what was acknowledged.
+// run starts the load, triggers the failovers and verifies the acknowledged writes.
 func run(ctx context.Context, cfg Config, c *testcluster.Cluster) (*Report, error) {
 	if err := ready(ctx, c); err != nil {
 		return nil, err
@@ -111,86 +107,83 @@ func run(ctx context.Context, cfg Config, c *testcluster.Cluster) (*Report, erro
 		return nil, err
 	}
 	defer l.close()
-	b := &breaker{cfg: cfg, c: c, l: l, rng: rand.New(rand.NewPCG(cfg.Seed, 1))}
-	var deaths []Death
+	b := &injector{cfg: cfg, c: c, l: l, rng: rand.New(rand.NewPCG(cfg.Seed, 1))}
+	var events []Event
 	for i := range cfg.Kills {
 		d, err := b.next(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("%s %d: %w", cfg.How, i+1, errors.Join(err, l.fault()))
+			return nil, fmt.Errorf("%s %d: %w", cfg.Method, i+1, errors.Join(err, l.err()))
 		}
-		deaths = append(deaths, d)
+		events = append(events, d)
 	}
-	took := time.Since(l.begun)
+	took := time.Since(l.startTime)
 	acks, err := l.stop()
 	if err != nil {
 		return nil, err
 	}
-	measure(deaths, acks, took)
-	for i, d := range deaths {
-		fmt.Fprintf(cfg.Out, "failover: %3d: %s, then %s: gap %4d ms, worst %4d ms, %d elections, back after %d ms\n", i+1, d.Leader,
-			d.Next, d.Gap.Milliseconds(), d.Worst.Milliseconds(), d.Terms, d.Back.Milliseconds())
+	measure(events, acks, took)
+	for i, d := range events {
+		fmt.Fprintf(cfg.Out,
+			"failover: %3d: %s to %s: gap %4d ms, worst %4d ms, %d elections, rejoined after %d ms\n", i+1, d.Leader,
+			d.Next, d.Gap.Milliseconds(), d.Worst.Milliseconds(), d.Terms, d.Rejoin.Milliseconds())
 	}
-	fmt.Fprintf(cfg.Out, "failover: looking for what was acknowledged\n")
-	n, err := l.judge(ctx)
-	return &Report{Deaths: deaths, Acknowledged: n, Took: took}, err
+	fmt.Fprintf(cfg.Out, "failover: verifying acknowledged operations\n")
+	n, err := l.verify(ctx)
+	return &Report{Events: events, Acknowledged: n, Took: took}, err
 }
 
-// ready waits until a master leads and the worker is registered with it.
+// ready waits until there is a leader and the worker has registered with it.
 func ready(ctx context.Context, c *testcluster.Cluster) error {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	return c.Ready(ctx)
 }
 
-// breaker takes leaders away, one at a time.
-type breaker struct {
+// injector makes leaders fail, one at a time.
+type injector struct {
 	cfg Config
 	c   *testcluster.Cluster
 	l   *load
 	rng *rand.Rand
 }
 
-// next takes the present leader away, after a pause whose length has nothing to do with the masters' heartbeats, and returns when
-// all three masters are level again.
-//
-// It waits for a whole cluster at its end and not at its beginning, so that the last death is measured like the others.
-// The term is asked of the old leader when it has caught up: it is then what all agree on.
-func (b *breaker) next(ctx context.Context) (Death, error) {
+// next makes the current leader fail and returns once it has rejoined. The random delay beforehand
+// decorrelates the failure from the heartbeats. The final term is read from the old leader after it
+// has caught up.
+func (b *injector) next(ctx context.Context) (Event, error) {
 	if err := sleep(ctx, 200*time.Millisecond+time.Duration(b.rng.Int64N(int64(300*time.Millisecond)))); err != nil {
-		return Death{}, err
+		return Event{}, err
 	}
 	leader := b.c.Leader(ctx)
 	if leader == nil {
-		return Death{}, errors.New("no master leads")
+		return Event{}, errors.New("no leader")
 	}
 	term := b.c.Term(ctx, leader)
-	d := Death{At: time.Since(b.l.begun), Leader: leader.Name}
-	back := b.takeAway(leader)
+	d := Event{At: time.Since(b.l.startTime), Leader: leader.Name}
+	restore := b.fail(leader)
 	next, err := b.successor(ctx, leader)
 	if err != nil {
 		return d, err
 	}
 	d.Next = next.Name
-	begun, err := back(ctx)
+	begun, err := restore(ctx)
 	if err == nil {
-		err = b.level(ctx, leader)
+		err = b.waitRejoined(ctx, leader)
 	}
-	d.Back = time.Since(begun)
+	d.Rejoin = time.Since(begun)
 	d.Terms = b.c.Term(ctx, leader) - term
 	return d, err
 }
 
-// takeAway does it, and returns how to have the master back, which tells when it began to come.
-//
-// How the master comes back is returned as a function, since the time of that is measured, and since a paused process
-// cannot be started.
-func (b *breaker) takeAway(n *testcluster.Node) (back func(context.Context) (time.Time, error)) {
+// fail makes n fail by the configured method. It returns a function that restarts or resumes n and
+// returns the time at which it did so.
+func (b *injector) fail(n *testcluster.Node) (restore func(context.Context) (time.Time, error)) {
 	paused := time.Now()
-	switch b.cfg.How {
+	switch b.cfg.Method {
 	case Pause:
 		n.Pause()
 		return func(ctx context.Context) (time.Time, error) {
-			err := sleep(ctx, pausedFor-time.Since(paused))
+			err := sleep(ctx, pauseDuration-time.Since(paused))
 			n.Resume()
 			return time.Now(), err
 		}
@@ -202,9 +195,9 @@ func (b *breaker) takeAway(n *testcluster.Node) (back func(context.Context) (tim
 	return func(context.Context) (time.Time, error) { return time.Now(), n.Start() }
 }
 
-// successor waits for another master that serves.
-func (b *breaker) successor(ctx context.Context, old *testcluster.Node) (*testcluster.Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+// successor waits until a master other than old is serving.
+func (b *injector) successor(ctx context.Context, old *testcluster.Node) (*testcluster.Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {
 		for _, n := range b.c.Nodes("master") {
@@ -212,26 +205,26 @@ func (b *breaker) successor(ctx context.Context, old *testcluster.Node) (*testcl
 				return n, nil
 			}
 		}
-		if err := sleep(ctx, poll); err != nil {
+		if err := sleep(ctx, pollInterval); err != nil {
 			return nil, fmt.Errorf("no other master took over from %s: %w", old.Name, err)
 		}
 	}
 }
 
-// level waits until n follows and has what the leader had when it was asked, and until the worker is known: the next kill must meet
-// a whole cluster.
-func (b *breaker) level(ctx context.Context, n *testcluster.Node) error {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+// waitRejoined waits until n has caught up as a follower and the worker is registered, so that the
+// next failure hits a healthy cluster.
+func (b *injector) waitRejoined(ctx context.Context, n *testcluster.Node) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for !b.c.CaughtUp(ctx, n) {
-		if err := sleep(ctx, poll); err != nil {
+		if err := sleep(ctx, pollInterval); err != nil {
 			return fmt.Errorf("%s did not catch up: %w; its log:\n%s", n.Name, err, n.Log(20))
 		}
 	}
 	return b.c.Ready(ctx)
 }
 
-// sleep is cut short by ctx.
+// sleep waits for d or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -241,10 +234,10 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// measure finds the gaps of all deaths. acks are when each writer's operations were acknowledged, in order; end is when the load
-// was told to stop, behind which silence says nothing. Silence until then does: a writer that still waits for an answer counts as if
-// it had got it at the end, or the longest wait of all would not be seen.
-func measure(deaths []Death, acks [][]time.Duration, end time.Duration) {
+// measure fills in the gaps of all events. acks holds each writer's acknowledgement times in order,
+// and end is when the load was stopped. A writer that is still waiting at end counts as
+// acknowledged then, so that a final stall is not missed.
+func measure(events []Event, acks [][]time.Duration, end time.Duration) {
 	acks = slices.Clone(acks)
 	for i, one := range acks {
 		n, _ := slices.BinarySearch(one, end)
@@ -252,24 +245,21 @@ func measure(deaths []Death, acks [][]time.Duration, end time.Duration) {
 	}
 	all := slices.Concat(acks...)
 	slices.Sort(all)
-	for i := range deaths {
+	for i := range events {
 		until := end + 1
-		if i+1 < len(deaths) {
-			until = deaths[i+1].At
+		if i+1 < len(events) {
+			until = events[i+1].At
 		}
-		deaths[i].Gap = longest(all, deaths[i].At, until)
+		events[i].Gap = longestGap(all, events[i].At, until)
 		for _, one := range acks {
-			deaths[i].Worst = max(deaths[i].Worst, longest(one, deaths[i].At, until))
+			events[i].Worst = max(events[i].Worst, longestGap(one, events[i].At, until))
 		}
 	}
 }
 
-// longest is the longest time between two successive values of which the second is in [from, until). When nothing came in all that
-// time, it is the time since the last value before.
-//
-// Both ends are found by halving: there are a few hundred thousand acknowledgements and a hundred deaths, and each
-// writer is looked at for each of them.
-func longest(sorted []time.Duration, from, until time.Duration) time.Duration {
+// longestGap returns the longest interval between consecutive values that ends in [from, until). If
+// no value is in that range, it returns the time from the previous value to until.
+func longestGap(sorted []time.Duration, from, until time.Duration) time.Duration {
 	first, _ := slices.BinarySearch(sorted, from)
 	end, _ := slices.BinarySearch(sorted, until)
 	last := time.Duration(0)
@@ -279,19 +269,20 @@ func longest(sorted []time.Duration, from, until time.Duration) time.Duration {
 	if first == end {
 		return until - last
 	}
-	most := time.Duration(0)
+	longest := time.Duration(0)
 	for _, at := range sorted[first:end] {
-		most, last = max(most, at-last), at
+		longest, last = max(longest, at-last), at
 	}
-	return most
+	return longest
 }
 
-// Rows are the raw data: a line for each death, under their names with units.
+// Rows returns the raw data for a CSV file: a header and one row per failover.
 func (r *Report) Rows() [][]string {
 	ms := func(d time.Duration) string { return strconv.FormatFloat(float64(d.Microseconds())/1000, 'f', 3, 64) }
 	rows := [][]string{{"at_ms", "leader", "next", "gap_ms", "worst_writer_ms", "elections", "back_ms"}}
-	for _, d := range r.Deaths {
-		rows = append(rows, []string{ms(d.At), d.Leader, d.Next, ms(d.Gap), ms(d.Worst), strconv.FormatUint(d.Terms, 10), ms(d.Back)})
+	for _, d := range r.Events {
+		rows = append(rows,
+			[]string{ms(d.At), d.Leader, d.Next, ms(d.Gap), ms(d.Worst), strconv.FormatUint(d.Terms, 10), ms(d.Rejoin)})
 	}
 	return rows
 }

@@ -22,44 +22,44 @@ func ms(values ...int) []time.Duration {
 	return out
 }
 
-// TestMeasure: the gap begins with the last acknowledgement before the kill, wherever in the time until the next one it is longest, and
-// silence to the end counts.
+// TestMeasure checks that the gap is the longest stall between one failure and the next, including
+// one that spans the failure or never ends.
 func TestMeasure(t *testing.T) {
 	for name, tt := range map[string]struct {
 		acks       [][]time.Duration
 		gap, worst int
 	}{
-		"one writer":            {[][]time.Duration{ms(10, 90, 140, 150)}, 50, 50},
-		"others go on":          {[][]time.Duration{ms(10, 90, 190), ms(95, 130, 160, 195)}, 35, 100},
-		"a second pause":        {[][]time.Duration{ms(99, 101, 181, 199)}, 80, 80},
-		"nothing comes back":    {[][]time.Duration{ms(10, 90)}, 110, 110},
-		"before does not count": {[][]time.Duration{ms(10, 99, 105, 110)}, 6, 6},
+		"one writer":                 {[][]time.Duration{ms(10, 90, 140, 150)}, 50, 50},
+		"other writers continue":     {[][]time.Duration{ms(10, 90, 190), ms(95, 130, 160, 195)}, 35, 100},
+		"a second pause":             {[][]time.Duration{ms(99, 101, 181, 199)}, 80, 80},
+		"no recovery":                {[][]time.Duration{ms(10, 90)}, 110, 110},
+		"earlier stalls are ignored": {[][]time.Duration{ms(10, 99, 105, 110)}, 6, 6},
 	} {
-		deaths := []Death{{At: 100 * time.Millisecond}, {At: 200 * time.Millisecond}}
-		measure(deaths, tt.acks, time.Second)
-		if d := deaths[0]; d.Gap != ms(tt.gap)[0] || d.Worst != ms(tt.worst)[0] {
+		events := []Event{{At: 100 * time.Millisecond}, {At: 200 * time.Millisecond}}
+		measure(events, tt.acks, time.Second)
+		if d := events[0]; d.Gap != ms(tt.gap)[0] || d.Worst != ms(tt.worst)[0] {
 			t.Errorf("%s: gap %v, worst %v, want %d and %d ms", name, d.Gap, d.Worst, tt.gap, tt.worst)
 		}
 	}
 }
 
-// TestMeasureTheLast: a writer that still waits when the load ends has waited at least until then, whatever was answered before and
-// however late its answer came. Without that the longest gap of a run could be its shortest.
-func TestMeasureTheLast(t *testing.T) {
+// TestMeasureFinalStall checks that a writer still waiting when the load stops counts as stalled
+// until then.
+func TestMeasureFinalStall(t *testing.T) {
 	for name, tt := range map[string]struct {
 		acks       [][]time.Duration
 		gap, worst int
 	}{
-		"all go on":                   {[][]time.Duration{ms(90, 130, 170, 190)}, 40, 40},
-		"one answer, then none":       {[][]time.Duration{ms(90, 101)}, 99, 99},
-		"the answer comes afterwards": {[][]time.Duration{ms(90, 101, 5000)}, 99, 99},
-		"one of two waits":            {[][]time.Duration{ms(90, 101), ms(95, 120, 150, 180)}, 30, 99},
-		"nobody was ever answered":    {[][]time.Duration{nil, nil}, 200, 200},
+		"no stall":                       {[][]time.Duration{ms(90, 130, 170, 190)}, 40, 40},
+		"one acknowledgement, then none": {[][]time.Duration{ms(90, 101)}, 99, 99},
+		"acknowledged after the end":     {[][]time.Duration{ms(90, 101, 5000)}, 99, 99},
+		"one of two waits":               {[][]time.Duration{ms(90, 101), ms(95, 120, 150, 180)}, 30, 99},
+		"no acknowledgements":            {[][]time.Duration{nil, nil}, 200, 200},
 	} {
-		deaths := []Death{{At: 100 * time.Millisecond}}
+		events := []Event{{At: 100 * time.Millisecond}}
 		before := slices.Clone(tt.acks[0])
-		measure(deaths, tt.acks, 200*time.Millisecond)
-		if d := deaths[0]; d.Gap != ms(tt.gap)[0] || d.Worst != ms(tt.worst)[0] {
+		measure(events, tt.acks, 200*time.Millisecond)
+		if d := events[0]; d.Gap != ms(tt.gap)[0] || d.Worst != ms(tt.worst)[0] {
 			t.Errorf("%s: gap %v, worst %v, want %d and %d ms", name, d.Gap, d.Worst, tt.gap, tt.worst)
 		}
 		if !slices.Equal(tt.acks[0], before) {
@@ -68,8 +68,8 @@ func TestMeasureTheLast(t *testing.T) {
 	}
 }
 
-// TestMeasureProperties: over random answers no gap is longer than one writer's wait, none is shorter than any silence that ended between
-// its kill and the next, and the writers' order does not matter.
+// TestMeasureProperties checks on random data that the gap is at most the worst writer's, at least
+// every stall in its range, and independent of the writers' order.
 func TestMeasureProperties(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
@@ -79,68 +79,69 @@ func TestMeasureProperties(t *testing.T) {
 				acks[i] = append(acks[i], ms(at)[0])
 			}
 		}
-		deaths := []Death{{At: ms(100 + rnd.IntN(300))[0]}, {At: ms(500 + rnd.IntN(300))[0]}}
-		again := slices.Clone(deaths)
-		measure(deaths, acks, time.Second)
+		events := []Event{{At: ms(100 + rnd.IntN(300))[0]}, {At: ms(500 + rnd.IntN(300))[0]}}
+		again := slices.Clone(events)
+		measure(events, acks, time.Second)
 		slices.Reverse(acks)
 		measure(again, acks, time.Second)
 		all := slices.Concat(acks...)
 		slices.Sort(all)
-		for i, d := range deaths {
+		for i, d := range events {
 			if d != again[i] || d.Gap > d.Worst {
 				t.Fatalf("%+v, and in another order %+v", d, again[i])
 			}
 			until := time.Second
 			if i == 0 {
-				until = deaths[1].At
+				until = events[1].At
 			}
 			for k := 1; k < len(all); k++ {
 				if all[k] >= d.At && all[k] < until && all[k]-all[k-1] > d.Gap {
-					t.Fatalf("a silence of %v until %v is not in %+v", all[k]-all[k-1], all[k], d)
+					t.Fatalf("a stall of %v ending at %v is missing from %+v", all[k]-all[k-1], all[k], d)
 				}
 			}
 		}
 	}
 }
 
-// TestLoadWithFaults: a writer whose operation is refused ends, and the load tells which one and where; the others' answers are not lost.
-func TestLoadWithFaults(t *testing.T) {
-	refused := &writer{dir: "/b", err: errors.New("operation 3 in /b was refused")}
+// TestLoadWithFailedWriter checks that a writer's error is reported, and that the other writers'
+// acknowledgements are still returned.
+func TestLoadWithFailedWriter(t *testing.T) {
+	refused := &writer{dir: "/b", err: errors.New("operation 3 in /b failed")}
 	refused.failed.Store(true)
 	l := &load{writers: []*writer{{dir: "/a", acks: ms(1, 2)}, refused}}
-	if err := l.fault(); err == nil || !strings.Contains(err.Error(), "operation 3 in /b") {
+	if err := l.err(); err == nil || !strings.Contains(err.Error(), "operation 3 in /b") {
 		t.Errorf("%v", err)
 	}
 	if acks, err := l.stop(); err == nil || len(acks) != 2 || len(acks[0]) != 2 {
 		t.Errorf("%v, %v", acks, err)
 	}
 	if !l.stopped.Load() {
-		t.Error("the others go on")
+		t.Error("the load was not stopped")
 	}
 }
 
-// TestSleepIsCut: a run that is ended does not wait for the next kill.
-func TestSleepIsCut(t *testing.T) {
+// TestSleep checks that sleep returns early on cancellation and accepts a negative duration.
+func TestSleep(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if err := sleep(ended, time.Hour); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
 	}
 	if err := sleep(t.Context(), -time.Second); err != nil {
-		t.Errorf("a pause that is over: %v", err)
+		t.Errorf("negative duration: %v", err)
 	}
 }
 
-// TestRun kills a leader: another takes over within a second, and the figures fit together.
+// TestRun kills one leader and checks that the report is consistent.
 func TestRun(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	r, err := Run(ctx, Config{Binary: nodetest.Binary(t), Kills: 1, How: Kill, Writers: 2, Seed: 1, Out: io.Discard})
+	r, err := Run(ctx, Config{Binary: nodetest.Binary(t), Kills: 1, Method: Kill, Writers: 2, Seed: 1, Out: io.Discard})
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := r.Deaths[0]
-	if r.Acknowledged < 10 || d.Leader == d.Next || d.Terms == 0 || d.Gap <= 0 || d.Worst < d.Gap || d.Back <= 0 {
+	d := r.Events[0]
+	if r.Acknowledged < 10 || d.Leader == d.Next || d.Terms == 0 || d.Gap <= 0 || d.Worst < d.Gap || d.Rejoin <= 0 {
 		t.Errorf("report %+v", r)
 	}
 	if rows := r.Rows(); len(rows) != 2 || len(rows[0]) != len(rows[1]) {
@@ -148,8 +149,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestFinalCheck: what a writer did is found, and what is not as it left it is told.
-func TestJudge(t *testing.T) {
+// TestVerify checks that a correct state passes, and that a missing file or an empty load fails.
+func TestVerify(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -164,17 +165,18 @@ func TestJudge(t *testing.T) {
 		w.acks = append(w.acks, time.Duration(i))
 	}
 	l := &load{writers: []*writer{w}}
-	if n, err := l.judge(ctx); err != nil || n != 2*kinds-1 {
+	if n, err := l.verify(ctx); err != nil || n != 2*kinds-1 {
 		t.Fatalf("%d operations found, %v", n, err)
 	}
 	if err := c.Rename(ctx, "/writer/0000005", "/writer/other"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.judge(ctx); !dfs.IsKind(err, dfs.NotFound) || !strings.Contains(err.Error(), "/writer/0000005 was acknowledged") {
+	if _, err := l.verify(ctx); !dfs.IsKind(err, dfs.NotFound) ||
+		!strings.Contains(err.Error(), "/writer/0000005 was acknowledged") {
 		t.Errorf("a file that is gone: %v", err)
 	}
 	w.acks = nil
-	if _, err := l.judge(ctx); err == nil {
-		t.Error("a load that did nothing was found to be well")
+	if _, err := l.verify(ctx); err == nil {
+		t.Error("a load without operations passed verification")
 	}
 }

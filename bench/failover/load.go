@@ -14,32 +14,32 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// pace is the time between the beginnings of two operations of a writer, as long as they are answered in it: the load is steady, and
-// leaves the machine room for what is measured.
-const pace = 20 * time.Millisecond
+// interval is the time between the starts of a writer's operations. It keeps the load steady and
+// leaves CPU time for the cluster.
+const interval = 20 * time.Millisecond
 
-// load is writers that each do the same operations, one after the other, all of which must succeed. So what must be there in the
-// end follows from how many each of them did.
+// load is a set of writers that each run the same fixed sequence of operations. The expected final
+// state therefore follows from each writer's operation count.
 type load struct {
-	begun   time.Time
-	writers []*writer
-	stopped atomic.Bool
-	done    sync.WaitGroup
+	startTime time.Time
+	writers   []*writer
+	stopped   atomic.Bool
+	done      sync.WaitGroup
 }
 
-// writer is one application, with a client of its own: it has to find the new leader by itself. acks and err belong to its task
-// until that has ended.
+// writer models one application, with its own client that must find each new leader. Only its
+// goroutine uses acks and err until it has finished.
 type writer struct {
 	dir    dfs.Path
 	client *client.Client
-	acks   []time.Duration // since the load began
+	acks   []time.Duration // times since the load started
 	err    error
-	failed atomic.Bool // err is set
+	failed atomic.Bool // set after err
 }
 
-// startLoad starts n writers, each in a directory of its own.
+// startLoad starts n writers, each in its own directory.
 func startLoad(ctx context.Context, c *testcluster.Cluster, n int) (*load, error) {
-	l := &load{begun: time.Now()}
+	l := &load{startTime: time.Now()}
 	for i := range n {
 		cl, err := c.Client(func(cfg *client.Config) { cfg.Timeout = opTimeout })
 		if err != nil {
@@ -57,28 +57,26 @@ func startLoad(ctx context.Context, c *testcluster.Cluster, n int) (*load, error
 	return l, nil
 }
 
-// write goes on until the load is stopped or an operation fails: clients may have to wait for a leader, and must not see errors.
+// write runs operations until the load stops or one fails.
 func (w *writer) write(ctx context.Context, l *load) {
 	for i := 0; !l.stopped.Load(); i++ {
-		begin := time.Now()
+		start := time.Now()
 		if err := w.step(ctx, i); err != nil {
-			w.err = fmt.Errorf("operation %d in %s was refused: %w", i, w.dir, err)
+			w.err = fmt.Errorf("operation %d in %s failed: %w", i, w.dir, err)
 			w.failed.Store(true)
 			return
 		}
-		w.acks = append(w.acks, time.Since(l.begun))
-		time.Sleep(pace - time.Since(begin))
+		w.acks = append(w.acks, time.Since(l.startTime))
+		time.Sleep(interval - time.Since(start))
 	}
 }
 
-// kinds of operations, done in turn.
+// kinds is the length of the cycle of operations.
 const kinds = 4
 
-// step does the writer's operation i: a file with content that only workers have, one that goes to the under store as well, a
-// directory with a mode, and a new name for the first of them.
-//
-// Operations depend on each other on purpose. A rename finds the file of three operations before, so that a write that
-// was acknowledged and lost ends the writer at once, and not only in the judgement at the end.
+// step performs operation i. The cycle is: write a MUST_CACHE file, write a file with the default
+// write type, create a directory, and rename the first file. The rename fails at once if that
+// acknowledged file was lost.
 func (w *writer) step(ctx context.Context, i int) error {
 	p := w.path(i)
 	switch i % kinds {
@@ -96,42 +94,42 @@ const directoryMode = 0o750
 
 func (w *writer) path(i int) dfs.Path { return w.dir.Join(fmt.Sprintf("%07d", i)) }
 
-// content is a function of the path, so that a byte of another file is seen.
+// content returns contents that are unique to the path.
 func content(p dfs.Path) []byte { return bytes.Repeat([]byte(p+"\n"), 32) }
 
-// check looks for what operation i left, when the writer did n in all.
+// check verifies the effect of operation i, given that the writer completed n operations.
 func (w *writer) check(ctx context.Context, i, n int) error {
 	p := w.path(i)
 	switch {
 	case i%kinds == 2:
 		s, err := w.client.Stat(ctx, p)
 		if err == nil && (!s.IsDir() || s.Mode != directoryMode) {
-			err = fmt.Errorf("it is there with mode %o", s.Mode)
+			err = fmt.Errorf("want a directory with the original mode, found mode %o", s.Mode)
 		}
 		return err
 	case i%kinds == 3:
-		return w.holds(ctx, p, content(w.path(i-3)))
+		return w.checkContent(ctx, p, content(w.path(i-3)))
 	case i%kinds == 0 && i+3 < n:
-		there, err := w.client.Exists(ctx, p)
-		if err == nil && there {
-			err = errors.New("it was renamed, and is still there")
+		exists, err := w.client.Exists(ctx, p)
+		if err == nil && exists {
+			err = errors.New("the file was renamed but still exists")
 		}
 		return err
 	}
-	return w.holds(ctx, p, content(p))
+	return w.checkContent(ctx, p, content(p))
 }
 
-// holds compares a file's content.
-func (w *writer) holds(ctx context.Context, p dfs.Path, want []byte) error {
+// checkContent verifies a file's contents.
+func (w *writer) checkContent(ctx context.Context, p dfs.Path, want []byte) error {
 	got, err := w.client.ReadFile(ctx, p)
 	if err == nil && !bytes.Equal(got, want) {
-		err = fmt.Errorf("it has other content: %.60q", got)
+		err = fmt.Errorf("wrong content: %.60q", got)
 	}
 	return err
 }
 
-// fault is what writers have met so far; nil while all is well.
-func (l *load) fault() error {
+// err returns the writers' errors so far, or nil.
+func (l *load) err() error {
 	var errs []error
 	for _, w := range l.writers {
 		if w.failed.Load() {
@@ -141,7 +139,7 @@ func (l *load) fault() error {
 	return errors.Join(errs...)
 }
 
-// stop ends the writers and returns when each of their operations was acknowledged, or what they met.
+// stop stops the writers and returns their acknowledgement times and errors.
 func (l *load) stop() ([][]time.Duration, error) {
 	l.stopped.Store(true)
 	l.done.Wait()
@@ -149,14 +147,13 @@ func (l *load) stop() ([][]time.Duration, error) {
 	for _, w := range l.writers {
 		acks = append(acks, w.acks)
 	}
-	return acks, l.fault()
+	return acks, l.err()
 }
 
-// judge looks for everything that was acknowledged, and returns how much that is. A writer's first fault ends its part.
-//
-// Every name that a writer used is looked for, also those that must be gone: a rename that happened in part would leave
-// both. It reads through clients that lived through all failovers, as their applications do.
-func (l *load) judge(ctx context.Context) (n int, err error) {
+// verify checks every acknowledged operation, through the clients that went through the failovers,
+// and returns their number. It also checks that renamed files are gone from their old names. It
+// reports the first error of each writer.
+func (l *load) verify(ctx context.Context) (n int, err error) {
 	errs := make([]error, len(l.writers))
 	var all sync.WaitGroup
 	for i, w := range l.writers {
@@ -172,12 +169,12 @@ func (l *load) judge(ctx context.Context) (n int, err error) {
 	}
 	all.Wait()
 	if n == 0 {
-		errs = append(errs, errors.New("nothing was acknowledged, and so nothing checked"))
+		errs = append(errs, errors.New("nothing was acknowledged, so nothing was checked"))
 	}
 	return n, errors.Join(errs...)
 }
 
-// close ends the writers and their clients.
+// close stops the writers and closes their clients.
 func (l *load) close() error {
 	_, err := l.stop()
 	for _, w := range l.writers {

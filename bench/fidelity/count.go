@@ -10,14 +10,12 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// counts are the messages of one client's connections, sent and received. Counting costs the same in both worlds: next to
-// nothing.
-//
-// How many operations share a message follows from how tasks take turns, which a model has to get right
-// (fitting.turns). All that is not of the data service counts as metadata.
+// counts holds the numbers of messages that one client sent and received. The model must reproduce
+// how many operations share a message (see fitter.fitScheduling). Everything except the Data
+// service counts as metadata.
 type counts struct{ metadata, data atomic.Int64 }
 
-// of is the count that a method's messages belong to.
+// of returns the counter for a gRPC method.
 func (c *counts) of(method string) *atomic.Int64 {
 	if strings.HasPrefix(method, dataService) {
 		return &c.data
@@ -27,9 +25,8 @@ func (c *counts) of(method string) *atomic.Int64 {
 
 const dataService = "/forebay.v1.Data/"
 
-// counting is a host whose connections count their messages.
-//
-// It is a wrapper of the host, so that the client is the one that applications use.
+// counting is a host whose connections count their messages, so that the client needs no
+// instrumentation.
 type counting struct {
 	host.Host
 	counts *counts
@@ -44,7 +41,7 @@ func (h counting) Dial(target string) (host.Conn, error) {
 	return &countedConn{c, h.counts}, nil
 }
 
-// countedConn counts a unary call as two messages, when it begins: one that fails has cost its question all the same.
+// countedConn counts a unary call as two messages, even if it fails.
 type countedConn struct {
 	host.Conn
 	counts *counts
@@ -57,7 +54,9 @@ func (c *countedConn) Invoke(ctx context.Context, method string, args, reply any
 }
 
 // NewStream implements grpc.ClientConnInterface.
-func (c *countedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *countedConn) NewStream(
+	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	s, err := c.Conn.NewStream(ctx, desc, method, opts...)
 	if err != nil {
 		return nil, err
@@ -65,7 +64,7 @@ func (c *countedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, meth
 	return &countedStream{s, c.counts.of(method)}, nil
 }
 
-// countedStream counts messages one by one, also the last receive, which brings the stream's end.
+// countedStream counts every send and receive, including the receive that ends the stream.
 type countedStream struct {
 	grpc.ClientStream
 	count *atomic.Int64

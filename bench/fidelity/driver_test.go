@@ -17,21 +17,25 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// inSimulator runs f with a driver on a node of a simulated cluster that is up.
+// inSimulator runs f with a driver on a ready simulated cluster.
 func inSimulator(t *testing.T, f func(ctx context.Context, s *simulation)) {
 	t.Helper()
 	w := world.New(1)
 	defer w.Close()
-	c := cluster.New(w, cluster.Config{Masters: 1, Workers: 1, Model: known(), OneMachine: true})
+	c := cluster.New(w, cluster.Config{Masters: 1, Workers: 1, Model: testModel(), OneMachine: true})
 	n := w.NewNode("client", c.NodeConfig(0))
-	s := &simulation{cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, neighbours: w.NewNode("neighbours", c.NodeConfig(0))}
-	s.originals = s.put
+	s := &simulation{
+		cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, background: w.NewNode("neighbours", c.NodeConfig(0)),
+	}
+	s.writeSource = s.put
 	n.Go("driver", func() {
 		defer w.Sched.Stop()
 		ctx := context.Background()
 		_ = n.Sleep(ctx, simWarmUp)
 		var err error
-		if s.c, err = c.ClientOn(n, func(cfg *client.Config) { cfg.Host = counting{host.Host(n), s.counts} }); err != nil {
+		if s.c, err = c.ClientOn(n, func(cfg *client.Config) {
+			cfg.Host = counting{host.Host(n), s.counts}
+		}); err != nil {
 			t.Error(err)
 			return
 		}
@@ -43,14 +47,15 @@ func inSimulator(t *testing.T, f func(ctx context.Context, s *simulation)) {
 	}
 }
 
-// TestDriverNoticesWrongAnswers: an operation that is answered with something else is an error, and no fast one.
-func TestDriverNoticesWrongAnswers(t *testing.T) {
+// TestDriverVerifiesResults checks that wrong results and unknown operations are errors.
+func TestDriverVerifiesResults(t *testing.T) {
 	inSimulator(t, func(ctx context.Context, s *simulation) {
 		dir, err := s.dir(ctx)
 		if err != nil {
 			t.Error(err)
 		}
-		if err := s.change(ctx, Workload{Op: opWrite, Type: dfs.WriteMustCache}, dir, 0, make([]byte, 100)); err != nil {
+		if err := s.mutate(ctx, Workload{Op: opWrite, Type: dfs.WriteMustCache}, dir, 0,
+			make([]byte, 100)); err != nil {
 			t.Error(err)
 		}
 		if err := s.list(ctx, dir, 1); err != nil {
@@ -64,19 +69,20 @@ func TestDriverNoticesWrongAnswers(t *testing.T) {
 		}
 		for _, size := range []int{99, 101} {
 			if err := s.read(ctx, name(dir, 0), size); err == nil {
-				t.Errorf("100 bytes were taken for %d", size)
+				t.Errorf("a file of 100 bytes was accepted as %d bytes", size)
 			}
 		}
-		if err := s.change(ctx, Workload{Op: opMkdir}, dir, 0, nil); !dfs.IsKind(err, dfs.AlreadyExists) {
-			t.Errorf("a directory where a file is: %v", err)
+		if err := s.mutate(ctx, Workload{Op: opMkdir}, dir, 0, nil); !dfs.IsKind(err, dfs.AlreadyExists) {
+			t.Errorf("mkdir over a file: %v", err)
 		}
 		if _, err := s.prepare(ctx, Workload{Op: "sleep", Ops: 1, Callers: 1}); err == nil {
-			t.Error("an operation that there is not")
+			t.Error("an unknown operation was accepted")
 		}
 	})
 }
 
-// TestDriverStopsAtAnError: the first error ends the job for all callers, and is told.
+// TestDriverStopsAtAnError checks that the first error stops all callers, and that a hanging slice
+// times out.
 func TestDriverStopsAtAnError(t *testing.T) {
 	inSimulator(t, func(ctx context.Context, s *simulation) {
 		boom, done := errors.New("boom"), 0
@@ -90,65 +96,67 @@ func TestDriverStopsAtAnError(t *testing.T) {
 		if !errors.Is(err, boom) || done > 20 {
 			t.Errorf("%v after %d operations", err, done)
 		}
-		began := s.node.Now()
+		start := s.node.Now()
 		_, err = s.run(ctx, 2, job{4, func(ctx context.Context, _ int) error { return s.node.Sleep(ctx, time.Hour) }})
-		if err == nil || s.node.Now().Sub(began) > 2*maxSlice {
-			t.Errorf("a slice that hangs ended after %v: %v", s.node.Now().Sub(began), err)
+		if err == nil || s.node.Now().Sub(start) > 2*maxSlice {
+			t.Errorf("a slice that hangs ended after %v: %v", s.node.Now().Sub(start), err)
 		}
 	})
 }
 
-// TestDriverIsAClosedLoop: each operation is done once, by callers that never have more than one.
+// TestDriverIsAClosedLoop checks that each operation runs once, with exactly the requested
+// concurrency.
 func TestDriverIsAClosedLoop(t *testing.T) {
 	inSimulator(t, func(ctx context.Context, s *simulation) {
 		var times [100]int
-		now, most := 0, 0
+		now, maximum := 0, 0
 		out, err := s.run(ctx, 7, job{len(times), func(ctx context.Context, i int) error {
 			times[i]++
 			now++
-			most = max(most, now)
+			maximum = max(maximum, now)
 			err := s.node.Sleep(ctx, time.Duration(1+i%3)*time.Millisecond)
 			now--
 			return err
 		}})
-		if err != nil || most != 7 {
-			t.Errorf("%v; %d at a time", err, most)
+		if err != nil || maximum != 7 {
+			t.Errorf("%v; %d at a time", err, maximum)
 		}
 		for i, n := range times {
 			if n != 1 || out.Latencies[i] != time.Duration(1+i%3)*time.Millisecond {
 				t.Errorf("operation %d was done %d times, in %v", i, n, out.Latencies[i])
 			}
 		}
-		if least := 200 * time.Millisecond / 7; out.Wall < least || out.Wall > least+10*time.Millisecond {
+		if minimum := 200 * time.Millisecond / 7; out.Wall < minimum || out.Wall > minimum+10*time.Millisecond {
 			t.Errorf("200 ms by 7 callers took %v", out.Wall)
 		}
 	})
 }
 
-// TestNeighbours: other processes have their share of the machine, also when it is busy, and slow the driver by as much.
-func TestNeighbours(t *testing.T) {
+// TestBackgroundLoad checks that background load gets its share of a busy machine and slows the
+// driver accordingly.
+func TestBackgroundLoad(t *testing.T) {
 	for _, share := range []float64{0, 0.3, 0.6} {
 		inSimulator(t, func(ctx context.Context, s *simulation) {
 			s.others = share
-			s.disturb()
-			began, before := s.node.Now(), s.neighbours.CPUTime()
+			s.startBackgroundLoad()
+			start, before := s.node.Now(), s.background.CPUTime()
 			work := job{4000, func(context.Context, int) error { return s.node.Compute(ctx, time.Millisecond) }}
 			if _, err := s.run(ctx, 4, work); err != nil {
 				t.Error(err)
 			}
-			wall := s.node.Now().Sub(began)
-			if got := float64(s.neighbours.CPUTime()-before) / float64(wall) / 2; got < share-0.02 || got > share+0.02 {
-				t.Errorf("neighbours had %.3f of the machine, want %v", got, share)
+			wall := s.node.Now().Sub(start)
+			if got := float64(s.background.CPUTime()-before) / float64(wall) / 2; got < share-0.02 || got > share+0.02 {
+				t.Errorf("background load used %.3f of the machine, want %v", got, share)
 			}
 			want := time.Duration(2 * float64(time.Second) / (1 - share)) // 4 s of work on 2 cores
 			if wall < want*95/100 || wall > want*105/100 {
-				t.Errorf("beside neighbours with %v the work took %v, want %v", share, wall, want)
+				t.Errorf("with background load %v the work took %v, want %v", share, wall, want)
 			}
 		})
 	}
 }
 
-// TestCounting: messages count where they belong, once each, as seen by the client.
+// TestCounting checks that metadata and data messages are counted separately, once each.
 func TestCounting(t *testing.T) {
 	h := counting{host.Host(host.NewReal()), &counts{}}
 	server, err := h.Listen("127.0.0.1:0")

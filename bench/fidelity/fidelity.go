@@ -1,29 +1,23 @@
-// Package fidelity measures how well the simulator predicts real processes: it calibrates a model of this machine, runs the same
-// small workloads on real processes and in the simulator, by the same driver (client.Client over a host.Host), and compares
-// throughput and latency on configurations that the calibration did not use.
-//
-// It owns the workloads, the driver, the measuring of processes, the fit of a model and the comparison; the model itself, its
-// file and its charges are package sim/model's. cmd/forebay-lab calls Calibrate and Run. It never changes a model by what a
-// held-out workload showed.
+// Package fidelity measures how well the simulator predicts real processes. It calibrates a cost
+// model (package sim/model) on this machine, runs the same workloads on real processes and in the
+// simulator, and compares throughput and latency.
 //
 // # Noise
 //
-// Machines are shared. A workload is run in many short slices, and those count during which other processes used little
-// (Quiet); the rows say how much that was, and the simulated machine has such neighbours too. CPU time, which a neighbour changes less than time, is what costs are made from.
-// Medians throughout.
+// Each workload runs in many short slices, and only slices with little background load count (see
+// Quiet). The simulated machine gets the same background load. Costs are derived from CPU time,
+// which is less sensitive to it than latency. All statistics are medians.
 //
-// # How a model is made
+// # Calibration
 //
-// Calibrate measures about twenty small workloads, each of which leans on one figure of the model: a lone caller's latency on
-// what waking up costs, many callers' CPU time on what a message costs, large files on bytes, small ones on streams and syncs.
-// The fit then runs the same workloads in the simulator, and changes one figure after the other until the two agree
-// (fitting.solve). Figures that have an effect on each other are gone through again.
+// Calibrate measures about twenty workloads, each of which is dominated by one model parameter. For
+// example, a single caller's latency depends on the cost of a wake-up, and the CPU time of many
+// callers on the cost of a message. The fit then runs these workloads in the simulator, and adjusts
+// one parameter at a time until both agree.
 //
-// # What may be believed
-//
-// Calibration and held-out workloads differ in callers, sizes and workers, so that a good report is a prediction and no memory. A
-// model is of one machine and of the hour in which it was made. Quick runs show that everything works, and nothing else: their
-// figures are of too few operations.
+// The held-out workloads used for the comparison differ from these in callers, sizes and workers,
+// and never influence the model. A model is valid only for the machine and roughly the hour in
+// which it was calibrated.
 package fidelity
 
 import (
@@ -39,23 +33,23 @@ import (
 	"github.com/forebay/forebay/sim/model"
 )
 
-// Config says what to measure and on what.
+// Config configures a calibration or comparison.
 type Config struct {
-	Binary   string    // of forebay
-	Quiet    Quiet     // zero values mean DefaultQuiet's, and this machine's cores
-	Quick    bool      // few operations and a short search: to see that it works, for no figures
-	Seed     uint64    // of the simulator
-	Progress io.Writer // nil: none
-	Raw      io.Writer // a line for each slice on real processes; nil: none
+	Binary   string    // path of the forebay binary
+	Quiet    Quiet     // zero fields default to DefaultQuiet and this machine's cores
+	Quick    bool      // run a short smoke test whose figures are not meaningful
+	Seed     uint64    // seed for the simulator
+	Progress io.Writer // may be nil
+	Raw      io.Writer // receives a CSV line per real slice; may be nil
 }
 
-// withDefaults fills in what was left at zero. Quick wins over a Quiet that was given: one slice, however disturbed.
+// withDefaults fills in zero fields. Quick overrides Quiet with a single slice.
 func (c Config) withDefaults() Config {
 	if c.Quiet.Cores == 0 {
 		c.Quiet.Cores = runtime.NumCPU()
 	}
 	if c.Quick {
-		c.Quiet.Slices, c.Quiet.Budget = 1, time.Millisecond
+		c.Quiet.Slices, c.Quiet.TimeLimit = 1, time.Millisecond
 	}
 	if c.Quiet.Slices == 0 {
 		c.Quiet.Slices = DefaultQuiet.Slices
@@ -63,8 +57,8 @@ func (c Config) withDefaults() Config {
 	if c.Quiet.Others == 0 {
 		c.Quiet.Others = DefaultQuiet.Others
 	}
-	if c.Quiet.Budget == 0 {
-		c.Quiet.Budget = DefaultQuiet.Budget
+	if c.Quiet.TimeLimit == 0 {
+		c.Quiet.TimeLimit = DefaultQuiet.TimeLimit
 	}
 	if c.Progress == nil {
 		c.Progress = io.Discard
@@ -75,10 +69,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// fewer is what Quick leaves of workloads: each caller has two operations.
-//
-// It changes the list that it is given: both matrices are made anew by each call.
-func fewer(all []Workload, quick bool) []Workload {
+// reduceIfQuick reduces each workload, in place, to two operations per caller if quick is set.
+func reduceIfQuick(all []Workload, quick bool) []Workload {
 	for i := range all {
 		if quick {
 			all[i].Ops = 2 * all[i].Callers
@@ -87,11 +79,11 @@ func fewer(all []Workload, quick bool) []Workload {
 	return all
 }
 
-// measureAll measures workloads on real processes, and tells of them in the order in which they come.
+// measureAll measures the workloads on real processes and returns their samples in order.
 //
-// It goes through all of them once for each slice that is wanted: a virtual machine may be twice as fast as it was a minute ago, and
-// what is measured in the same minutes can be compared. So there is a cluster for each number of workers, all at once; the idle ones
-// take next to nothing. New workers are settled first, since their first files cost more than all later ones.
+// It runs one slice of every workload per round, so that changes in machine speed affect all of
+// them equally. To do so it keeps one cluster per worker count running throughout; idle clusters
+// use little CPU.
 func measureAll(ctx context.Context, cfg Config, what string, all []Workload) (out []Sample, err error) {
 	rigs := rigs{cfg: cfg, of: map[int]*rig{}}
 	defer func() { err = errors.Join(err, rigs.close()) }()
@@ -117,15 +109,17 @@ func measureAll(ctx context.Context, cfg Config, what string, all []Workload) (o
 	for _, t := range trials {
 		s := summarize(t.w, t.all[1:], cfg.Quiet)
 		out = append(out, s)
-		fmt.Fprintf(cfg.Progress, "%s: %-58s %9.0f/s, median %8v, others %2.0f%%\n", what, s.Workload.Name(), s.Throughput, s.Median.Round(time.Microsecond), 100*s.Others)
+		fmt.Fprintf(cfg.Progress, "%s: %-58s %9.0f/s, median %8v, others %2.0f%%\n",
+			what, s.Workload.Name(), s.Throughput, s.Median.Round(time.Microsecond), 100*s.Others)
 	}
 	return out, nil
 }
 
-// Calibrate measures this machine and makes a model of it. Half an experiment is none: the end of ctx is an error.
+// Calibrate measures this machine and returns a fitted model and the samples. It fails if ctx is
+// done.
 func Calibrate(ctx context.Context, cfg Config) (*model.Model, []Sample, error) {
 	cfg = cfg.withDefaults()
-	samples, err := measureAll(ctx, cfg, "calibrate", fewer(calibration(), cfg.Quick))
+	samples, err := measureAll(ctx, cfg, "calibrate", reduceIfQuick(calibration(), cfg.Quick))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -133,9 +127,8 @@ func Calibrate(ctx context.Context, cfg Config) (*model.Model, []Sample, error) 
 	return m, samples, err
 }
 
-// modelOf makes the model of this machine that the samples of the calibration's workloads show.
-//
-// The disk is probed after the workloads, when nothing else of the experiment runs.
+// modelOf fits a model to the calibration samples. It first measures the disk's sync variance,
+// while nothing else of the experiment is running.
 func modelOf(samples []Sample, cfg Config) (*model.Model, error) {
 	spread, err := syncSpread(os.TempDir())
 	if err != nil {
@@ -147,28 +140,31 @@ func modelOf(samples []Sample, cfg Config) (*model.Model, error) {
 	}
 	from := record.New("fidelity", io.Discard).Manifest
 	m.Commit, m.Time = from.Commit, from.Time
-	m.Machine = model.Machine{CPU: from.Machine.CPU, Memory: from.Machine.Memory, Kernel: from.Machine.Kernel, Go: from.Machine.Go}
+	m.Machine = model.Machine{
+		CPU: from.Machine.CPU, Memory: from.Machine.Memory, Kernel: from.Machine.Kernel, Go: from.Machine.Go,
+	}
 	return m, nil
 }
 
-// Run compares this machine's processes with the simulator by a model, on workloads that no model was made from.
-// It refuses a model of a machine with other cores: figures would be off by what the scheduler does, and nobody would see why.
+// Run compares real processes with the simulator on the held-out workloads. It rejects a model for
+// a different number of cores.
 func Run(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 	cfg = cfg.withDefaults()
 	if m.Cores != cfg.Quiet.Cores {
-		return nil, fmt.Errorf("fidelity: the model is of a machine with %d cores, this one has %d: calibrate here", m.Cores, cfg.Quiet.Cores)
+		return nil,
+			fmt.Errorf("fidelity: the model is for a machine with %d cores, but this one has %d: run calibrate here",
+				m.Cores, cfg.Quiet.Cores)
 	}
-	real, err := measureAll(ctx, cfg, "fidelity", fewer(heldOut(), cfg.Quick))
+	real, err := measureAll(ctx, cfg, "fidelity", reduceIfQuick(heldOut(), cfg.Quick))
 	if err != nil {
 		return nil, err
 	}
-	return judge(ctx, cfg, m, real)
+	return compareAll(ctx, cfg, m, real)
 }
 
-// judge compares what was measured with what the simulator says by the model.
-//
-// Each row is simulated with the neighbours that its real side had (Sample.Others).
-func judge(ctx context.Context, cfg Config, m *model.Model, real []Sample) (*Report, error) {
+// compareAll simulates each real sample's workload, with the same background load, and builds the
+// report.
+func compareAll(ctx context.Context, cfg Config, m *model.Model, real []Sample) (*Report, error) {
 	r := &Report{Model: m}
 	seeds := []uint64{cfg.Seed}
 	for len(seeds) < min(cfg.Quiet.Slices, DefaultQuiet.Slices) {
@@ -184,22 +180,20 @@ func judge(ctx context.Context, cfg Config, m *model.Model, real []Sample) (*Rep
 		}
 		r.Rows = append(r.Rows, compare(s, p))
 	}
-	r.conclude()
+	r.aggregate()
 	return r, nil
 }
 
-// Both is Run by a model that was made before or, when there is none, by one that is made in the same rounds: the machine is then
-// as fast for the one as for the other. The model is made from the calibration's workloads alone, as always.
-//
-// A model that was made hours before predicts a machine that may be faster or slower by now, and its errors are then
-// the machine's.
-func Both(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
+// CalibrateAndRun is like Run, but if m is nil it calibrates a model in the same rounds as the
+// comparison, so that both see the same machine speed. The model is still fitted only to the
+// calibration workloads.
+func CalibrateAndRun(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 	if m != nil {
 		return Run(ctx, cfg, m)
 	}
 	cfg = cfg.withDefaults()
-	ours := fewer(calibration(), cfg.Quick)
-	samples, err := measureAll(ctx, cfg, "fidelity", append(ours, fewer(heldOut(), cfg.Quick)...))
+	ours := reduceIfQuick(calibration(), cfg.Quick)
+	samples, err := measureAll(ctx, cfg, "fidelity", append(ours, reduceIfQuick(heldOut(), cfg.Quick)...))
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +201,7 @@ func Both(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 	if m, err = modelOf(made, cfg); err != nil {
 		return nil, err
 	}
-	r, err := judge(ctx, cfg, m, real)
+	r, err := compareAll(ctx, cfg, m, real)
 	if r != nil {
 		r.Calibration = made
 	}

@@ -10,47 +10,48 @@ import (
 	"github.com/forebay/forebay/sim/model"
 )
 
-// TestSolveFindsAFigure: a figure on which a metric depends in a straight line is found in one step, whatever the line; the step is
-// bounded where it depends on it less than was thought, and one without effect, or that is good already, stays as it is.
-func TestSolveFindsAFigure(t *testing.T) {
-	const measured = -1 // marks the real sample, which the metric must tell from the simulator's
+// TestSolveLinear checks that solve finds a linear parameter in one call, limits its step and
+// range, and leaves a parameter alone if it has no effect or already fits.
+func TestSolveLinear(t *testing.T) {
+	const measured = -1 // marks the real sample for the metric function
 	for _, tt := range []struct {
 		name                           string
-		begin, slope, level, want, per float64
+		start, slope, level, want, per float64
 		found                          float64
 	}{
 		{"as expected", 0, 2, 10, 110, 2, 50},
 		{"steeper", 0, 10, 0, 1000, 1, 100},
-		{"flatter: two steps at most", 0, 0.1, 0, 100, 1, 200},
+		{"flatter: step is limited", 0, 0.1, 0, 100, 1, 200},
 		{"downwards", 90, 1, 0, 30, 1, 30},
-		{"never below nothing", 20, 1, 100, 50, 1, 0},
-		{"never above what a model may hold", 0, 1e-5, 0, 1e12, 1, maxFigure},
+		{"clamped to zero", 20, 1, 100, 50, 1, 0},
+		{"clamped to the maximum", 0, 1e-5, 0, 1e12, 1, maxParam},
 		{"without effect", 7, 0, 10, 100, 1, 7},
 		{"good enough", 7, 1, 993, 1002, 1, 7},
 	} {
-		figure := tt.begin
-		f := &fitting{m: known()}
+		param := tt.start
+		f := &fitter{m: testModel()}
 		real := Sample{Workload: Workload{Op: opStatus, Callers: 1, Workers: 1, Ops: 1}, Entries: measured}
-		f.solve(&figure, real, func(s Sample) float64 {
+		f.solve(&param, real, func(s Sample) float64 {
 			if s.Entries == measured {
 				return tt.want
 			}
-			return tt.slope*figure + tt.level
+			return tt.slope*param + tt.level
 		}, tt.per)
-		if f.err != nil || math.Abs(figure-tt.found) > 1e-6*max(tt.found, 1) {
-			t.Errorf("%s: %v, %v; want %v", tt.name, figure, f.err, tt.found)
+		if f.err != nil || math.Abs(param-tt.found) > 1e-6*max(tt.found, 1) {
+			t.Errorf("%s: %v, %v; want %v", tt.name, param, f.err, tt.found)
 		}
 	}
-	figure, asked := 3.0, false
-	f := &fitting{m: known(), err: errors.New("an earlier one")}
-	if f.solve(&figure, Sample{}, func(Sample) float64 { asked = true; return 1 }, 1); asked || figure != 3 {
-		t.Error("a fit that has failed goes on")
+	param, asked := 3.0, false
+	f := &fitter{m: testModel(), err: errors.New("an earlier one")}
+	if f.solve(&param, Sample{}, func(Sample) float64 { asked = true; return 1 }, 1); asked || param != 3 {
+		t.Error("solve continued after an error")
 	}
 }
 
-// TestDistance: a model is at no distance from what it shows itself, and at some from what another one shows.
+// TestDistance checks that a model has zero distance to its own samples and a large one after its
+// costs change.
 func TestDistance(t *testing.T) {
-	f := &fitting{m: known()}
+	f := &fitter{m: testModel()}
 	for _, w := range calibration() {
 		if w.Op != opStatus && w.Op != opMkdir && (w.Op != opWarm || w.Bytes != 64*kib) {
 			continue
@@ -71,38 +72,42 @@ func TestDistance(t *testing.T) {
 	}
 }
 
-// TestCopiesAreApart: candidates of a search do not change the best one found so far.
-func TestCopiesAreApart(t *testing.T) {
-	m := known()
+// TestCopyIsIndependent checks that changing a copied model does not affect the original.
+func TestCopyIsIndependent(t *testing.T) {
+	m := testModel()
 	before, operation := m.Methods[streamMethod], m.Operations[model.Mkdir]
 	c := copyOf(m)
 	c.Methods[streamMethod], c.Operations[model.Mkdir] = model.Method{}, model.Operation{ServerNs: 1}
 	c.WakeupNs++
 	if m.Methods[streamMethod] != before || m.Operations[model.Mkdir] != operation || m.WakeupNs == c.WakeupNs {
-		t.Error("the copy shares what it was made of")
+		t.Error("changing the copy changed the original")
 	}
 }
 
-// TestTableHasEverything: each workload is a row with both worlds in columns of their own, each operation one with its errors, and the
-// last line is what a script looks for.
+// TestTableHasEverything checks the table's rows, column counts and summary line.
 func TestTableHasEverything(t *testing.T) {
 	row := func(op string, real, sim float64) Row {
-		a := Sample{Workload: Workload{Op: op, Callers: 2, Workers: 1}, Throughput: real, Median: 2 * time.Millisecond, P99: 4 * time.Millisecond, Others: 0.03}
+		a := Sample{
+			Workload: Workload{Op: op, Callers: 2, Workers: 1}, Throughput: real, Median: 2 * time.Millisecond,
+			P99: 4 * time.Millisecond, Others: 0.03,
+		}
 		b := a
 		b.Throughput, b.Median, b.P99 = sim, 3*time.Millisecond, 3*time.Millisecond
 		return compare(a, b)
 	}
-	r := &Report{Model: known(), Rows: []Row{row(opStatus, 1000, 1100), row(opMkdir, 200, 100)}}
+	r := &Report{Model: testModel(), Rows: []Row{row(opStatus, 1000, 1100), row(opMkdir, 200, 100)}}
 	r.Model.Commit, r.Model.Machine.CPU = "abc123", "a small machine"
-	r.conclude()
+	r.aggregate()
 	text := r.Table()
 	for _, want := range []string{
 		"commit abc123", "a small machine",
-		"| status, 2 callers, 1 workers | 1000 | 1100 | +10% | 2.000 ms | 3.000 ms | +50% | 4.000 ms | 3.000 ms | -25% | 3% |",
+		"| status, 2 callers, 1 workers | 1000 | 1100 | +10% | 2.000 ms | 3.000 ms | +50% | 4.000 ms | 3.000 ms | " +
+			"-25% | 3% |",
 		"| mkdir, 2 callers, 1 workers | 200 | 100 | -50% |",
 		"| status | 1 | 10.0% | 50.0% |", "| mkdir | 1 | 50.0% | 50.0% |",
 		"- mkdir, 2 callers, 1 workers: -50%:",
-		"median error over 2 workloads: throughput 10.0%, median latency 50.0%, p99 25.0%; other processes had 3% of the machine\n",
+		"median error over 2 workloads: throughput 10.0%, median latency 50.0%, p99 25.0%; other processes used 3% " +
+			"of the machine\n",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the table lacks %q:\n%s", want, text)
@@ -114,7 +119,7 @@ func TestTableHasEverything(t *testing.T) {
 			columns = strings.Count(line, "|")
 		}
 		if strings.Contains(line, "2 callers") && strings.HasPrefix(line, "|") && strings.Count(line, "|") != columns {
-			t.Errorf("a row has other columns than the head: %s", line)
+			t.Errorf("a row's column count differs from the header's: %s", line)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// machineCPU is what all processes of this machine have used, to a clock tick; 0 where the system does not tell.
+// machineCPU returns the CPU time used by all processes on this machine, or 0 if it is unavailable.
 func machineCPU() time.Duration {
 	b, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -16,11 +16,9 @@ func machineCPU() time.Duration {
 	return statBusy(string(b))
 }
 
-// statBusy sums what is not idle in the first line of /proc/stat (proc(5)): user, nice, system, irq, softirq and steal. Guests
-// are in user already.
-//
-// The unit is a hundredth of a second (USER_HZ) whatever the kernel's own tick is. A short slice has ten of them for
-// each core, so that a share of the machine is known to some per cent and no better.
+// statBusy sums the user, nice, system, irq, softirq and steal times in the first line of
+// /proc/stat (see proc(5)). The unit is 10 ms, so the background load of a short slice is accurate
+// only to a few percent.
 func statBusy(text string) time.Duration {
 	line, _, _ := strings.Cut(text, "\n")
 	fields := strings.Fields(line)

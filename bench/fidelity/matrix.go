@@ -4,10 +4,8 @@ import "github.com/forebay/forebay/system/dfs"
 
 const kib, mib = 1 << 10, 1 << 20
 
-// calibration is what a model is made from. Each line serves one stage of the fit (fit.go); all have one worker.
-//
-// Ops are few, for slices that are short (trial.round). A line that is taken out makes fitting.real fail, and so cannot
-// be forgotten there.
+// calibration returns the workloads that a model is fitted to. Each is used by a stage of the fit,
+// and all have one worker. The operation counts keep slices short.
 func calibration() []Workload {
 	all := []Workload{
 		{Op: opStatus, Callers: 1, Ops: 1500},
@@ -37,9 +35,8 @@ func calibration() []Workload {
 	return all
 }
 
-// heldOut is what a model must predict: none of it was used to make one, numbers of callers and sizes included.
-//
-// Workloads with three workers are here alone: a model is made from one.
+// heldOut returns the workloads that a model must predict. None is used for calibration, and only
+// these have three workers.
 func heldOut() []Workload {
 	return []Workload{
 		{Op: opStatus, Callers: 2, Workers: 1, Ops: 3000},

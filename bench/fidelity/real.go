@@ -13,28 +13,31 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// rig is a cluster of real processes on this machine and a client of it in this process.
+// rig is a cluster of real processes with a client in this process.
 type rig struct {
 	driver
 	dir     string
 	cluster *testcluster.Cluster
 }
 
-// readyTimeout is how long a cluster of real processes may take to serve.
+// readyTimeout limits the time for a cluster to start.
 const readyTimeout = 30 * time.Second
 
-// startRig starts a master and workers below dir, with room for all that many slices write. Whoever starts it closes it.
-//
-// After an error nothing runs any more. The folder is the caller's to remove, in each case.
+// startRig starts a master and workers in dir. The caller must close the rig on success, and must
+// remove dir in any case.
 func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error) {
 	r := &rig{dir: dir, driver: driver{h: host.NewReal(), counts: &counts{}}}
 	under := filepath.Join(dir, "under")
 	if err := os.MkdirAll(under, 0o755); err != nil {
 		return nil, err
 	}
-	r.originals = func(dir string, files, size int) error { return writeOriginals(filepath.Join(under, dir), files, size) }
+	r.writeSource = func(dir string, files, size int) error {
+		return writeSourceFiles(filepath.Join(under, dir), files, size)
+	}
 	var err error
-	r.cluster, err = testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: workers, Capacity: "16GiB", RootURI: under})
+	r.cluster, err = testcluster.Start(testcluster.Config{
+		Binary: binary, Dir: dir, Masters: 1, Workers: workers, Capacity: "16GiB", RootURI: under,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -52,16 +55,15 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 
 func (r *rig) close() error { return errors.Join(r.c.Close(), r.cluster.Close()) }
 
-// rigs are clusters of real processes, one for each number of workers that was asked for.
+// rigs holds one rig per worker count.
 type rigs struct {
 	cfg  Config
 	of   map[int]*rig
 	dirs []string
 }
 
-// get starts a cluster when there is none with so many workers, and settles it.
-//
-// A rig whose settling failed is kept, so that close ends its processes.
+// get returns the rig with the given number of workers, starting and prefilling it if needed. A rig
+// is kept even if prefilling fails, so that close stops it.
 func (s *rigs) get(ctx context.Context, workers int) (*rig, error) {
 	if r := s.of[workers]; r != nil {
 		return r, nil
@@ -76,10 +78,10 @@ func (s *rigs) get(ctx context.Context, workers int) (*rig, error) {
 		return nil, err
 	}
 	s.of[workers] = r
-	return r, r.settle(ctx, workers)
+	return r, r.prefill(ctx, workers)
 }
 
-// close ends all processes and removes what they left.
+// close stops all rigs and removes their directories.
 func (s *rigs) close() error {
 	var err error
 	for _, r := range s.of {
@@ -91,48 +93,50 @@ func (s *rigs) close() error {
 	return err
 }
 
-// writeOriginals makes files of random bytes.
-func writeOriginals(dir string, files, size int) error {
+// writeSourceFiles creates files with random contents.
+func writeSourceFiles(dir string, files, size int) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	rng := rand.NewChaCha8([32]byte{1})
 	data := make([]byte, size)
-	_, _ = rng.Read(data) // it cannot fail
+	_, _ = rng.Read(data) // cannot fail
 	for i := range files {
-		if err := os.WriteFile(filepath.Join(dir, originalName(i)), data, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, sourceName(i)), data, 0o644); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// used is the CPU time so far of everything that the experiment runs.
-//
-// The client's is this process's, with the driver in it; in the simulator the driver takes no time.
-type used struct {
+// cpuUsage holds cumulative CPU time by role. The real client's time includes the driver, which is
+// free in the simulator.
+type cpuUsage struct {
 	client, master, worker time.Duration
-	machine                time.Duration // of all processes, others' too
+	machine                time.Duration // all processes on the machine
 }
 
-func (r *rig) used() used {
-	return used{client: testcluster.OwnCPU(), master: r.cluster.CPU("master"), worker: r.cluster.CPU("worker"), machine: machineCPU()}
+func (r *rig) used() cpuUsage {
+	return cpuUsage{
+		client: testcluster.OwnCPU(), master: r.cluster.CPU("master"), worker: r.cluster.CPU("worker"),
+		machine: machineCPU(),
+	}
 }
 
-func (u used) since(v used) used {
-	return used{u.client - v.client, u.master - v.master, u.worker - v.worker, u.machine - v.machine}
+func (u cpuUsage) since(v cpuUsage) cpuUsage {
+	return cpuUsage{u.client - v.client, u.master - v.master, u.worker - v.worker, u.machine - v.machine}
 }
 
-// ours is the experiment's own.
-func (u used) ours() time.Duration { return u.client + u.master + u.worker }
+// ours returns the CPU time of the experiment's own processes.
+func (u cpuUsage) ours() time.Duration { return u.client + u.master + u.worker }
 
-// measured is a slice on real processes with the CPU time that it took.
+// measured is a slice with the CPU time that it used.
 type measured struct {
 	slice
-	used
+	cpuUsage
 }
 
-// others is the share of the machine that other processes had meanwhile: what a figure of time is worth.
+// others returns the fraction of the machine that other processes used during the slice.
 func (m measured) others(cores int) float64 {
 	return max(0, float64(m.machine-m.ours())/float64(m.Wall)/float64(cores))
 }

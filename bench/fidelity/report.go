@@ -11,58 +11,56 @@ import (
 	"github.com/forebay/forebay/sim/model"
 )
 
-// Report is a comparison: measured and simulated values in columns of their own, and errors.
+// Report compares measured and simulated results.
 type Report struct {
 	Model            *model.Model `json:"model"`
-	Calibration      []Sample     `json:"calibration,omitempty"` // what the model was made from, when that was part of the run
+	Calibration      []Sample     `json:"calibration,omitempty"` // set if the run also calibrated the model
 	Rows             []Row        `json:"rows"`
-	ThroughputError  float64      `json:"throughput_error_median"` // medians of the rows' absolute errors
-	LatencyError     float64      `json:"median_latency_error_median"`
-	P99Error         float64      `json:"p99_error_median"`
-	ByOperation      []Group      `json:"by_operation"`
+	ThroughputError  float64      `json:"throughputErrorMedian"` // medians of the rows' absolute errors
+	LatencyError     float64      `json:"medianLatencyErrorMedian"`
+	P99Error         float64      `json:"p99ErrorMedian"`
+	ByOperation      []Group      `json:"byOperation"`
 	Worst            []Cause      `json:"worst"`
-	OthersDuringReal float64      `json:"others_median"` // share of the machine that other processes had
+	OthersDuringReal float64      `json:"othersMedian"` // median fraction of the machine used by other processes
 }
 
-// Row is one workload in both worlds. Errors are simulated over measured, less one.
-//
-// An error of +1 is twice the real figure, one of -0.5 half of it.
+// Row compares one workload. Each error is simulated/measured - 1, so +1 means double and -0.5
+// means half.
 type Row struct {
 	Measured   Sample  `json:"measured"`
 	Simulated  Sample  `json:"simulated"`
-	Throughput float64 `json:"throughput_error"`
-	Latency    float64 `json:"median_latency_error"`
-	P99        float64 `json:"p99_error"`
+	Throughput float64 `json:"throughputError"`
+	Latency    float64 `json:"medianLatencyError"`
+	P99        float64 `json:"p99Error"`
 }
 
-// Group is the rows of one operation.
+// Group summarizes the rows of one operation.
 type Group struct {
 	Op         string  `json:"op"`
 	Rows       int     `json:"rows"`
-	Throughput float64 `json:"throughput_error_median"`
-	Latency    float64 `json:"median_latency_error_median"`
+	Throughput float64 `json:"throughputErrorMedian"`
+	Latency    float64 `json:"medianLatencyErrorMedian"`
 }
 
-// Cause is a row that is far off, with the quantities that may be why.
-//
-// Error is that of throughput or of the median latency, whichever is larger.
+// Cause describes a row with a large error and its possible reasons. Error is the larger of the
+// throughput and median latency errors.
 type Cause struct {
 	Name  string  `json:"name"`
 	Error float64 `json:"error"`
 	Why   string  `json:"why"`
 }
 
-// compare has the real side first, as everywhere here: errors are the simulator's.
+// compare returns the simulator's errors relative to the real sample.
 func compare(real, sim Sample) Row {
-	return Row{Measured: real, Simulated: sim, Throughput: off(sim.Throughput, real.Throughput),
-		Latency: off(float64(sim.Median), float64(real.Median)), P99: off(float64(sim.P99), float64(real.P99))}
+	return Row{Measured: real, Simulated: sim, Throughput: relativeError(sim.Throughput, real.Throughput),
+		Latency: relativeError(float64(sim.Median), float64(real.Median)),
+		P99:     relativeError(float64(sim.P99), float64(real.P99))}
 }
 
-// off is 0 for a perfect prediction, 1 for twice as much. A real value of 0 has no error that means anything, and gives a huge
-// one, which shows in the list of the worst.
-func off(sim, real float64) float64 { return sim/max(real, 1e-9) - 1 }
+// relativeError returns sim/real - 1. If real is 0, the result is very large.
+func relativeError(sim, real float64) float64 { return sim/max(real, 1e-9) - 1 }
 
-// worst is the larger of the two errors that count.
+// worst returns the larger of the throughput and median latency errors.
 func (r Row) worst() float64 {
 	if math.Abs(r.Latency) > math.Abs(r.Throughput) {
 		return r.Latency
@@ -72,9 +70,9 @@ func (r Row) worst() float64 {
 
 const worstRows = 5
 
-// conclude fills in what follows from the rows. Medians of absolute errors: one workload that is far off does not spoil the
-// figure, and is told in Worst, with what the two worlds differ in.
-func (r *Report) conclude() {
+// aggregate computes the report's summary fields from its rows. It uses medians, so that one
+// outlier does not dominate, and lists the outliers in Worst.
+func (r *Report) aggregate() {
 	absolute := func(rows []Row, of func(Row) float64) float64 {
 		return medianOf(rows, func(x Row) float64 { return math.Abs(of(x)) })
 	}
@@ -92,7 +90,8 @@ func (r *Report) conclude() {
 		groups[op] = append(groups[op], x)
 	}
 	for _, op := range names {
-		r.ByOperation = append(r.ByOperation, Group{op, len(groups[op]), absolute(groups[op], throughput), absolute(groups[op], latency)})
+		r.ByOperation = append(r.ByOperation,
+			Group{op, len(groups[op]), absolute(groups[op], throughput), absolute(groups[op], latency)})
 	}
 	rows := slices.Clone(r.Rows)
 	slices.SortStableFunc(rows, func(a, b Row) int { return cmp.Compare(math.Abs(b.worst()), math.Abs(a.worst())) })
@@ -101,14 +100,14 @@ func (r *Report) conclude() {
 	}
 }
 
-// why names the quantities in which the two worlds differ, of those that time follows from. It points at a cause; it proves none.
-// A quantity that is near to nothing in reality is left out, as its error would be of noise.
+// why lists the underlying quantities that differ by more than 15%, as hints at the cause of an
+// error. It skips quantities whose real value is close to zero.
 func (x Row) why() string {
 	real, sim := x.Measured, x.Simulated
 	var all []string
-	differ := func(what string, sim, real, least float64) {
-		if real > least && math.Abs(off(sim, real)) > 0.15 {
-			all = append(all, fmt.Sprintf("%s %+.0f%%", what, 100*off(sim, real)))
+	differ := func(what string, sim, real, minimum float64) {
+		if real > minimum && math.Abs(relativeError(sim, real)) > 0.15 {
+			all = append(all, fmt.Sprintf("%s %+.0f%%", what, 100*relativeError(sim, real)))
 		}
 	}
 	differ("client CPU", sim.ClientCPU, real.ClientCPU, 1)
@@ -117,7 +116,7 @@ func (x Row) why() string {
 	differ("metadata messages", sim.Messages, real.Messages, 0)
 	differ("journal entries", sim.Entries, real.Entries, 0.001)
 	if real.Others > 0.1 {
-		all = append(all, fmt.Sprintf("other processes had %.0f%% of the machine", 100*real.Others))
+		all = append(all, fmt.Sprintf("other processes used %.0f%% of the machine", 100*real.Others))
 	}
 	if len(all) == 0 {
 		return "CPU time and messages agree: waits (disk, network, queues) do not"
@@ -125,28 +124,34 @@ func (x Row) why() string {
 	return strings.Join(all, ", ")
 }
 
-// Table is the report for people, as Markdown.
+// Table formats the report as Markdown.
 func (r *Report) Table() string {
 	var b strings.Builder
 	m := r.Model
-	fmt.Fprintf(&b, "# fidelity of the simulator\n\nModel of %s at commit %s: %s, %d cores, Linux %s, %s. Workloads that it was not made from.\n\n",
+	fmt.Fprintf(&b, "# Simulator fidelity\n\nModel calibrated on %s at commit %s: %s, %d cores, Linux %s, %s. These "+
+		"workloads were not used for calibration.\n\n",
 		m.Time.Format("2006-01-02 15:04"), m.Commit, m.Machine.CPU, m.Cores, m.Machine.Kernel, m.Machine.Go)
-	b.WriteString("| workload | op/s measured | op/s simulated | error | median measured | median simulated | error | p99 measured | p99 simulated | error | others |\n|---|---|---|---|---|---|---|---|---|---|---|\n")
+	b.WriteString("| workload | op/s measured | op/s simulated | error | median measured | median simulated | error " +
+		"| p99 measured | p99 simulated | error | background load |\n|---|---|---|---|---|---|---|---|---|---|---|\n")
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.3f ms", float64(d)/1e6) }
 	for _, x := range r.Rows {
-		fmt.Fprintf(&b, "| %s | %.0f | %.0f | %+.0f%% | %s | %s | %+.0f%% | %s | %s | %+.0f%% | %.0f%% |\n", x.Measured.Workload.Name(),
-			x.Measured.Throughput, x.Simulated.Throughput, 100*x.Throughput, ms(x.Measured.Median), ms(x.Simulated.Median), 100*x.Latency,
+		fmt.Fprintf(&b, "| %s | %.0f | %.0f | %+.0f%% | %s | %s | %+.0f%% | %s | %s | %+.0f%% | %.0f%% |\n",
+			x.Measured.Workload.Name(),
+			x.Measured.Throughput, x.Simulated.Throughput, 100*x.Throughput, ms(x.Measured.Median),
+			ms(x.Simulated.Median), 100*x.Latency,
 			ms(x.Measured.P99), ms(x.Simulated.P99), 100*x.P99, 100*x.Measured.Others)
 	}
-	b.WriteString("\n| operation | workloads | median error, throughput | median error, median latency |\n|---|---|---|---|\n")
+	b.WriteString(
+		"\n| operation | workloads | median error, throughput | median error, median latency |\n|---|---|---|---|\n")
 	for _, g := range r.ByOperation {
 		fmt.Fprintf(&b, "| %s | %d | %.1f%% | %.1f%% |\n", g.Op, g.Rows, 100*g.Throughput, 100*g.Latency)
 	}
-	b.WriteString("\nThe worst, and in what the two differ there (simulated against measured):\n\n")
+	b.WriteString("\nLargest errors, with the quantities that differ (simulated relative to measured):\n\n")
 	for _, c := range r.Worst {
 		fmt.Fprintf(&b, "- %s: %+.0f%%: %s\n", c.Name, 100*c.Error, c.Why)
 	}
-	fmt.Fprintf(&b, "\nmedian error over %d workloads: throughput %.1f%%, median latency %.1f%%, p99 %.1f%%; other processes had %.0f%% of the machine\n",
+	fmt.Fprintf(&b, "\nmedian error over %d workloads: throughput %.1f%%, median latency %.1f%%, p99 %.1f%%; other "+
+		"processes used %.0f%% of the machine\n",
 		len(r.Rows), 100*r.ThroughputError, 100*r.LatencyError, 100*r.P99Error, 100*r.OthersDuringReal)
 	return b.String()
 }

@@ -5,28 +5,31 @@ import (
 	"testing"
 )
 
-// TestSlack: a simulated machine with enough to do is as busy as the real one was, and no busier.
+// TestSlack checks that slack is derived from the real machine's idle time and limits the simulated
+// machine's utilization.
 func TestSlack(t *testing.T) {
 	for cores, want := range map[int]float64{2: 0.25, 16: 0} {
-		f := &fitting{m: first(cores)}
+		f := &fitter{m: initialModel(cores)}
 		for _, w := range calibration() {
-			f.samples = append(f.samples, Sample{Workload: w, Throughput: 1000 * float64(cores), ClientCPU: 300, WorkerCPU: 400, Others: 0.1})
+			f.samples = append(f.samples,
+				Sample{Workload: w, Throughput: 1000 * float64(cores), ClientCPU: 300, WorkerCPU: 400, Others: 0.1})
 		}
 		if f.slack(); math.Abs(f.m.Slack-want) > 1e-9 {
 			t.Errorf("%d cores that were 80%% busy: slack %v, want %v", cores, f.m.Slack, want)
 		}
 	}
-	m := first(1)
+	m := initialModel(1)
 	m.Slack = 0.25
 	s, err := simulate(m, Workload{Op: opList, Callers: 16, Entries: 10, Workers: 1, Ops: 300}, 0, 1)
 	if busy := (s.ClientCPU + s.MasterCPU + s.WorkerCPU) * s.Throughput / 1e6; err != nil || math.Abs(busy-0.8) > 0.02 {
-		t.Errorf("a core with a quarter of slack was %.2f busy, want 0.8: %v", busy, err)
+		t.Errorf("a core with slack 0.25 was %.2f busy, want 0.8: %v", busy, err)
 	}
 }
 
-// TestSlackBesideNeighbours: other processes never get more than slack leaves, or the cores' queue would grow without end.
-func TestSlackBesideNeighbours(t *testing.T) {
-	m := first(2)
+// TestSlackWithBackgroundLoad checks that background load is capped by the slack, so that run
+// queues stay bounded.
+func TestSlackWithBackgroundLoad(t *testing.T) {
+	m := initialModel(2)
 	m.Slack = 0.9
 	if _, err := simulate(m, Workload{Op: opMkdir, Callers: 1, Workers: 1, Ops: 10}, 0.88, 1); err != nil {
 		t.Error(err)

@@ -6,33 +6,31 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Workload is one configuration of the closed loop: so many callers, each of which does the next operation as soon as its last
-// was answered.
-//
-// A closed loop has no more operations under way than callers, so that a slow machine is not drowned and its latencies
-// mean something.
+// Workload describes a closed loop in which each caller starts its next operation as soon as the
+// previous one returns. This bounds the operations in flight, so latencies stay meaningful on a
+// slow machine.
 type Workload struct {
 	Op      string        `json:"op"`
 	Callers int           `json:"callers"`
 	Workers int           `json:"workers"`
-	Bytes   int           `json:"bytes,omitempty"`   // of each file that is read or written
-	Entries int           `json:"entries,omitempty"` // of the directory that is listed
-	Type    dfs.WriteType `json:"write_type,omitempty"`
-	Ops     int           `json:"ops"` // in one slice
+	Bytes   int           `json:"bytes,omitempty"`   // size of each file read or written
+	Entries int           `json:"entries,omitempty"` // size of the listed directory
+	Type    dfs.WriteType `json:"writeType,omitempty"`
+	Ops     int           `json:"ops"` // operations per slice
 }
 
-// The operations that a workload may name.
+// Values of Workload.Op.
 const (
 	opStatus = "status"
-	opCreate = "create" // of an empty file that only the cache has: two changes of the namespace
+	opCreate = "create" // creates and completes an empty MUST_CACHE file
 	opMkdir  = "mkdir"
 	opList   = "list"
-	opCold   = "read cold" // each file for the first time, out of the under store
+	opCold   = "read cold" // reads each file for the first time, from the under store
 	opWarm   = "read warm"
 	opWrite  = "write"
 )
 
-// Name says what was run; no two workloads of one matrix share it.
+// Name returns a description that is unique among the workloads.
 func (w Workload) Name() string {
 	name := w.Op
 	if w.Op == opWrite {

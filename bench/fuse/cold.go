@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file is what is measured on mounts that are new.
+// Names of the measurements that need a new FUSE mount.
 
 const (
 	uncachedStat = "stat, uncached"
@@ -24,7 +24,7 @@ const (
 	hugeListing  = "list a huge directory"
 )
 
-// uncachedRuns has the servers take turns.
+// uncachedRuns measures uncached stats, alternating between the servers.
 func (b *bench) uncachedRuns(ctx context.Context, servers []server) error {
 	for run := 1; run <= b.cfg.Runs; run++ {
 		for _, s := range servers {
@@ -39,7 +39,7 @@ func (b *bench) uncachedRuns(ctx context.Context, servers []server) error {
 	return nil
 }
 
-// coldRun is the one run of each server.
+// coldRun measures cold reads once per server.
 func (b *bench) coldRun(ctx context.Context, servers []server) error {
 	b.cfg.Rec.Note("cold reads have one run")
 	for _, s := range servers {
@@ -50,19 +50,21 @@ func (b *bench) coldRun(ctx context.Context, servers []server) error {
 	return nil
 }
 
-// uncached asks for statuses that neither the kernel nor the daemon has seen. The local disk and peers have no such row: only
-// dropping the caches of the whole machine would make them forget.
+// uncached stats files that neither the kernel nor the daemon has cached. The local disk and peers
+// are not measured, because that would require dropping the whole machine's caches.
 func (b *bench) uncached(ctx context.Context, s server, run int) error {
-	err := b.anew(ctx, s, func(t Target) error {
-		return b.measure(t, uncachedStat, run, func() (int64, int64, error) { return b.stat(filepath.Join(t.Dir, "small")) })
+	err := b.withNewMount(ctx, s, func(t Target) error {
+		return b.measure(t, uncachedStat, run, func() (int64, int64, error) {
+			return b.stat(filepath.Join(t.Dir, "small"))
+		})
 	})
 	if err != nil {
 		return err
 	}
-	order := rand.New(rand.NewPCG(7, uint64(run))).Perm(b.cfg.Files) // which nobody can foresee
-	return b.anew(ctx, s, func(t Target) error {
+	order := rand.New(rand.NewPCG(7, uint64(run))).Perm(b.cfg.Files) // defeats statahead
+	return b.withNewMount(ctx, s, func(t Target) error {
 		return b.measure(t, shuffledStat, run, func() (int64, int64, error) {
-			return int64(len(order)), 0, shared(len(order), threads, func(i int) error {
+			return int64(len(order)), 0, partitioned(len(order), threads, func(i int) error {
 				_, err := os.Stat(filepath.Join(t.Dir, "small", name(order[i])))
 				return err
 			})
@@ -70,8 +72,9 @@ func (b *bench) uncached(ctx context.Context, s server, run int) error {
 	})
 }
 
-// cold reads what only the under store's disk has. For the local disk that is the row "evicted".
-// The masters still know the files: it is the bytes that are cold. No other mount runs by now, which could have a file lent.
+// cold reads files whose data is only on the under store's disk; the masters still have their
+// metadata. The local disk's equivalent is the "evicted" row. No other FUSE mount may be running,
+// because it could hold a passthrough backing file.
 func (b *bench) cold(ctx context.Context, s server, run int) error {
 	if err := b.free(ctx); err != nil {
 		return err
@@ -79,18 +82,23 @@ func (b *bench) cold(ctx context.Context, s server, run int) error {
 	if err := b.evict(b.native()); err != nil {
 		return err
 	}
-	return b.anew(ctx, s, func(t Target) error {
-		if err := b.measure(t, coldSmall, run, func() (int64, int64, error) { return b.readSmall(filepath.Join(t.Dir, "small")) }); err != nil {
+	return b.withNewMount(ctx, s, func(t Target) error {
+		if err := b.measure(t, coldSmall, run, func() (int64, int64, error) {
+			return b.readSmall(filepath.Join(t.Dir, "small"))
+		}); err != nil {
 			return err
 		}
-		return b.measure(t, coldLarge, run, func() (int64, int64, error) { return b.readLarge(filepath.Join(t.Dir, "large")) })
+		return b.measure(t, coldLarge, run, func() (int64, int64, error) {
+			return b.readLarge(filepath.Join(t.Dir, "large"))
+		})
 	})
 }
 
-// load fills the worker before any mount asks it. A mount that has found nothing there reads by streams for its next thousand requests, and
-// lends the kernel only what it has read from the worker's files: the first counted run would be one without passthrough.
+// load caches the data set in the worker before any FUSE mount reads it. After a short-circuit
+// miss, a FUSE mount uses streams for its next thousand requests, so the first measured run would
+// not use passthrough.
 func (b *bench) load(ctx context.Context) error {
-	const callers = 64 // whose requests travel together
+	const callers = 64 // enough for requests to be batched
 	var files []*dfs.FileStatus
 	for s, err := range b.client.List(ctx, "/small") {
 		if err != nil {
@@ -99,39 +107,41 @@ func (b *bench) load(ctx context.Context) error {
 		files = append(files, s)
 	}
 	if len(files) != b.cfg.Files {
-		return dfs.Errorf(dfs.NotFound, "load", "/small", "it has %d files, want %d", len(files), b.cfg.Files)
+		return dfs.Errorf(dfs.NotFound, "load", "/small", "found %d files, want %d", len(files), b.cfg.Files)
 	}
 	large, err := b.client.Stat(ctx, "/large")
 	if err != nil {
 		return err
 	}
 	files = append(files, large)
-	err = shared(len(files), callers, func(i int) error {
+	err = partitioned(len(files), callers, func(i int) error {
 		_, err := b.client.Cache(ctx, files[i], 1)
 		return err
 	})
 	return errors.Join(err, syncAll(b.under))
 }
 
-// free empties the worker. Its folder is looked at, since what the master knows is a heartbeat old; for the same reason Free is repeated.
+// free empties the worker's cache. The master's view lags by a heartbeat, so free checks the
+// worker's directory and repeats the Free call.
 func (b *bench) free(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, backgroundTimeout)
 	defer cancel()
-	dir, looks := b.c.Nodes("worker")[0].Dir(), 0
-	return dfs.Wrap(until(ctx, func() (empty bool, err error) {
+	dir, polls := b.c.Nodes("worker")[0].Dir(), 0
+	return dfs.Wrap(poll(ctx, func() (empty bool, err error) {
 		if !holdsData(dir) {
 			return true, nil
 		}
-		if looks++; looks%10 == 1 {
+		if polls++; polls%10 == 1 {
 			_, err = b.client.Free(ctx, dfs.Root, true, false)
 		}
 		return false, err
-	}), "wait for the worker to drop what it has in", dir)
+	}), "wait for the worker to free its cache in", dir)
 }
 
-// holdsData tells whether there is a backing file below a worker's folder.
+// holdsData reports whether a worker's directory contains any data file.
 func holdsData(dir string) (found bool) {
-	_ = filepath.WalkDir(dir, func(path string, _ os.DirEntry, _ error) error { // what goes meanwhile is no error
+	// Files may disappear during the walk.
+	_ = filepath.WalkDir(dir, func(path string, _ os.DirEntry, _ error) error {
 		if found = filepath.Ext(path) == ".data"; found {
 			return filepath.SkipAll
 		}
@@ -140,19 +150,21 @@ func holdsData(dir string) (found bool) {
 	return found
 }
 
-// listings lists a huge directory once on each target. The cluster has one of its own, made by a client: to take the local one over from the
-// under store would be another measurement.
+// listings lists a huge directory once on each target. The cluster's copy is created through a
+// client, so that loading metadata from the under store is not measured.
 func (b *bench) listings(ctx context.Context, servers []server) error {
 	if b.cfg.Entries == 0 {
 		return nil
 	}
-	const callers = 256 // whose creates travel together
+	const callers = 256 // enough for creates to be batched
 	if err := errors.Join(os.Mkdir(filepath.Join(b.under, "huge"), 0o755), b.client.Mkdir(ctx, "/ours")); err != nil {
 		return err
 	}
 	if err := errors.Join(
-		shared(b.cfg.Entries, 1, func(i int) error { return os.WriteFile(filepath.Join(b.under, "huge", name(i)), nil, 0o644) }),
-		shared(b.cfg.Entries, callers, func(i int) error {
+		partitioned(b.cfg.Entries, 1, func(i int) error {
+			return os.WriteFile(filepath.Join(b.under, "huge", name(i)), nil, 0o644)
+		}),
+		partitioned(b.cfg.Entries, callers, func(i int) error {
 			_, err := b.client.CreateEmpty(ctx, dfs.Path("/ours/"+name(i)), client.WithWriteType(dfs.WriteMustCache))
 			return err
 		}),
@@ -161,35 +173,37 @@ func (b *bench) listings(ctx context.Context, servers []server) error {
 	}
 	b.cfg.Rec.Note("the huge listing has one run")
 	for _, s := range b.cfg.wanted(append(slices.Clone(servers), dataset)) {
-		if err := b.anew(ctx, s, b.listHuge); err != nil {
+		if err := b.withNewMount(ctx, s, b.listHuge); err != nil {
 			return err
 		}
 	}
 	return b.listHuge(b.native())
 }
 
-// listHuge notes the daemon's memory on the way: if that is constant, the second half of the listing adds nothing.
-// The kernel remembers the entries that come with attributes until it needs the memory, and a daemon has to keep a node for each of those.
+// listHuge lists the huge directory and notes the daemon's memory at the start, middle and end. The
+// daemon must keep a node for each entry that the kernel caches.
 func (b *bench) listHuge(t Target) error {
 	dir := filepath.Join(t.Dir, "huge")
-	if t.ours {
+	if t.isForebay {
 		dir = filepath.Join(t.Dir, "ours")
 	}
-	before, half, most := t.megabytes(), 0, 0
+	before, half, peak := t.megabytes(), 0, 0
 	err := b.measure(t, hugeListing, 1, func() (int64, int64, error) {
 		return int64(b.cfg.Entries), 0, listNames(dir, b.cfg.Entries, func(before int) {
-			if most = max(most, t.megabytes()); before <= b.cfg.Entries/2 {
-				half = most
+			if peak = max(peak, t.megabytes()); before <= b.cfg.Entries/2 {
+				half = peak
 			}
 		})
 	})
 	if err == nil && len(t.Daemons) > 0 {
-		b.cfg.Rec.Note("%s, %s: the daemon has %d MB before, at most %d up to half of the %d entries, and %d up to the end", hugeListing, t.Name, before, half, b.cfg.Entries, most)
+		b.cfg.Rec.Note("%s, %s: the daemon uses %d MB at the start, at most %d for the first half of the %d "+
+			"entries, and at most %d overall", hugeListing, t.Name, before, half, b.cfg.Entries, peak)
 	}
 	return err
 }
 
-// listNames reads a directory in batches without keeping them, and tells after each how many entries came before it.
+// listNames reads a directory in batches and verifies its entry count. After each batch it calls
+// batch with the number of earlier entries.
 func listNames(dir string, want int, batch func(before int)) error {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -207,11 +221,11 @@ func listNames(dir string, want int, batch func(before int)) error {
 	}
 }
 
-// megabytes is the resident memory of the daemon that the kernel talks to (proc(5)); 0 without one.
+// megabytes returns the resident memory of the target's FUSE daemon, or 0 if it has none.
 func (t Target) megabytes() int {
 	var size, resident int
 	if len(t.Daemons) > 0 {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", t.Daemons[0])) // that it is gone is cpu's to tell
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", t.Daemons[0])) // cpu reports a missing process
 		_, _ = fmt.Sscan(string(text), &size, &resident)
 	}
 	return resident * os.Getpagesize() / 1e6

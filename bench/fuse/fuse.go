@@ -1,26 +1,29 @@
-// Package fuse measures file systems by what programs do to them: read a data set of small files again and again, read large ones, and
-// make, rename and remove names. It compares the mount of a real cluster, in both profiles, with the local disk below it, go-fuse's loopback, rclone, and any
-// other mounted folder that holds the same files.
+// Package fuse benchmarks file systems through system calls: repeated reads of small files, reads
+// and writes of large files, and creates, renames and removals. It compares both profiles of
+// Forebay's FUSE mount with the local disk, go-fuse's loopback, rclone and any other mounted
+// directory. All data that is read is verified.
 //
-// The figure to look at is CPU time for each operation, summed over this process and the target's daemons: rates on a shared machine
-// are noise, and a server that works elsewhere is not free. Bytes are compared with the originals on the way.
+// The main result is CPU time per operation, summed over this process and the target's daemons.
+// Throughput is too noisy on a shared machine.
 //
-// # Who has the bytes
+// # Cache states
 //
-//   - warm: the kernel, if the daemon lets it keep pages from one open to the next.
-//   - evicted: the kernel has dropped the mount's pages. Those of the files behind it stay, the worker's or the served folder's, so
-//     that the local disk alone really goes to the disk. With passthrough a mount has no pages of its own to drop.
-//   - first epoch: the worker; the mount is new. For the local disk, the disk.
-//   - cold: the under store's disk, and nobody else.
+//   - warm: the data is in the kernel's page cache, if the daemon lets it keep pages across opens.
+//   - evicted: the FUSE mount's pages were dropped, but those of its backing files were not. Only
+//     the local disk target really reads the disk. A passthrough file has no pages of its own.
+//   - first epoch: the FUSE mount is new and the worker has the data. The local disk target reads
+//     the disk.
+//   - cold: the data is only on the under store's disk.
 //
-// Some machines take pages back that were not used for a minute, however much memory is free. A note tells of the runs that met this.
+// Some machines reclaim pages that were unused for a minute even when memory is free. The table
+// notes the affected runs.
 //
 // # What the figures include
 //
-// Masters and the worker use some CPU time while idle, for heartbeats and the scrub. It is in all rows of our mounts, and weighs most
-// in those that wait: "until persisted" of a few names is mostly the pause for which the master leaves a new file alone.
-// Renames and removals are of files that the under store has by then, which is the dear case; but for the rows "without a pause".
-// Work that the kernel does in threads of its own, such as writing back, is in no row of any target.
+// Forebay's rows include the servers' idle CPU time for heartbeats and scrubbing. It matters most
+// in the "until persisted" rows, which mainly wait for the master's persistence delay. Renames and
+// removals act on persisted files, the expensive case, except in the rows "without a pause". No row
+// includes kernel threads, such as writeback.
 package fuse
 
 import (
@@ -49,69 +52,69 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// Config says how much to measure, and where.
+// Config configures a run.
 type Config struct {
-	Binary   string
-	Runs     int      // at least 1, after one to warm up
-	Files    int      // small ones
-	KiB      int      // of each; 0: 100
-	Only     []Part   // that are measured; empty: all
-	Without  []string // of Daemons, those that are left out
-	Masters  int      // 3 for a replicated journal
-	Names    int      // files of each storm
-	Entries  int      // of the huge directory; 0: none
-	Loopback []string // the command that calls Loopback with two more arguments; nil: not measured
-	Rclone   string   // its program; empty: not measured
-	Peers    []Target
-	Rec      *record.Recorder
+	Binary        string
+	Runs          int      // measured runs, at least 1
+	Files         int      // number of small files
+	KiB           int      // size of a small file; 0 means 100
+	Only          []Part   // parts to run; empty means all
+	Exclude       []string // names from Daemons to skip
+	Masters       int      // 3 for a replicated journal
+	MetadataFiles int      // number of files to create, rename and remove
+	Entries       int      // size of the huge directory; 0 skips it
+	Loopback      []string // command that calls Loopback with two more arguments; nil skips it
+	Rclone        string   // path of rclone; empty skips it
+	Peers         []Target
+	Rec           *record.Recorder
 }
 
-// Part is some measurements that can be had without the others.
+// Part is a group of measurements that can run by itself.
 type Part string
 
 // The parts.
 const (
-	Small    Part = "small"    // reads of the small files: evicted, warm, and a first epoch
+	Small    Part = "small"    // reads of small files: first epoch, warm and evicted
 	Large    Part = "large"    // reads of the large file
-	Statuses Part = "statuses" // stat, also uncached, and a listing with attributes
-	Names    Part = "names"    // storms of creates, renames and removals
-	Cold     Part = "cold"     // reads of what the under store alone has
+	Statuses Part = "statuses" // cached and uncached stats, and a listing with attributes
+	Names    Part = "names"    // creates, renames and removals
+	Cold     Part = "cold"     // reads from the under store
 	Writes   Part = "writes"
-	Listing  Part = "listing" // of the huge directory
+	Listing  Part = "listing" // a listing of the huge directory
 )
 
-// Parts has all of them.
+// Parts lists all parts.
 var Parts = []Part{Small, Large, Statuses, Names, Cold, Writes, Listing}
 
 func (cfg Config) has(p Part) bool { return len(cfg.Only) == 0 || slices.Contains(cfg.Only, p) }
 
-// Target is a file system to measure: a folder in which others and this process may make files.
+// Target is a mounted file system to measure.
 type Target struct {
 	Name string
 	Dir  string
-	// ReadOnly leaves out what changes files.
+	// ReadOnly skips the measurements that modify files.
 	ReadOnly bool
-	// Daemons are the processes whose CPU time counts for it.
+	// Daemons lists the PIDs whose CPU time counts toward the target.
 	Daemons []int
 
-	behind string // the folder that its daemon reads from; "": none, or not known
-	ours   bool   // a mount of the cluster
-	once   bool   // measured in run 1 alone: it would take longer than all others together
+	backingDir string // the directory that the daemon reads from, if known
+	isForebay  bool   // whether this is a Forebay FUSE mount
+	once       bool   // measure only in run 1, because it is very slow
 }
 
 const (
 	threads    = 8
 	smallBytes = 100 << 10
-	pieceBytes = 4 << 10 // of a random read
+	pieceBytes = 4 << 10 // size of a random read
 )
 
-// largeBytes is the size of the large file; tests read a smaller one.
+// largeBytes is the size of the large file. Tests reduce it.
 var largeBytes = 1 << 30
 
-// Run measures all targets beside each other. It needs a machine that lets it mount, and room for three times the files. An error ends it;
-// the rows recorded by then are not to be used.
+// Run measures all targets. It needs permission to mount FUSE file systems, and disk space for
+// three copies of the data set. After an error the recorded rows must be discarded.
 func Run(ctx context.Context, cfg Config) error {
-	// Go lets no more threads make calls than there are cores, until it notices that they wait: there would be two and not eight.
+	// Raise GOMAXPROCS so that all threads can be in system calls at the same time.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + threads))
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
@@ -119,10 +122,13 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer os.RemoveAll(dir)
 	b := &bench{cfg: cfg, under: filepath.Join(dir, "under")}
-	if err := cfg.Rec.Uncounted("write the data set", func() error { return b.originals(b.under) }); err != nil {
+	if err := cfg.Rec.Uncounted("write the data set", func() error { return b.writeDataSet(b.under) }); err != nil {
 		return err
 	}
-	b.c, err = testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 1, Capacity: fmt.Sprint(cfg.capacityBytes()), RootURI: b.under})
+	b.c, err = testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 1,
+		Capacity: fmt.Sprint(cfg.capacityBytes()), RootURI: b.under,
+	})
 	if err != nil {
 		return err
 	}
@@ -136,46 +142,49 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer b.client.Close()
-	cfg.Rec.Note("%d masters, %d small files, %d names in a storm, %d threads", cfg.Masters, cfg.Files, cfg.Names, threads)
+	cfg.Rec.Note("%d masters, %d small files, %d files per metadata benchmark, %d threads",
+		cfg.Masters, cfg.Files, cfg.MetadataFiles, threads)
 	cfg.Rec.Note("dataset: mounted with %s", strings.Join(dataset.flags, " "))
 	if err := cfg.Rec.Uncounted("load the worker", func() error { return b.load(ctx) }); err != nil {
 		return err
 	}
 	others := cfg.others()
-	if err := b.rounds(ctx, cfg.wanted(slices.Concat(ours, others))); err != nil {
+	if err := b.rounds(ctx, cfg.wanted(slices.Concat(forebayServers, others))); err != nil {
 		return err
 	}
 	return b.onNewMounts(ctx, others)
 }
 
-// capacityBytes is so much that nothing is evicted, and that the large file may be lent to the kernel, which half of a tier may.
+// capacityBytes returns a worker capacity at which nothing is evicted and the large file can use
+// passthrough, which is limited to half of a tier.
 func (cfg Config) capacityBytes() int64 {
 	return 3 * (int64(largeBytes) + int64(cfg.Files)*cfg.fileBytes())
 }
 
 func (cfg Config) fileBytes() int64 { return cmp.Or(int64(cfg.KiB)<<10, smallBytes) }
 
-// native is the under store's own folder: the same disk and files, without a daemon.
+// native returns the under store's directory as a target: the same disk and files, without a
+// daemon.
 func (b *bench) native() Target { return Target{Name: "native", Dir: b.under} }
 
-// rounds has the targets take turns, so that a change of the machine's speed meets all of them.
+// rounds alternates between the targets, so that changes in machine speed affect all of them.
 func (b *bench) rounds(ctx context.Context, servers []server) error {
-	standing := []Target{b.native()}
+	permanent := []Target{b.native()}
 	for _, peer := range b.cfg.Peers {
-		if err := b.originals(peer.Dir); err != nil {
+		if err := b.writeDataSet(peer.Dir); err != nil {
 			return fmt.Errorf("peer %s: %w", peer.Name, err)
 		}
 		if len(peer.Daemons) == 0 {
-			b.cfg.Rec.Note("%s: the CPU time of its daemons is missing: name them with --peer-pid", peer.Name)
+			b.cfg.Rec.Note("%s: the CPU time of its daemons is missing: list them with --peer-pid", peer.Name)
 		}
-		standing = append(standing, peer)
+		permanent = append(permanent, peer)
 	}
 	if b.cfg.has(Small) {
-		if err := b.smallRuns(ctx, standing, servers); err != nil {
+		if err := b.smallRuns(ctx, permanent, servers); err != nil {
 			return err
 		}
 	}
-	targets := standing
+	targets := permanent
 	for _, s := range servers {
 		t, end, err := b.mount(ctx, s)
 		if err != nil {
@@ -197,7 +206,8 @@ func (b *bench) rounds(ctx context.Context, servers []server) error {
 	return nil
 }
 
-// onNewMounts comes last, since it empties the worker. There is nothing to warm up for it.
+// onNewMounts runs the parts that need new FUSE mounts. It must run last, because it empties the
+// worker.
 func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 	servers := b.cfg.wanted(append([]server{general}, others...))
 	for _, p := range []struct {
@@ -214,23 +224,24 @@ func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 	return nil
 }
 
-// bench is the cluster and the bytes that every target holds.
+// bench holds the cluster and the contents of the data set.
 type bench struct {
 	cfg    Config
 	c      *testcluster.Cluster
 	client *client.Client
-	mounts int // so far
+	mounts int // number of FUSE mounts so far
 	under  string
 	small  []byte
 	large  []byte
 }
 
-// originals writes the data set below dir, unless it is there. All targets hold the same bytes, which are the same on every machine.
-func (b *bench) originals(dir string) error {
+// writeDataSet writes the data set below dir, unless it already exists. The contents are
+// pseudo-random with a fixed seed.
+func (b *bench) writeDataSet(dir string) error {
 	if b.large == nil {
 		rng := rand.NewChaCha8([32]byte{2})
 		b.small, b.large = make([]byte, b.cfg.fileBytes()), make([]byte, largeBytes)
-		_, _ = rng.Read(b.small) // it cannot fail
+		_, _ = rng.Read(b.small) // cannot fail
 		_, _ = rng.Read(b.large)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "small", name(b.cfg.Files-1))); err == nil {
@@ -252,7 +263,7 @@ func (b *bench) originals(dir string) error {
 
 func name(i int) string { return fmt.Sprintf("%06d.jpg", i) }
 
-// round does all but the reads of small files once to one target. What is evicted was read before, so that the worker holds it and the kernel does not.
+// round runs the large-file, stat and metadata measurements once on one target.
 func (b *bench) round(ctx context.Context, t Target, run int) error {
 	small, large := filepath.Join(t.Dir, "small"), filepath.Join(t.Dir, "large")
 	steps := []struct {
@@ -266,7 +277,7 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 		{Statuses, "stat", func() (int64, int64, error) { return b.stat(small) }},
 		{Statuses, "list with attributes", func() (int64, int64, error) { return b.list(small) }},
 	}
-	if err := forget(large); err != nil {
+	if err := dropPages(large); err != nil {
 		return err
 	}
 	for _, s := range steps {
@@ -280,28 +291,28 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 			return err
 		}
 	}
-	if t.Dir != b.under { // or the kernel would hold the data set once for each target
-		if err := forget(large); err != nil {
+	if t.Dir != b.under { // Otherwise the page cache would hold one copy per target.
+		if err := dropPages(large); err != nil {
 			return err
 		}
 	}
 	if t.ReadOnly || !b.cfg.has(Names) {
 		return nil
 	}
-	if err := b.names(ctx, t, run, 1, ""); err != nil {
+	if err := b.metadata(ctx, t, run, 1, ""); err != nil {
 		return err
 	}
-	if err := b.names(ctx, t, run, threads, apart); err != nil {
+	if err := b.metadata(ctx, t, run, threads, perThreadDirs); err != nil {
 		return err
 	}
-	return b.names(ctx, t, run, threads, atOnce)
+	return b.metadata(ctx, t, run, threads, withoutPause)
 }
 
-// work is one run of a measurement.
+// work performs one run of a measurement.
 type work func() (ops, size int64, err error)
 
-// measure records one run, unless it is the warm-up (run 0).
-// Calls may nest: the outer row then includes the inner one.
+// measure runs do and records it, unless run is 0, the warm-up. Calls may nest, in which case the
+// outer row includes the inner one.
 func (b *bench) measure(t Target, name string, run int, do work) error {
 	name = strings.Replace(name, "100 KiB", fmt.Sprintf("%d KiB", b.cfg.fileBytes()>>10), 1) + ", " + t.Name
 	if run == 0 {
@@ -312,11 +323,11 @@ func (b *bench) measure(t Target, name string, run int, do work) error {
 		return err
 	}
 	defer b.noteReclaim(name, run, reclaimed())
-	row, own, begin := record.Row{Name: name, Run: run}, testcluster.OwnCPU(), time.Now()
+	row, own, start := record.Row{Name: name, Run: run}, testcluster.OwnCPU(), time.Now()
 	if row.Ops, row.Bytes, err = do(); err != nil {
 		return fmt.Errorf("%s: %w", row.Name, err)
 	}
-	row.Wall, row.ClientCPU = time.Since(begin), testcluster.OwnCPU()-own
+	row.Wall, row.ClientCPU = time.Since(start), testcluster.OwnCPU()-own
 	after, err := t.cpu()
 	if row.ServerCPU = after - before; err == nil {
 		b.cfg.Rec.Add(row)
@@ -324,20 +335,21 @@ func (b *bench) measure(t Target, name string, run int, do work) error {
 	return err
 }
 
-// stat asks by name, without a listing, which would bring the attributes along.
+// stat stats every small file by name. It does not list the directory, which would prefetch the
+// attributes.
 func (b *bench) stat(dir string) (ops, size int64, err error) {
 	return b.each(dir, func(path string) error { _, err := os.Stat(path); return err })
 }
 
-// each does one thing to every small file, by several threads.
-func (b *bench) each(dir string, one func(path string) error) (ops, size int64, err error) {
+// each calls fn on every small file, on several goroutines.
+func (b *bench) each(dir string, fn func(path string) error) (ops, size int64, err error) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	errs := make([]error, threads)
 	for t := range threads {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < int64(b.cfg.Files) && errs[t] == nil; i = next.Add(1) - 1 {
-				errs[t] = one(filepath.Join(dir, name(int(i))))
+				errs[t] = fn(filepath.Join(dir, name(int(i))))
 			}
 		})
 	}
@@ -345,56 +357,57 @@ func (b *bench) each(dir string, one func(path string) error) (ops, size int64, 
 	return int64(b.cfg.Files), 0, errors.Join(errs...)
 }
 
-// rooms are buffers that reads go into: to make one for each file would cost more than some of the reads.
-var rooms = sync.Pool{New: func() any { room := make([]byte, 1<<20); return &room }}
+// buffers holds read buffers. Allocating one per file would cost more than some of the reads.
+var buffers = sync.Pool{New: func() any { buf := make([]byte, 1<<20); return &buf }}
 
-// same reads all of a file, in pieces of a megabyte, and compares it. It makes the calls that a C program would: os.Open has a mount's files polled, and not the disk's.
-func same(path string, want []byte) error {
+// verifyFile reads a file in 1 MiB pieces and compares it with want. It uses raw system calls,
+// because os.Open registers FUSE files, but not disk files, with the poller.
+func verifyFile(path string, want []byte) error {
 	fd, err := call(unix.SYS_OPENAT, path, "", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.RawSyscall(unix.SYS_CLOSE, fd, 0, 0)
-	room := rooms.Get().(*[]byte)
-	defer rooms.Put(room)
+	buf := buffers.Get().(*[]byte)
+	defer buffers.Put(buf)
 	for at := 0; ; {
-		n, err := read(fd, *room)
+		n, err := read(fd, *buf)
 		if errors.Is(err, io.EOF) && at == len(want) {
 			return nil
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %d bytes of %d: %w", path, at, len(want), err)
 		}
-		if at+n > len(want) || !bytes.Equal((*room)[:n], want[at:at+n]) {
-			return fmt.Errorf("%s differs from the original behind byte %d", path, at)
+		if at+n > len(want) || !bytes.Equal((*buf)[:n], want[at:at+n]) {
+			return fmt.Errorf("%s differs from the original after byte %d", path, at)
 		}
 		at += n
 	}
 }
 
 func (b *bench) readLarge(path string) (ops, size int64, err error) {
-	return 1, int64(len(b.large)), same(path, b.large)
+	return 1, int64(len(b.large)), verifyFile(path, b.large)
 }
 
-// readRandom reads pieces at places that are the same in every run, for a second at most.
+// readRandom reads and verifies pieces at fixed pseudo-random offsets, for at most one second.
 func (b *bench) readRandom(path string) (ops, size int64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0, 0, err
 	}
 	defer f.Close()
-	r, room := rand.New(rand.NewPCG(5, 6)), make([]byte, pieceBytes)
+	r, buf := rand.New(rand.NewPCG(5, 6)), make([]byte, pieceBytes)
 	reads := int64(len(b.large) / pieceBytes / 8)
-	for begin := time.Now(); ops < reads && (ops%256 != 0 || time.Since(begin) < time.Second); ops++ {
+	for start := time.Now(); ops < reads && (ops%256 != 0 || time.Since(start) < time.Second); ops++ {
 		at := r.Int64N(int64(len(b.large) - pieceBytes))
-		if _, err := f.ReadAt(room, at); err != nil || !bytes.Equal(room, b.large[at:at+pieceBytes]) {
+		if _, err := f.ReadAt(buf, at); err != nil || !bytes.Equal(buf, b.large[at:at+pieceBytes]) {
 			return 0, 0, fmt.Errorf("%s differs from the original at %d: %w", path, at, err)
 		}
 	}
 	return ops, ops * pieceBytes, nil
 }
 
-// list reads the directory with what stat would tell of each file, as `ls -l` does.
+// list reads a directory with the attributes of each file, as `ls -l` does.
 func (b *bench) list(dir string) (ops, size int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {

@@ -13,31 +13,36 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// small makes the large file 8 MiB for a test.
-func small(t *testing.T) {
+// shrinkLargeFile reduces the large file to 8 MiB for one test.
+func shrinkLargeFile(t *testing.T) {
 	t.Helper()
 	before := largeBytes
 	largeBytes = 8 << 20
 	t.Cleanup(func() { largeBytes = before })
 }
 
-// TestRun: every measurement is made of every target, a peer among them, with the operations that it names, and nothing stays mounted.
+// TestRun checks that every measurement runs on every target, including a peer, and that nothing
+// stays mounted.
 func TestRun(t *testing.T) {
 	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
-		t.Skipf("this machine lets nobody mount: %v", err)
+		t.Skipf("cannot mount FUSE file systems: %v", err)
 	} else {
 		_ = f.Close()
 	}
-	small(t)
+	shrinkLargeFile(t)
 	const files = 20
 	peer := Target{Name: "peer", Dir: t.TempDir()}
 	rec := record.New("fuse", io.Discard)
-	if err := Run(t.Context(), Config{Binary: nodetest.Binary(t), Runs: 1, Masters: 3, Files: files, Names: files, Entries: 300,
-		Loopback: []string{os.Args[0], "loopback"}, Peers: []Target{peer}, Rec: rec}); err != nil {
+	if err := Run(t.Context(),
+		Config{Binary: nodetest.Binary(t), Runs: 1, Masters: 3, Files: files, MetadataFiles: files, Entries: 300,
+			Loopback: []string{os.Args[0], "loopback"}, Peers: []Target{peer}, Rec: rec}); err != nil {
 		t.Fatal(err)
 	}
 	for _, target := range []string{"native", "general", "dataset", "loopback", "peer"} {
-		for _, name := range []string{firstEpoch, warm, later, evicted, afterwards, "stat", "list with attributes", "create", "rename", "remove"} {
+		for _, name := range []string{
+			firstEpoch, warm, warmRevalidated, evicted, warmAfterEviction, "stat", "list with attributes", "create",
+			"rename", "remove",
+		} {
 			row, ok := rec.Median(name + ", " + target)
 			if changes := name == "create" || name == "rename" || name == "remove"; changes && target == "dataset" {
 				if ok {
@@ -55,12 +60,12 @@ func TestRun(t *testing.T) {
 	}
 	checkFurtherRows(t, rec, files)
 	if mounts, err := os.ReadFile("/proc/self/mounts"); err != nil || bytes.Contains(mounts, []byte("forebay-bench-")) {
-		t.Errorf("something stays mounted: %v", err)
+		t.Errorf("a FUSE mount was left behind: %v", err)
 	}
 }
 
-// TestStoreConsistency: a difference anywhere, a byte too many or too few is seen, and named with the file.
-func TestSame(t *testing.T) {
+// TestVerifyFile checks that wrong, extra and missing bytes are reported with the file's name.
+func TestVerifyFile(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456789"), 250_000) // more than two pieces
 	other := bytes.Clone(want)
 	other[len(other)-1]++
@@ -68,29 +73,31 @@ func TestSame(t *testing.T) {
 		content []byte
 		fails   string
 	}{
-		"equal": {want, ""}, "other": {other, "differs"}, "short": {want[:len(want)-1], "2499999 bytes of 2500000"}, "long": {append(bytes.Clone(want), 0), "differs"},
+		"equal": {want, ""}, "other": {other, "differs"}, "short": {want[:len(want)-1], "2499999 bytes of 2500000"},
+		"long":  {append(bytes.Clone(want), 0), "differs"},
 		"empty": {nil, "0 bytes"},
 	} {
 		path := filepath.Join(t.TempDir(), name)
 		if err := os.WriteFile(path, tt.content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		err := same(path, want)
-		if (err == nil) != (tt.fails == "") || err != nil && (!strings.Contains(err.Error(), tt.fails) || !strings.Contains(err.Error(), name)) {
+		err := verifyFile(path, want)
+		if (err == nil) != (tt.fails == "") ||
+			err != nil && (!strings.Contains(err.Error(), tt.fails) || !strings.Contains(err.Error(), name)) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := same(filepath.Join(t.TempDir(), "none"), want); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a file that is not there: %v", err)
+	if err := verifyFile(filepath.Join(t.TempDir(), "none"), want); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("missing file: %v", err)
 	}
 }
 
-// TestWrongAnswers: a target that does not hold the data set fails the measurement.
-func TestWrongAnswers(t *testing.T) {
-	small(t)
+// TestIncompleteDataSet checks that missing and truncated files fail the measurements.
+func TestIncompleteDataSet(t *testing.T) {
+	shrinkLargeFile(t)
 	b := &bench{cfg: Config{Files: 3, Rec: record.New("fuse", io.Discard)}}
 	dir := t.TempDir()
-	if err := b.originals(dir); err != nil {
+	if err := b.writeDataSet(dir); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.evict(Target{Dir: dir}); err != nil {
@@ -106,15 +113,15 @@ func TestWrongAnswers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := b.readSmall(filepath.Join(dir, "small")); err == nil {
-		t.Error("a missing file was read")
+		t.Error("readSmall succeeded with a missing file")
 	}
 	if _, _, err := b.readRandom(filepath.Join(dir, "large")); err == nil {
-		t.Error("a file that was cut was read at random places")
+		t.Error("readRandom succeeded on a truncated file")
 	}
 	if _, _, err := b.epoch(filepath.Join(dir, "small"), 0); err == nil {
-		t.Error("an epoch without one of the files was read")
+		t.Error("epoch succeeded with a missing file")
 	}
 	if _, _, err := b.list(filepath.Join(dir, "small")); err == nil {
-		t.Error("a missing file was listed")
+		t.Error("list succeeded with a missing file")
 	}
 }

@@ -9,11 +9,15 @@ import (
 	"slices"
 )
 
-// writes has each target write a sixteenth of the large file anew: in small pieces as logs and archives are, and in large ones as checkpoints.
+// writes measures writing a sixteenth of the large file to each target, in small pieces like a log
+// and in large pieces like a checkpoint.
 func (b *bench) writes(ctx context.Context, servers []server) error {
-	servers = append(slices.Clone(servers), server{name: "general with passthrough of writes", flags: []string{"--passthrough", "all"}})
+	servers = append(slices.Clone(servers),
+		server{name: "general with passthrough of writes", flags: []string{"--passthrough", "all"}})
 	for run := range b.cfg.Runs + 1 {
-		write := func(t Target) error { // the first is not counted: a new mount serves a moment before it knows that passthrough works
+		// The first write is a warm-up, because a new FUSE mount needs a moment to detect
+		// passthrough support.
+		write := func(t Target) error {
 			return errors.Join(b.write(t, 0, 2<<20), b.write(t, run, pieceBytes), b.write(t, run, 1<<20))
 		}
 		if err := write(b.native()); err != nil {
@@ -23,7 +27,7 @@ func (b *bench) writes(ctx context.Context, servers []server) error {
 			if s.once && run != 1 {
 				continue
 			}
-			if err := b.anew(ctx, s, write); err != nil {
+			if err := b.withNewMount(ctx, s, write); err != nil {
 				return err
 			}
 		}
@@ -31,10 +35,12 @@ func (b *bench) writes(ctx context.Context, servers []server) error {
 	return nil
 }
 
-// write has two rows, since our mounts do in close what a local disk leaves for later: they make the bytes safe.
+// write records one row without and one with the close, because Forebay makes the data durable in
+// close and a local disk does not.
 func (b *bench) write(t Target, run, piece int) error {
 	content := b.large[:len(b.large)/16]
-	path, name := filepath.Join(t.Dir, fmt.Sprintf("written-%d-%d", b.mounts, piece)), fmt.Sprintf("write in pieces of %d KiB", piece>>10)
+	path, name := filepath.Join(t.Dir, fmt.Sprintf("written-%d-%d", b.mounts, piece)),
+		fmt.Sprintf("write in pieces of %d KiB", piece>>10)
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
@@ -52,5 +58,5 @@ func (b *bench) write(t Target, run, piece int) error {
 		})
 		return ops, size, errors.Join(err, f.Close())
 	})
-	return errors.Join(err, same(path, content), os.Remove(path))
+	return errors.Join(err, verifyFile(path, content), os.Remove(path))
 }

@@ -5,24 +5,25 @@ import (
 	"math/rand/v2"
 )
 
-// Generators lists the traces that Generate makes.
+// Generators lists the traces that Generate supports.
 var Generators = []string{"zipf", "scans", "epochs", "olap"}
 
-// skew is the exponent of popularity, a little above 1 as in the traces of web and storage caches.
+// skew is the Zipf exponent, slightly above 1 as in web and storage cache traces.
 const skew = 1.05
 
-// Generate makes a trace of so many accesses (the epochs' one ends with a whole epoch), the same for the same seed:
+// Generate returns a deterministic synthetic trace with about the given number of accesses:
 //
-//   - zipf: objects of one size, a few of them popular.
-//   - scans: the same, and again and again a scan through as many objects that are never read again.
-//   - epochs: training: every epoch reads each of accesses/10 files once, shuffled anew.
-//   - olap: queries on tables of columns in partitions: each reads the tables' footers and some columns of the latest partitions; a report
-//     now and then reads one column of all. Sizes differ from 64 KiB to 16 MiB.
+//   - zipf: equally sized objects with Zipf popularity.
+//   - scans: zipf, interrupted by scans of objects that are never read again.
+//   - epochs: ten training epochs, each reading accesses/10 files in a new random order.
+//   - olap: queries on partitioned columnar tables. Each reads footers and a few columns of recent
+//     partitions, and an occasional report reads one column of all partitions. Sizes range from 64
+//     KiB to 16 MiB.
 //
-// They are made to tell policies apart, and none is a copy of somebody's load: for that there is Read.
+// These traces are designed to distinguish policies. Use Read for real workloads.
 func Generate(name string, accesses int, seed uint64) (*Trace, error) {
-	if accesses < 100 || accesses > MostAccesses {
-		return nil, fmt.Errorf("a trace of %d accesses: want 100 to %d", accesses, MostAccesses)
+	if accesses < 100 || accesses > MaxAccesses {
+		return nil, fmt.Errorf("trace of %d accesses: want 100 to %d", accesses, MaxAccesses)
 	}
 	b, r := newBuilder[int](name), rand.New(rand.NewPCG(seed, 17))
 	switch name {
@@ -30,7 +31,7 @@ func Generate(name string, accesses int, seed uint64) (*Trace, error) {
 		popular := rand.NewZipf(r, skew, 1, uint64(accesses/5))
 		for i := range accesses {
 			if name == "scans" && i%(accesses/20) < accesses/50 { // two fifths of the time
-				// Numbers below zero are the scans' alone, and each is used once.
+				// Scans use negative keys, each only once.
 				b.add(-1-i, 1)
 				continue
 			}
@@ -47,7 +48,7 @@ func Generate(name string, accesses int, seed uint64) (*Trace, error) {
 			query(b, r, accesses)
 		}
 	default:
-		return nil, fmt.Errorf("there is no trace %q: want zipf, scans, epochs or olap, or a file with --trace", name)
+		return nil, fmt.Errorf("unknown trace %q: want zipf, scans, epochs or olap, or a file with --trace", name)
 	}
 	return &b.trace, nil
 }
@@ -59,8 +60,8 @@ const (
 	footerSize = 64 << 10
 )
 
-// query reads from one table, the first ones more often. Partitions are one a day, and a day has accesses/400 accesses.
-// A trace ends with a whole query, and so can be a little longer than was asked for.
+// query appends one query on a table chosen with Zipf popularity. There is one partition per day,
+// and the trace spans 400 days.
 func query(b *builder[int], r *rand.Rand, accesses int) {
 	table := int(rand.NewZipf(r, 1.2, 1, tables-1).Uint64())
 	today := 30 + len(b.trace.Accesses)*400/accesses
@@ -69,7 +70,7 @@ func query(b *builder[int], r *rand.Rand, accesses int) {
 	if r.IntN(200) == 0 { // a report
 		days, chosen = today, 1
 	}
-	first := r.IntN(3) * r.IntN(columns) / 2 // the first columns are asked for most
+	first := r.IntN(3) * r.IntN(columns) / 2 // favors the first columns
 	for day := today; day > today-days; day-- {
 		part := (day*tables + table) * (columns + 1)
 		b.add(part, footerSize)

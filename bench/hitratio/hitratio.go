@@ -9,35 +9,31 @@ import (
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
-// Optimum is Belady's: it evicts what is wanted again last, which takes knowing the future. No policy finds more objects when all have
-// one size; when they differ it is a good bound and no strict one.
+// Optimum names Belady's algorithm, which evicts the object whose next access is furthest in the
+// future. It is optimal for equally sized objects, and an approximate bound otherwise.
 const Optimum = "optimum"
 
-// Result is what one policy found in one cache.
-//
-// The first access to an object is a miss in every cache: no ratio reaches 1.
+// Result holds one policy's hits at one cache size. First accesses always miss, so no ratio reaches
+// 1.
 type Result struct {
 	Trace      string  `json:"trace"`
 	Policy     string  `json:"policy"`
-	CacheShare float64 `json:"cache_share"` // of the size of all objects
-	CacheBytes int64   `json:"cache_bytes"`
+	CacheShare float64 `json:"cacheShare"` // fraction of the total size of all objects
+	CacheBytes int64   `json:"cacheBytes"`
 	Accesses   int     `json:"accesses"`
 	Hits       int     `json:"hits"`
-	HitRatio   float64 `json:"hit_ratio"`
-	BytesRatio float64 `json:"bytes_hit_ratio"` // bytes found, of those read
+	HitRatio   float64 `json:"hitRatio"`
+	BytesRatio float64 `json:"byteHitRatio"` // hit ratio weighted by size
 }
 
-// Measure runs a policy, one of eviction.Names or Optimum, over a trace with a cache of so many bytes. An object that is larger than the
-// cache is never kept.
-//
-// The policy is asked as by a worker: Touch for what is there, Add for what has come, Evict until there is room. It may
-// evict everything, as nothing is pinned or being written.
+// Measure replays a trace against a policy, which is one of eviction.Names or Optimum. It calls the
+// policy as a worker does, with nothing pinned. Objects larger than the cache are never admitted.
 func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 	var p eviction.Policy[int]
 	if policy == Optimum {
 		p = newBelady(t)
 	} else if p = eviction.New[int](policy); p == nil || policy == "" {
-		return Result{}, fmt.Errorf("there is no policy %q: want one of %v", policy, append(eviction.Names(), Optimum))
+		return Result{}, fmt.Errorf("unknown policy %q: want one of %v", policy, append(eviction.Names(), Optimum))
 	}
 	r := Result{Trace: t.Name, Policy: policy, CacheBytes: cacheBytes, Accesses: len(t.Accesses)}
 	cached, used, read, found := make([]bool, len(t.Bytes)), int64(0), 0.0, 0.0
@@ -59,7 +55,8 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 		for used+bytes > cacheBytes {
 			victim, ok := p.Evict(func(int) bool { return true })
 			if !ok || !cached[victim] {
-				return Result{}, fmt.Errorf("%s evicted object %d, %v, which was not cached: the policy is broken", policy, victim, ok)
+				return Result{}, fmt.Errorf("bug in policy %s: Evict returned (%d, %v), which is not a cached object",
+					policy, victim, ok)
 			}
 			cached[victim] = false
 			used -= t.Bytes[victim]
@@ -72,9 +69,8 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 	return r, nil
 }
 
-// Compare measures policies with caches of some shares of the size of all objects, in this order.
-//
-// A share of 1 has room for all objects, and shows the most that any policy can find.
+// Compare measures each policy at each cache size, given as a fraction of the total size of all
+// objects. The results are ordered by policy and then by size.
 func Compare(t *Trace, policies []string, shares []float64) ([]Result, error) {
 	var all []Result
 	total := t.Total()
@@ -91,20 +87,19 @@ func Compare(t *Trace, policies []string, shares []float64) ([]Result, error) {
 	return all, nil
 }
 
-// belady is the optimum as a policy. Its owner sets now before each call.
-//
-// Old entries stay in order until they come to its top, so that it holds one for each access at most.
+// belady implements Belady's algorithm as an eviction.Policy. The caller sets now to the current
+// access's index before each call.
 type belady struct {
-	next   []int // of each access: the next one to the same object, or never
+	next   []int // for each access, the index of the next one to the same object, or never
 	now    int
-	cached map[int]int // to the object's next access
-	order  beladyHeap  // has an entry for each cached object, and old ones whose next access is past
+	cached map[int]int // maps cached objects to their next access
+	order  beladyHeap  // one entry per cached object, plus stale entries
 }
 
-// never is later than every access.
+// never is an index after every access.
 const never = math.MaxInt
 
-// newBelady reads the trace from its end, so that each access knows when its key is wanted next.
+// newBelady precomputes the next access for every access in the trace.
 func newBelady(t *Trace) *belady {
 	b := &belady{next: make([]int, len(t.Accesses)), cached: map[int]int{}}
 	after := slices.Repeat([]int{never}, len(t.Bytes))
@@ -114,21 +109,21 @@ func newBelady(t *Trace) *belady {
 	return b
 }
 
-func (b *belady) note(key int) {
+func (b *belady) recordAccess(key int) {
 	b.cached[key] = b.next[b.now]
-	heap.Push(&b.order, wanted{key, b.next[b.now]})
+	heap.Push(&b.order, nextAccess{key, b.next[b.now]})
 }
 
-func (b *belady) Add(key int, _ int64) { b.note(key) }
-func (b *belady) Touch(key int)        { b.note(key) }
+func (b *belady) Add(key int, _ int64) { b.recordAccess(key) }
+func (b *belady) Touch(key int)        { b.recordAccess(key) }
 func (b *belady) Remove(key int)       { delete(b.cached, key) }
 func (b *belady) Len() int             { return len(b.cached) }
 
-// Evict gives up the key that is wanted latest. The heap has an entry for each time that a key was touched, of which only the last one counts: the others are
-// passed over here, which is cheaper than to look for them each time.
+// Evict removes the object whose next access is latest. It skips stale heap entries, which is
+// cheaper than removing them on each access.
 func (b *belady) Evict(func(int) bool) (int, bool) {
 	for len(b.order) > 0 {
-		last := heap.Pop(&b.order).(wanted)
+		last := heap.Pop(&b.order).(nextAccess)
 		if at, ok := b.cached[last.key]; ok && at == last.at {
 			delete(b.cached, last.key)
 			return last.key, true
@@ -137,18 +132,18 @@ func (b *belady) Evict(func(int) bool) (int, bool) {
 	return 0, false
 }
 
-// wanted is an object and its next access.
-type wanted struct{ key, at int }
+// nextAccess is an object and the index of its next access.
+type nextAccess struct{ key, at int }
 
-// beladyHeap has what is wanted last on top; of what is never wanted again, the first object.
-type beladyHeap []wanted
+// beladyHeap is a max-heap by next access, with ties broken by the lowest key.
+type beladyHeap []nextAccess
 
 func (h beladyHeap) Len() int { return len(h) }
 func (h beladyHeap) Less(i, j int) bool {
 	return h[i].at > h[j].at || h[i].at == h[j].at && h[i].key < h[j].key
 }
 func (h beladyHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *beladyHeap) Push(x any)   { *h = append(*h, x.(wanted)) }
+func (h *beladyHeap) Push(x any)   { *h = append(*h, x.(nextAccess)) }
 func (h *beladyHeap) Pop() any {
 	last := (*h)[len(*h)-1]
 	*h = (*h)[:len(*h)-1]

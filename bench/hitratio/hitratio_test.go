@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
-// TestByHand: hits of short traces, worked out on paper with the rules of each paper. The first trace is the one on which Belady showed
-// that a FIFO may find less with a larger cache.
+// TestByHand checks hit counts that were worked out by hand from each policy's paper. The first
+// trace is the one from Belady's anomaly.
 func TestByHand(t *testing.T) {
 	for _, test := range []struct {
 		accesses string
@@ -20,10 +20,12 @@ func TestByHand(t *testing.T) {
 	}{
 		{"1 2 3 4 1 2 5 1 2 3 4 5", 3, map[string]int{"lru": 2, "sieve": 2, "s3-fifo": 2, Optimum: 5}},
 		{"1 2 3 4 1 2 5 1 2 3 4 5", 4, map[string]int{"lru": 4, Optimum: 6}},
-		// a is used twice, then a scan passes. Once again is not enough for S3-FIFO, which takes that for a part of the same visit.
-		{"a a b c d e a", 3, map[string]int{"lru": 1, "s3-fifo": 1, "sieve": 2, "w-tinylfu": 2, "epoch": 2, Optimum: 2}},
-		{"a a a b c d e a", 3, map[string]int{"lru": 2, "s3-fifo": 3, "sieve": 3, "w-tinylfu": 3, "epoch": 3, Optimum: 3}},
-		// three epochs in one order, which an LRU never finds anything of
+		// a is used twice before a scan. S3-FIFO needs a third access to keep it.
+		{"a a b c d e a", 3,
+			map[string]int{"lru": 1, "s3-fifo": 1, "sieve": 2, "w-tinylfu": 2, "epoch": 2, Optimum: 2}},
+		{"a a a b c d e a", 3,
+			map[string]int{"lru": 2, "s3-fifo": 3, "sieve": 3, "w-tinylfu": 3, "epoch": 3, Optimum: 3}},
+		// three epochs in the same order, on which LRU never hits
 		{"1 2 3 4 1 2 3 4 1 2 3 4", 2, map[string]int{"lru": 0, "epoch": 3, Optimum: 3}},
 		{"1 1 1", 0, map[string]int{"lru": 0, Optimum: 0}}, // larger than the cache
 	} {
@@ -33,21 +35,22 @@ func TestByHand(t *testing.T) {
 		}
 		for policy, want := range test.want {
 			r, err := Measure(trace, policy, test.cache)
-			if err != nil || r.Hits != want || r.HitRatio != float64(want)/float64(len(trace.Accesses)) || r.BytesRatio != r.HitRatio {
+			if err != nil || r.Hits != want || r.HitRatio != float64(want)/float64(len(trace.Accesses)) ||
+				r.BytesRatio != r.HitRatio {
 				t.Errorf("%s, %s with %d: %+v, %v; want %d hits", test.accesses, policy, test.cache, r, err, want)
 			}
 		}
 	}
 }
 
-// optimumByForce is the most hits that any choice of victims finds, by trying all.
-func optimumByForce(accesses []int32, cached map[int32]bool, room int) int {
+// optimumByForce returns the maximum number of hits by trying every choice of victims.
+func optimumByForce(accesses []int32, cached map[int32]bool, capacity int) int {
 	if len(accesses) == 0 {
 		return 0
 	}
 	first, rest := accesses[0], accesses[1:]
 	if cached[first] {
-		return 1 + optimumByForce(rest, cached, room)
+		return 1 + optimumByForce(rest, cached, capacity)
 	}
 	with := func(without int32) int {
 		next := map[int32]bool{first: true}
@@ -56,9 +59,9 @@ func optimumByForce(accesses []int32, cached map[int32]bool, room int) int {
 				next[key] = true
 			}
 		}
-		return optimumByForce(rest, next, room)
+		return optimumByForce(rest, next, capacity)
 	}
-	if len(cached) < room {
+	if len(cached) < capacity {
 		return with(-1)
 	}
 	best := 0
@@ -68,7 +71,8 @@ func optimumByForce(accesses []int32, cached map[int32]bool, room int) int {
 	return best
 }
 
-// TestOptimum: Belady's finds as much as the best of all choices, and no policy finds more.
+// TestOptimum checks that Belady's algorithm matches an exhaustive search, and that no policy
+// exceeds it.
 func TestOptimum(t *testing.T) {
 	r := rand.New(rand.NewPCG(4, 4))
 	for range 60 {
@@ -80,13 +84,13 @@ func TestOptimum(t *testing.T) {
 		for _, policy := range append(eviction.Names(), Optimum) {
 			got, err := Measure(trace, policy, 3)
 			if err != nil || got.Hits > want || policy == Optimum && got.Hits != want {
-				t.Errorf("%v: %s has %d hits, %v; the most are %d", trace.Accesses, policy, got.Hits, err, want)
+				t.Errorf("%v: %s has %d hits, %v; the optimum is %d", trace.Accesses, policy, got.Hits, err, want)
 			}
 		}
 	}
 }
 
-// TestGenerated: on each made trace the policies do what they are for, the optimum is above them, and the same seed gives the same.
+// TestGenerated checks that synthetic traces are deterministic and rank the policies as expected.
 func TestGenerated(t *testing.T) {
 	ratios := map[string]float64{}
 	for _, name := range Generators {
@@ -95,10 +99,10 @@ func TestGenerated(t *testing.T) {
 			t.Fatal(err)
 		}
 		if again, _ := Generate(name, 40_000, 3); !reflect.DeepEqual(trace, again) {
-			t.Errorf("%s: two traces of one seed differ", name)
+			t.Errorf("%s: the same seed produced two different traces", name)
 		}
 		if other, _ := Generate(name, 40_000, 4); reflect.DeepEqual(trace, other) {
-			t.Errorf("%s: two seeds have one trace", name)
+			t.Errorf("%s: two different seeds produced the same trace", name)
 		}
 		results, err := Compare(trace, append(eviction.Names(), Optimum), []float64{.1, 1})
 		if err != nil {
@@ -115,7 +119,8 @@ func TestGenerated(t *testing.T) {
 	}
 	for _, order := range []string{
 		"zipf lru < zipf sieve", "zipf lru < zipf s3-fifo", "zipf lru < zipf w-tinylfu", "zipf s3-fifo < zipf optimum",
-		"scans lru < scans s3-fifo", "scans lru < scans sieve", "epochs lru < epochs s3-fifo", "epochs w-tinylfu < epochs epoch",
+		"scans lru < scans s3-fifo", "scans lru < scans sieve", "epochs lru < epochs s3-fifo",
+		"epochs w-tinylfu < epochs epoch",
 		"epochs epoch < epochs optimum", "olap lru < olap optimum",
 	} {
 		less, more, _ := strings.Cut(order, " < ")
@@ -123,12 +128,13 @@ func TestGenerated(t *testing.T) {
 			t.Errorf("not %s: %.4f and %.4f", order, ratios[less], ratios[more])
 		}
 	}
-	if got := ratios["epochs epoch"]; got < .08 { // nine of ten epochs can find a tenth
-		t.Errorf("epoch finds %.4f, want nearly .09", got)
+	if got := ratios["epochs epoch"]; got < .08 {
+		// At best, a tenth of the accesses hit in nine of ten epochs.
+		t.Errorf("the epoch policy's hit ratio is %.4f, want nearly .09", got)
 	}
 }
 
-// TestEpochsOfAnotherSet: a cache that is full of one data set learns the next one within its first epochs.
+// TestEpochsOfAnotherSet checks that the epoch policy adapts to a new data set within a few epochs.
 func TestEpochsOfAnotherSet(t *testing.T) {
 	b, r := newBuilder[int]("two sets"), rand.New(rand.NewPCG(1, 1))
 	for epoch := range 12 {
@@ -144,11 +150,11 @@ func TestEpochsOfAnotherSet(t *testing.T) {
 	}
 	both, err := Measure(&b.trace, "epoch", 300)
 	if second := both.Hits - first.Hits; err != nil || second < 900 || first.Hits < 1300 {
-		t.Errorf("%d hits of the first set and %d of the second, %v; 1500 can be had of each", first.Hits, second, err)
+		t.Errorf("%d hits on the first set and %d on the second, %v; the optimum is 1500 each", first.Hits, second, err)
 	}
 }
 
-// TestRead: what a trace file may hold, and what each mistake is told as.
+// TestRead checks valid trace files and the errors for invalid ones.
 func TestRead(t *testing.T) {
 	for _, test := range []struct {
 		text     string
@@ -174,26 +180,29 @@ func TestRead(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || !reflect.DeepEqual(trace.Accesses, test.accesses) || !reflect.DeepEqual(trace.Bytes, test.bytes) {
+		if err != nil || !reflect.DeepEqual(trace.Accesses, test.accesses) ||
+			!reflect.DeepEqual(trace.Bytes, test.bytes) {
 			t.Errorf("%q: %+v, %v", test.text, trace, err)
 		}
 	}
 }
 
-// TestInvalidCommandLines: names that do not exist and sizes that show nothing are errors that say what there is.
-func TestMistakes(t *testing.T) {
+// TestInvalidArguments checks that unknown names and invalid lengths are rejected with the valid
+// values.
+func TestInvalidArguments(t *testing.T) {
 	trace := &Trace{Accesses: []int32{0}, Bytes: []int64{1}}
 	for _, policy := range []string{"", "LRU", "fifo"} {
-		if _, err := Compare(trace, []string{policy}, []float64{1}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", policy)) || !strings.Contains(err.Error(), "sieve") {
+		if _, err := Compare(trace, []string{policy}, []float64{1}); err == nil ||
+			!strings.Contains(err.Error(), fmt.Sprintf("%q", policy)) || !strings.Contains(err.Error(), "sieve") {
 			t.Errorf("%q: %v", policy, err)
 		}
 	}
 	if _, err := Generate("random", 1000, 1); err == nil || !strings.Contains(err.Error(), "olap") {
 		t.Error(err)
 	}
-	for _, accesses := range []int{-1, 0, 99, MostAccesses + 1} {
+	for _, accesses := range []int{-1, 0, 99, MaxAccesses + 1} {
 		if _, err := Generate("zipf", accesses, 1); err == nil {
-			t.Errorf("a trace of %d accesses", accesses)
+			t.Errorf("a trace of %d accesses was accepted", accesses)
 		}
 	}
 }

@@ -1,9 +1,6 @@
-// Package hitratio runs the workers' eviction policies over traces of accesses, made or read from a file, and counts what they find in
-// caches of several sizes. It owns the traces and the counting; the policies are those of system/worker/eviction, unchanged, so that what
-// is seen here is what a worker would do with its blocks. The research command calls it.
-//
-// A miss evicts until the object has room and keeps it, always, as a worker does. An access is to a whole object: what a worker reads in
-// parts is one access here.
+// Package hitratio measures the hit ratios of the workers' eviction policies
+// (system/worker/eviction) on synthetic or recorded access traces. As on a worker, a miss always
+// admits the object, evicting others as needed. Each access covers a whole object.
 package hitratio
 
 import (
@@ -15,14 +12,14 @@ import (
 	"strings"
 )
 
-// Trace is accesses in their order. Objects are numbered from 0 by their first access.
+// Trace is a sequence of accesses. Objects are numbered from 0 in order of first access.
 type Trace struct {
 	Name     string
 	Accesses []int32
-	Bytes    []int64 // of each object
+	Bytes    []int64 // size of each object
 }
 
-// Total is the size of all objects: a cache that large misses each of them once.
+// Total returns the total size of all objects.
 func (t *Trace) Total() (bytes int64) {
 	for _, b := range t.Bytes {
 		bytes += b
@@ -30,7 +27,7 @@ func (t *Trace) Total() (bytes int64) {
 	return bytes
 }
 
-// builder numbers objects by their first access.
+// builder builds a Trace, assigning numbers to keys.
 type builder[K comparable] struct {
 	trace Trace
 	ids   map[K]int32
@@ -40,9 +37,7 @@ func newBuilder[K comparable](name string) *builder[K] {
 	return &builder[K]{trace: Trace{Name: name}, ids: map[K]int32{}}
 }
 
-// add is one access. An object keeps the size of its first one.
-//
-// Sizes that change would be writes, and those are not measured here.
+// add appends an access. An object keeps the size of its first access.
 func (b *builder[K]) add(key K, bytes int64) {
 	id, ok := b.ids[key]
 	if !ok {
@@ -53,12 +48,12 @@ func (b *builder[K]) add(key K, bytes int64) {
 	b.trace.Accesses = append(b.trace.Accesses, id)
 }
 
-// MostAccesses bounds a trace, which is held in memory: 4 bytes an access and some tens for each object.
-const MostAccesses = 200_000_000
+// MaxAccesses limits the length of a trace, which takes 4 bytes of memory per access.
+const MaxAccesses = 200_000_000
 
-// Read reads a trace: a line for each access, its object's name and, after a comma, its size in bytes. Without sizes each object
-// counts 1. An object keeps the size of its first access. A first line "key,bytes", empty lines and lines that begin with # are passed
-// over; a name with a comma stands in quotes, as in CSV. Errors name the line.
+// Read parses a CSV trace with one access per line: the object's name and optionally its size in
+// bytes, which defaults to 1. An object keeps the size of its first access. A "key,bytes" header,
+// empty lines and lines that start with # are ignored.
 func Read(name string, r io.Reader) (*Trace, error) {
 	rows := csv.NewReader(r)
 	rows.Comment, rows.FieldsPerRecord, rows.ReuseRecord = '#', -1, true
@@ -80,10 +75,12 @@ func Read(name string, r io.Reader) (*Trace, error) {
 			bytes, err = strconv.ParseInt(strings.TrimSpace(row[1]), 10, 64)
 		}
 		if len(row) > 2 || err != nil || bytes < 1 || bytes > 1<<50 {
-			return nil, fmt.Errorf("trace %s, line %d: %q: want KEY or KEY,BYTES with at least 1 byte", name, line, strings.Join(row, ","))
+			return nil, fmt.Errorf("trace %s, line %d: %q: want KEY or KEY,BYTES with at least 1 byte",
+				name, line, strings.Join(row, ","))
 		}
-		if len(b.trace.Accesses) == MostAccesses {
-			return nil, fmt.Errorf("trace %s, line %d: more than %d accesses: cut it, or take every n-th key", name, line, MostAccesses)
+		if len(b.trace.Accesses) == MaxAccesses {
+			return nil, fmt.Errorf("trace %s, line %d: more than %d accesses: truncate the trace or sample its keys",
+				name, line, MaxAccesses)
 		}
 		b.add(strings.Clone(row[0]), bytes)
 	}

@@ -10,31 +10,32 @@ import (
 	"sync/atomic"
 )
 
-// content is what the files hold: pieces of the same random bytes, from a place that is each piece's own. So no two files are alike, and a
-// gigabyte of them costs next to nothing to make or to compare.
+// content generates file contents as slices of one random pool, at offsets that depend on the file.
+// This makes files distinct and very cheap to generate and verify.
 type content struct{ pool []byte }
 
 const (
-	// Files are made and compared by pieces, each of which begins at one of so many places of the pool.
+	// Files consist of pieces of pieceBytes, each starting at one of numOffsets offsets in the
+	// pool.
 	pieceBytes = 1 << 20
-	places     = 1 << 24
+	numOffsets = 1 << 24
 )
 
-// newContent has the same bytes in every run, which no layer can compress.
+// newContent returns a deterministic, incompressible pool.
 func newContent() *content {
-	c := &content{pool: make([]byte, places+pieceBytes)}
-	_, _ = rand.NewChaCha8([32]byte{7}).Read(c.pool) // it cannot fail
+	c := &content{pool: make([]byte, numOffsets+pieceBytes)}
+	_, _ = rand.NewChaCha8([32]byte{7}).Read(c.pool) // cannot fail
 	return c
 }
 
-// piece is part k of a set's file i. Both factors are odd, so that neighbours never begin at the same place.
-// The last piece of a file is as short as the file needs. Callers only read it: all files share the pool.
+// piece returns piece k of file i in a set. The caller must not modify it. Both multipliers are
+// odd, so neighboring files and pieces never share an offset.
 func (c *content) piece(s Set, i, k int) []byte {
-	at := (i*2654435761 + k*40503 + len(s.Name)) % places
+	at := (i*2654435761 + k*40503 + len(s.Name)) % numOffsets
 	return c.pool[at : at+int(min(pieceBytes, s.Bytes-int64(k)*pieceBytes))]
 }
 
-// reader reads a whole file.
+// reader returns a reader for a whole file.
 func (c *content) reader(s Set, i int) io.Reader {
 	var parts []io.Reader
 	for k := 0; int64(k)*pieceBytes < s.Bytes; k++ {
@@ -43,40 +44,39 @@ func (c *content) reader(s Set, i int) io.Reader {
 	return io.MultiReader(parts...)
 }
 
-// rooms are buffers to read into.
-var rooms = sync.Pool{New: func() any { room := make([]byte, pieceBytes); return &room }}
+// buffers holds read buffers.
+var buffers = sync.Pool{New: func() any { buf := make([]byte, pieceBytes); return &buf }}
 
-// same compares what r has with what a file must hold, up to its end.
-// r must end where the file does: one byte too many is as wrong as one too few. r is not closed here.
-func (c *content) same(s Set, i int, r io.Reader) error {
-	room := rooms.Get().(*[]byte)
-	defer rooms.Put(room)
+// verify checks that r has exactly the contents of file i. It does not close r.
+func (c *content) verify(s Set, i int, r io.Reader) error {
+	buf := buffers.Get().(*[]byte)
+	defer buffers.Put(buf)
 	for k := 0; int64(k)*pieceBytes < s.Bytes; k++ {
 		want := c.piece(s, i, k)
-		got := (*room)[:len(want)]
+		got := (*buf)[:len(want)]
 		if n, err := io.ReadFull(r, got); err != nil {
-			return fmt.Errorf("%s ends behind byte %d of %d: %w", s.name(i), int64(k)*pieceBytes+int64(n), s.Bytes, err)
+			return fmt.Errorf("%s ends after byte %d of %d: %w", s.name(i), int64(k)*pieceBytes+int64(n), s.Bytes, err)
 		}
 		if !bytes.Equal(got, want) {
-			return fmt.Errorf("%s differs from the original behind byte %d", s.name(i), int64(k)*pieceBytes)
+			return fmt.Errorf("%s differs from the original after byte %d", s.name(i), int64(k)*pieceBytes)
 		}
 	}
-	if n, err := io.ReadFull(r, (*room)[:1]); n != 0 || !errors.Is(err, io.EOF) {
+	if n, err := io.ReadFull(r, (*buf)[:1]); n != 0 || !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%s has more than %d bytes, or cannot be read to its end: %w", s.name(i), s.Bytes, err)
 	}
 	return nil
 }
 
-// each calls one for 0 to n-1, threads at a time, until one fails.
-// What is under way when one fails is finished, and its errors are told as well.
-func each(n int, one func(i int) error) error {
+// each calls fn for 0 to n-1 on several goroutines. After an error it starts no more calls, and
+// returns the errors of all calls in flight.
+func each(n int, fn func(i int) error) error {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	errs := make([]error, threads)
 	for t := range threads {
 		wg.Go(func() {
 			for i := int(next.Add(1) - 1); i < n; i = int(next.Add(1) - 1) {
-				if errs[t] = one(i); errs[t] != nil {
+				if errs[t] = fn(i); errs[t] != nil {
 					next.Store(int64(n))
 				}
 			}

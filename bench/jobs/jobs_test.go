@@ -16,7 +16,8 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// fakeRclone copies from the S3 server's folder, which lies beside its target: the shape of a run without a minute of building.
+// fakeRclone returns a script that copies directly from the S3 server's directory and then runs the
+// command after.
 func fakeRclone(t *testing.T, after string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "rclone")
@@ -29,7 +30,7 @@ mkdir -p "$2" && cp -r "$(dirname "$(dirname "$2")")/buckets/${1#bench:}/." "$2"
 	return path
 }
 
-// TestLoad: both sides load all files of both sets in each run, and what they have is compared.
+// TestLoad checks that both sides load and verify both sets.
 func TestLoad(t *testing.T) {
 	cfg := loadConfig(t)
 	cfg.Binary, cfg.Rclone = nodetest.Binary(t), fakeRclone(t, "true")
@@ -39,19 +40,22 @@ func TestLoad(t *testing.T) {
 	for _, side := range []string{"forebay", "rclone"} {
 		for _, s := range cfg.Sets {
 			row, ok := cfg.Rec.Median(s.row(side, 1).Name)
-			if !ok || row.Ops != int64(s.Files) || row.Bytes != int64(s.Files)*s.Bytes || row.Wall <= 0 || row.ClientCPU <= 0 {
+			if !ok || row.Ops != int64(s.Files) || row.Bytes != int64(s.Files)*s.Bytes || row.Wall <= 0 ||
+				row.ClientCPU <= 0 {
 				t.Errorf("%s of %s: %+v", side, s.Name, row)
 			}
 		}
 	}
 }
 
-// TestLoadFails: what rclone cannot do, or does wrongly, ends the measurement.
+// TestLoadFails checks that an rclone failure or a wrong copy fails the measurement.
 func TestLoadFails(t *testing.T) {
-	for after, want := range map[string]string{`echo x >>"$2/0000/0000001"`: "0000001 has more than", "echo no more room && false": "no more room"} {
+	for after, want := range map[string]string{
+		`echo x >>"$2/0000/0000001"`: "0000001 has more than", "echo no more room && false": "no more room",
+	} {
 		cfg := loadConfig(t)
 		cfg.Rclone = fakeRclone(t, after)
-		b := &loading{cfg: cfg, dir: t.TempDir(), data: newContent()}
+		b := &loadBench{cfg: cfg, dir: t.TempDir(), data: newContent()}
 		if err := b.fill(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -61,17 +65,20 @@ func TestLoadFails(t *testing.T) {
 	}
 }
 
-// loadConfig is a small load, without programs of either side.
+// loadConfig returns a small configuration without Binary or Rclone.
 func loadConfig(t *testing.T) LoadConfig {
 	t.Helper()
 	gateway := s3server.Find()
 	if gateway == "" {
 		t.Skip("versitygw was not found: 'make versitygw' installs it in .bin")
 	}
-	return LoadConfig{VersityGW: gateway, Runs: 1, Workers: 2, Sets: []Set{{"small", 30, 3000}, {"large", 2, 3<<20 + 5}}, Rec: record.New("jobs-load", io.Discard)}
+	return LoadConfig{
+		VersityGW: gateway, Runs: 1, Workers: 2, Sets: []Set{{"small", 30, 3000}, {"large", 2, 3<<20 + 5}},
+		Rec: record.New("jobs-load", io.Discard),
+	}
 }
 
-// TestContent: files differ from each other, and any difference from the original is seen.
+// TestContent checks that files are distinct and that any difference is detected.
 func TestContent(t *testing.T) {
 	c := newContent()
 	s := Set{"s", 10, 2*pieceBytes + 10}
@@ -86,10 +93,11 @@ func TestContent(t *testing.T) {
 		content []byte
 		fails   string
 	}{
-		"same": {3, want, ""}, "another file's": {4, want, "differs"}, "last byte": {3, other, "differs"}, "short": {3, want[:len(want)-1], "ends behind"},
-		"long": {3, append(bytes.Clone(want), 0), "has more"}, "empty": {3, nil, "ends behind byte 0"},
+		"same": {3, want, ""}, "another file's": {4, want, "differs"}, "last byte": {3, other, "differs"},
+		"short": {3, want[:len(want)-1], "ends after"},
+		"long":  {3, append(bytes.Clone(want), 0), "has more"}, "empty": {3, nil, "ends after byte 0"},
 	} {
-		err := c.same(s, tt.file, bytes.NewReader(tt.content))
+		err := c.verify(s, tt.file, bytes.NewReader(tt.content))
 		if (err == nil) != (tt.fails == "") || err != nil && !strings.Contains(err.Error(), tt.fails) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -99,13 +107,13 @@ func TestContent(t *testing.T) {
 	for i := range small.Files {
 		text := string(c.piece(small, i, 0))
 		if before, twice := seen[text]; twice {
-			t.Fatalf("files %d and %d are alike", before, i)
+			t.Fatalf("files %d and %d are identical", before, i)
 		}
 		seen[text] = i
 	}
 }
 
-// TestEach: everything is done once; an error ends it and is told.
+// TestEach checks that each index is processed once and that an error stops the work.
 func TestEach(t *testing.T) {
 	var mu sync.Mutex
 	done := map[int]int{}
@@ -115,7 +123,10 @@ func TestEach(t *testing.T) {
 	}
 	broken := errors.New("broken")
 	clear(done)
-	if err := each(100_000, func(i int) error { note(i); return broken }); !errors.Is(err, broken) || len(done) > threads {
+	if err := each(100_000, func(i int) error {
+		note(i)
+		return broken
+	}); !errors.Is(err, broken) || len(done) > threads {
 		t.Errorf("%d done after the first error, %v", len(done), err)
 	}
 	for i, n := range done {
@@ -125,7 +136,7 @@ func TestEach(t *testing.T) {
 	}
 }
 
-// TestSchedule: all tasks of all jobs come to their end, in stretches that add up.
+// TestSchedule checks that all tasks complete and that the segments add up.
 func TestSchedule(t *testing.T) {
 	rec := record.New("jobs-schedule", io.Discard)
 	tasks, jobs, err := Schedule(t.Context(), ScheduleConfig{Runs: 1, Tasks: 5000, Jobs: 300, Rec: rec})
@@ -140,19 +151,22 @@ func TestSchedule(t *testing.T) {
 	if tasks.Done[9] != 5000 || jobs.Done[9] != 300 {
 		t.Errorf("the last points are at %g tasks and %g jobs", tasks.Done[9], jobs.Done[9])
 	}
-	for name, ops := range map[string]int64{"1 job of 5000 tasks, up to 500": 500, "1 job of 5000 tasks, up to 5000": 500, "submit up to 300 jobs": 30, "1200 tasks of 300 jobs": 1200} {
+	for name, ops := range map[string]int64{
+		"1 job of 5000 tasks, up to 500": 500, "1 job of 5000 tasks, up to 5000": 500, "submit up to 300 jobs": 30,
+		"1200 tasks of 300 jobs": 1200,
+	} {
 		if row, ok := rec.Median(name); !ok || row.Ops != ops {
 			t.Errorf("%s: %+v", name, row)
 		}
 	}
-	if table := rec.Table(); strings.Count(table, "MB of heap behind each row") != 2 {
+	if table := rec.Table(); strings.Count(table, "heap MB after each row") != 2 {
 		t.Error(table)
 	}
 	d := newDriver(10)
 	if err := d.submit("a"); err != nil || !d.step() {
-		t.Fatal("no task was given", err)
+		t.Fatal("no task was leased", err)
 	}
-	if err := d.over(10); err == nil {
-		t.Error("a job that is not over passed for one that is")
+	if err := d.checkFinished(10); err == nil {
+		t.Error("checkFinished accepted an unfinished job")
 	}
 }

@@ -1,9 +1,9 @@
-// Package jobs measures the job service. Load compares a load of files from a real S3 server into the caches of a cluster with
-// `rclone copy` of the same files from the same server to the local disk. Schedule gives the scheduler alone more tasks and jobs than a
-// cluster should have.
+// Package jobs benchmarks the job service. Load compares a load job from a real S3 server with
+// `rclone copy` from the same server to the local disk. Schedule stresses the scheduler alone with
+// very many tasks and jobs.
 //
-// Both sides of Load begin with nothing: a cluster that has never seen the files, and an empty folder. What they have in the end is
-// compared byte by byte with what was put into the bucket, the cluster's with the S3 server gone, so that nothing can come from there.
+// Both sides of Load start empty, and their results are verified byte by byte. The cluster is
+// verified with the S3 server stopped, so the data must come from its cache.
 package jobs
 
 import (
@@ -35,54 +35,52 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// LoadConfig says what to load, and with what.
-// Runs and Workers are at least 1.
+// LoadConfig configures Load. Runs and Workers must be at least 1.
 type LoadConfig struct {
-	Binary    string // forebay
-	VersityGW string // the S3 server
-	Rclone    string // empty: the cluster is measured alone, and the notes say so
+	Binary    string // path of forebay
+	VersityGW string // path of the S3 server
+	Rclone    string // path of rclone; if empty, only the cluster is measured
 	Runs      int
 	Workers   int
 	Sets      []Set
-	Cold      bool // each run begins with the machine's caches dropped, which takes root
+	Cold      bool // drop the page cache before each run; needs root
 	Rec       *record.Recorder
 }
 
-// Set is some files of one size. Each is loaded by a job of its own.
-// One size for all, since what small files cost is operations and what large ones cost is bytes: a mixture would show
-// neither.
+// Set is a group of equally sized files, loaded by one job. Sizes are not mixed, so that per-file
+// and per-byte costs can be told apart.
 type Set struct {
-	Name  string // of its folder
+	Name  string // directory name
 	Files int
-	Bytes int64 // of each
+	Bytes int64 // size of each file
 }
 
 const (
 	bucket       = "data"
-	filesOfDir   = 1000
-	threads      = 16 // that fill the bucket and compare files
-	transfers    = 32 // of rclone at a time: the fastest of 4, 8, 16, 32 and 64 here
-	lookPause    = 50 * time.Millisecond
+	filesPerDir  = 1000
+	threads      = 16 // for filling the bucket and verifying files
+	transfers    = 32 // rclone's concurrency; the fastest of 4, 8, 16, 32 and 64 on the test machine
+	pollInterval = 50 * time.Millisecond
 	readyTimeout = 30 * time.Second
 
-	// From this size on the files of a run are removed as soon as it is over; see discard.
+	// Files of at least this size are removed right after each run. See discard.
 	discardedBytes = 1 << 20
 )
 
-// Load runs the comparison. An error ends it; the rows recorded by then are not to be used.
+// Load runs the comparison. After an error the recorded rows must be discarded.
 func Load(ctx context.Context, cfg LoadConfig) error {
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	b := &loading{cfg: cfg, dir: dir, data: newContent()}
+	b := &loadBench{cfg: cfg, dir: dir, data: newContent()}
 	if err := b.fill(ctx); err != nil {
 		return fmt.Errorf("fill the bucket: %w", err)
 	}
 	sides := []func(context.Context, int) error{b.byForebay, b.byRclone}
 	if cfg.Rclone == "" {
-		cfg.Rec.Note("rclone was not found: there is nothing to compare with. `make rclone` installs it")
+		cfg.Rec.Note("rclone was not found, so only the cluster was measured; `make rclone` installs it")
 		sides = sides[:1]
 	}
 	for run := range cfg.Runs {
@@ -91,31 +89,31 @@ func Load(ctx context.Context, cfg LoadConfig) error {
 				return err
 			}
 		}
-		slices.Reverse(sides) // neither is always the one that finds the machine warm
+		slices.Reverse(sides) // alternate which side goes first
 	}
-	cfg.Rec.Note("servers' CPU is that of all masters and workers, the client's that of rclone, or of this process, which only waits for the job; the S3 server's is in neither")
+	cfg.Rec.Note("server CPU covers all masters and workers; client CPU is rclone's, or that of this process while " +
+		"it waits for the job; the S3 server is in neither")
 	return nil
 }
 
-// loading is one comparison.
-// It has the bucket and the results of all runs below dir, which goes in the end. The S3 server is started anew for
-// each run, so that neither side finds it warmed up by the other.
-type loading struct {
+// loadBench is the state of one comparison. dir holds the bucket and the output of all runs. The S3
+// server is restarted for each run, so that one side does not warm it up for the other.
+type loadBench struct {
 	cfg  LoadConfig
 	dir  string
 	data *content
 }
 
-// serve starts the S3 server on the bucket that is there.
-func (b *loading) serve() (*s3server.Server, func(), error) {
+// serve starts the S3 server on the existing data.
+func (b *loadBench) serve() (*s3server.Server, func(), error) {
 	return s3server.Run(b.cfg.VersityGW, b.dir, s3server.KeepAlive)
 }
 
-// name is the path of a set's file i, below the bucket.
-func (s Set) name(i int) string { return fmt.Sprintf("%s/%04d/%07d", s.Name, i/filesOfDir, i) }
+// name returns the key of file i in the bucket.
+func (s Set) name(i int) string { return fmt.Sprintf("%s/%04d/%07d", s.Name, i/filesPerDir, i) }
 
-// fill puts all files into the bucket through the server, so that they have what it gives objects.
-func (b *loading) fill(ctx context.Context) error {
+// fill uploads all files through the S3 server, so that they get its object metadata.
+func (b *loadBench) fill(ctx context.Context) error {
 	server, stop, err := b.serve()
 	if err != nil {
 		return err
@@ -147,20 +145,19 @@ func (b *loading) fill(ctx context.Context) error {
 	})
 }
 
-// each does one thing with every file, several at a time. The first error ends it.
-func (b *loading) each(one func(s Set, i int) error) error {
+// each calls fn concurrently for every file of every set, and stops at the first error.
+func (b *loadBench) each(fn func(s Set, i int) error) error {
 	for _, s := range b.cfg.Sets {
-		if err := each(s.Files, func(i int) error { return one(s, i) }); err != nil {
+		if err := each(s.Files, func(i int) error { return fn(s, i) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// byForebay loads each set into a new cluster, and compares what its workers have when the server is gone.
-// Starting the cluster and the comparison are not in the figures. The mount never compares with the store by itself
-// (SyncInterval), so that the listing is the job's alone.
-func (b *loading) byForebay(ctx context.Context, run int) error {
+// byForebay loads each set into a new cluster, and verifies the files with the S3 server stopped.
+// Only the jobs are timed. Metadata sync is disabled, so only the job lists the bucket.
+func (b *loadBench) byForebay(ctx context.Context, run int) error {
 	server, stop, err := b.serve()
 	if err != nil {
 		return err
@@ -171,7 +168,9 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	c, err := testcluster.Start(testcluster.Config{Binary: b.cfg.Binary, Dir: dir, Masters: 1, Workers: b.cfg.Workers, Capacity: strconv.FormatInt(b.room(), 10)})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: b.cfg.Binary, Dir: dir, Masters: 1, Workers: b.cfg.Workers, Capacity: strconv.FormatInt(b.capacity(), 10),
+	})
 	if err != nil {
 		return err
 	}
@@ -186,19 +185,21 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 		return err
 	}
 	defer cl.Close()
-	if err := cl.Mount(ctx, client.Mount{Path: "/" + bucket, URI: "s3://" + bucket, Options: server.Options(), SyncInterval: -1}); err != nil {
+	if err := cl.Mount(ctx, client.Mount{
+		Path: "/" + bucket, URI: "s3://" + bucket, Options: server.Options(), SyncInterval: -1,
+	}); err != nil {
 		return err
 	}
 	for _, s := range b.cfg.Sets {
-		if err := b.level(server, s); err != nil {
+		if err := b.resetCaches(server, s); err != nil {
 			return err
 		}
 		row := s.row("forebay", run)
-		stored, used, own, began := testcluster.ProcessCPU(server.PID), c.CPU(""), testcluster.OwnCPU(), time.Now()
+		stored, used, own, start := testcluster.ProcessCPU(server.PID), c.CPU(""), testcluster.OwnCPU(), time.Now()
 		if err := b.load(ctx, cl, s); err != nil {
 			return err
 		}
-		row.Wall, row.ServerCPU, row.ClientCPU = time.Since(began), c.CPU("")-used, testcluster.OwnCPU()-own
+		row.Wall, row.ServerCPU, row.ClientCPU = time.Since(start), c.CPU("")-used, testcluster.OwnCPU()-own
 		b.cfg.Rec.Add(row)
 		b.noteServer(row, testcluster.ProcessCPU(server.PID)-stored)
 	}
@@ -208,19 +209,20 @@ func (b *loading) byForebay(ctx context.Context, run int) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(b.data.same(s, i, f), f.Close())
+		return errors.Join(b.data.verify(s, i, f), f.Close())
 	})
 }
 
-// level gives each run the same beginning. Nobody pays for writing out what came before. Large files are on the server's disk alone: they do not fit
-// into memory beside their copies, and how much of them is left there would depend on who ran last.
-func (b *loading) level(server *s3server.Server, s Set) error {
+// resetCaches gives each run the same starting state. It syncs earlier writes and drops large
+// source files from the page cache, where the amount left would depend on the previous run.
+func (b *loadBench) resetCaches(server *s3server.Server, s Set) error {
 	syscall.Sync()
 	if b.cfg.Cold {
 		return os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0)
 	}
 	for i := 0; i < s.Files && s.Bytes >= discardedBytes; i++ {
-		if f, err := os.Open(filepath.Join(server.Dir, bucket, s.name(i))); err == nil { // else the run fails, and says why
+		if f, err := os.Open(filepath.Join(server.Dir, bucket, s.name(i))); err == nil {
+			// A missing file fails the run later.
 			_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 			_ = f.Close()
 		}
@@ -228,10 +230,11 @@ func (b *loading) level(server *s3server.Server, s Set) error {
 	return nil
 }
 
-// discard frees the disk of large files. The small ones stay until the end: ext4 passes by inodes that were deleted in the last minutes, so
-// that whoever comes next would pay for the files of the one before.
+// discard removes the large files below dir. Small files stay until the end, because ext4 skips
+// recently deleted inodes when allocating, which would slow down the next run.
 func discard(dir string) {
-	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error { // what stays goes in the end
+	// Anything left is removed at the end.
+	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return nil
 		}
@@ -242,22 +245,21 @@ func discard(dir string) {
 	})
 }
 
-// room is what one worker's tier needs, should it get all files: each takes whole pages.
-func (b *loading) room() int64 {
-	room := int64(1 << 30)
+// capacity returns a tier size with which one worker could hold all files.
+func (b *loadBench) capacity() int64 {
+	capacity := int64(1 << 30)
 	for _, s := range b.cfg.Sets {
-		room += int64(s.Files) * (s.Bytes + 64<<10)
+		capacity += int64(s.Files) * (s.Bytes + 64<<10)
 	}
-	return room
+	return capacity
 }
 
-// load has one set loaded, and waits for it.
-// It asks every 50 ms, which is the error of the time that is measured. A job that says that it is done must also have
-// counted every file and byte: one that passed some over would be the fastest.
-func (b *loading) load(ctx context.Context, cl *client.Client, s Set) error {
+// load submits a load job for one set and polls until it finishes, which limits the timing's
+// precision to pollInterval. It verifies that the job counted every file and byte.
+func (b *loadBench) load(ctx context.Context, cl *client.Client, s Set) error {
 	j, err := cl.SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: []string{"/" + bucket + "/" + s.Name}})
 	for err == nil && j.Finished == 0 {
-		time.Sleep(lookPause)
+		time.Sleep(pollInterval)
 		if err = ctx.Err(); err == nil {
 			j, err = cl.Job(ctx, j.Id)
 		}
@@ -265,17 +267,19 @@ func (b *loading) load(ctx context.Context, cl *client.Client, s Set) error {
 	if err != nil {
 		return err
 	}
-	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != int64(s.Files) || j.Counts.Bytes != int64(s.Files)*s.Bytes {
-		return fmt.Errorf("the load of %s ended as %v with %d files of %d, %d bytes: %s %s", s.Name, j.State, j.Counts.Done, s.Files, j.Counts.Bytes,
+	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != int64(s.Files) ||
+		j.Counts.Bytes != int64(s.Files)*s.Bytes {
+		return fmt.Errorf("the load of %s ended as %v with %d files of %d, %d bytes: %s %s",
+			s.Name, j.State, j.Counts.Done, s.Files, j.Counts.Bytes,
 			j.Reason, strings.Join(j.Problems, "; "))
 	}
 	return nil
 }
 
-// byRclone copies each set to the local disk, and compares it.
-// Its configuration comes by the environment alone: one of the user's would change what is measured. The time has the
-// start of its process in it, which is small beside a copy. Should this process die, the kernel ends rclone, too.
-func (b *loading) byRclone(ctx context.Context, run int) error {
+// byRclone copies each set to the local disk and verifies it. rclone is configured only through the
+// environment, so that a user's configuration file has no effect. The time includes starting the
+// process.
+func (b *loadBench) byRclone(ctx context.Context, run int) error {
 	server, stop, err := b.serve()
 	if err != nil {
 		return err
@@ -284,20 +288,23 @@ func (b *loading) byRclone(ctx context.Context, run int) error {
 	to := filepath.Join(b.dir, fmt.Sprintf("rclone%d", run))
 	defer discard(to)
 	for _, s := range b.cfg.Sets {
-		if err := b.level(server, s); err != nil {
+		if err := b.resetCaches(server, s); err != nil {
 			return err
 		}
 		row := s.row("rclone", run)
-		cmd := exec.CommandContext(ctx, b.cfg.Rclone, "copy", "--config", "/dev/null", "--transfers", strconv.Itoa(transfers), "--checkers", strconv.Itoa(transfers),
+		cmd := exec.CommandContext(ctx, b.cfg.Rclone, "copy", "--config", "/dev/null", "--transfers",
+			strconv.Itoa(transfers), "--checkers", strconv.Itoa(transfers),
 			"bench:"+bucket+"/"+s.Name, filepath.Join(to, s.Name))
-		cmd.Env = append(os.Environ(), "RCLONE_CONFIG_BENCH_TYPE=s3", "RCLONE_CONFIG_BENCH_PROVIDER=Other", "RCLONE_CONFIG_BENCH_ENDPOINT=http://"+server.Address,
-			"RCLONE_CONFIG_BENCH_ACCESS_KEY_ID="+s3server.AccessKey, "RCLONE_CONFIG_BENCH_SECRET_ACCESS_KEY="+s3server.SecretKey)
+		cmd.Env = append(os.Environ(), "RCLONE_CONFIG_BENCH_TYPE=s3", "RCLONE_CONFIG_BENCH_PROVIDER=Other",
+			"RCLONE_CONFIG_BENCH_ENDPOINT=http://"+server.Address,
+			"RCLONE_CONFIG_BENCH_ACCESS_KEY_ID="+s3server.AccessKey,
+			"RCLONE_CONFIG_BENCH_SECRET_ACCESS_KEY="+s3server.SecretKey)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		stored, began := testcluster.ProcessCPU(server.PID), time.Now()
+		stored, start := testcluster.ProcessCPU(server.PID), time.Now()
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("rclone copy: %w: %s", err, out)
 		}
-		row.Wall, row.ClientCPU = time.Since(began), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()
+		row.Wall, row.ClientCPU = time.Since(start), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()
 		b.cfg.Rec.Add(row)
 		b.noteServer(row, testcluster.ProcessCPU(server.PID)-stored)
 	}
@@ -306,21 +313,25 @@ func (b *loading) byRclone(ctx context.Context, run int) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(b.data.same(s, i, f), f.Close())
+		return errors.Join(b.data.verify(s, i, f), f.Close())
 	})
 }
 
-// row is one run's, without what it took.
+// row returns the row for one run, without its timings.
 func (s Set) row(side string, run int) record.Row {
-	return record.Row{Name: fmt.Sprintf("%d files of %s, %s", s.Files, size(s.Bytes), side), Run: run, Ops: int64(s.Files), Bytes: int64(s.Files) * s.Bytes}
+	return record.Row{
+		Name: fmt.Sprintf("%d files of %s, %s", s.Files, size(s.Bytes), side), Run: run, Ops: int64(s.Files),
+		Bytes: int64(s.Files) * s.Bytes,
+	}
 }
 
-// noteServer keeps what the S3 server used: it shares the machine's cores with whom it serves. And how long the disk takes for what the run has left in
-// the machine's memory, which neither side waits for.
-func (b *loading) noteServer(row record.Row, cpu time.Duration) {
-	began := time.Now()
+// noteServer notes the S3 server's CPU time, and how long it takes to sync the dirty data that the
+// run left behind. Neither is part of the row.
+func (b *loadBench) noteServer(row record.Row, cpu time.Duration) {
+	start := time.Now()
 	syscall.Sync()
-	b.cfg.Rec.Note("S3 server during %s, run %d: %.1f CPU-s; the run took %.1f s, and a sync after it %.1f s", row.Name, row.Run, cpu.Seconds(), row.Wall.Seconds(), time.Since(began).Seconds())
+	b.cfg.Rec.Note("S3 server during %s, run %d: %.1f CPU-s; the run took %.1f s, and a sync after it %.1f s",
+		row.Name, row.Run, cpu.Seconds(), row.Wall.Seconds(), time.Since(start).Seconds())
 }
 
 func size(n int64) string {

@@ -15,32 +15,30 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// ScheduleConfig says how much the scheduler gets to do.
-// Tasks and Jobs are at least as many as there are stretches, or one of them would have nothing to do.
+// ScheduleConfig configures Schedule. Tasks and Jobs must each be at least 10, the number of
+// segments.
 type ScheduleConfig struct {
 	Runs  int
-	Tasks int // of the one large job
-	Jobs  int // queued at once, of a few tasks each
+	Tasks int // tasks in the large job
+	Jobs  int // small jobs queued at once
 	Rec   *record.Recorder
 }
 
-// Heap is what the process held behind each stretch of a run's work, after a collection.
+// Heap holds the live heap size after each segment of a run.
 type Heap struct {
-	Done, MB []float64 // tasks done, or jobs queued; and 10^6 bytes
+	Done, MB []float64 // tasks completed or jobs queued, and heap size in 10^6 bytes
 }
 
 const (
-	atOnce       = 64 // tasks that executors hold
-	usersOfQueue = 100
-	tasksOfJob   = 4 // of each queued job
-	stretches    = 10
+	maxLeased   = 64 // tasks leased at the same time
+	queueUsers  = 100
+	tasksPerJob = 4 // tasks in each queued job
+	segments    = 10
 )
 
-// Schedule measures what a task costs the scheduler from its listing to its end, with all records that it has logged, and what it
-// keeps in memory. It is a function of its calls, so one process without any disk shows it: in a master the journal comes on top.
-//
-// The rows are stretches of the same work. A cliff would show as a row that is slower than the first ones. tasks and jobs are the last run's
-// memory while the large job was done, and while jobs were queued.
+// Schedule measures the scheduler's CPU time per task and its memory, in this process and without a
+// journal. Each row covers an equal segment of the work, so any slowdown over time is visible.
+// tasks and jobs are the last run's heap sizes during the large job and while jobs were queued.
 func Schedule(ctx context.Context, cfg ScheduleConfig) (tasks, jobs Heap, err error) {
 	for run := range cfg.Runs {
 		if tasks, err = cfg.large(ctx, run+1); err != nil {
@@ -53,43 +51,43 @@ func Schedule(ctx context.Context, cfg ScheduleConfig) (tasks, jobs Heap, err er
 	return tasks, jobs, nil
 }
 
-// large takes one job through all of its tasks.
-// That few tasks are open at a time is part of the result: the scheduler lists a job as it goes, and its memory must
-// not grow with the job.
+// large runs one job with many tasks. It also notes how many tasks were open at once, because the
+// scheduler lists a job incrementally and its memory must not grow with the job.
 func (cfg ScheduleConfig) large(ctx context.Context, run int) (Heap, error) {
 	d := newDriver(cfg.Tasks)
 	if err := d.submit("root"); err != nil {
 		return Heap{}, err
 	}
-	done, most := 0, 0
-	for i := range stretches {
-		until := cfg.Tasks * (i + 1) / stretches
-		err := cfg.measure(ctx, fmt.Sprintf("1 job of %d tasks, up to %d", cfg.Tasks, until), run, until, d, func() int {
-			before := done
-			for done < until && d.step() {
-				done++
-				most = max(most, d.s.Stats().Open)
-			}
-			return done - before
-		})
+	done, maxOpen := 0, 0
+	for i := range segments {
+		until := cfg.Tasks * (i + 1) / segments
+		err := cfg.measure(ctx, fmt.Sprintf("1 job of %d tasks, up to %d", cfg.Tasks, until), run,
+			until, d, func() int {
+				before := done
+				for done < until && d.step() {
+					done++
+					maxOpen = max(maxOpen, d.s.Stats().Open)
+				}
+				return done - before
+			})
 		if err != nil {
 			return Heap{}, err
 		}
 	}
-	cfg.Rec.Note("1 job of %d tasks, run %d: %d were open at most; MB of heap behind each row: %s", cfg.Tasks, run, most, d.heap)
-	return d.heap, d.over(cfg.Tasks)
+	cfg.Rec.Note("1 job of %d tasks, run %d: at most %d open tasks; heap MB after each row: %s",
+		cfg.Tasks, run, maxOpen, d.heap)
+	return d.heap, d.checkFinished(cfg.Tasks)
 }
 
-// queued has many jobs wait at once, and then takes them all to their ends.
-// The jobs are those of many users, between whom the scheduler takes turns.
+// queued submits many jobs from many users and then runs them all to completion.
 func (cfg ScheduleConfig) queued(ctx context.Context, run int) (Heap, error) {
-	d := newDriver(tasksOfJob)
+	d := newDriver(tasksPerJob)
 	var failed error
-	for i := range stretches {
-		from, until := cfg.Jobs*i/stretches, cfg.Jobs*(i+1)/stretches
+	for i := range segments {
+		from, until := cfg.Jobs*i/segments, cfg.Jobs*(i+1)/segments
 		err := cfg.measure(ctx, fmt.Sprintf("submit up to %d jobs", until), run, until, d, func() int {
 			for n := from; n < until && failed == nil; n++ {
-				failed = d.submit(fmt.Sprintf("user%d", n%usersOfQueue))
+				failed = d.submit(fmt.Sprintf("user%d", n%queueUsers))
 			}
 			return until - from
 		})
@@ -97,7 +95,7 @@ func (cfg ScheduleConfig) queued(ctx context.Context, run int) (Heap, error) {
 			return Heap{}, err
 		}
 	}
-	queued, tasks := d.heap, cfg.Jobs*tasksOfJob
+	queued, tasks := d.heap, cfg.Jobs*tasksPerJob
 	err := cfg.measure(ctx, fmt.Sprintf("%d tasks of %d jobs", tasks, cfg.Jobs), run, 0, d, func() (n int) {
 		for d.step() {
 			n++
@@ -107,19 +105,23 @@ func (cfg ScheduleConfig) queued(ctx context.Context, run int) (Heap, error) {
 	if err != nil {
 		return Heap{}, err
 	}
-	cfg.Rec.Note("%d jobs at once, run %d: MB of heap behind each row: %s", cfg.Jobs, run, d.heap)
-	return queued, d.over(tasks)
+	cfg.Rec.Note("%d jobs at once, run %d: heap MB after each row: %s", cfg.Jobs, run, d.heap)
+	return queued, d.checkFinished(tasks)
 }
 
-// measure records a stretch of work, and what the heap holds behind it.
-// reached is how far the work is behind it. The heap is read after a collection, and behind the clock: neither is in the row's time.
-func (cfg ScheduleConfig) measure(ctx context.Context, name string, run, reached int, d *driver, work func() int) error {
+// measure records one segment of work, and then the heap size after a garbage collection, which is
+// not timed. reached is the total progress after the segment.
+func (cfg ScheduleConfig) measure(
+	ctx context.Context, name string, run, reached int, d *driver, work func() int,
+) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	own, began := testcluster.OwnCPU(), time.Now()
+	own, start := testcluster.OwnCPU(), time.Now()
 	n := work()
-	row := record.Row{Name: name, Run: run, Ops: int64(n), Wall: time.Since(began), ClientCPU: testcluster.OwnCPU() - own}
+	row := record.Row{
+		Name: name, Run: run, Ops: int64(n), Wall: time.Since(start), ClientCPU: testcluster.OwnCPU() - own,
+	}
 	if n == 0 {
 		return fmt.Errorf("%s: there was nothing to do", name)
 	}
@@ -131,7 +133,7 @@ func (cfg ScheduleConfig) measure(ctx context.Context, name string, run, reached
 	return nil
 }
 
-// String is the memory alone, in the order of the rows.
+// String formats the heap sizes in order.
 func (h Heap) String() string {
 	text := make([]string, len(h.MB))
 	for i, mb := range h.MB {
@@ -140,17 +142,17 @@ func (h Heap) String() string {
 	return strings.Join(text, ", ")
 }
 
-// driver is the master and the executors in one: it answers listings with as many tasks as each job has, and says of every other
-// task that it is done.
-// Its clock is its own and moves a millisecond with each task, so that a run does the same on any machine.
+// driver stands in for the master and the executors. It answers listing tasks with the configured
+// number of tasks, and completes all other tasks at once. Its clock advances one millisecond per
+// task, so runs are deterministic.
 type driver struct {
 	s      *job.Scheduler
 	now    time.Time
-	tasks  int // of each job
+	tasks  int // tasks per job
 	done   int
-	found  map[uint64]int // tasks of jobs that are not listed to the end
+	found  map[uint64]int // tasks listed so far, for jobs whose listing is incomplete
 	held   []*proto.LeaseTaskResponse
-	logged int64 // bytes of records
+	logged int64 // bytes of journal records
 	heap   Heap
 }
 
@@ -158,14 +160,15 @@ func newDriver(tasks int) *driver {
 	return &driver{s: job.New(), now: time.Unix(1_800_000_000, 0), tasks: tasks, found: map[uint64]int{}}
 }
 
-// submit adds a job as the master does when a client asks, and takes its records.
+// submit submits a job as the master would.
 func (d *driver) submit(user string) error {
-	_, err := d.s.Submit(d.now, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}, []*proto.JobRoot{{Path: "/data"}}, &proto.Identity{User: user}, 0)
+	_, err := d.s.Submit(d.now, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}},
+		[]*proto.JobRoot{{Path: "/data"}}, &proto.Identity{User: user}, 0)
 	d.log()
 	return err
 }
 
-// log takes the records away, as the master does with each call.
+// log drains the scheduler's journal records, as the master does after each call.
 func (d *driver) log() {
 	for _, piece := range d.s.Changes() {
 		for _, c := range piece {
@@ -174,10 +177,11 @@ func (d *driver) log() {
 	}
 }
 
-// step has every executor hold a task, and ends the oldest one. Listings are answered on the way. False: all is done.
+// step leases tasks up to the limit and completes the oldest, until it has completed one that is
+// not a listing. It returns false if no tasks are left.
 func (d *driver) step() bool {
 	for {
-		for len(d.held) < atOnce {
+		for len(d.held) < maxLeased {
 			t := d.s.Lease(d.now, "executor")
 			if t == nil {
 				break
@@ -201,9 +205,11 @@ func (d *driver) step() bool {
 	}
 }
 
-// report is how a task ended: well.
+// report returns a successful report for a task.
 func (d *driver) report(t *proto.LeaseTaskResponse) *proto.ReportTaskRequest {
-	r := &proto.ReportTaskRequest{Executor: "executor", Job: t.Task.Job, Task: t.Task.Id, Done: true, Counts: &proto.JobCounts{}}
+	r := &proto.ReportTaskRequest{
+		Executor: "executor", Job: t.Task.Job, Task: t.Task.Id, Done: true, Counts: &proto.JobCounts{},
+	}
 	if t.Task.Action != proto.JobAction_JOB_LIST {
 		r.Counts.Done, r.Counts.Bytes = t.Task.Files, t.Task.Bytes
 		return r
@@ -213,7 +219,9 @@ func (d *driver) report(t *proto.LeaseTaskResponse) *proto.ReportTaskRequest {
 	for range min(job.ListingTasks, d.tasks-d.found[t.Task.Job]) {
 		d.found[t.Task.Job]++
 		last := fmt.Sprintf("/data/%012d", d.found[t.Task.Job])
-		r.Found = append(r.Found, &proto.JobTask{Range: &proto.JobRange{After: after, Last: last}, Files: job.TaskFiles, Bytes: job.TaskFiles * 10 << 10})
+		r.Found = append(r.Found, &proto.JobTask{
+			Range: &proto.JobRange{After: after, Last: last}, Files: job.TaskFiles, Bytes: job.TaskFiles * 10 << 10,
+		})
 		after = last
 	}
 	r.Next = &proto.JobRange{After: after}
@@ -223,10 +231,9 @@ func (d *driver) report(t *proto.LeaseTaskResponse) *proto.ReportTaskRequest {
 	return r
 }
 
-// over tells whether everything was done, once.
-// A last step sees that nothing more is handed out; Stats must be what an empty scheduler has, or something of an
-// ended job stays for good.
-func (d *driver) over(tasks int) error {
+// checkFinished returns an error unless exactly the given number of tasks was completed and the
+// scheduler is empty.
+func (d *driver) checkFinished(tasks int) error {
 	d.step()
 	if st := d.s.Stats(); d.done != tasks || st != (job.Stats{}) {
 		return fmt.Errorf("%d tasks of %d were done, and %+v are left", d.done, tasks, st)

@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestParallel: as many calls are made as were asked for, by however many callers, and what they did is added up; a caller ends with its
-// first error, which is told, and the others go on.
+// TestParallel checks the number of calls and their sum, and that each caller stops at its first
+// error, which is returned.
 func TestParallel(t *testing.T) {
 	for _, tt := range []struct{ callers, n int }{{1, 0}, {1, 5}, {3, 2}, {8, 1000}} {
 		calls := atomic.Int64{}
@@ -22,7 +22,10 @@ func TestParallel(t *testing.T) {
 	}
 	broken := errors.New("broken")
 	calls := atomic.Int64{}
-	if _, err := parallel(4, 1000, func() (int, error) { calls.Add(1); return 0, broken }); !errors.Is(err, broken) || calls.Load() > 4 {
+	if _, err := parallel(4, 1000, func() (int, error) {
+		calls.Add(1)
+		return 0, broken
+	}); !errors.Is(err, broken) || calls.Load() > 4 {
 		t.Errorf("%d calls by 4 callers that all fail: %v", calls.Load(), err)
 	}
 	calls.Store(0)
@@ -32,12 +35,12 @@ func TestParallel(t *testing.T) {
 		}
 		return 1, nil
 	}); !errors.Is(err, broken) {
-		t.Errorf("one error among successes is lost: %v", err)
+		t.Errorf("one error among successes was dropped: %v", err)
 	}
 }
 
-// TestShapeOfNothing: a run in which nothing was proposed has a shape with which a loop still can be run.
-func TestShapeOfNothing(t *testing.T) {
+// TestShapeWithoutEntries checks that a run without proposals yields a usable shape.
+func TestShapeWithoutEntries(t *testing.T) {
 	for _, p := range []proposed{{}, {entries: 7, bytes: 900}} {
 		if s := p.since(p, 10); s.operations != 10 || s.bytes != 0 || s.single().bytes != 0 {
 			t.Errorf("%+v: %+v", p, s)
@@ -45,7 +48,7 @@ func TestShapeOfNothing(t *testing.T) {
 	}
 }
 
-// TestMembers: members have names and ports of their own, and a vote each.
+// TestMembers checks that members are voters with distinct names and ports.
 func TestMembers(t *testing.T) {
 	for _, n := range quorumSizes {
 		members, err := loopback(n)
@@ -54,7 +57,8 @@ func TestMembers(t *testing.T) {
 		}
 		var seen []string
 		for _, m := range members {
-			if !m.Voter || !strings.HasPrefix(m.Address, "127.0.0.1:") || slices.Contains(seen, m.ID) || slices.Contains(seen, m.Address) {
+			if !m.Voter || !strings.HasPrefix(m.Address, "127.0.0.1:") || slices.Contains(seen, m.ID) ||
+				slices.Contains(seen, m.Address) {
 				t.Errorf("%+v among %v", m, members)
 			}
 			seen = append(seen, m.ID, m.Address)
@@ -62,7 +66,7 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// TestPathsOfCallers: callers ask for paths that exist, do not march in step, and each comes by most of them.
+// TestPathsOfCallers checks that callers start at different paths and each covers most of them.
 func TestPathsOfCallers(t *testing.T) {
 	n := &network{}
 	for i := range 1000 {
@@ -74,22 +78,24 @@ func TestPathsOfCallers(t *testing.T) {
 			seen[n.path(caller, i)] = true
 		}
 		if len(seen) < 900 {
-			t.Errorf("caller %d asks for %d paths of 1000", caller, len(seen))
+			t.Errorf("caller %d covers %d of 1000 paths", caller, len(seen))
 		}
 		if caller > 0 && n.path(caller, 0) == n.path(caller-1, 0) {
-			t.Errorf("callers %d and %d begin at one path", caller-1, caller)
+			t.Errorf("callers %d and %d start at the same path", caller-1, caller)
 		}
 	}
 }
 
-// TestCheck: only the status of the path that was asked for is an answer.
+// TestCheck checks that only a status for the requested path is accepted.
 func TestCheck(t *testing.T) {
 	for _, tt := range []struct {
 		res  *proto.Result
 		good bool
 	}{
-		{&proto.Result{Status: &proto.FileStatus{Path: "/a"}}, true}, {&proto.Result{Status: &proto.FileStatus{Path: "/b"}}, false},
-		{&proto.Result{Status: &proto.FileStatus{}}, false}, {&proto.Result{}, false}, {&proto.Result{Error: &proto.Error{Path: "/a"}}, false},
+		{&proto.Result{Status: &proto.FileStatus{Path: "/a"}}, true},
+		{&proto.Result{Status: &proto.FileStatus{Path: "/b"}}, false},
+		{&proto.Result{Status: &proto.FileStatus{}}, false}, {&proto.Result{}, false},
+		{&proto.Result{Error: &proto.Error{Path: "/a"}}, false},
 	} {
 		if err := check(tt.res, "/a"); (err == nil) != tt.good {
 			t.Errorf("%v: %v", tt.res, err)

@@ -16,13 +16,13 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// fake is a master in few lines that holds callers to their word: sequences without gaps, nothing acknowledged before it was
-// answered, no file twice. spoil changes an answer on its way out.
+// fake is a minimal master that records protocol violations: gaps in sequence numbers, premature
+// acknowledgements and duplicate creates. corrupt, if set, modifies each result.
 type fake struct {
 	mu       sync.Mutex
-	spoil    func(q *proto.Operation, r *proto.Result) *proto.Result
+	corrupt  func(q *proto.Operation, r *proto.Result) *proto.Result
 	files    map[string]bool
-	sessions map[uint64]uint64 // the last sequence answered of each
+	sessions map[uint64]uint64 // last sequence number of each session
 	nonces   map[uint64]uint64
 	faults   []error
 }
@@ -42,16 +42,16 @@ func (f *fake) execute(ctx context.Context, b *proto.OperationBatch) (*proto.Res
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if b.Identity.GetUser() == "" || b.TimeoutNs <= 0 {
-		f.fault("a batch of %d has no user or no bound", len(b.Operations))
+		f.fault("a batch of %d has no user or no timeout", len(b.Operations))
 	}
 	if last := f.sessions[b.Session]; b.Session != 0 && b.AckedBelow > last+1 {
-		f.fault("session %d: acknowledged below %d, answered to %d", b.Session, b.AckedBelow, last)
+		f.fault("session %d: acknowledged below %d, but completed only %d", b.Session, b.AckedBelow, last)
 	}
 	out := &proto.ResultBatch{}
 	for _, q := range b.Operations {
 		r := f.one(b.Session, q)
-		if f.spoil != nil {
-			r = f.spoil(q, r)
+		if f.corrupt != nil {
+			r = f.corrupt(q, r)
 		}
 		if r != nil {
 			out.Results = append(out.Results, r)
@@ -92,8 +92,8 @@ func refused(kind dfs.Kind) *proto.Result {
 	return &proto.Result{Error: rpc.ErrorToProto(dfs.Errorf(kind, "do", "/x", "as planted"))}
 }
 
-// works are the measurements that go through the master's door.
-func works(ctx context.Context, n *network, run, total int) map[string]func() (int64, error) {
+// workloads returns the measurements that use network.call.
+func workloads(ctx context.Context, n *network, run, total int) map[string]func() (int64, error) {
 	return map[string]func() (int64, error){
 		"status unary":   func() (int64, error) { return n.each(callers, total, n.statusUnary(ctx)) },
 		"status batched": func() (int64, error) { return n.statusBatched(ctx, total) },
@@ -102,7 +102,7 @@ func works(ctx context.Context, n *network, run, total int) map[string]func() (i
 	}
 }
 
-// prepared is a network on a fake that has the files of prepare.
+// prepared returns a network on a fake after calling prepare.
 func prepared(t *testing.T) (*network, *fake) {
 	t.Helper()
 	f := newFake()
@@ -113,7 +113,7 @@ func prepared(t *testing.T) (*network, *fake) {
 	return n, f
 }
 
-// filled is a network on a fake that has some files, put there directly.
+// filled returns a network on a fake with 100 files inserted directly.
 func filled() (*network, *fake) {
 	f := newFake()
 	n := &network{call: f.execute}
@@ -124,18 +124,20 @@ func filled() (*network, *fake) {
 	return n, f
 }
 
-// TestWorksKeepTheirWord: each measurement does what it counts, in the way that clients do it, and can be run again.
-func TestWorksKeepTheirWord(t *testing.T) {
+// TestWorkloadsFollowProtocol checks that each measurement performs the operations that it counts,
+// follows the session protocol and can be repeated.
+func TestWorkloadsFollowProtocol(t *testing.T) {
 	n, f := prepared(t)
 	if want := statusFiles / callers * callers; len(n.paths) != want || len(f.files) != want {
 		t.Errorf("%d paths of %d files, want %d", len(n.paths), len(f.files), want)
 	}
 	for run := range 2 {
-		for name, work := range works(t.Context(), n, 10+run, 2048) {
+		for name, work := range workloads(t.Context(), n, 10+run, 2048) {
 			before := len(f.files)
 			ops, err := work()
 			created := len(f.files) - before
-			if err != nil || ops < 2048 || strings.HasPrefix(name, "create") && int(ops) != created || strings.HasPrefix(name, "status") && created != 0 {
+			if err != nil || ops < 2048 || strings.HasPrefix(name, "create") && int(ops) != created ||
+				strings.HasPrefix(name, "status") && created != 0 {
 				t.Errorf("%s: %d operations, %d files, %v", name, ops, created, err)
 			}
 		}
@@ -145,53 +147,60 @@ func TestWorksKeepTheirWord(t *testing.T) {
 	}
 }
 
-// TestWorksNotice plants a fault into one answer of thousands: each measurement that can see it fails.
-func TestWorksNotice(t *testing.T) {
+// TestWorkloadsDetectWrongResults corrupts one result among thousands, and checks that every
+// measurement that can see it fails.
+func TestWorkloadsDetectWrongResults(t *testing.T) {
 	status := func(path string) func() *proto.Result {
 		return func() *proto.Result { return &proto.Result{Status: &proto.FileStatus{Path: path}} }
 	}
 	for name, tt := range map[string]struct {
-		spoil func() *proto.Result
-		seen  []string // the measurements that must fail
+		corrupt func() *proto.Result
+		seen    []string // the measurements that must fail
 	}{
-		"a refusal":                 {func() *proto.Result { return refused(dfs.Unavailable) }, []string{"status unary", "status batched", "create unary", "create batched"}},
-		"an answer is lost":         {func() *proto.Result { return nil }, []string{"status unary", "status batched", "create unary", "create batched"}},
-		"another's status":          {status("/other"), []string{"status unary", "status batched"}},
-		"a status of nought":        {func() *proto.Result { return &proto.Result{} }, []string{"status unary", "status batched", "create batched"}},
+		"an error": {func() *proto.Result {
+			return refused(dfs.Unavailable)
+		}, []string{"status unary", "status batched", "create unary", "create batched"}},
+		"a missing result": {func() *proto.Result {
+			return nil
+		}, []string{"status unary", "status batched", "create unary", "create batched"}},
+		"wrong path": {status("/other"), []string{"status unary", "status batched"}},
+		"an empty result": {func() *proto.Result {
+			return &proto.Result{}
+		}, []string{"status unary", "status batched", "create batched"}},
 		"a create without an inode": {status("/run1-0/sample-00000000.jpg"), []string{"create batched"}},
 	} {
 		for _, work := range tt.seen {
 			n, f := filled()
 			left := 300
-			f.spoil = func(q *proto.Operation, r *proto.Result) *proto.Result {
-				if r.Status == nil { // of a session or a directory
+			f.corrupt = func(q *proto.Operation, r *proto.Result) *proto.Result {
+				if r.Status == nil { // a session or directory result
 					return r
 				}
 				if left--; left == 0 {
-					return tt.spoil()
+					return tt.corrupt()
 				}
 				return r
 			}
-			if _, err := works(t.Context(), n, 1, 2048)[work](); err == nil || left > 0 {
-				t.Errorf("%s: %s: %v, %d answers before it", work, name, err, left)
+			if _, err := workloads(t.Context(), n, 1, 2048)[work](); err == nil || left > 0 {
+				t.Errorf("%s: %s: %v, %d results before the corrupted one", work, name, err, left)
 			}
 		}
 	}
 }
 
-// TestWorksEnd: the end of the context ends every measurement with an error.
-func TestWorksEnd(t *testing.T) {
+// TestWorkloadsCanceled checks that every measurement fails on a canceled context.
+func TestWorkloadsCanceled(t *testing.T) {
 	n, _ := filled()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	for name, work := range works(ctx, n, 1, 6400) {
+	for name, work := range workloads(ctx, n, 1, 6400) {
 		if _, err := work(); !errors.Is(err, context.Canceled) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-// TestEach: every caller does its share, one after the other, and the first error of any is the outcome.
+// TestEach checks that each caller does its share in order and that any error is returned.
 func TestEach(t *testing.T) {
 	n := &network{}
 	for _, total := range []int{0, 63, 64, 65, 1000} {
@@ -221,26 +230,28 @@ func TestEach(t *testing.T) {
 	}
 }
 
-// TestNothingIsNoMeasurement: a run of no operations has no rate; it is an error, and no row.
-func TestNothingIsNoMeasurement(t *testing.T) {
+// TestEmptyMeasurement checks that a run without operations fails and records no row.
+func TestEmptyMeasurement(t *testing.T) {
 	cfg := Config{Runs: 3, Rec: record.New("unit", io.Discard)}
-	if err := cfg.timed("nothing", none, func(int) (int64, error) { return 0, nil }); err == nil || !strings.Contains(err.Error(), "too few") {
+	if err := cfg.timed("nothing", noServerCPU, func(int) (int64, error) {
+		return 0, nil
+	}); err == nil || !strings.Contains(err.Error(), "too few") {
 		t.Errorf("%v", err)
 	}
-	cfg.Files = 100 // fewer than an entry of the journal has
+	cfg.Files = 100 // fewer than one journal entry holds
 	if err := Journal(t.Context(), cfg); err == nil {
 		t.Error("a journal without an entry was measured")
 	}
 	if err := Creates(t.Context(), Config{Runs: 1, Files: callers - 1, Rec: cfg.Rec}); err == nil {
 		t.Error("creates of fewer files than callers were measured")
 	}
-	if table := cfg.Rec.Table(); strings.Contains(table, "nothing") || strings.Contains(table, "journal") || strings.Contains(table, "create") {
-		t.Errorf("the table has them:\n%s", table)
+	if table := cfg.Rec.Table(); strings.Contains(table, "nothing") || strings.Contains(table, "journal") ||
+		strings.Contains(table, "create") {
+		t.Errorf("the table has rows for failed runs:\n%s", table)
 	}
 }
 
-// TestTimedRows: each row has its run's number, operations and the servers' time of that run alone; after an error in a later
-// run there is none.
+// TestTimedRows checks that each row has the operations and server CPU time of its own run.
 func TestTimedRows(t *testing.T) {
 	cfg := Config{Runs: 2, Rec: record.New("unit", io.Discard)}
 	cpu := time.Duration(0)
@@ -257,7 +268,8 @@ func TestTimedRows(t *testing.T) {
 	}
 }
 
-// TestTreePathsOfAnySize: every file is visited once, also when the number of files is a multiple of the stride.
+// TestTreePathsOfAnySize checks that treePaths is a permutation, even if n is a multiple of the
+// stride.
 func TestTreePathsOfAnySize(t *testing.T) {
 	for _, n := range []int{0, 1, 2, 63, 7918, 7919, 7920, 2 * 7919} {
 		seen := map[[lookupDepth]string]bool{}
@@ -270,48 +282,49 @@ func TestTreePathsOfAnySize(t *testing.T) {
 	}
 }
 
-// TestSequencesModel: INV-1 and INV-2 of sequences, against a set of all that was given out, under many takers at a time.
+// TestSequencesModel checks under concurrency that ackedBelow never decreases and never passes an
+// open sequence number.
 func TestSequencesModel(t *testing.T) {
 	s := &sequences{open: map[uint64]bool{}}
 	var mu sync.Mutex
-	given := map[uint64]bool{}
+	released := map[uint64]bool{}
 	var wg sync.WaitGroup
 	for c := range 8 {
 		wg.Go(func() {
 			low := uint64(0)
 			var held []uint64
 			for i := range 500 {
-				held = append(held, s.take())
+				held = append(held, s.acquire())
 				if (i+c)%3 == 0 {
-					continue // answers come late, and not in order
+					continue // release late and out of order
 				}
 				at := (i * 7) % len(held)
 				mu.Lock()
-				given[held[at]] = true
+				released[held[at]] = true
 				mu.Unlock()
-				s.give(held[at])
+				s.release(held[at])
 				held = append(held[:at], held[at+1:]...)
 				now := s.ackedBelow()
 				if now < low {
-					t.Errorf("INV-2: acked below %d after %d", now, low)
+					t.Errorf("ackedBelow decreased to %d from %d", now, low)
 				}
 				low = now
 				for _, n := range held {
 					if n < now {
-						t.Errorf("INV-1: %d is open and called answered below %d", n, now)
+						t.Errorf("%d is open, but ackedBelow is %d", n, now)
 					}
 				}
 			}
 			for _, n := range held {
 				mu.Lock()
-				given[n] = true
+				released[n] = true
 				mu.Unlock()
-				s.give(n)
+				s.release(n)
 			}
 		})
 	}
 	wg.Wait()
-	if got := s.ackedBelow(); got != 8*500+1 || len(given) != 8*500 {
-		t.Errorf("all %d were answered, acked below %d", len(given), got)
+	if got := s.ackedBelow(); got != 8*500+1 || len(released) != 8*500 {
+		t.Errorf("all %d were released, but ackedBelow is %d", len(released), got)
 	}
 }

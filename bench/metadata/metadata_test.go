@@ -17,15 +17,15 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// These tests hold the benchmarks to their word: that they check what they measure, and record every run. They assert no
+// smallConfig returns a configuration for testing that the benchmarks work. The tests do not check
 // speed.
 
-func small(t *testing.T) Config {
+func smallConfig(t *testing.T) Config {
 	return Config{Runs: 2, Files: 1024, Rec: record.New("test", io.Discard)}
 }
 
-// recorded fails unless every named measurement has its runs with the right number of operations.
-func recorded(t *testing.T, rec *record.Recorder, names ...string) {
+// checkRecorded fails the test unless each named measurement has a non-empty row.
+func checkRecorded(t *testing.T, rec *record.Recorder, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		row, ok := rec.Median(name)
@@ -36,7 +36,7 @@ func recorded(t *testing.T, rec *record.Recorder, names ...string) {
 }
 
 func TestInProcessParts(t *testing.T) {
-	cfg := small(t)
+	cfg := smallConfig(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := Lookups(cfg); err != nil {
@@ -48,26 +48,28 @@ func TestInProcessParts(t *testing.T) {
 	if err := Creates(ctx, cfg); err != nil {
 		t.Fatal(err)
 	}
-	recorded(t, cfg.Rec, "lookup hot, heap store", "lookup hot, pebble + cache", "journal alone, durable", "create durable, in process")
+	checkRecorded(t, cfg.Rec, "lookup hot, heap store", "lookup hot, pebble + cache", "journal alone, durable",
+		"create durable, in process")
 	if row, _ := cfg.Rec.Median("create durable, in process"); row.Ops != int64(cfg.Files) {
 		t.Errorf("%d creates were counted of %d", row.Ops, cfg.Files)
 	}
 }
 
 func TestNetwork(t *testing.T) {
-	cfg := small(t)
+	cfg := smallConfig(t)
 	cfg.Runs, cfg.Binary, cfg.Files = 1, nodetest.Binary(t), 6400
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if err := Network(ctx, cfg); err != nil {
 		t.Fatal(err)
 	}
-	recorded(t, cfg.Rec, "status unary, 64 callers", "status coalesced, 64 callers", "status batched, 512 a call",
-		"create unary, 64 callers", "create coalesced, 64 callers", "create coalesced, 256 callers", "create batched, 64 a call")
+	checkRecorded(t, cfg.Rec, "status unary, 64 callers", "status coalesced, 64 callers", "status batched, 512 a call",
+		"create unary, 64 callers", "create coalesced, 64 callers", "create coalesced, 256 callers",
+		"create batched, 64 a call")
 }
 
-// TestLookupsNotice: a tree that lacks a file makes the measurement fail, not fast.
-func TestLookupsNotice(t *testing.T) {
+// TestLookupsMissingFile checks that a missing file fails the lookups.
+func TestLookupsMissingFile(t *testing.T) {
 	s, err := inodestore.OpenHeap(host.NewReal(), "")
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +81,7 @@ func TestLookupsNotice(t *testing.T) {
 		t.Errorf("%d lookups, %v", n, err)
 	}
 	if _, err := lookupAll(s, treePaths(301)); err == nil {
-		t.Error("a missing file was not noticed")
+		t.Error("a missing file was not detected")
 	}
 }
 
@@ -93,11 +95,13 @@ func TestTreePathsAreAPermutation(t *testing.T) {
 	}
 }
 
-// TestBatchesNoticeErrors: an error anywhere in a batch ends a measurement.
-func TestBatchesNoticeErrors(t *testing.T) {
+// TestBatchErrors checks that an error at any level of a batch is returned.
+func TestBatchErrors(t *testing.T) {
 	refusal := rpc.ErrorToProto(dfs.Errorf(dfs.NotFound, "status", "/x", "gone"))
 	for name, f := range map[string]execute{
-		"of the call": func(context.Context, *proto.OperationBatch) (*proto.ResultBatch, error) { return nil, io.ErrClosedPipe },
+		"of the call": func(context.Context, *proto.OperationBatch) (*proto.ResultBatch, error) {
+			return nil, io.ErrClosedPipe
+		},
 		"of the batch": func(context.Context, *proto.OperationBatch) (*proto.ResultBatch, error) {
 			return &proto.ResultBatch{Error: refusal}, nil
 		},
@@ -106,39 +110,44 @@ func TestBatchesNoticeErrors(t *testing.T) {
 		},
 	} {
 		if _, err := f.all(context.Background(), &proto.OperationBatch{}); err == nil {
-			t.Errorf("an error %s was not noticed", name)
+			t.Errorf("an error %s was not returned", name)
 		}
 	}
 	if err := check(&proto.Result{Status: &proto.FileStatus{Path: "/other"}}, "/x"); err == nil {
-		t.Error("a status of another path was not noticed")
+		t.Error("a status for another path was accepted")
 	}
 }
 
 func TestTimedWarmsUpOnce(t *testing.T) {
-	cfg := small(t)
+	cfg := smallConfig(t)
 	runs := 0
-	if err := cfg.timed("x", none, func(int) (int64, error) { runs++; return 1, nil }); err != nil || runs != cfg.Runs+1 {
+	if err := cfg.timed("x", noServerCPU, func(int) (int64, error) {
+		runs++
+		return 1, nil
+	}); err != nil || runs != cfg.Runs+1 {
 		t.Errorf("%d runs, %v", runs, err)
 	}
 	boom := errors.New("boom")
-	if err := cfg.timed("y", none, func(int) (int64, error) { return 0, boom }); !errors.Is(err, boom) || !strings.Contains(err.Error(), "y") {
+	if err := cfg.timed("y", noServerCPU, func(int) (int64, error) {
+		return 0, boom
+	}); !errors.Is(err, boom) || !strings.Contains(err.Error(), "y") {
 		t.Errorf("error %v", err)
 	}
 }
 
-// TestSequences: everything below ackedBelow has been answered, whatever the order of the answers.
+// TestSequences checks ackedBelow when numbers are released out of order.
 func TestSequences(t *testing.T) {
 	s := &sequences{open: map[uint64]bool{}}
-	a, b, c := s.take(), s.take(), s.take()
-	s.give(b)
+	a, b, c := s.acquire(), s.acquire(), s.acquire()
+	s.release(b)
 	if got := s.ackedBelow(); got != a {
-		t.Errorf("%d is open and everything below %d is called answered", a, got)
+		t.Errorf("%d is open, but ackedBelow is %d", a, got)
 	}
-	s.give(a)
+	s.release(a)
 	if got := s.ackedBelow(); got != c {
 		t.Errorf("acked below %d, want %d", got, c)
 	}
-	s.give(c)
+	s.release(c)
 	if got := s.ackedBelow(); got != c+1 {
 		t.Errorf("acked below %d, want %d", got, c+1)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Network measures one master in a process of its own: status and creates by unary calls, coalesced on one stream, and
-// in explicit batches.
+// Network measures stats and creates on a master in a separate process, using unary calls, a
+// coalescing stream and explicit batches.
 func Network(ctx context.Context, cfg Config) error {
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
@@ -38,14 +38,16 @@ func Network(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer conn.Close()
-	n := &network{cfg: cfg, h: h, master: proto.NewMetadataClient(conn), cpu: func() time.Duration { return c.CPU("master") }}
+	n := &network{cfg: cfg, h: h, master: proto.NewMetadataClient(conn), cpu: func() time.Duration {
+		return c.CPU("master")
+	}}
 	n.call = func(ctx context.Context, b *proto.OperationBatch) (*proto.ResultBatch, error) {
 		return n.master.Execute(ctx, b)
 	}
 	return n.run(ctx)
 }
 
-// network is one master in a process of its own, its door, and the paths of the files whose status is asked.
+// network holds the connection to the master and the paths to stat.
 type network struct {
 	cfg    Config
 	h      host.Host
@@ -55,16 +57,13 @@ type network struct {
 	paths  []string
 }
 
-// statusFiles are enough to be of many directories, and few enough to stay in the master's cache: what is measured is
-// the way to it.
+// statusFiles is large enough to span many directories and small enough to stay in the master's
+// cache.
 const statusFiles = 10_000
 
-// run measures the forms beside each other in one run. The slow forms get fewer operations, so that each run takes about
-// as long.
-// Runs of creates have numbers of their own: directories and nonces of two steps must not meet.
-//
-// The order is from the slowest form to the fastest, so that each finds a warm server, and none the files of a form that
-// makes more of them: a directory of a million entries is another experiment.
+// run measures each kind of call, from slowest to fastest. Slow kinds get fewer operations, so that
+// runs take similar times. Each kind of create uses its own range of run numbers, to keep
+// directories and session nonces distinct.
 func (n *network) run(ctx context.Context) error {
 	if err := n.prepare(ctx); err != nil {
 		return err
@@ -75,11 +74,17 @@ func (n *network) run(ctx context.Context) error {
 		work func(run int) (int64, error)
 	}{
 		{"status unary, 64 callers", func(int) (int64, error) { return n.each(callers, ops/10, n.statusUnary(ctx)) }},
-		{"status coalesced, 64 callers", func(int) (int64, error) { return n.coalesced(ctx, callers, ops, n.statusCoalesced) }},
+		{"status coalesced, 64 callers", func(int) (int64, error) {
+			return n.coalesced(ctx, callers, ops, n.statusCoalesced)
+		}},
 		{"status batched, 512 a call", func(int) (int64, error) { return n.statusBatched(ctx, ops) }},
 		{"create unary, 64 callers", func(run int) (int64, error) { return n.creates(ctx, run, ops/20) }},
-		{"create coalesced, 64 callers", func(run int) (int64, error) { return n.createsCoalesced(ctx, run, callers, ops/2) }},
-		{"create coalesced, 256 callers", func(run int) (int64, error) { return n.createsCoalesced(ctx, 100+run, 4*callers, ops/2) }},
+		{"create coalesced, 64 callers", func(run int) (int64, error) {
+			return n.createsCoalesced(ctx, run, callers, ops/2)
+		}},
+		{"create coalesced, 256 callers", func(run int) (int64, error) {
+			return n.createsCoalesced(ctx, 100+run, 4*callers, ops/2)
+		}},
 		{"create batched, 64 a call", func(run int) (int64, error) { return createAll(ctx, n.call, 1000+run, ops/2) }},
 	}
 	for _, s := range steps {
@@ -90,7 +95,7 @@ func (n *network) run(ctx context.Context) error {
 	return nil
 }
 
-// prepare makes the files whose status is asked.
+// prepare creates the files to stat.
 func (n *network) prepare(ctx context.Context) error {
 	if _, err := createAll(ctx, n.call, 900, statusFiles); err != nil {
 		return err
@@ -103,13 +108,13 @@ func (n *network) prepare(ctx context.Context) error {
 	return nil
 }
 
-// opStatus asks for one path, without block locations.
+// opStatus returns a GetStatus operation without block locations.
 func opStatus(p string) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p}}}
 }
 
-// each spreads total operations over the callers, each with the same number one after the other, and waits for all. A caller
-// stops at its first error. Without an error it returns how many were done, which is total rounded down to the callers.
+// each divides total operations evenly among concurrent callers, and returns how many were done.
+// Each caller stops at its first error.
 func (n *network) each(callers, total int, one func(caller, i int) error) (int64, error) {
 	var wg sync.WaitGroup
 	errs := make([]error, callers)
@@ -131,19 +136,18 @@ func (n *network) each(callers, total int, one func(caller, i int) error) (int64
 	return int64(total / callers * callers), nil
 }
 
-// path spreads the callers over the files without repeating itself soon.
+// path returns the path for a caller's i-th stat, scattered over the files.
 func (n *network) path(caller, i int) string { return n.paths[(caller*7919+i*31)%len(n.paths)] }
 
-// check makes sure that the answer is to this question: answers of a batch or a stream that were mixed up would measure as
-// well as right ones.
+// check verifies that a result is for the requested path, which detects mixed-up responses.
 func check(res *proto.Result, want string) error {
 	if res.Status.GetPath() != want {
-		return fmt.Errorf("status of %q answered %v", want, res)
+		return fmt.Errorf("stat of %q returned %v", want, res)
 	}
 	return nil
 }
 
-// statusUnary is one call an operation: what a tool pays.
+// statusUnary stats with one RPC per operation, as a command-line tool does.
 func (n *network) statusUnary(ctx context.Context) func(int, int) error {
 	return func(c, i int) error {
 		p := n.path(c, i)
@@ -155,11 +159,12 @@ func (n *network) statusUnary(ctx context.Context) func(int, int) error {
 	}
 }
 
-// coalesced lets all callers share one stream, as the goroutines of one client process do.
-//
-// One stream carries all callers, as it is in one process with many threads. Whether a batch is large follows from how
-// many callers are ready when the one before it left, and is nothing that the measurement sets.
-func (n *network) coalesced(ctx context.Context, callers, total int, one func(context.Context, *rpc.Coalescer, *rpc.Caller) func(int, int) error) (int64, error) {
+// coalesced runs all callers over one stream, like the goroutines of one client. Batch sizes depend
+// only on how many callers are ready.
+func (n *network) coalesced(
+	ctx context.Context, callers, total int,
+	one func(context.Context, *rpc.Coalescer, *rpc.Caller) func(int, int) error,
+) (int64, error) {
 	co := rpc.NewCoalescer(n.h, n.master, rpc.CoalescerConfig{})
 	defer co.Close()
 	inner, cancel := context.WithTimeout(ctx, time.Minute)
@@ -167,7 +172,7 @@ func (n *network) coalesced(ctx context.Context, callers, total int, one func(co
 	return n.each(callers, total, one(inner, co, &rpc.Caller{Identity: &proto.Identity{User: "root"}}))
 }
 
-// statusCoalesced is one operation at a time for each caller; packing them is the coalescer's work.
+// statusCoalesced stats one path at a time per caller, leaving batching to the coalescer.
 func (n *network) statusCoalesced(ctx context.Context, co *rpc.Coalescer, caller *rpc.Caller) func(int, int) error {
 	return func(c, i int) error {
 		p := n.path(c, i)
@@ -179,7 +184,8 @@ func (n *network) statusCoalesced(ctx context.Context, co *rpc.Coalescer, caller
 	}
 }
 
-// statusBatched rounds up to whole batches, and counts what was answered. It asks for many paths in one message, a few messages in flight: what a listing tool or a data loader can do.
+// statusBatched stats many paths per message with a few messages in flight, as a data loader can.
+// It rounds total up to whole batches.
 func (n *network) statusBatched(ctx context.Context, total int) (int64, error) {
 	const inFlight = 4
 	done := int64(0)
@@ -215,8 +221,8 @@ func (n *network) statusBatched(ctx context.Context, total int) (int64, error) {
 	return done, nil
 }
 
-// session opens a session and makes a directory. nonce must be new in this cluster: the master takes a second one with it for
-// a retry of the first, and gives the same session.
+// session opens a session and creates a directory. nonce must be unique in the cluster, or the
+// master treats the request as a retry.
 func (n *network) session(ctx context.Context, nonce uint64, dir string) (uint64, error) {
 	res, err := n.call.all(ctx, &proto.OperationBatch{Operations: []*proto.Operation{
 		{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: nonce}}},
@@ -227,54 +233,63 @@ func (n *network) session(ctx context.Context, nonce uint64, dir string) (uint64
 	return res[0].Session, nil
 }
 
-// opCreate makes a file that is kept by workers only, so that no under store is in the measurement.
+// opCreate returns an operation that creates a MUST_CACHE file, which does not touch the under
+// store.
 func opCreate(p string, sequence uint64) *proto.Operation {
-	return &proto.Operation{Sequence: sequence, Kind: &proto.Operation_CreateFile{CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: uint32(dfs.WriteMustCache)}}}
+	return &proto.Operation{
+		Sequence: sequence, Kind: &proto.Operation_CreateFile{
+			CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: uint32(dfs.WriteMustCache)},
+		},
+	}
 }
 
-// creates makes files by unary calls, each caller with a session of its own. The sessions are opened within the measurement,
-// one for each caller: with many files they do not count.
+// creates creates files with unary calls and one session per caller. Opening the sessions is timed
+// too, but is negligible with many files.
 func (n *network) creates(ctx context.Context, run, total int) (int64, error) {
 	var sessions [callers]uint64
 	for c := range callers {
 		var err error
-		if sessions[c], err = n.session(ctx, uint64(7000+run*callers+c), fmt.Sprintf("/unary%d-%d", run, c)); err != nil {
+		if sessions[c], err = n.session(ctx, uint64(7000+run*callers+c),
+			fmt.Sprintf("/unary%d-%d", run, c)); err != nil {
 			return 0, err
 		}
 	}
 	return n.each(callers, total, func(c, i int) error {
 		_, err := n.call.all(ctx, &proto.OperationBatch{Session: sessions[c], AckedBelow: uint64(i + 1),
-			Operations: []*proto.Operation{opCreate(fmt.Sprintf("/unary%d-%d/sample-%08d.jpg", run, c, i), uint64(i+1))}})
+			Operations: []*proto.Operation{
+				opCreate(fmt.Sprintf("/unary%d-%d/sample-%08d.jpg", run, c, i), uint64(i+1)),
+			}})
 		return err
 	})
 }
 
-// createsCoalesced makes files by many callers of one session, as threads of one client do.
-// All callers are one session and one identity, so that their operations may share a batch, as in a program with many threads.
+// createsCoalesced creates files with many callers in one session, like the threads of one client,
+// so that their operations can share batches.
 func (n *network) createsCoalesced(ctx context.Context, run, callers, total int) (int64, error) {
 	dir := fmt.Sprintf("/coalesced%d", run)
 	session, err := n.session(ctx, uint64(9000+run), dir)
 	if err != nil {
 		return 0, err
 	}
-	return n.coalesced(ctx, callers, total, func(ctx context.Context, co *rpc.Coalescer, caller *rpc.Caller) func(int, int) error {
+	return n.coalesced(ctx, callers, total, func(
+		ctx context.Context, co *rpc.Coalescer, caller *rpc.Caller,
+	) func(int, int) error {
 		seq := &sequences{open: map[uint64]bool{}}
 		caller.Session, caller.AckedBelow = session, seq.ackedBelow
 		return func(c, i int) error {
-			s := seq.take()
+			s := seq.acquire()
 			_, err := co.Do(ctx, caller, opCreate(fmt.Sprintf("%s/sample-%02d-%08d.jpg", dir, c, i), s))
-			seq.give(s)
+			seq.release(s)
 			return err
 		}
 	})
 }
 
-// sequences numbers a session's mutations and knows below which all are answered. Numbers begin at 1 and are given out once;
-// many callers take and give at the same time. open holds no more than there are callers.
+// sequences allocates a session's sequence numbers, starting at 1, and tracks which have completed.
+// It is safe for concurrent use.
 //
-// INV-1: every number below ackedBelow was given back. The master forgets their answers, and an answer that is forgotten too
-// early makes a retry an error.
-// INV-2: low never falls, and is at most last+1.
+// Every number below ackedBelow has been released. This matters because the master then discards
+// those results, and a retry would fail. low never decreases and is at most last+1.
 type sequences struct {
 	mu   sync.Mutex
 	last uint64
@@ -282,8 +297,8 @@ type sequences struct {
 	open map[uint64]bool
 }
 
-// take gives out the next sequence number.
-func (s *sequences) take() uint64 {
+// acquire returns the next sequence number.
+func (s *sequences) acquire() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last++
@@ -291,14 +306,14 @@ func (s *sequences) take() uint64 {
 	return s.last
 }
 
-// give notes that a mutation was answered.
-func (s *sequences) give(n uint64) {
+// release marks a sequence number as completed.
+func (s *sequences) release(n uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, n)
 }
 
-// ackedBelow is what the master may forget.
+// ackedBelow returns the lowest sequence number that has not completed.
 func (s *sequences) ackedBelow() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

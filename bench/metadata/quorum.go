@@ -23,16 +23,16 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// quorumSizes are what a cluster can have.
+// quorumSizes lists the cluster sizes to measure.
 var quorumSizes = []int{1, 3, 5}
 
-// Quorums measures durable creates on 1, 3 and 5 masters in this process, over loopback and one disk, and beside each the journal
-// alone and a bare loop of hashicorp/raft with the same number of members. Those two get entries like the ones that the masters
-// proposed, in number, size and how many are under way, so that a difference is not one of batching. A third loop leaves all batching to
-// hashicorp/raft: as many operations are under way, each an entry of its own. Statuses at each consistency
-// that reads can have follow, at a leader whose quorum is in place.
+// Quorums measures durable creates on 1, 3 and 5 in-process masters, next to the journal alone and
+// stock hashicorp/raft with the same number of members. Those two get entries of the same size and
+// concurrency as the masters proposed, so batching does not explain any difference. A third
+// baseline gives hashicorp/raft one entry per operation. Finally it measures stats at each
+// consistency level.
 //
-// All members share this machine's cores and disk: five masters here do five times the work of one, on the same two cores.
+// All members share this machine's cores and disk, so five masters do five times the work of one.
 func Quorums(ctx context.Context, cfg Config) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(masterGCPercent))
 	for _, n := range quorumSizes {
@@ -43,10 +43,11 @@ func Quorums(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-// masterGCPercent is what the process of a master sets for itself.
+// masterGCPercent is the GOGC that a master process sets.
 const masterGCPercent = 400
 
-// quorumOf measures one size. The three take turns, so that a drift of the disk meets all.
+// quorumOf measures one cluster size. It interleaves the variants, so that changes in disk speed
+// affect all of them.
 func quorumOf(ctx context.Context, cfg Config, n int) error {
 	q, err := startMasters(ctx, n)
 	if err != nil {
@@ -62,7 +63,7 @@ func quorumOf(ctx context.Context, cfg Config, n int) error {
 		one := cfg
 		one.Runs = 1
 		before := q.entries()
-		err := one.timed(fmt.Sprintf("create durable, %d masters", n), none, func(warm int) (int64, error) {
+		err := one.timed(fmt.Sprintf("create durable, %d masters", n), noServerCPU, func(warm int) (int64, error) {
 			return createAll(ctx, q.leader.Execute, 2*run+warm, cfg.Files)
 		})
 		if err != nil {
@@ -78,9 +79,9 @@ func quorumOf(ctx context.Context, cfg Config, n int) error {
 		}
 		like := q.entries().since(before, 2*cfg.Files)
 		if run == 0 {
-			cfg.Rec.Note("%d masters: %.0f creates and %.0f KB an entry", n, like.operations, float64(like.bytes)/1000)
+			cfg.Rec.Note("%d masters: %.0f creates and %.0f KB per entry", n, like.operations, float64(like.bytes)/1000)
 		}
-		for _, beside := range []struct {
+		for _, baseline := range []struct {
 			name     string
 			loop     *loop
 			shape    shape
@@ -89,10 +90,11 @@ func quorumOf(ctx context.Context, cfg Config, n int) error {
 		}{
 			{"journal alone, %d members", alone, like, raftjournal.MaxInFlight, cfg.Files},
 			{"bare hashicorp/raft, %d members", bare, like, raftjournal.MaxInFlight, cfg.Files},
-			{"bare, an entry for each, %d members", bare, like.single(), callers * batchSize, cfg.Files / 10}, // it is slow
+			// Much slower.
+			{"bare, one entry per operation, %d members", bare, like.single(), callers * batchSize, cfg.Files / 10},
 		} {
-			err := one.timed(fmt.Sprintf(beside.name, n), none, func(int) (int64, error) {
-				return beside.loop.run(ctx, beside.shape, beside.files, beside.inFlight)
+			err := one.timed(fmt.Sprintf(baseline.name, n), noServerCPU, func(int) (int64, error) {
+				return baseline.loop.run(ctx, baseline.shape, baseline.files, baseline.inFlight)
 			})
 			if err != nil {
 				return err
@@ -102,18 +104,17 @@ func quorumOf(ctx context.Context, cfg Config, n int) error {
 	return q.reads(ctx, cfg, n)
 }
 
-// masters are several masters in this process.
-// leader is whoever served first. Another election during the measurement ends it with an error: its figures would
-// have the pause in them.
+// masters is an in-process cluster. leader is the first master that served; a later election fails
+// the measurement.
 type masters struct {
 	all     []*master.Master
-	servers []host.Server // by which followers ask the leader
+	servers []host.Server // for followers' RPCs to the leader
 	leader  *master.Master
 	tally   tally
 	dir     string
 }
 
-// startMasters starts n of them in a folder of their own, and waits until one serves.
+// startMasters starts n masters in a temporary directory and waits for a leader.
 func startMasters(ctx context.Context, n int) (q *masters, err error) {
 	q = &masters{}
 	if q.dir, err = os.MkdirTemp("", "forebay-bench-"); err != nil {
@@ -147,17 +148,17 @@ func startMasters(ctx context.Context, n int) (q *masters, err error) {
 	return q, nil
 }
 
-// loopback names n members at ports of this machine.
+// loopback returns n voting members on free loopback ports.
 func loopback(n int) (members []journal.Member, err error) {
 	port, err := hosttest.FreePorts(n)
 	for i := range n {
-		members = append(members, journal.Member{ID: fmt.Sprintf("m%d", i+1), Address: fmt.Sprintf("127.0.0.1:%d", port+i), Voter: true})
+		members = append(members,
+			journal.Member{ID: fmt.Sprintf("m%d", i+1), Address: fmt.Sprintf("127.0.0.1:%d", port+i), Voter: true})
 	}
 	return members, err
 }
 
-// start makes one master with a store and a journal of its own, as a process would have them. Its store is closed with
-// it, or here when there is no master.
+// start starts one master with its own store and journal.
 func (q *masters) start(h host.Host, members []journal.Member, self journal.Member) error {
 	server, err := h.Listen("127.0.0.1:0")
 	if err != nil {
@@ -165,15 +166,18 @@ func (q *masters) start(h host.Host, members []journal.Member, self journal.Memb
 	}
 	q.servers = append(q.servers, server)
 	dir := filepath.Join(q.dir, self.ID)
-	store, err := inodestore.OpenPebble(h, filepath.Join(dir, "store"), inodestore.Options{Logger: slog.New(slog.DiscardHandler)})
+	store, err := inodestore.OpenPebble(h, filepath.Join(dir, "store"),
+		inodestore.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
-	m, err := master.New(master.Config{Host: h, ID: self.ID, Address: server.Addr(), Store: store, Superuser: "root", Group: "root",
+	m, err := master.New(master.Config{
+		Host: h, ID: self.ID, Address: server.Addr(), Store: store, Superuser: "root", Group: "root",
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			j, err := openMember(h, dir, members, self, sm)
 			return counted{j, &q.tally}, err
-		}})
+		},
+	})
 	if err != nil {
 		return errors.Join(err, store.Close())
 	}
@@ -183,17 +187,22 @@ func (q *masters) start(h host.Host, members []journal.Member, self journal.Memb
 	return m.Start()
 }
 
-// patience is how long members wait for their leader. All of them share this process and its cores: with a master's own quarter of a
-// second a busy moment of the machine would have another elected, and the measurement end.
-const patience = time.Second
+// heartbeatTimeout is longer than a master's default of 250 ms, because all members share this
+// process and a busy moment would trigger an election.
+const heartbeatTimeout = time.Second
 
-// openMember opens one member's journal as a master does, but for its patience.
-func openMember(h host.Host, dir string, members []journal.Member, self journal.Member, sm journal.StateMachine) (*raftjournal.Journal, error) {
-	return raftjournal.Open(raftjournal.Config{Host: h, ID: self.ID, Dir: filepath.Join(dir, "journal"), BindAddr: self.Address,
-		Peers: members, Logger: slog.New(slog.DiscardHandler), Timing: raftjournal.Timing{Heartbeat: patience, Lease: patience}}, sm)
+// openMember opens one member's journal as a master does, but with heartbeatTimeout.
+func openMember(
+	h host.Host, dir string, members []journal.Member, self journal.Member, sm journal.StateMachine,
+) (*raftjournal.Journal, error) {
+	return raftjournal.Open(raftjournal.Config{
+		Host: h, ID: self.ID, Dir: filepath.Join(dir, "journal"), BindAddr: self.Address,
+		Peers: members, Logger: slog.New(slog.DiscardHandler),
+		Timing: raftjournal.Timing{Heartbeat: heartbeatTimeout, Lease: heartbeatTimeout},
+	}, sm)
 }
 
-// stop ends all of them and removes their folder. What they still had to write is of no use.
+// stop stops all masters and removes their directory.
 func (q *masters) stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -208,11 +217,10 @@ func (q *masters) stop() {
 	_ = os.RemoveAll(q.dir)
 }
 
-// tally counts what was proposed.
-// All members share it: only the leader proposes.
+// tally counts the proposed entries and bytes across all members.
 type tally struct{ entries, bytes atomic.Int64 }
 
-// counted is a journal that counts.
+// counted is a journal that adds its proposals to a tally.
 type counted struct {
 	journal.Journal
 	tally *tally
@@ -225,54 +233,60 @@ func (c counted) Propose(ctx context.Context, data []byte) journal.Pending {
 	return c.Journal.Propose(ctx, data)
 }
 
-// proposed is how much was, up to a moment.
+// proposed is a snapshot of a tally.
 type proposed struct{ entries, bytes int64 }
 
 func (q *masters) entries() proposed { return proposed{q.tally.entries.Load(), q.tally.bytes.Load()} }
 
-// shape is what the entries of a load were like.
+// shape describes the average journal entry of a load.
 type shape struct {
-	operations float64 // in each
+	operations float64 // operations per entry
 	bytes      int
 }
 
-// single is an entry with one of the operations.
+// single returns the shape of an entry with only one of the operations.
 func (s shape) single() shape { return shape{1, int(float64(s.bytes) / s.operations)} }
 
-// since is the shape of the entries after an earlier moment, with so many operations in all.
-// It is an average. The real ones differ, as each takes what has come while the one before it was under way.
+// since returns the average shape of the entries proposed after before, which held the given number
+// of operations.
 func (p proposed) since(before proposed, operations int) shape {
 	entries := max(p.entries-before.entries, 1)
 	return shape{float64(operations) / float64(entries), int((p.bytes - before.bytes) / entries)}
 }
 
-// statusBatch is how many statuses a caller asks for at a time. There are several times as many as files in a run: they are quick.
+// statusBatch is the number of stats per call. A run has statusRounds stats per file, because stats
+// are fast.
 const (
 	statusBatch  = 64
 	statusRounds = 8
-	// computing is how many callers ask for what nobody has to wait for. They do nothing but compute, and more of them would keep the
-	// heartbeats of the masters, which live in this process, from a core for longer than a leader may be silent.
-	computing = 2
+	// cpuBoundCallers is the number of callers for reads that never block. More would starve the
+	// in-process masters' heartbeats.
+	cpuBoundCallers = 2
 )
 
-// reads measures statuses of files that the first run made, at each consistency, and linearizable ones at a follower.
-// The order is that of proto.Consistency's values. Linearizable reads wait for the quorum, and many callers share one
-// round; the others are answered from memory.
-// Nothing is written meanwhile, so the follower never waits for an entry: its figure is the cost of asking the leader, over loopback.
+// reads measures stats at each consistency level on the leader, and linearizable stats on a
+// follower. Linearizable reads wait for a leadership check, which many callers share. Nothing is
+// written meanwhile, so the follower's cost is that of fetching the read index.
 func (q *masters) reads(ctx context.Context, cfg Config, n int) error {
 	var batch []*proto.Operation
 	for i := range statusBatch {
-		batch = append(batch, &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: fmt.Sprintf("/run0-0/sample-%08d.jpg", i%(cfg.Files/callers))}}})
+		batch = append(batch,
+			&proto.Operation{
+				Kind: &proto.Operation_GetStatus{
+					GetStatus: &proto.GetStatus{Path: fmt.Sprintf("/run0-0/sample-%08d.jpg", i%(cfg.Files/callers))},
+				},
+			})
 	}
 	measure := func(how string, at *master.Master, consistency proto.Consistency, readers int) error {
-		return cfg.timed(fmt.Sprintf("status %s, %d masters", how, n), none, func(int) (int64, error) {
+		return cfg.timed(fmt.Sprintf("status %s, %d masters", how, n), noServerCPU, func(int) (int64, error) {
 			return parallel(readers, statusRounds*cfg.Files/statusBatch, func() (int, error) {
-				res, err := execute(at.Execute).all(ctx, &proto.OperationBatch{Operations: batch, Consistency: consistency, AnyMaster: at != q.leader})
+				res, err := execute(at.Execute).all(ctx,
+					&proto.OperationBatch{Operations: batch, Consistency: consistency, AnyMaster: at != q.leader})
 				return len(res), err
 			})
 		})
 	}
-	for consistency, readers := range []int{callers, computing, computing} {
+	for consistency, readers := range []int{callers, cpuBoundCallers, cpuBoundCallers} {
 		consistency := proto.Consistency(consistency)
 		if err := measure(strings.ToLower(consistency.String()), q.leader, consistency, readers); err != nil {
 			return err
@@ -284,7 +298,7 @@ func (q *masters) reads(ctx context.Context, cfg Config, n int) error {
 	return measure("at a follower", q.all[(slices.Index(q.all, q.leader)+1)%n], proto.Consistency_LINEARIZABLE, callers)
 }
 
-// parallel has some callers make n calls in all, and adds up what they did.
+// parallel makes n calls on the given number of goroutines and sums their results.
 func parallel(callers, n int, call func() (int, error)) (int64, error) {
 	var all sync.WaitGroup
 	var next, done atomic.Int64

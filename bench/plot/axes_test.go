@@ -10,7 +10,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// TestTicksOfAnyAxis: marks of an axis ascend by one step, lie on it, say their own value, and are few enough to be read; zero is "0".
+// TestTicksOfAnyAxis checks on random ranges that ticks are ascending, within the axis, correctly
+// labeled and limited in number.
 func TestTicksOfAnyAxis(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 9))
 	for range 2000 {
@@ -19,30 +20,30 @@ func TestTicksOfAnyAxis(t *testing.T) {
 		if r.IntN(3) == 0 {
 			low = high * r.Float64() / 2
 		}
-		axis := ticks{most: 2 + r.IntN(12)}
+		axis := ticks{maxSteps: 2 + r.IntN(12)}
 		if r.IntN(2) == 0 {
 			axis.steps = []float64{1, 5, 60, 3600}
 		}
 		marks := axis.Ticks(low, high)
-		if len(marks) > axis.most+1 {
-			t.Fatalf("%v to %v: %d marks, %d at the most are wanted", low, high, len(marks), axis.most)
+		if len(marks) > axis.maxSteps+1 {
+			t.Fatalf("%v to %v: %d ticks, want at most %d steps", low, high, len(marks), axis.maxSteps)
 		}
 		for i, m := range marks {
-			said, err := strconv.ParseFloat(m.Label, 64)
-			if err != nil || math.Abs(said-m.Value) > 1e-6*max(high, 1) {
-				t.Fatalf("%v to %v: the mark at %v says %q", low, high, m.Value, m.Label)
+			output, err := strconv.ParseFloat(m.Label, 64)
+			if err != nil || math.Abs(output-m.Value) > 1e-6*max(high, 1) {
+				t.Fatalf("%v to %v: the tick at %v is labeled %q", low, high, m.Value, m.Label)
 			}
 			if m.Value < low*(1-1e-6)-1e-9 || m.Value > high*(1+1e-6) || i > 0 && m.Value <= marks[i-1].Value {
 				t.Fatalf("%v to %v: marks %v", low, high, marks)
 			}
 		}
 	}
-	if marks := (ticks{most: 5}).Ticks(0, 10); marks[0].Label != "0" {
+	if marks := (ticks{maxSteps: 5}).Ticks(0, 10); marks[0].Label != "0" {
 		t.Errorf("zero is %q", marks[0].Label)
 	}
 }
 
-// TestDecades: powers of ten are labelled, what lies between is marked, and nothing lies beyond the axis.
+// TestDecades checks that only powers of ten are labeled and that no tick is beyond the axis.
 func TestDecades(t *testing.T) {
 	labelled := ""
 	for _, m := range (decades{}).Ticks(0.1, 100) {
@@ -54,18 +55,19 @@ func TestDecades(t *testing.T) {
 		}
 	}
 	if labelled != "0.1 1 10 100 " {
-		t.Errorf("labelled are %q", labelled)
+		t.Errorf("labels = %q", labelled)
 	}
 	if n := len((decades{}).Ticks(1, 10)); n != 10 {
 		t.Errorf("from 1 to 10 there are %d marks", n)
 	}
 }
 
-// TestFiguresOfSamples: rates are by the second however long a step is, latencies leave steps out in which nothing ended, and a hit
-// ratio those in which nobody asked; blocks are counted in millions where there are some.
+// TestFiguresOfSamples checks that rates are per second, that latency and hit ratio skip empty
+// steps, and that large block counts are scaled.
 func TestFiguresOfSamples(t *testing.T) {
 	r := &scenario.Report{Series: scenario.Series{Step: 2 * time.Second, Samples: []scenario.Sample{
-		{At: 2 * time.Second, Operations: 10, Failed: 4, Median: time.Millisecond, Hits: 1, Misses: 3, Blocks: 5, NetworkBytes: 4e6},
+		{At: 2 * time.Second, Operations: 10, Failed: 4, Median: time.Millisecond, Hits: 1, Misses: 3, Blocks: 5,
+			NetworkBytes: 4e6},
 		{At: 4 * time.Second, Blocks: 999_999},
 	}}}
 	byName := map[string]*figure{}
@@ -77,7 +79,8 @@ func TestFiguresOfSamples(t *testing.T) {
 		line   int
 		want   []float64
 	}{
-		{"throughput", 0, []float64{3, 0}}, {"throughput", 1, []float64{2, 0}}, {"latency", 2, []float64{1}}, {"hits", 0, []float64{25}},
+		{"throughput", 0, []float64{3, 0}}, {"throughput", 1, []float64{2, 0}}, {"latency", 2, []float64{1}},
+		{"hits", 0, []float64{25}},
 		{"bytes", 0, []float64{2, 0}}, {"blocks", 0, []float64{5, 999_999}},
 	} {
 		got := byName[tt.figure].lines[tt.line]
@@ -96,6 +99,6 @@ func TestFiguresOfSamples(t *testing.T) {
 	}
 	r.Series.Samples[1].Blocks++
 	if by, unit := blockScale(r); by != 1e6 || unit != "million blocks" {
-		t.Errorf("a million blocks are counted by %v %s", by, unit)
+		t.Errorf("a million blocks are scaled by %v %s", by, unit)
 	}
 }

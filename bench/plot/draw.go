@@ -17,36 +17,37 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// The size of a picture. At 96 dots an inch it is 960 by 380 pixels.
+// The size of a plot, which is 960 by 380 pixels.
 const (
 	width  = 10 * vg.Inch
 	height = 3.96 * vg.Inch
 	dpi    = 96
-	// mostMarked faults are marked; more would hide the lines.
-	mostMarked = 40
-	// mostNamed is up to how many faults have their names written at them. Of more none has: the names would overlap.
-	mostNamed = 8
+	// maxMarkedFaults limits the faults that are drawn, because more would hide the lines.
+	maxMarkedFaults = 40
+	// maxLabeledFaults is the most faults that get labels. With more, none is labeled.
+	maxLabeledFaults = 8
 )
 
-// The colours of lines can be told apart by people who do not see all of them (Okabe and Ito).
+// The line colors are from the colorblind-safe palette of Okabe and Ito.
 var (
-	// After the last one they begin again.
-	colours = []color.Color{rgb(0x00, 0x72, 0xb2), rgb(0xd5, 0x5e, 0x00), rgb(0x00, 0x9e, 0x73), rgb(0xcc, 0x79, 0xa7), rgb(0x56, 0xb4, 0xe9),
-		rgb(0x00, 0x00, 0x00)}
+	colors = []color.Color{
+		rgb(0x00, 0x72, 0xb2), rgb(0xd5, 0x5e, 0x00), rgb(0x00, 0x9e, 0x73), rgb(0xcc, 0x79, 0xa7),
+		rgb(0x56, 0xb4, 0xe9),
+		rgb(0x00, 0x00, 0x00),
+	}
 	faultShade = color.NRGBA{0xe6, 0x9f, 0x00, 0x38}
 	faultEdge  = rgb(0xb0, 0x70, 0x00)
-	gridColour = color.Gray{0xe0}
+	gridColor  = color.Gray{0xe0}
 )
 
 func rgb(r, g, b byte) color.Color { return color.RGBA{r, g, b, 0xff} }
 
-// save draws the figure as a PNG.
-//
-// The order is that of the layers: faults, the grid, and the lines on top.
+// save writes the figure as a PNG, drawing the faults first, then the grid, then the lines.
 func (f *figure) save(path string, r *scenario.Report) error {
-	p := styled(fmt.Sprintf("%s: %s, %d workers, %d clients, seed %d", f.title, r.Scenario, r.Workers, r.Clients, r.Seed), "simulated time, seconds", f.unit)
+	p := styled(fmt.Sprintf("%s: %s, %d workers, %d clients, seed %d",
+		f.title, r.Scenario, r.Workers, r.Clients, r.Seed), "simulated time (s)", f.unit)
 	f.scale(p, r)
-	if err := f.mark(p, r); err != nil {
+	if err := f.markFaults(p, r); err != nil {
 		return err
 	}
 	addGrid(p)
@@ -57,10 +58,12 @@ func (f *figure) save(path string, r *scenario.Report) error {
 	return write(p, legend, path)
 }
 
-// styled is an empty picture in our style, with what its axes measure.
+// styled returns an empty plot with the common style and the given labels.
 func styled(title, x, y string) *plot.Plot {
 	p := plot.New()
-	for _, style := range []*text.Style{&p.Title.TextStyle, &p.X.Label.TextStyle, &p.Y.Label.TextStyle, &p.X.Tick.Label, &p.Y.Tick.Label} {
+	for _, style := range []*text.Style{
+		&p.Title.TextStyle, &p.X.Label.TextStyle, &p.Y.Label.TextStyle, &p.X.Tick.Label, &p.Y.Tick.Label,
+	} {
 		style.Font.Variant, style.Font.Size = "Sans", vg.Points(9)
 	}
 	p.Title.Text, p.X.Label.Text, p.Y.Label.Text = title, x, y
@@ -69,25 +72,24 @@ func styled(title, x, y string) *plot.Plot {
 	return p
 }
 
-// addGrid draws lines at the marks of both axes, behind what is added later.
+// addGrid adds grid lines at the ticks of both axes.
 func addGrid(p *plot.Plot) {
 	grid := plotter.NewGrid()
-	grid.Horizontal.Color, grid.Vertical.Color = gridColour, gridColour
+	grid.Horizontal.Color, grid.Vertical.Color = gridColor, gridColor
 	p.Add(grid)
 }
 
-// scale sets the axes. Time is the whole run's, also where a line has nothing to say.
-// The vertical axis begins at zero unless it is logarithmic: a difference of a few per cent must not look like a cliff.
-//
-// The logarithmic axis ends at whole decades. Latencies of a run with a dead leader reach from a tenth of a millisecond
-// to a minute, and two runs are compared by laying their pictures beside each other: whole decades make it likely that
-// their axes are the same.
+// scale sets the axis ranges. The x axis covers the whole run. A linear y axis starts at zero, so
+// that small differences are not exaggerated. A logarithmic one spans whole decades, so that plots
+// of different runs tend to have the same axes.
 func (f *figure) scale(p *plot.Plot, r *scenario.Report) {
 	n := len(r.Series.Samples)
 	p.X.Min, p.X.Max = 0, math.Max(r.Series.Samples[n-1].At.Seconds(), 1)
-	// People count time in these steps: 60 seconds are followed by 120 and not by 100.
-	p.X.Tick.Marker = ticks{most: 13, steps: []float64{1, 2, 5, 10, 15, 20, 30, 60, 120, 300, 600, 1800, 3600, 7200, 14400}}
-	// There is a value above zero: a figure without one is not drawn (Write).
+	// Use steps that are natural for time, such as 60 and 120.
+	p.X.Tick.Marker = ticks{
+		maxSteps: 13, steps: []float64{1, 2, 5, 10, 15, 20, 30, 60, 120, 300, 600, 1800, 3600, 7200, 14400},
+	}
+	// Some value is positive, because Write skips empty figures.
 	low, high := math.Inf(1), 0.0
 	for _, l := range f.lines {
 		for _, y := range l.ys {
@@ -102,18 +104,16 @@ func (f *figure) scale(p *plot.Plot, r *scenario.Report) {
 		p.Y.Scale, p.Y.Tick.Marker = plot.LogScale{}, decades{}
 		return
 	}
-	// The room above the lines is for the names of faults. A share has an axis of its own, whatever its line reaches,
-	// so that pictures of two runs can be compared.
-	p.Y.Min, p.Y.Max, p.Y.Tick.Marker = 0, high*1.12, ticks{most: 7}
+	// Leave space above the lines for fault labels. A fixed top keeps percentages comparable across
+	// runs.
+	p.Y.Min, p.Y.Max, p.Y.Tick.Marker = 0, high*1.12, ticks{maxSteps: 7}
 	if f.top > 0 {
 		p.Y.Max = f.top * 1.04
 	}
 }
 
-// addLines draws the lines, and tells what each is when there are several. A line of zeros is left out.
-// On a logarithmic axis a zero, which has no place, lies at the bottom.
-//
-// The legend is given back and not added to the picture, since it stands outside of the axes (write).
+// addLines adds the lines that have a positive value. It returns a legend for write to draw, which
+// is empty if the figure has only one line. On a logarithmic axis, zeros are drawn at the bottom.
 func (f *figure) addLines(p *plot.Plot) (plot.Legend, error) {
 	legend := plot.NewLegend()
 	legend.Top, legend.Padding = true, vg.Points(1.5)
@@ -136,7 +136,7 @@ func (f *figure) addLines(p *plot.Plot) (plot.Legend, error) {
 		if err != nil {
 			return legend, err
 		}
-		drawn.Color, drawn.Width = colours[i%len(colours)], vg.Points(1.6)
+		drawn.Color, drawn.Width = colors[i%len(colors)], vg.Points(1.6)
 		if f.tapered {
 			drawn.Width = vg.Points(1.2 + 0.9*float64(len(f.lines)-1-i))
 		}
@@ -148,28 +148,27 @@ func (f *figure) addLines(p *plot.Plot) (plot.Legend, error) {
 	return legend, nil
 }
 
-// ticks are labelled marks at multiples of a step, at most most of them. Without steps to choose from the step is 1, 2 or 5
-// times a power of ten.
+// ticks places labeled ticks at multiples of a step, with at most maxSteps intervals. The step
+// comes from steps, or else is 1, 2 or 5 times a power of ten.
 type ticks struct {
-	most  int
-	steps []float64
+	maxSteps int
+	steps    []float64
 }
 
-// Ticks implements plot.Ticker.
-//
-// Multiples are reckoned from a whole number each time. Adding steps up would let the error of a tenth grow until a mark
-// is missing at the axis's end.
+// Ticks implements plot.Ticker. It multiplies rather than accumulates the step, to avoid rounding
+// errors.
 func (t ticks) Ticks(low, high float64) []plot.Tick {
-	step := t.step((high - low) / float64(t.most))
+	step := t.step((high - low) / float64(t.maxSteps))
 	var marks []plot.Tick
 	for i := math.Ceil(low/step - 1e-9); i*step <= high*(1+1e-9); i++ {
-		label := strconv.FormatFloat(math.Round(i*step*1e6)/1e6+0, 'f', -1, 64) // + 0 makes 0 of -0
+		label := strconv.FormatFloat(math.Round(i*step*1e6)/1e6+0, 'f', -1, 64) // + 0 turns -0 into 0
 		marks = append(marks, plot.Tick{Value: i * step, Label: label})
 	}
 	return marks
 }
 
-// decades are labelled marks at powers of ten. plot.LogTicks has marks beyond the axis as well, for which room is left.
+// decades places labeled ticks at powers of ten. Unlike plot.LogTicks, it places none beyond the
+// axis.
 type decades struct{}
 
 // Ticks implements plot.Ticker.
@@ -184,38 +183,37 @@ func (decades) Ticks(low, high float64) []plot.Tick {
 	return marks
 }
 
-// step is the smallest one that is no less than least: of those given or, beyond them, 1, 2 or 5 times a power of ten.
-func (t ticks) step(least float64) float64 {
+// step returns the smallest allowed step that is at least minimum.
+func (t ticks) step(minimum float64) float64 {
 	for _, step := range t.steps {
-		if step >= least {
+		if step >= minimum {
 			return step
 		}
 	}
-	power := math.Pow(10, math.Floor(math.Log10(math.Max(least, 1e-12))))
+	power := math.Pow(10, math.Floor(math.Log10(math.Max(minimum, 1e-12))))
 	for _, times := range []float64{1, 2, 5} {
-		if times*power >= least {
+		if times*power >= minimum {
 			return times * power
 		}
 	}
 	return 10 * power
 }
 
-// mark shades the times of faults, with an edge where each begins, and names them when they are few.
-// Faults that begin behind the axis are left out, and those that last beyond it are cut.
-//
-// Faults are drawn before the lines and so lie behind them. A fault that takes no time has no area; its edge is seen all
-// the same.
-func (f *figure) mark(p *plot.Plot, r *scenario.Report) error {
+// markFaults shades each fault's time range, draws a line at its start so that instantaneous faults
+// are visible, and labels the faults if there are few. Faults are clipped to the x axis.
+func (f *figure) markFaults(p *plot.Plot, r *scenario.Report) error {
 	var named plotter.XYLabels
 	for i, t := range r.Impacts {
-		if i == mostMarked {
+		if i == maxMarkedFaults {
 			break
 		}
 		from, to := t.At.Seconds(), math.Min((t.At+t.For).Seconds(), p.X.Max)
 		if from >= p.X.Max {
 			continue
 		}
-		shade, err := plotter.NewPolygon(plotter.XYs{{X: from, Y: p.Y.Min}, {X: to, Y: p.Y.Min}, {X: to, Y: p.Y.Max}, {X: from, Y: p.Y.Max}})
+		shade, err := plotter.NewPolygon(plotter.XYs{
+			{X: from, Y: p.Y.Min}, {X: to, Y: p.Y.Min}, {X: to, Y: p.Y.Max}, {X: from, Y: p.Y.Max},
+		})
 		if err != nil {
 			return err
 		}
@@ -226,7 +224,7 @@ func (f *figure) mark(p *plot.Plot, r *scenario.Report) error {
 		}
 		edge.Color, edge.Width, edge.Dashes = faultEdge, vg.Points(1), []vg.Length{vg.Points(4), vg.Points(3)}
 		p.Add(shade, edge)
-		if len(r.Impacts) <= mostNamed {
+		if len(r.Impacts) <= maxLabeledFaults {
 			named.XYs, named.Labels = append(named.XYs, plotter.XY{X: from, Y: p.Y.Max}), append(named.Labels, t.Kind)
 		}
 	}
@@ -239,23 +237,20 @@ func (f *figure) mark(p *plot.Plot, r *scenario.Report) error {
 	}
 	for i := range labels.TextStyle {
 		s := &labels.TextStyle[i]
-		s.Color, s.Font.Variant, s.Font.Size, s.XAlign, s.YAlign = faultEdge, "Sans", vg.Points(8), text.XLeft, text.YTop
+		s.Color, s.Font.Variant, s.Font.Size, s.XAlign, s.YAlign = faultEdge, "Sans", vg.Points(8),
+			text.XLeft, text.YTop
 	}
 	labels.Offset = vg.Point{X: vg.Points(3), Y: vg.Points(-2)}
 	p.Add(labels)
 	return nil
 }
 
-// write renders on white. The legend stands above the axes, where no line is behind it.
-//
-// The file is written in place: a picture that was cut off is one of results that failed as a whole, and is made again
-// from the raw data.
-//
-// Neither the machine nor the hour is in the picture, so that equal results make equal files.
+// write renders the plot to a PNG file, with the legend above the axes. The output is
+// deterministic. An error can leave a partial file.
 func write(p *plot.Plot, legend plot.Legend, path string) error {
 	c := vgimg.NewWith(vgimg.UseWH(width, height), vgimg.UseDPI(dpi), vgimg.UseBackgroundColor(color.White))
 	all := draw.Crop(draw.New(c), vg.Points(6), -vg.Points(14), vg.Points(6), -vg.Points(6))
-	// One line of the legend stands beside the title.
+	// One line of the legend fits beside the title.
 	above := legend.Rectangle(all).Size().Y - vg.Points(12)
 	p.Draw(draw.Crop(all, 0, 0, 0, -max(above, 0)))
 	legend.Draw(all)
@@ -263,7 +258,7 @@ func write(p *plot.Plot, legend plot.Legend, path string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // the second time after a success
+	defer func() { _ = f.Close() }() // a no-op after the Close below
 	if _, err := (vgimg.PngCanvas{Canvas: c}).WriteTo(f); err != nil {
 		return err
 	}

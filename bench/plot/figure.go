@@ -7,26 +7,27 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// figure is one picture: lines over the run's time, in one unit.
+// figure is one plot of lines that share a unit.
 type figure struct {
-	name  string // of the file
+	name  string // file name without extension
 	title string
-	unit  string // of the vertical axis, with what it measures
+	unit  string // y axis label
 	log   bool
-	top   float64 // of the vertical axis; 0: what the lines need
+	top   float64 // y axis maximum; 0 fits the data
 	lines []line
-	// tapered draws each line thinner than the one before, so that both are seen where they are the same.
+	// tapered draws each line thinner than the previous one, so that overlapping lines stay
+	// visible.
 	tapered bool
 }
 
-// line is one curve; xs are seconds since the run's beginning, and as many as ys.
+// line is one curve. In a simulation's figures, xs are seconds since the start of the run.
 type line struct {
 	label string
 	xs    []float64
 	ys    []float64
 }
 
-// empty tells whether there is nothing to see: no line is ever above zero.
+// empty reports whether no line has a positive value.
 func (f *figure) empty() bool {
 	for _, l := range f.lines {
 		if len(l.ys) > 0 && slices.Max(l.ys) > 0 {
@@ -36,12 +37,11 @@ func (f *figure) empty() bool {
 	return true
 }
 
-// The order of a map would make a new file of equal results.
+// sortedKinds returns the operation kinds in sorted order, for deterministic output.
 func sortedKinds(r *scenario.Report) []string { return slices.Sorted(maps.Keys(r.Kinds)) }
 
-// over makes a line of what a sample says; skip leaves samples out that say nothing.
-// The samples that are left out leave no gap: the line goes straight from the one before to the one after.
-func over(r *scenario.Report, label string, of func(*scenario.Sample) (y float64, ok bool)) line {
+// timeSeries builds a line from the report's samples, skipping those for which of returns false.
+func timeSeries(r *scenario.Report, label string, of func(*scenario.Sample) (y float64, ok bool)) line {
 	l := line{label: label}
 	for i := range r.Series.Samples {
 		s := &r.Series.Samples[i]
@@ -52,10 +52,8 @@ func over(r *scenario.Report, label string, of func(*scenario.Sample) (y float64
 	return l
 }
 
-// figures are all that a report can be drawn as.
-//
-// A rate is by the second, whatever the series' step. Steps in which nothing ended have no latency and are left out, so that a
-// line crosses an outage instead of falling to zero in it.
+// figures returns all figures for a report. Rates are per second. Latency lines skip steps in which
+// no operation finished, so that they do not drop to zero during an outage.
 func figures(r *scenario.Report) []*figure {
 	step := r.Series.Step.Seconds()
 	rate := func(n float64) float64 { return n / max(step, 1e-9) }
@@ -67,51 +65,66 @@ func figures(r *scenario.Report) []*figure {
 	}
 	blocks, blockUnit := blockScale(r)
 	return []*figure{
-		{name: "throughput", title: "Throughput", unit: "operations a second", lines: []line{
-			over(r, "succeeded", every(func(s *scenario.Sample) float64 { return rate(float64(s.Operations - s.Failed)) })),
-			over(r, "failed", every(func(s *scenario.Sample) float64 { return rate(float64(s.Failed)) })),
+		{name: "throughput", title: "Throughput", unit: "operations per second", lines: []line{
+			timeSeries(r, "succeeded", every(func(s *scenario.Sample) float64 {
+				return rate(float64(s.Operations - s.Failed))
+			})),
+			timeSeries(r, "failed", every(func(s *scenario.Sample) float64 { return rate(float64(s.Failed)) })),
 		}},
-		{name: "latency", title: "Latency of operations that ended (logarithmic)", unit: "milliseconds", log: true, lines: []line{
-			over(r, "maximum", ended(func(s *scenario.Sample) float64 { return milliseconds(s.Max) })),
-			over(r, "99th percentile", ended(func(s *scenario.Sample) float64 { return milliseconds(s.P99) })),
-			over(r, "median", ended(func(s *scenario.Sample) float64 { return milliseconds(s.Median) })),
-		}},
-		// A step in which no page was asked for has no ratio.
-		{name: "hits", title: "Pages found in workers' caches", unit: "per cent of pages asked for", top: 100, lines: []line{
-			over(r, "hit ratio", func(s *scenario.Sample) (float64, bool) {
+		{name: "latency", title: "Latency of finished operations (log scale)", unit: "milliseconds",
+			log: true, lines: []line{
+				timeSeries(r, "maximum", ended(func(s *scenario.Sample) float64 { return milliseconds(s.Max) })),
+				timeSeries(r, "99th percentile", ended(func(s *scenario.Sample) float64 {
+					return milliseconds(s.P99)
+				})),
+				timeSeries(r, "median", ended(func(s *scenario.Sample) float64 { return milliseconds(s.Median) })),
+			}},
+		// A step without page reads has no hit ratio.
+		{name: "hits", title: "Worker cache hit ratio", unit: "page reads (%)", top: 100, lines: []line{
+			timeSeries(r, "hit ratio", func(s *scenario.Sample) (float64, bool) {
 				return 100 * float64(s.Hits) / float64(max(s.Hits+s.Misses, 1)), s.Hits+s.Misses > 0
 			}),
 		}},
 		{name: "master-cpu", title: "CPU of the busiest master", unit: "cores busy", lines: []line{
-			over(r, "busiest master", every(func(s *scenario.Sample) float64 { return s.MasterCores })),
+			timeSeries(r, "busiest master", every(func(s *scenario.Sample) float64 { return s.MasterCores })),
 		}},
-		{name: "master-queue", title: "Longest wait for a core of a master", unit: "milliseconds", lines: []line{
-			over(r, "longest wait", every(func(s *scenario.Sample) float64 { return milliseconds(s.MasterQueue) })),
+		{name: "master-queue", title: "Longest wait for a CPU core on a master", unit: "milliseconds", lines: []line{
+			timeSeries(r, "longest wait", every(func(s *scenario.Sample) float64 {
+				return milliseconds(s.MasterQueue)
+			})),
 		}},
-		{name: "bytes", title: "Bytes moved", unit: "MB a second", lines: []line{
-			over(r, "between machines", every(func(s *scenario.Sample) float64 { return rate(float64(s.NetworkBytes) / 1e6) })),
-			over(r, "read from the under store", every(func(s *scenario.Sample) float64 { return rate(float64(s.StoreReadBytes) / 1e6) })),
-			over(r, "written to the under store", every(func(s *scenario.Sample) float64 { return rate(float64(s.StoreWriteBytes) / 1e6) })),
+		{name: "bytes", title: "Data transfer", unit: "MB per second", lines: []line{
+			timeSeries(r, "between machines", every(func(s *scenario.Sample) float64 {
+				return rate(float64(s.NetworkBytes) / 1e6)
+			})),
+			timeSeries(r, "read from the under store", every(func(s *scenario.Sample) float64 {
+				return rate(float64(s.StoreReadBytes) / 1e6)
+			})),
+			timeSeries(r, "written to the under store", every(func(s *scenario.Sample) float64 {
+				return rate(float64(s.StoreWriteBytes) / 1e6)
+			})),
 		}},
-		{name: "blocks", title: "Blocks that the leader knows", unit: blockUnit, lines: []line{
-			over(r, "blocks in its map", every(func(s *scenario.Sample) float64 { return float64(s.Blocks) / blocks })),
-			over(r, "copies on workers", every(func(s *scenario.Sample) float64 { return float64(s.BlockReplicas) / blocks })),
+		{name: "blocks", title: "Blocks known to the leader", unit: blockUnit, lines: []line{
+			timeSeries(r, "blocks", every(func(s *scenario.Sample) float64 { return float64(s.Blocks) / blocks })),
+			timeSeries(r, "replicas", every(func(s *scenario.Sample) float64 {
+				return float64(s.BlockReplicas) / blocks
+			})),
 		}},
-		{name: "copies", title: "Workers that have the first of the shared files, which is the hottest one", unit: "workers", lines: []line{
-			over(r, "copies", every(func(s *scenario.Sample) float64 { return float64(s.HotFileReplicas) })),
+		{name: "copies", title: "Replicas of the hottest file", unit: "workers", lines: []line{
+			timeSeries(r, "copies", every(func(s *scenario.Sample) float64 { return float64(s.HotFileReplicas) })),
 		}},
-		{name: "moved", title: "Cold tables that a policy has moved", unit: "files", lines: []line{
-			over(r, "moved", every(func(s *scenario.Sample) float64 { return float64(s.Moved) })),
+		{name: "moved", title: "Files of cold tables moved by a policy", unit: "files", lines: []line{
+			timeSeries(r, "moved", every(func(s *scenario.Sample) float64 { return float64(s.Moved) })),
 		}},
-		{name: "workers", title: "Workers, all of whose blocks the leader knows", unit: "workers", lines: []line{
-			over(r, "registered workers", every(func(s *scenario.Sample) float64 { return float64(s.Registered) })),
+		{name: "workers", title: "Fully registered workers", unit: "workers", lines: []line{
+			timeSeries(r, "registered workers", every(func(s *scenario.Sample) float64 {
+				return float64(s.Registered)
+			})),
 		}},
 	}
 }
 
-// blockScale is what blocks are counted by.
-//
-// Axis marks with nine digits cannot be read.
+// blockScale returns the divisor and unit for block counts, which keep tick labels short.
 func blockScale(r *scenario.Report) (by float64, unit string) {
 	for i := range r.Series.Samples {
 		if r.Series.Samples[i].Blocks >= 1_000_000 {

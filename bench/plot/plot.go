@@ -1,18 +1,9 @@
-// Package plot draws what the report of a simulated run says: throughput, latencies, hits, the masters and the network over
-// simulated time, with the faults marked. It owns the form of the pictures and of the raw data beside them; every figure in
-// them is the report's (package scenario), and nothing is computed here but rates and units. The research command calls it;
-// production code never does.
+// Package plot draws experiment results as PNG files. Write plots a simulated run (package
+// scenario) over simulated time, with its faults marked, and saves the raw data next to the plots.
+// Distribution, Curves and Growth plot other measurements in the same style.
 //
-// Distribution draws values that were measured elsewhere, on real processes, in the same style.
-//
-// A figure is added in two places: its columns here, for the raw data, and its lines in figures. What is drawn must be in the
-// CSV, since pictures are made again from it and never edited.
-//
-// # Why pictures lie
-//
-// A step in which nothing ended has no latency, and a line that fell to zero there would show an outage as the best
-// moment of the run: such steps are left out. Axes begin at zero unless they are logarithmic. Faults are marked in each
-// picture, so that none needs another one to be understood.
+// To add a figure, add its values to columns and its lines to figures. Everything that is plotted
+// must be in the CSV, so that the plots can be regenerated.
 package plot
 
 import (
@@ -27,12 +18,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// Write writes report.json, the raw data as CSV and the pictures as PNG into dir, which it makes. The JSON and the CSV hold
-// everything that is drawn, so that pictures can be made again. A picture that would be empty is not made; one of an earlier
-// run is removed.
-//
-// An error leaves what was written before it. Nobody reads a folder of results whose command failed, and the next run
-// writes all files again.
+// Write creates dir and writes report.json, the raw data as CSV, and the plots. It skips empty
+// plots and removes earlier versions of them. An error can leave the directory incomplete.
 func Write(dir string, r *scenario.Report) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -65,39 +52,34 @@ func Write(dir string, r *scenario.Report) error {
 	return nil
 }
 
-// compact is the report without its samples, which series.csv has.
-//
-// The report that was given stays whole: only the copy's slice is dropped.
+// compact returns a shallow copy of r without its samples, which go to series.csv.
 func compact(r *scenario.Report) *scenario.Report {
 	short := *r
 	short.Series.Samples = nil
 	return &short
 }
 
-// writeCSV replaces a file. An error may leave a part of it: results are written into a folder of their own, which is then of no
-// use as a whole.
+// writeCSV replaces the file at path. An error can leave a partial file.
 func writeCSV(path string, rows [][]string) error {
 	f, err := os.Create(path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // the second time after a success
+	defer func() { _ = f.Close() }() // a no-op after the Close below
 	if err := csv.NewWriter(f).WriteAll(rows); err != nil {
 		return err
 	}
 	return f.Close()
 }
 
-// column is one figure of a sample, with its unit in its name.
+// column is one column of series.csv.
 type column struct {
 	name string
 	of   func(*scenario.Sample) float64
 }
 
-// Names are append-only, as scripts read them; a unit is the last part of its name.
-//
-// They are what happened in the step, not since the beginning: sums can be made of them, while differences of sums would
-// lose the step in which a process began anew.
+// columns defines series.csv. Scripts depend on the names, which end in their unit, so only append
+// to it. Counts are per step rather than cumulative, so they are not affected by process restarts.
 var columns = []column{
 	{"time_s", func(s *scenario.Sample) float64 { return s.At.Seconds() }},
 	{"operations", func(s *scenario.Sample) float64 { return float64(s.Operations) }},
@@ -124,7 +106,8 @@ var columns = []column{
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// seriesRows has a line for each step. Numbers are written in full and without exponents, which spreadsheets take for text.
+// seriesRows returns a header and one row per step. Numbers have no exponents, which some
+// spreadsheets treat as text.
 func seriesRows(r *scenario.Report) [][]string {
 	head := make([]string, len(columns))
 	for i, c := range columns {
@@ -141,13 +124,15 @@ func seriesRows(r *scenario.Report) [][]string {
 	return rows
 }
 
-// operationRows has a line for each kind of operation, in the order of their names, so that two runs can be compared by diff.
+// operationRows returns a header and one row per operation kind, sorted so that runs can be
+// compared with diff.
 func operationRows(r *scenario.Report) [][]string {
 	rows := [][]string{{"operation", "count", "failed", "median_ms", "p99_ms", "max_ms"}}
 	for _, name := range sortedKinds(r) {
 		k := r.Kinds[name]
 		ms := func(d time.Duration) string { return strconv.FormatFloat(milliseconds(d), 'f', 3, 64) }
-		rows = append(rows, []string{name, strconv.Itoa(k.Count), strconv.Itoa(k.Failed), ms(k.Median), ms(k.P99), ms(k.Max)})
+		rows = append(rows,
+			[]string{name, strconv.Itoa(k.Count), strconv.Itoa(k.Failed), ms(k.Median), ms(k.P99), ms(k.Max)})
 	}
 	return rows
 }

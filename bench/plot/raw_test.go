@@ -16,27 +16,28 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// TestStep: the distance of marks is the least that is allowed and large enough; beyond what is given it goes on by ones, twos and fives.
+// TestStep checks that step picks the smallest sufficient step, falling back to 1, 2 or 5 times a
+// power of ten.
 func TestStep(t *testing.T) {
 	minutes := []float64{1, 15, 60}
 	for _, tt := range []struct {
-		steps       []float64
-		least, want float64
+		steps         []float64
+		minimum, want float64
 	}{
-		{minutes, 0.2, 1}, {minutes, 1, 1}, {minutes, 1.1, 15}, {minutes, 60, 60}, {minutes, 61, 100}, {minutes, 150, 200},
+		{minutes, 0.2, 1}, {minutes, 1, 1}, {minutes, 1.1, 15}, {minutes, 60, 60}, {minutes, 61, 100},
+		{minutes, 150, 200},
 		{nil, 1, 1}, {nil, 1.5, 2}, {nil, 3, 5}, {nil, 5.1, 10}, {nil, 0.03, 0.05}, {nil, 0.007, 0.01}, {nil, 7e8, 1e9},
 	} {
-		if got := (ticks{steps: tt.steps}).step(tt.least); math.Abs(got-tt.want) > 1e-9*tt.want {
-			t.Errorf("at least %v of %v: %v, want %v", tt.least, tt.steps, got, tt.want)
+		if got := (ticks{steps: tt.steps}).step(tt.minimum); math.Abs(got-tt.want) > 1e-9*tt.want {
+			t.Errorf("at least %v of %v: %v, want %v", tt.minimum, tt.steps, got, tt.want)
 		}
 	}
 	if got := (ticks{}).step(0); got <= 0 || math.IsInf(got, 0) {
-		t.Errorf("an axis without length has a step of %v", got)
+		t.Errorf("the step for an empty axis is %v", got)
 	}
 }
 
-// TestScale: time is the whole run's; values begin at zero and have room above them; a logarithmic axis has whole decades around all values
-// that are no zeros.
+// TestScale checks the ranges of linear, fixed and logarithmic axes.
 func TestScale(t *testing.T) {
 	r := report()
 	for _, tt := range []struct {
@@ -46,12 +47,14 @@ func TestScale(t *testing.T) {
 		{figure{lines: []line{{ys: []float64{3, 100}}, {ys: []float64{50}}}}, 0, 112},
 		{figure{top: 100, lines: []line{{ys: []float64{3}}}}, 0, 104},
 		{figure{log: true, lines: []line{{ys: []float64{0, 0.3}}, {ys: []float64{42}}}}, 0.1, 100},
-		{figure{log: true, lines: []line{{ys: []float64{5, 10}}}}, 1, 100}, // not on the edge
+		// The maximum must not be on the edge.
+		{figure{log: true, lines: []line{{ys: []float64{5, 10}}}}, 1, 100},
 	} {
 		p := plot.New()
 		tt.f.scale(p, r)
 		if math.Abs(p.Y.Min-tt.low) > 1e-9 || math.Abs(p.Y.Max-tt.high) > 1e-9 || p.X.Min != 0 || p.X.Max != 60 {
-			t.Errorf("%+v: %v to %v over %v to %v, want %v to %v", tt.f.lines, p.Y.Min, p.Y.Max, p.X.Min, p.X.Max, tt.low, tt.high)
+			t.Errorf("%+v: %v to %v over %v to %v, want %v to %v",
+				tt.f.lines, p.Y.Min, p.Y.Max, p.X.Min, p.X.Max, tt.low, tt.high)
 		}
 	}
 	short := &scenario.Report{Series: scenario.Series{Samples: []scenario.Sample{{At: time.Millisecond}}}}
@@ -61,9 +64,16 @@ func TestScale(t *testing.T) {
 	}
 }
 
-// TestRawNumbers: names are unique and end in a unit where there is one; numbers have neither exponents nor lost digits, however large.
+// TestRawNumbers checks that column names are unique and that numbers have full precision and no
+// exponents.
 func TestRawNumbers(t *testing.T) {
-	r := &scenario.Report{Series: scenario.Series{Samples: []scenario.Sample{{At: 1500 * time.Millisecond, NetworkBytes: 1 << 52, MasterCores: 1e-7, Leader: -1, Median: 1}}}}
+	r := &scenario.Report{
+		Series: scenario.Series{
+			Samples: []scenario.Sample{
+				{At: 1500 * time.Millisecond, NetworkBytes: 1 << 52, MasterCores: 1e-7, Leader: -1, Median: 1},
+			},
+		},
+	}
 	rows := seriesRows(r)
 	if len(rows) != 2 || len(rows[1]) != len(columns) {
 		t.Fatalf("%d rows: %v", len(rows), rows)
@@ -78,14 +88,17 @@ func TestRawNumbers(t *testing.T) {
 			t.Errorf("%s is %q", name, rows[1][i])
 		}
 	}
-	for name, want := range map[string]string{"time_s": "1.5", "network_bytes": "4503599627370496", "master_cores": "0.0000001", "leader": "-1", "median_ms": "0.000001"} {
+	for name, want := range map[string]string{
+		"time_s": "1.5", "network_bytes": "4503599627370496", "master_cores": "0.0000001", "leader": "-1",
+		"median_ms": "0.000001",
+	} {
 		if seen[name] != want {
 			t.Errorf("%s is %s, want %s", name, seen[name], want)
 		}
 	}
 }
 
-// TestOperationsInOrder: kinds come by name, so that two runs can be compared line by line.
+// TestOperationsInOrder checks that operation rows are sorted by name.
 func TestOperationsInOrder(t *testing.T) {
 	r := &scenario.Report{Kinds: map[string]*scenario.OperationStats{}}
 	for _, name := range []string{"write", "append", "read", "list"} {
@@ -100,7 +113,8 @@ func TestOperationsInOrder(t *testing.T) {
 	}
 }
 
-// TestReportIsKept: the samples are left out of the JSON, which the CSV has, and not out of the caller's report.
+// TestReportIsKept checks that Write omits the samples from the JSON without modifying the caller's
+// report.
 func TestReportIsKept(t *testing.T) {
 	dir, r := t.TempDir(), report()
 	if err := Write(dir, r); err != nil {
@@ -108,7 +122,8 @@ func TestReportIsKept(t *testing.T) {
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "report.json"))
 	var back scenario.Report
-	if err != nil || json.Unmarshal(text, &back) != nil || len(back.Series.Samples) != 0 || back.Series.Step != time.Second || back.Kinds["write"].Count != 7 {
+	if err != nil || json.Unmarshal(text, &back) != nil || len(back.Series.Samples) != 0 ||
+		back.Series.Step != time.Second || back.Kinds["write"].Count != 7 {
 		t.Errorf("%v: %+v", err, back)
 	}
 	if len(r.Series.Samples) != 60 {
@@ -116,7 +131,7 @@ func TestReportIsKept(t *testing.T) {
 	}
 }
 
-// TestCannotWrite: a result that cannot be written is an error which names the place, whichever file it is.
+// TestCannotWrite checks that a failure to write any file is returned with its name.
 func TestCannotWrite(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
@@ -131,15 +146,16 @@ func TestCannotWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := Write(dir, report()); err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("in place of a folder %s: %v", name, err)
+			t.Errorf("%s is a directory: %v", name, err)
 		}
 	}
 }
 
-// TestSamplesStay: values may come in any order, and are the caller's in that order afterwards.
-func TestSamplesStay(t *testing.T) {
+// TestSamplesUnchanged checks that Distribution does not reorder the caller's values.
+func TestSamplesUnchanged(t *testing.T) {
 	values := []time.Duration{5e6, 1e6, 3e6}
-	if err := Distribution(filepath.Join(t.TempDir(), "d.png"), "d", Sample{"a", values}, Sample{"none", nil}); err != nil {
+	if err := Distribution(filepath.Join(t.TempDir(), "d.png"), "d", Sample{"a", values},
+		Sample{"none", nil}); err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(values, []time.Duration{5e6, 1e6, 3e6}) {
@@ -147,7 +163,7 @@ func TestSamplesStay(t *testing.T) {
 	}
 }
 
-// TestFigureNames: each figure has a file of its own, a title and a unit.
+// TestFigureNames checks that each figure has a unique name, a title, a unit and well-formed lines.
 func TestFigureNames(t *testing.T) {
 	seen := map[string]bool{}
 	for _, f := range figures(report()) {

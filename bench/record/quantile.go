@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Quantile is the smallest value that a share q of all does not exceed: the nearest-rank method, so that it is always one that was
-// seen, and the 99th percentile of a hundred is not their longest. Without values it is 0. It leaves values as they are.
+// Quantile returns the q-quantile of values by the nearest-rank method, or 0 if there are none. It
+// does not modify values.
 func Quantile(values []time.Duration, q float64) time.Duration {
 	if len(values) == 0 {
 		return 0

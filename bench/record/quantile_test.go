@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestQuantile: the nearest rank, on values in any order, which stay as they were.
+// TestQuantile checks nearest-rank quantiles of unsorted values, and that the input is not
+// modified.
 func TestQuantile(t *testing.T) {
 	values := []time.Duration{5, 1, 4, 2, 3}
 	for q, want := range map[float64]time.Duration{0: 1, 0.2: 1, 0.21: 2, 0.5: 3, 0.99: 5, 1: 5} {
@@ -19,11 +20,12 @@ func TestQuantile(t *testing.T) {
 		t.Errorf("the values were sorted: %v", values)
 	}
 	if Quantile(nil, 0.5) != 0 {
-		t.Error("no values have a median")
+		t.Error("the median of no values is not 0")
 	}
 }
 
-// TestQuantileIsSmallest: at least the share q is not longer, and of the next shorter value that is not so.
+// TestQuantileIsSmallest checks on random data that the result is the smallest value that covers
+// the fraction q.
 func TestQuantileIsSmallest(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for range 500 {

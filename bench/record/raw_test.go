@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// readRaw reads raw.csv back into rows.
+// readRaw parses raw.csv into rows.
 func readRaw(t *testing.T, dir string) []Row {
 	t.Helper()
 	f, err := os.Open(filepath.Join(dir, "raw.csv"))
@@ -23,7 +23,8 @@ func readRaw(t *testing.T, dir string) []Row {
 	}
 	defer f.Close()
 	lines, err := csv.NewReader(f).ReadAll()
-	if err != nil || len(lines) == 0 || strings.Join(lines[0], ",") != "name,run,ops,bytes,wall_s,server_cpu_s,client_cpu_s" {
+	if err != nil || len(lines) == 0 ||
+		strings.Join(lines[0], ",") != "name,run,ops,bytes,wall_s,server_cpu_s,client_cpu_s" {
 		t.Fatalf("%v, %q", err, lines)
 	}
 	var rows []Row
@@ -47,8 +48,8 @@ func readRaw(t *testing.T, dir string) []Row {
 	return rows
 }
 
-// TestTableFromRaw: the table on disk is what its raw data and manifest make, for random rows: no figure of it is anywhere
-// else, and a reader can check each.
+// TestTableFromRaw checks on random rows that the table can be regenerated from the raw data and
+// the manifest.
 func TestTableFromRaw(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	names := []string{"plain", "with, comma", `with "quotes"`, "write 64 MiB MUST_CACHE", "ünï"}
@@ -56,8 +57,12 @@ func TestTableFromRaw(t *testing.T) {
 		r := New("unit", io.Discard)
 		for run := range 1 + rng.IntN(6) {
 			for _, name := range names[:1+rng.IntN(len(names))] {
-				r.Add(Row{name, run, rng.Int64N(1e6), rng.Int64N(2) * rng.Int64N(1e9), time.Duration(1+rng.Int64N(1e7)) * time.Microsecond,
-					time.Duration(rng.Int64N(1e6)) * time.Microsecond, time.Duration(rng.Int64N(1e6)) * time.Microsecond})
+				r.Add(Row{
+					name, run, rng.Int64N(1e6), rng.Int64N(2) * rng.Int64N(1e9),
+					time.Duration(1+rng.Int64N(1e7)) * time.Microsecond,
+					time.Duration(rng.Int64N(1e6)) * time.Microsecond,
+					time.Duration(rng.Int64N(1e6)) * time.Microsecond,
+				})
 			}
 		}
 		r.Note("round %d", round)
@@ -68,12 +73,12 @@ func TestTableFromRaw(t *testing.T) {
 		again := &Recorder{Manifest: r.Manifest, rows: readRaw(t, dir)}
 		table, err := os.ReadFile(filepath.Join(dir, "table.md"))
 		if err != nil || string(table) != again.Table() || string(table) != r.Table() {
-			t.Fatalf("round %d: %v: the table is not that of its raw data:\n%s\n%s", round, err, table, again.Table())
+			t.Fatalf("round %d: %v: the table does not match its raw data:\n%s\n%s", round, err, table, again.Table())
 		}
 	}
 }
 
-// TestTableOrder: measurements come in the order of their first runs, each once, however the runs were mixed.
+// TestTableOrder checks that each measurement appears once, in order of its first run.
 func TestTableOrder(t *testing.T) {
 	r := New("unit", io.Discard)
 	for run := range 3 {
@@ -87,57 +92,66 @@ func TestTableOrder(t *testing.T) {
 		t.Errorf("%d, %d, %d in\n%s", z, a, m, table)
 	}
 	if !strings.Contains(table, "| z | 1 | – |") {
-		t.Errorf("operations without bytes have a rate of bytes:\n%s", table)
+		t.Errorf("a row without bytes has a value in the MB/s column:\n%s", table)
 	}
 }
 
-// TestFigures: progress is one line for each run, in the units of the table.
-func TestFigures(t *testing.T) {
+// TestProgressLines checks that each run prints one progress line.
+func TestProgressLines(t *testing.T) {
 	var out bytes.Buffer
 	r := New("unit", &out)
-	r.Add(Row{Name: "ops only", Run: 1, Ops: 500, Wall: 2 * time.Second, ServerCPU: 1500 * time.Millisecond, ClientCPU: 250 * time.Millisecond})
+	r.Add(Row{
+		Name: "ops only", Run: 1, Ops: 500, Wall: 2 * time.Second, ServerCPU: 1500 * time.Millisecond,
+		ClientCPU: 250 * time.Millisecond,
+	})
 	r.Add(Row{Name: "bytes", Run: 2, Ops: 1, Bytes: 3e6, Wall: 500 * time.Millisecond})
 	lines := strings.Split(out.String(), "\n")
-	if len(lines) != 3 || !strings.HasSuffix(lines[0], "run 1: 250 ops/s, 1.50+0.25 CPU-s") || !strings.HasSuffix(lines[1], "run 2: 2 ops/s, 6.0 MB/s, 0.00+0.00 CPU-s") {
+	if len(lines) != 3 || !strings.HasSuffix(lines[0], "run 1: 250 ops/s, 1.50+0.25 CPU-s") ||
+		!strings.HasSuffix(lines[1], "run 2: 2 ops/s, 6.0 MB/s, 0.00+0.00 CPU-s") {
 		t.Errorf("%q", lines)
 	}
 }
 
-// TestWriteFailsAtAnyFile: whichever of the three cannot be written, there is no result.
+// TestWriteFailsAtAnyFile checks that a failure to write any file is returned with its name.
 func TestWriteFailsAtAnyFile(t *testing.T) {
 	for _, name := range []string{"manifest.json", "table.md", "raw.csv"} {
 		r, dir := New("unit", io.Discard), t.TempDir()
-		if err := os.MkdirAll(filepath.Join(dir, "unit", r.Manifest.Time.Format("20060102-150405"), name), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Join(dir, "unit", r.Manifest.Time.Format("20060102-150405"), name),
+			0o755); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := r.Write(dir); err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("a folder is in the place of %s: %v", name, err)
+			t.Errorf("%s is a directory: %v", name, err)
 		}
 	}
 }
 
-// TestField: the first line of the name, whatever is around it.
+// TestField checks that field returns the first exact match.
 func TestField(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "info")
-	text := "processor\t: 0\nmodel name\t: A CPU @ 2: GHz\nmodel name\t: another\nMemTotal:       16 kB\nempty:\nno colon\n"
+	text := "processor\t: 0\nmodel name\t: A CPU @ 2: GHz\nmodel name\t: another\nMemTotal:       16 " +
+		"kB\nempty:\nno colon\n"
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"model name": "A CPU @ 2: GHz", "MemTotal": "16 kB", "empty": "", "model": "", "no colon": ""} {
+	for name, want := range map[string]string{
+		"model name": "A CPU @ 2: GHz", "MemTotal": "16 kB", "empty": "", "model": "", "no colon": "",
+	} {
 		if got := field(path, name); got != want {
 			t.Errorf("%s: %q, want %q", name, got, want)
 		}
 	}
 	if got := field(path+".none", "x"); got != "" {
-		t.Errorf("a file that is not there: %q", got)
+		t.Errorf("missing file: %q", got)
 	}
 }
 
-// TestManifest: what is needed to get figures again is there: command, commit, time, machine.
+// TestManifest checks that the manifest has the command, commit, time, machine and notes.
 func TestManifest(t *testing.T) {
 	r := New("unit", io.Discard)
 	m := r.Manifest
-	if m.Command == "" || m.Commit == "" || time.Since(m.Time) > time.Hour || m.Time.Location() != time.UTC || m.Machine.Cores < 1 || m.Machine.Kernel == "" || m.Machine.Memory == "" {
+	if m.Command == "" || m.Commit == "" || time.Since(m.Time) > time.Hour || m.Time.Location() != time.UTC ||
+		m.Machine.Cores < 1 || m.Machine.Kernel == "" || m.Machine.Memory == "" {
 		t.Errorf("%+v", m)
 	}
 	t.Chdir(t.TempDir())

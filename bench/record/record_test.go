@@ -13,14 +13,17 @@ import (
 func TestMedianAndTable(t *testing.T) {
 	r := New("unit", io.Discard)
 	for i, wall := range []time.Duration{3, 1, 2} {
-		r.Add(Row{Name: "x", Run: i, Ops: 600, Bytes: 6e6, Wall: wall * time.Second, ServerCPU: time.Second, ClientCPU: 2 * time.Second})
+		r.Add(Row{
+			Name: "x", Run: i, Ops: 600, Bytes: 6e6, Wall: wall * time.Second, ServerCPU: time.Second,
+			ClientCPU: 2 * time.Second,
+		})
 	}
 	row, ok := r.Median("x")
 	if !ok || row.Wall != 2*time.Second || row.Rate() != 300 || row.PerServerCPU() != 600 {
 		t.Errorf("median %+v", row)
 	}
 	if _, ok := r.Median("y"); ok {
-		t.Error("a measurement that was not made has a median")
+		t.Error("Median found a measurement without runs")
 	}
 	r.Note("a %s", "remark")
 	table := r.Table()
@@ -52,26 +55,27 @@ func TestWrite(t *testing.T) {
 func TestInProcessRateCountsOwnCPU(t *testing.T) {
 	row := Row{Ops: 10, Wall: time.Second, ClientCPU: 2 * time.Second}
 	if row.PerServerCPU() != 5 {
-		t.Errorf("%v operations a CPU-second", row.PerServerCPU())
+		t.Errorf("%v operations per CPU-second", row.PerServerCPU())
 	}
 }
 
-// TestNoInfiniteFigures: a run without time or operations has finite figures everywhere.
+// TestNoInfiniteFigures checks that rows with zero time or operations produce finite values.
 func TestNoInfiniteFigures(t *testing.T) {
 	r := New("unit", io.Discard)
 	r.Add(Row{Name: "empty"})
 	r.Add(Row{Name: "instant", Ops: 5, Bytes: 7})
 	if table := r.Table(); strings.Contains(table, "Inf") || strings.Contains(table, "NaN") {
-		t.Errorf("the table has figures that are none:\n%s", table)
+		t.Errorf("the table contains Inf or NaN:\n%s", table)
 	}
 }
 
-// TestMedianOfMany: the median is the middle of the sorted rates, whatever the order of the runs; equal rates are kept.
+// TestMedianOfMany checks the median for odd, even and tied runs in any order.
 func TestMedianOfMany(t *testing.T) {
 	for _, tt := range []struct {
 		walls []time.Duration
 		want  time.Duration
-	}{{[]time.Duration{1}, 1}, {[]time.Duration{5, 1, 4, 2, 3}, 3}, {[]time.Duration{2, 2, 2}, 2}, {[]time.Duration{1, 2}, 1}} {
+	}{{[]time.Duration{1}, 1}, {[]time.Duration{5, 1, 4, 2, 3}, 3}, {[]time.Duration{2, 2, 2}, 2},
+		{[]time.Duration{1, 2}, 1}} {
 		r := New("unit", io.Discard)
 		for i, wall := range tt.walls {
 			r.Add(Row{Name: "x", Run: i, Ops: 60, Wall: wall * time.Second})
@@ -83,13 +87,13 @@ func TestMedianOfMany(t *testing.T) {
 	}
 }
 
-// TestWriteFails: a folder that cannot be made is an error, not a lost result.
+// TestWriteFails checks that a failure to create the directory is returned.
 func TestWriteFails(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := New("unit", io.Discard).Write(file); err == nil {
-		t.Error("results were written below a file")
+		t.Error("writing results below a regular file succeeded")
 	}
 }

@@ -9,22 +9,23 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// local reads the file past the worker, shared among readers. It counts only bytes that came that way: a client which falls back to
-// streams fails the measurement.
+// local reads the file with short-circuit reads, divided among the given number of readers. It
+// returns only the bytes read that way, so a fallback to streams fails the measurement.
 func (b *bench) local(readers int) (int64, error) {
-	before := b.near.Stats().BytesLocal
+	before := b.localClient.Stats().BytesLocal
 	errs := make([]error, readers)
 	var wg sync.WaitGroup
 	for i := range readers {
 		wg.Go(func() { errs[i] = b.pages(int64(i), int64(readers)) })
 	}
 	wg.Wait()
-	return b.near.Stats().BytesLocal - before, errors.Join(errs...)
+	return b.localClient.Stats().BytesLocal - before, errors.Join(errs...)
 }
 
-// pages reads every so many pages. The client verifies all checksums; to compare more than a page's head here would cost as much as the read.
+// pages reads every step-th page, starting at first. The client verifies checksums, so this
+// compares only the start of each page; a full comparison would cost as much as the read.
 func (b *bench) pages(first, step int64) error {
-	f, err := b.near.Open(b.ctx, path)
+	f, err := b.localClient.Open(b.ctx, path)
 	if err != nil {
 		return err
 	}
@@ -35,7 +36,7 @@ func (b *bench) pages(first, step int64) error {
 			return err
 		}
 		if !bytes.HasPrefix(b.content[at:], page[:64]) {
-			return fmt.Errorf("the page at %d is not the one that was written", at)
+			return fmt.Errorf("the page at %d differs from what was written", at)
 		}
 	}
 	return nil

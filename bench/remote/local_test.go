@@ -9,17 +9,20 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// TestLocalCounts: each page counts once, however many read; what came by a stream does not; a wrong page is an error.
+// TestLocalCounts checks that only short-circuit reads are counted, once per page, and that a wrong
+// page is an error.
 func TestLocalCounts(t *testing.T) {
 	const size = 3 * dfs.PageSizeBytes
 	cluster, _ := nodetest.Cluster(t)
 	for streams, want := range map[bool]int64{false: size, true: 0} {
-		c, err := client.New(client.Config{Host: host.NewReal(), Masters: cluster.Masters(), Identity: dfs.Identity{User: "root"}, NotLocal: streams})
+		c, err := client.New(client.Config{
+			Host: host.NewReal(), Masters: cluster.Masters(), Identity: dfs.Identity{User: "root"}, NotLocal: streams,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		b := &bench{cfg: Config{Bytes: size}, ctx: t.Context(), client: c, near: c, content: make([]byte, size)}
+		b := &bench{cfg: Config{Bytes: size}, ctx: t.Context(), client: c, localClient: c, content: make([]byte, size)}
 		if err := b.write(); err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +33,7 @@ func TestLocalCounts(t *testing.T) {
 		}
 		b.content[dfs.PageSizeBytes]++
 		if _, err := b.local(2); err == nil {
-			t.Error("a wrong page is not seen")
+			t.Error("a wrong page was not detected")
 		}
 	}
 }

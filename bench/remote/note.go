@@ -7,19 +7,21 @@ import (
 	"github.com/forebay/forebay/bench/record"
 )
 
-// Note adds to the record what share of the bare stream's rate each measurement reached, and the CPU time of both sides for a gigabyte.
-// A ratio is the median of those of the runs: each run had its own moment of the machine.
+// Note adds a note for each measurement with its throughput relative to the bare stream, and its
+// CPU time per gigabyte. Ratios are computed within each run before taking the median.
 func Note(rec *record.Recorder) {
 	bare := rec.Runs(bareStream)
-	for _, name := range []string{bareStream, summedStream, workerStream, wholeFile, localFile, localTogether} {
+	for _, name := range []string{bareStream, checksummedStream, workerStream, wholeFile, localFile, localTogether} {
 		var ratios, server, client []float64
 		for i, row := range rec.Runs(name) {
 			gigabytes := float64(row.Bytes) / 1e9
 			ratios = append(ratios, row.Rate()/bare[i].Rate())
-			server, client = append(server, row.ServerCPU.Seconds()/gigabytes), append(client, row.ClientCPU.Seconds()/gigabytes)
+			server, client = append(server, row.ServerCPU.Seconds()/gigabytes),
+				append(client, row.ClientCPU.Seconds()/gigabytes)
 		}
 		if len(ratios) > 0 {
-			rec.Note("%s: %.2f of the bare stream; CPU seconds a GB: %.2f at the server, %.2f at the client", name, median(ratios), median(server), median(client))
+			rec.Note("%s: %.2f of the bare stream; CPU seconds per GB: %.2f at the server, %.2f at the client",
+				name, median(ratios), median(server), median(client))
 		}
 	}
 }

@@ -1,11 +1,12 @@
-// Package remote measures how fast a client reads from a worker on another machine, as far as one machine can: the worker is another
-// process, reached by TCP on loopback, and the client does not know that it shares its disk. Beside it, in the same run, a bare gRPC stream
-// of chunks of the same size, by the same codec, from memory: what is between the two is what Forebay adds (reading, checksums on both
-// sides, and finding the worker). The same server also does the least that contract C5 leaves a worker to do: it reads a file, and both ends sum each byte.
+// Package remote measures reads from a remote worker, modeled as another process on loopback with
+// short-circuit reads disabled.
 //
-// The same file is also read by a client that does know, from the worker's files (local.go).
+// The baseline is a bare gRPC stream that sends chunks of the same size from memory with the same
+// codec. The difference is Forebay's overhead for file reads, checksums and locating the worker. A
+// second baseline does the minimum that cache integrity requires: it reads a file and checksums it
+// at both ends. Short-circuit reads are measured too.
 //
-// Runs take turns, so that a change of the machine's speed meets both. Compare ratios and CPU time; the rate itself is of the hour.
+// The measurements are interleaved. Compare ratios and CPU time rather than absolute rates.
 package remote
 
 import (
@@ -37,11 +38,11 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Config says how much to read.
+// Config configures a run.
 type Config struct {
-	Binary string   // forebay
-	Bare   []string // the command that calls Serve
-	Bytes  int64    // of the file; a whole number of pages
+	Binary string   // path of forebay
+	Bare   []string // command that calls Serve
+	Bytes  int64    // file size, a multiple of the page size
 	Runs   int
 	Rec    *record.Recorder
 }
@@ -50,21 +51,22 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // The names of the measurements.
 const (
-	bareStream    = "bare gRPC stream"
-	summedStream  = "bare stream from a file, checksums on both ends"
-	workerStream  = "worker's stream, checksums compared"
-	wholeFile     = "Go client, whole file"
-	localFile     = "Go client on the worker's machine"
-	localTogether = "Go client on the worker's machine, a reader for each core"
+	bareStream        = "bare gRPC stream"
+	checksummedStream = "bare stream from a file, checksums on both ends"
+	workerStream      = "worker's stream, checksums compared"
+	wholeFile         = "Go client, whole file"
+	localFile         = "Go client on the worker's machine"
+	localTogether     = "Go client on the worker's machine, a reader for each core"
 )
 
-// Serve answers every read with chunks of a page from memory, until ctx ends. It writes its address to out first.
+// Serve runs the baseline server until ctx is done. It first writes its address to out.
 func Serve(ctx context.Context, out io.Writer) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	server := grpc.NewServer(grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(2*windowBytes), grpc.ReadBufferSize(socketBytes),
+	server := grpc.NewServer(grpc.InitialWindowSize(windowBytes), grpc.InitialConnWindowSize(2*windowBytes),
+		grpc.ReadBufferSize(socketBytes),
 		grpc.WriteBufferSize(socketBytes))
 	b, err := newBare()
 	if err != nil {
@@ -74,39 +76,42 @@ func Serve(ctx context.Context, out io.Writer) error {
 	proto.RegisterDataServer(server, b)
 	fmt.Fprintln(out, listener.Addr())
 	context.AfterFunc(ctx, server.Stop)
-	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) { // ctx may end before it has begun
+	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) {
+		// Ctx may be done before Serve starts.
 		return err
 	}
 	return nil
 }
 
-// The bare stream's windows and buffers are those with which gRPC was fastest in the prototype that Forebay's began with. They are not
-// taken from package host, so that what is improved there shows.
+// The baseline's window and buffer sizes were the fastest in an early prototype. They are
+// independent of package host, so that tuning there shows up in the comparison.
 const (
 	windowBytes = 8 << 20
 	socketBytes = 1 << 20
 )
 
-// dialBare connects to a server of Serve.
+// dialBare connects to the baseline server.
 func dialBare(address string) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithInitialWindowSize(windowBytes),
-		grpc.WithInitialConnWindowSize(2*windowBytes), grpc.WithReadBufferSize(socketBytes), grpc.WithWriteBufferSize(socketBytes))
+	return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithInitialWindowSize(windowBytes),
+		grpc.WithInitialConnWindowSize(2*windowBytes), grpc.WithReadBufferSize(socketBytes),
+		grpc.WithWriteBufferSize(socketBytes))
 }
 
-// bare is the least that a worker could do: it has all chunks in its memory, each in a place of its own. One chunk sent again and again would
-// stay in the processor's cache, which no file does.
+// bare is the baseline server. It sends each chunk from a different part of a large buffer, because
+// a single reused chunk would stay in the CPU cache.
 type bare struct {
 	proto.UnimplementedDataServer
 	memory []byte
-	file   *os.File // with the same bytes, and without a name
+	file   *os.File // an unlinked file with the same bytes
 }
 
-const bareBytes = 256 << 20 // more than processors cache
+const bareBytes = 256 << 20 // larger than CPU caches
 
 func newBare() (bare, error) {
 	memory := make([]byte, bareBytes)
 	for i := range memory {
-		memory[i] = byte(i >> 12) // or the kernel would give one page of zeros for all
+		memory[i] = byte(i >> 12) // otherwise the kernel would map one shared zero page
 	}
 	file, err := os.CreateTemp("", "forebay-bench-")
 	if err != nil {
@@ -119,8 +124,8 @@ func newBare() (bare, error) {
 	return bare{memory: memory, file: file}, nil
 }
 
-// Read sends as many pages as were asked for, from memory, in messages of the worker's own kind: what is left to compare is what the worker does beside sending.
-// Who asks for what is cached gets them from the file, with their sums.
+// Read sends the requested pages from memory, using the worker's message format. If CachedOnly is
+// set, it reads them from the file and adds checksums.
 func (b bare) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[proto.ReadResponse]) error {
 	page := rpc.NewReadPage()
 	for at := q.Offset; at < q.Offset+q.Length; at += dfs.PageSizeBytes {
@@ -142,13 +147,14 @@ func (b bare) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[proto
 	return nil
 }
 
-// process is the bare server's.
+// process is a running baseline server.
 type process struct {
 	cmd     *exec.Cmd
 	address string
 }
 
-// startBare starts the bare server and waits for its address, which is the first line that it prints. It ends with this process, whatever happens to that.
+// startBare starts the baseline server and reads its address from the first line of output. The
+// server is killed if this process dies.
 func startBare(command []string) (*process, error) {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stderr = os.Stderr
@@ -164,7 +170,7 @@ func startBare(command []string) (*process, error) {
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
 		p.stop()
-		return nil, fmt.Errorf("remote: the bare server told no address: %w", err)
+		return nil, fmt.Errorf("remote: the bare server printed no address: %w", err)
 	}
 	p.address = strings.TrimSpace(line)
 	return p, nil
@@ -175,35 +181,38 @@ func (p *process) stop() {
 	_ = p.cmd.Wait()
 }
 
-// apart is the machine without its disk: what a client has that runs elsewhere.
-type apart struct{ host.Host }
+// remoteHost hides host.SharedDisk, which disables short-circuit reads.
+type remoteHost struct{ host.Host }
 
-// bench is what is measured.
+// bench holds the servers, the clients and the file.
 type bench struct {
-	cfg     Config
-	ctx     context.Context
-	c       *testcluster.Cluster
-	client  *client.Client
-	near    *client.Client                      // knows that it shares the worker's disk
-	conns   map[string]grpc.ClientConnInterface // to the bare server and the worker
-	bare    *process
-	content []byte
-	status  *dfs.FileStatus
+	cfg         Config
+	ctx         context.Context
+	c           *testcluster.Cluster
+	client      *client.Client
+	localClient *client.Client                      // uses short-circuit reads
+	conns       map[string]grpc.ClientConnInterface // to the baseline server and the worker, by address
+	bare        *process
+	content     []byte
+	status      *dfs.FileStatus
 }
 
 const path = dfs.Path("/file")
 
-// Run measures. An error, a wrong byte among them, leaves nothing to be used.
+// Run runs all measurements. After an error the recorded rows must be discarded.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Runs < 1 || cfg.Bytes < dfs.PageSizeBytes || cfg.Bytes%dfs.PageSizeBytes != 0 {
-		return fmt.Errorf("remote: %d runs of %d bytes: want at least 1, and whole pages of %d bytes", cfg.Runs, cfg.Bytes, dfs.PageSizeBytes)
+		return fmt.Errorf("remote: %d runs of %d bytes: want at least 1, and whole pages of %d bytes",
+			cfg.Runs, cfg.Bytes, dfs.PageSizeBytes)
 	}
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	c, err := testcluster.Start(testcluster.Config{Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: fmt.Sprint(4 * cfg.Bytes)})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: fmt.Sprint(4 * cfg.Bytes),
+	})
 	if err != nil {
 		return err
 	}
@@ -229,25 +238,25 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer workerConn.Close()
 	b.conns = map[string]grpc.ClientConnInterface{b.bare.address: bareConn, c.Nodes("worker")[0].Address: workerConn}
-	b.client, err = c.Client(func(c *client.Config) { c.Host = apart{c.Host} })
+	b.client, err = c.Client(func(c *client.Config) { c.Host = remoteHost{c.Host} })
 	if err != nil {
 		return err
 	}
 	defer b.client.Close()
-	if b.near, err = c.Client(nil); err != nil {
+	if b.localClient, err = c.Client(nil); err != nil {
 		return err
 	}
-	defer b.near.Close()
+	defer b.localClient.Close()
 	if err := b.write(); err != nil {
 		return err
 	}
 	return b.run()
 }
 
-// write makes the file, which only the worker keeps.
+// write creates the MUST_CACHE file to read.
 func (b *bench) write() error {
 	rng := rand.NewChaCha8([32]byte{3})
-	_, _ = rng.Read(b.content) // it cannot fail
+	_, _ = rng.Read(b.content) // cannot fail
 	if err := b.client.WriteFile(b.ctx, path, b.content, client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		return err
 	}
@@ -256,7 +265,7 @@ func (b *bench) write() error {
 	return err
 }
 
-// run takes turns; the first turn warms up.
+// run interleaves the measurements. The first round is a warm-up.
 func (b *bench) run() error {
 	for run := range b.cfg.Runs + 1 {
 		for _, m := range []struct {
@@ -264,16 +273,27 @@ func (b *bench) run() error {
 			server func() time.Duration
 			read   func() (int64, error)
 		}{
-			{bareStream, func() time.Duration { return testcluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, false) }},
-			{summedStream, func() time.Duration { return testcluster.ProcessCPU(b.bare.cmd.Process.Pid) }, func() (int64, error) { return b.stream(b.bare.address, true) }},
-			{workerStream, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.stream(b.c.Nodes("worker")[0].Address, true) }},
+			{bareStream, func() time.Duration {
+				return testcluster.ProcessCPU(b.bare.cmd.Process.Pid)
+			}, func() (int64, error) { return b.stream(b.bare.address, false) }},
+			{checksummedStream, func() time.Duration {
+				return testcluster.ProcessCPU(b.bare.cmd.Process.Pid)
+			}, func() (int64, error) { return b.stream(b.bare.address, true) }},
+			{workerStream, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) {
+				return b.stream(b.c.Nodes("worker")[0].Address, true)
+			}},
 			{wholeFile, func() time.Duration { return b.c.CPU("worker") }, b.whole},
 			{localFile, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.local(1) }},
-			{localTogether, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) { return b.local(runtime.NumCPU()) }},
+			{localTogether, func() time.Duration { return b.c.CPU("worker") }, func() (int64, error) {
+				return b.local(runtime.NumCPU())
+			}},
 		} {
-			server, own, begin := m.server(), testcluster.OwnCPU(), time.Now()
+			server, own, start := m.server(), testcluster.OwnCPU(), time.Now()
 			n, err := m.read()
-			row := record.Row{Name: m.name, Run: run, Ops: 1, Bytes: n, Wall: time.Since(begin), ServerCPU: m.server() - server, ClientCPU: testcluster.OwnCPU() - own}
+			row := record.Row{
+				Name: m.name, Run: run, Ops: 1, Bytes: n, Wall: time.Since(start), ServerCPU: m.server() - server,
+				ClientCPU: testcluster.OwnCPU() - own,
+			}
 			if err == nil && n != b.cfg.Bytes {
 				err = fmt.Errorf("%d bytes of %d", n, b.cfg.Bytes)
 			}
@@ -285,26 +305,29 @@ func (b *bench) run() error {
 			}
 		}
 	}
-	b.cfg.Rec.Note("the Go client set at most %d MiB aside for reading ahead, of %d that it may", b.client.Stats().MostReadBufferBytes>>20, client.DefaultReadBufferBytes>>20)
+	b.cfg.Rec.Note("the Go client used at most %d MiB for readahead, with a limit of %d",
+		b.client.Stats().MostReadBufferBytes>>20, client.DefaultReadBufferBytes>>20)
 	return b.check()
 }
 
-// check reads the file once more, outside of the measurement, and compares each byte.
+// check reads the file once more, untimed, and compares every byte.
 func (b *bench) check() error {
 	got, err := b.client.ReadFile(b.ctx, path)
 	if err == nil && !bytes.Equal(got, b.content) {
-		err = errors.New("remote: the bytes that were read are not those that were written")
+		err = errors.New("remote: the data that was read differs from what was written")
 	}
 	return err
 }
 
-// stream receives the whole file as chunks from one server, block by block, as a worker wants to be asked.
-func (b *bench) stream(address string, sums bool) (n int64, err error) {
+// stream reads the whole file from one server's Read stream, optionally verifying checksums.
+func (b *bench) stream(address string, checksums bool) (n int64, err error) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
 	s := b.status
-	stream, err := proto.NewDataClient(b.conns[address]).Read(ctx, &proto.ReadRequest{Length: s.Length, CachedOnly: sums, File: &proto.FileRef{Inode: uint64(s.ID), Version: s.Version,
-		Length: s.Length, BlockSize: s.BlockSize, UfsPath: s.UfsPath, MountId: uint64(s.MountID)}}, rpc.PageCodec())
+	stream, err := proto.NewDataClient(b.conns[address]).Read(ctx, &proto.ReadRequest{
+		Length: s.Length, CachedOnly: checksums, File: &proto.FileRef{Inode: uint64(s.ID), Version: s.Version,
+			Length: s.Length, BlockSize: s.BlockSize, UfsPath: s.UfsPath, MountId: uint64(s.MountID)},
+	}, rpc.PageCodec())
 	if err != nil {
 		return 0, err
 	}
@@ -316,14 +339,14 @@ func (b *bench) stream(address string, sums bool) (n int64, err error) {
 		} else if err != nil {
 			return n, err
 		}
-		if sums && crc32.Checksum(page.Data, castagnoli) != page.Crc32C {
+		if checksums && crc32.Checksum(page.Data, castagnoli) != page.Crc32C {
 			return n, fmt.Errorf("the checksum at %d is wrong", n)
 		}
 		n += int64(len(page.Data))
 	}
 }
 
-// whole reads as an application does.
+// whole reads the file through the Go client, as an application does.
 func (b *bench) whole() (int64, error) {
 	f, err := b.client.Open(b.ctx, path)
 	if err != nil {

@@ -13,10 +13,11 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// serving is set in the process that serves the bare stream.
+// serving is the environment variable that makes TestServe act as the baseline server.
 const serving = "FOREBAY_TEST_SERVE"
 
-// TestServe is the bare server when it is told to be, and otherwise checks that one ends with its context.
+// TestServe checks that Serve stops with its context. In a subprocess of TestRun it acts as the
+// baseline server.
 func TestServe(t *testing.T) {
 	if os.Getenv(serving) != "" {
 		_ = Serve(context.Background(), os.Stdout)
@@ -30,16 +31,20 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// TestRun measures little, of real processes: all ways deliver the whole file, and the notes compare them.
+// TestRun checks on real processes that every measurement reads the whole file and gets a note.
 func TestRun(t *testing.T) {
 	t.Setenv(serving, "1")
 	rec := record.New("remote", io.Discard)
-	err := Run(t.Context(), Config{Binary: nodetest.Binary(t), Bare: []string{os.Args[0], "-test.run=^TestServe$"}, Bytes: 8 * dfs.PageSizeBytes, Runs: 2, Rec: rec})
+	err := Run(t.Context(),
+		Config{
+			Binary: nodetest.Binary(t), Bare: []string{os.Args[0], "-test.run=^TestServe$"},
+			Bytes: 8 * dfs.PageSizeBytes, Runs: 2, Rec: rec,
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
 	Note(rec)
-	for _, name := range []string{bareStream, summedStream, workerStream, wholeFile, localFile, localTogether} {
+	for _, name := range []string{bareStream, checksummedStream, workerStream, wholeFile, localFile, localTogether} {
 		runs := rec.Runs(name)
 		if len(runs) != 2 || runs[0].Bytes != 8*dfs.PageSizeBytes || runs[0].ServerCPU <= 0 {
 			t.Errorf("%s: %+v", name, runs)
@@ -49,18 +54,19 @@ func TestRun(t *testing.T) {
 		}
 	}
 	if !strings.Contains(rec.Table(), bareStream+": 1.00 of") {
-		t.Errorf("the bare stream is not the measure:\n%s", rec.Table())
+		t.Errorf("the bare stream's ratio is not 1:\n%s", rec.Table())
 	}
 }
 
-// TestInvalidCommandLines: what would measure nothing, and a bare server that does not come, are errors.
-func TestMistakes(t *testing.T) {
+// TestErrors checks that an invalid configuration and a baseline server that fails to start are
+// errors.
+func TestErrors(t *testing.T) {
 	for _, cfg := range []Config{{Runs: 0, Bytes: dfs.PageSizeBytes}, {Runs: 1}, {Runs: 1, Bytes: 1000}} {
 		if err := Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "want at least 1") {
 			t.Errorf("%+v: %v", cfg, err)
 		}
 	}
-	if _, err := startBare([]string{"true"}); err == nil || !strings.Contains(err.Error(), "told no address") {
+	if _, err := startBare([]string{"true"}); err == nil || !strings.Contains(err.Error(), "printed no address") {
 		t.Error(err)
 	}
 	if _, err := startBare([]string{"/does/not/exist"}); err == nil {
@@ -68,7 +74,7 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// TestMedian: of an even number the larger of the two in the middle, and the values stay in their order.
+// TestMedian checks that median returns the upper middle value and does not modify its input.
 func TestMedian(t *testing.T) {
 	values := []float64{3, 1, 2, 10}
 	if got := median(values); got != 3 || values[0] != 3 || values[3] != 10 {

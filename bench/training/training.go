@@ -1,9 +1,9 @@
-// Package training runs real training loops (workloads/ml) on a data set that lies in an S3 store: through Forebay's mount in both
-// profiles, from the store directly, and from a copy on the local disk.
+// Package training runs real training loops (workloads/ml) on a data set in S3. It reads the data
+// through both profiles of the FUSE mount, directly from S3, and from a local copy.
 //
-// Three things must be alike everywhere, or the run fails: the samples, the bytes of each, and what the model has learned, to the last
-// bit. Each epoch is a process of its own that goes on from the checkpoint of the one before, so that a checkpoint which did not come back
-// as it was written shows, too. What may differ is the time; the accelerator's share of it is what training pays for.
+// The sample count, the samples' bytes and the final loss must be identical on every target. Each
+// epoch is a new process that resumes from the previous checkpoint, so a corrupted checkpoint is
+// detected too. The targets may differ only in time, which is reported as accelerator utilization.
 package training
 
 import (
@@ -24,26 +24,27 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// Config says what to train.
+// Config configures a run.
 type Config struct {
 	Binary   string // path of forebay
 	S3Server string // path of versitygw
-	Scripts  string // the folder workloads/ml
-	// Interpreters of Python that have PyTorch and TensorFlow. The loops of one that is empty are left out.
+	Scripts  string // path of workloads/ml
+	// Torch and TensorFlow are Python interpreters with those frameworks. If one is empty, its
+	// loops are skipped.
 	Torch, TensorFlow string
-	Samples           int // pictures
+	Samples           int // number of images
 	Epochs            int
 	Rec               *record.Recorder
 }
 
-// What one sample takes on the accelerators of MLPerf Storage's configurations: a V100 with ResNet-50 (195 ms for 64), and an A100 with
-// DLRM (7 ms for 8,192). https://github.com/mlcommons/storage
+// The accelerator time per sample in the MLPerf Storage configurations: a V100 with ResNet-50 (195
+// ms for 64), and an A100 with DLRM (7 ms for 8,192). See https://github.com/mlcommons/storage.
 const (
-	pictureStep = 195 * time.Millisecond / 64
-	clickStep   = 7 * time.Millisecond / 8192
+	imageStep = 195 * time.Millisecond / 64
+	clickStep = 7 * time.Millisecond / 8192
 )
 
-// loop is one way to train.
+// loop is one training script.
 type loop struct {
 	name       string
 	tensorFlow bool
@@ -52,36 +53,36 @@ type loop struct {
 }
 
 var loops = []loop{
-	{"JPEG files, PyTorch", false, pictureStep, []string{"images_torch.py"}},
-	{"JPEG files, TensorFlow", true, pictureStep, []string{"images_tensorflow.py"}},
-	{"TFRecords, TensorFlow", true, pictureStep, []string{"images_tensorflow.py", "--records"}},
+	{"JPEG files, PyTorch", false, imageStep, []string{"images_torch.py"}},
+	{"JPEG files, TensorFlow", true, imageStep, []string{"images_tensorflow.py"}},
+	{"TFRecords, TensorFlow", true, imageStep, []string{"images_tensorflow.py", "--records"}},
 	{"clicks and embeddings, PyTorch", false, clickStep, []string{"clicks_torch.py"}},
 }
 
-// target is where a loop finds its data, and keeps its checkpoints.
+// target is a location for a loop's data and checkpoints.
 type target struct{ name, data, checkpoints string }
 
-// report is what a loop prints of an epoch.
+// report is a loop's JSON output for one epoch.
 type report struct {
 	Samples int64   `json:"samples"`
 	Seconds float64 `json:"seconds"`
 	CPU     float64 `json:"cpu"`
-	Busy    float64 `json:"busy"`   // seconds in which the accelerator worked
-	Digest  string  `json:"digest"` // of all samples' bytes
+	Busy    float64 `json:"busy"`   // seconds of accelerator time
+	Digest  string  `json:"digest"` // hash of all samples' bytes
 	Loss    string  `json:"loss"`
 }
 
-// run is a store, a cluster and what stands where.
+// run is the state of one run.
 type run struct {
 	cfg     Config
 	c       *testcluster.Cluster
-	keys    []string // in the environment, for who reads from the store directly
+	keys    []string // environment variables with the S3 credentials
 	targets []target
-	busy    map[string][]float64 // the accelerator's share by loop and target, epoch by epoch
+	busy    map[string][]float64 // accelerator utilization per epoch, by loop and target
 }
 
-// Run trains every loop on every target, epoch by epoch beside each other, and fails when one learned something else than another. It needs
-// a machine that lets it mount. The cluster has nothing of the data set in its caches when the first epoch begins.
+// Run trains every loop on every target, interleaved by epoch, and fails if their results differ.
+// It needs permission to mount FUSE file systems. The cluster's cache is empty at the start.
 func Run(ctx context.Context, cfg Config) error {
 	dir, err := os.MkdirTemp("", "forebay-training-")
 	if err != nil {
@@ -96,7 +97,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	for _, l := range loops {
 		if r.python(l) == "" {
-			cfg.Rec.Note("left out: %s, for which no Python was named", l.name)
+			cfg.Rec.Note("skipped %s: no Python interpreter was given", l.name)
 			continue
 		}
 		for epoch := range cfg.Epochs {
@@ -108,15 +109,16 @@ func Run(ctx context.Context, cfg Config) error {
 	for _, l := range loops {
 		for _, t := range r.targets {
 			if shares := r.busy[l.name+", "+t.name]; len(shares) > 0 {
-				cfg.Rec.Note("accelerator busy, epoch by epoch: %s, %s: %.0f%%", l.name, t.name, shares)
+				cfg.Rec.Note("accelerator utilization per epoch: %s, %s: %.0f%%", l.name, t.name, shares)
 			}
 		}
 	}
 	return nil
 }
 
-// start makes the data set in a bucket, copies it to the local disk, and mounts the bucket in a cluster and the cluster here. stop is to be
-// called in any case.
+// start generates the data set in a bucket, copies it to the local disk, starts a cluster with the
+// bucket as an under store, and creates the FUSE mounts. The caller must call stop, even after an
+// error.
 func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 	var stops []func()
 	stop = func() {
@@ -130,7 +132,7 @@ func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 	}
 	stops = append(stops, stopStore)
 	bucket, local := filepath.Join(store.Dir, "data"), filepath.Join(dir, "local")
-	python := r.cfg.TensorFlow // it makes TFRecords, too
+	python := r.cfg.TensorFlow // preferred, because it also generates TFRecords
 	if python == "" {
 		python = r.cfg.Torch
 	}
@@ -145,7 +147,9 @@ func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		return stop, err
 	}
-	r.c, err = testcluster.Start(testcluster.Config{Binary: r.cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "8GiB", RootURI: under})
+	r.c, err = testcluster.Start(testcluster.Config{
+		Binary: r.cfg.Binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "8GiB", RootURI: under,
+	})
 	if err != nil {
 		return stop, err
 	}
@@ -160,7 +164,10 @@ func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 		return stop, err
 	}
 	defer cl.Close()
-	if err := cl.Mount(ready, client.Mount{Path: "/data", URI: "s3://data", ReadOnly: true, Options: store.Options(), SyncInterval: time.Minute}); err != nil {
+	if err := cl.Mount(ready,
+		client.Mount{
+			Path: "/data", URI: "s3://data", ReadOnly: true, Options: store.Options(), SyncInterval: time.Minute,
+		}); err != nil {
 		return stop, err
 	}
 	points := map[string]string{}
@@ -172,7 +179,7 @@ func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 		stops = append(stops, m.Unmount)
 		points[profile] = m.Point()
 	}
-	// The profile for data sets is read-only: its jobs write checkpoints through the other one, as real ones would.
+	// The dataset profile is read-only, so its checkpoints go through the general profile.
 	r.targets = []target{
 		{"local disk", filepath.Join(local, "data"), filepath.Join(local, "own")},
 		{"S3", "http://" + store.Address + "/data", filepath.Join(local, "s3")},
@@ -194,7 +201,7 @@ func (r *run) python(l loop) string {
 	return r.cfg.Torch
 }
 
-// script runs one of the workloads, and gives what it prints.
+// script runs a Python script and returns its standard output.
 func (r *run) script(ctx context.Context, python, script string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, python, append([]string{filepath.Join(r.cfg.Scripts, script)}, args...)...)
 	var problems bytes.Buffer
@@ -207,11 +214,12 @@ func (r *run) script(ctx context.Context, python, script string, args ...string)
 	return out, nil
 }
 
-// epoch trains one epoch on each target, and compares what came of it.
+// epoch trains one epoch on each target and compares the results.
 func (r *run) epoch(ctx context.Context, l loop, epoch int) error {
 	var first *report
 	for _, t := range r.targets {
-		args := append(l.script[1:], t.data, t.checkpoints, "--epoch", fmt.Sprint(epoch), "--step", fmt.Sprint(l.step.Seconds()))
+		args := append(l.script[1:], t.data, t.checkpoints, "--epoch", fmt.Sprint(epoch), "--step",
+			fmt.Sprint(l.step.Seconds()))
 		server := r.c.CPU("")
 		out, err := r.script(ctx, r.python(l), l.script[0], args...)
 		if err != nil {
@@ -225,7 +233,7 @@ func (r *run) epoch(ctx context.Context, l loop, epoch int) error {
 			first = got
 		}
 		if got.Samples != first.Samples || got.Digest != first.Digest || got.Loss != first.Loss {
-			return fmt.Errorf("%s gave %d samples %s with a loss of %s, and %s %d samples %s with a loss of %s",
+			return fmt.Errorf("%s gave %d samples %s with a loss of %s, but %s gave %d samples %s with a loss of %s",
 				t.name, got.Samples, got.Digest, got.Loss, r.targets[0].name, first.Samples, first.Digest, first.Loss)
 		}
 		name := l.name + ", " + t.name
@@ -234,7 +242,8 @@ func (r *run) epoch(ctx context.Context, l loop, epoch int) error {
 			name += ", first epoch"
 		}
 		r.cfg.Rec.Add(record.Row{
-			Name: name, Run: max(epoch, 1), Ops: got.Samples, Wall: seconds(got.Seconds), ServerCPU: r.c.CPU("") - server, ClientCPU: seconds(got.CPU),
+			Name: name, Run: max(epoch, 1), Ops: got.Samples, Wall: seconds(got.Seconds),
+			ServerCPU: r.c.CPU("") - server, ClientCPU: seconds(got.CPU),
 		})
 	}
 	return nil

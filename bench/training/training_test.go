@@ -14,8 +14,9 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// python is a stand-in for an interpreter with a framework: it makes a data set of one file, and "learns" the sum of that file and of its
-// checkpoints, which it lengthens with every epoch. change is run before it reports.
+// python returns a fake interpreter. It generates a one-file data set, and reports checksums of
+// that file and of its growing checkpoint as the digest and loss. It runs the shell code change
+// before reporting.
 func python(t *testing.T, change string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "python")
@@ -35,10 +36,11 @@ echo '{"samples": 1, "seconds": 2, "cpu": 0.5, "busy": 1.5, "digest": "'$digest'
 	return path
 }
 
-// TestRun: every loop runs on every target that it can read, epoch by epoch on its own checkpoints, and nothing stays mounted.
+// TestRun checks that every loop runs on every target with its own checkpoints, and that nothing
+// stays mounted.
 func TestRun(t *testing.T) {
 	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
-		t.Skipf("this machine lets nobody mount: %v", err)
+		t.Skipf("cannot mount FUSE file systems: %v", err)
 	} else {
 		_ = f.Close()
 	}
@@ -48,7 +50,11 @@ func TestRun(t *testing.T) {
 	}
 	rec := record.New("training", io.Discard)
 	with := python(t, "")
-	if err := Run(t.Context(), Config{Binary: nodetest.Binary(t), S3Server: gateway, Torch: with, TensorFlow: with, Samples: 1, Epochs: 2, Rec: rec}); err != nil {
+	if err := Run(t.Context(),
+		Config{
+			Binary: nodetest.Binary(t), S3Server: gateway, Torch: with, TensorFlow: with, Samples: 1,
+			Epochs: 2, Rec: rec,
+		}); err != nil {
 		t.Fatal(err)
 	}
 	for _, l := range loops {
@@ -61,12 +67,14 @@ func TestRun(t *testing.T) {
 			}
 		}
 	}
-	if mounts, err := os.ReadFile("/proc/self/mounts"); err != nil || bytes.Contains(mounts, []byte("forebay-training-")) {
-		t.Errorf("something stays mounted: %v", err)
+	if mounts, err := os.ReadFile("/proc/self/mounts"); err != nil ||
+		bytes.Contains(mounts, []byte("forebay-training-")) {
+		t.Errorf("a FUSE mount was left behind: %v", err)
 	}
 }
 
-// TestDifferences: a target where a loop read or learned something else ends the run, and so does a loop that fails or reports nothing.
+// TestDifferences checks that a different digest or loss, a failing loop and a missing report are
+// errors.
 func TestDifferences(t *testing.T) {
 	for change, want := range map[string]string{
 		"":                                  "",
@@ -77,7 +85,10 @@ func TestDifferences(t *testing.T) {
 		`echo '{"samples": 0}'; exit`:       "want a report",
 	} {
 		dir := t.TempDir()
-		r := &run{cfg: Config{Torch: python(t, change), Rec: record.New("training", io.Discard)}, c: &testcluster.Cluster{}, busy: map[string][]float64{}}
+		r := &run{
+			cfg: Config{Torch: python(t, change), Rec: record.New("training", io.Discard)}, c: &testcluster.Cluster{},
+			busy: map[string][]float64{},
+		}
 		for _, name := range []string{"a", "b"} {
 			checkpoints := filepath.Join(dir, name)
 			if err := os.Mkdir(checkpoints, 0o755); err != nil {

@@ -1,5 +1,8 @@
-"""Trains a recommendation model with PyTorch: rows of a table of clicks in random order, each read where it lies, and rows of embeddings
-that are mapped into memory from shards larger than a batch ever touches."""
+"""Trains a recommendation model with PyTorch.
+
+It reads rows of a click table in random order, and looks up embeddings in memory-mapped shards that
+are much larger than one batch needs.
+"""
 
 import os
 
@@ -13,12 +16,12 @@ BATCH = 2048
 
 
 def mapped(files, kind, dtype, shape):
-    """The shards of one kind as arrays: mapped from a file system, read whole from an S3 server, which has no other way."""
+    """Yields the shards of one kind as arrays: memory-mapped from a file system, or read whole from S3."""
     for (name,) in files.index()[kind]:
-        if files.where.startswith("http"):
+        if files.location.startswith("http"):
             yield np.frombuffer(files.read(name), dtype).reshape(shape)
         else:
-            yield np.memmap(os.path.join(files.where, name), dtype, "r").reshape(shape)
+            yield np.memmap(os.path.join(files.location, name), dtype, "r").reshape(shape)
 
 
 def main():
@@ -39,23 +42,23 @@ def main():
     order = np.random.default_rng(args.epoch).permutation(len(rows))
     epoch = common.Epoch(args.step)
     for at in range(0, len(order), BATCH):
-        picked = np.array([tables[t][r] for t, r in (rows[i] for i in order[at : at + BATCH])], CLICK)
-        looked = np.zeros((len(picked), EMBEDDING_WIDTH), "f4")
-        for column in picked["categories"].T:
+        batch = np.array([tables[t][r] for t, r in (rows[i] for i in order[at : at + BATCH])], CLICK)
+        embedded = np.zeros((len(batch), EMBEDDING_WIDTH), "f4")
+        for column in batch["categories"].T:
             shard, row = column // EMBEDDING_ROWS, column % EMBEDDING_ROWS
             for s, table in enumerate(embeddings):
-                looked[shard == s] += table[row[shard == s]]
-        x = torch.from_numpy(np.hstack([picked["numbers"] / 1000, looked]).astype("f4"))
-        y = torch.from_numpy(picked["label"].astype("f4"))[:, None]
+                embedded[shard == s] += table[row[shard == s]]
+        x = torch.from_numpy(np.hstack([batch["numbers"] / 1000, embedded]).astype("f4"))
+        y = torch.from_numpy(batch["label"].astype("f4"))[:, None]
 
         def work():
             optimizer.zero_grad()
             loss = torch.nn.functional.binary_cross_entropy_with_logits(model(x), y)
             loss.backward()
             optimizer.step()
-            return loss.item() * len(picked)
+            return loss.item() * len(batch)
 
-        epoch.train(len(picked), common.digest(picked.tobytes() + looked.tobytes()), work)
+        epoch.train(len(batch), common.digest(batch.tobytes() + embedded.tobytes()), work)
     epoch.report()
     common.save(path, lambda f: torch.save({"model": model.state_dict(), "optimizer": optimizer.state_dict()}, f))
 

@@ -1,5 +1,8 @@
-"""Makes a data set for the training loops: JPEG pictures as files of their own and in TFRecords, a table of clicks in the shape of
-Criteo's (a label, 13 numbers, 26 categories), and embeddings in shards. The same samples and seed make the same bytes."""
+"""Generates a deterministic data set for the training loops.
+
+It has JPEG images, as separate files and in TFRecords; a click table in the Criteo format (a label,
+13 numeric and 26 categorical features); and sharded embeddings.
+"""
 
 import argparse
 import io
@@ -14,19 +17,19 @@ CLICK = np.dtype([("label", "<i4"), ("numbers", "<i4", 13), ("categories", "<u4"
 EMBEDDING_ROWS, EMBEDDING_WIDTH, SHARDS = 50_000, 32, 4
 
 
-def picture(rng, label):
-    """A picture of ImageNet's usual size, about 110 KB, whose class is a colour and a pattern under noise."""
+def make_image(rng, label):
+    """Returns a JPEG of typical ImageNet size, about 110 KB, whose color and pattern depend on its label."""
     y, x = np.mgrid[0:375, 0:500]
     wave = np.sin((x * (label + 1) + y * (CLASSES - label)) / 40)[..., None]
-    colour = np.array([label * 23, 230 - label * 20, (label * 71) % 200])
-    pixels = colour + 25 * wave + rng.normal(0, 22, (375, 500, 1)) + rng.normal(0, 6, (375, 500, 3))
+    color = np.array([label * 23, 230 - label * 20, (label * 71) % 200])
+    pixels = color + 25 * wave + rng.normal(0, 22, (375, 500, 1)) + rng.normal(0, 6, (375, 500, 3))
     out = io.BytesIO()
     Image.fromarray(np.clip(pixels, 0, 255).astype(np.uint8)).save(out, "JPEG", quality=85)
     return out.getvalue()
 
 
 def clicks(rng, rows):
-    """Clicks that depend on the first number and the first category, so that there is something to learn."""
+    """Returns rows whose label depends on the first numeric and the first categorical feature."""
     t = np.zeros(rows, CLICK)
     t["numbers"] = rng.integers(0, 1000, (rows, 13))
     t["categories"] = rng.zipf(1.3, (rows, 26)) % (EMBEDDING_ROWS * SHARDS)
@@ -36,41 +39,41 @@ def clicks(rng, rows):
 
 def main():
     p = argparse.ArgumentParser(description=__doc__)
-    p.add_argument("folder")
-    p.add_argument("--samples", type=int, default=1000, help="pictures; there are a hundred times as many clicks")
+    p.add_argument("directory")
+    p.add_argument("--samples", type=int, default=1000, help="number of images; the click table has 100x as many rows")
     args = p.parse_args()
     rng = np.random.default_rng(1)
     for sub in "images", "records", "clicks", "embeddings":
-        os.makedirs(os.path.join(args.folder, sub), exist_ok=True)
+        os.makedirs(os.path.join(args.directory, sub), exist_ok=True)
     index = {"images": [], "records": [], "clicks": [], "embeddings": []}
 
     def write(sub, name, data, *more):
-        with open(os.path.join(args.folder, sub, name), "wb") as f:
+        with open(os.path.join(args.directory, sub, name), "wb") as f:
             f.write(data)
         index[sub].append([f"{sub}/{name}", *more])
 
     for i in range(args.samples):
         label = int(rng.integers(CLASSES))
-        write("images", f"{i:06d}.jpg", picture(rng, label), label)
+        write("images", f"{i:06d}.jpg", make_image(rng, label), label)
     for shard in range(SHARDS):
         write("clicks", f"{shard}.bin", clicks(rng, args.samples * 100 // SHARDS).tobytes())
         write("embeddings", f"{shard}.bin", rng.normal(0, 0.1, (EMBEDDING_ROWS, EMBEDDING_WIDTH)).astype("<f4").tobytes())
-    records(args.folder, index)
-    with open(os.path.join(args.folder, "index.json"), "w", encoding="utf-8") as f:
+    records(args.directory, index)
+    with open(os.path.join(args.directory, "index.json"), "w", encoding="utf-8") as f:
         json.dump(index, f)
 
 
-def records(folder, index):
-    """Writes the pictures once more, in TFRecords; without TensorFlow there are none."""
+def records(directory, index):
+    """Copies the images into TFRecords, if TensorFlow is installed."""
     try:
         import tensorflow as tf
     except ImportError:
         return
     for shard in range(SHARDS):
         name = f"records/{shard}.tfrecord"
-        with tf.io.TFRecordWriter(os.path.join(folder, name)) as w:
+        with tf.io.TFRecordWriter(os.path.join(directory, name)) as w:
             for image, label in index["images"][shard::SHARDS]:
-                with open(os.path.join(folder, image), "rb") as f:
+                with open(os.path.join(directory, image), "rb") as f:
                     w.write(bytes([label]) + f.read())
         index["records"].append([name])
 

@@ -1,4 +1,4 @@
-"""Trains on pictures with TensorFlow's tf.data: on JPEG files, or with --records on TFRecords that hold many."""
+"""Trains an image model with TensorFlow's tf.data, on JPEG files or, with --records, on TFRecords."""
 
 import os
 import sys
@@ -12,13 +12,13 @@ import common  # noqa: E402
 
 
 def decode(data, label):
-    """A sample as training sees it, with what tells its bytes."""
-    picture = tf.image.resize(tf.io.decode_jpeg(data, channels=3), (224, 224)) / 255
-    return picture, tf.cast(label, tf.int32), tf.strings.to_hash_bucket_fast(data, 1 << 40)
+    """Returns the decoded image, its label and a hash of its bytes."""
+    image = tf.image.resize(tf.io.decode_jpeg(data, channels=3), (224, 224)) / 255
+    return image, tf.cast(label, tf.int32), tf.strings.to_hash_bucket_fast(data, 1 << 40)
 
 
 def records_in(data):
-    """The records of a TFRecord file: each has its length and that one's checksum before it, and its own checksum behind."""
+    """Splits a TFRecord file. Each record has a 12-byte header (length, checksum) and a 4-byte checksum."""
     at, found = 0, []
     while at < len(data):
         length = int.from_bytes(data[at : at + 8], "little")
@@ -28,9 +28,9 @@ def records_in(data):
 
 
 def readers(files):
-    """How a file and a shard of records are read, by name. TensorFlow itself has no client for S3, so that boto3 reads there, as for PyTorch."""
-    if not files.where.startswith("http"):
-        return lambda n: tf.io.read_file(files.where + "/" + n), lambda n: tf.data.TFRecordDataset(files.where + "/" + n)
+    """Returns functions that read a file and a TFRecord shard. S3 uses boto3, as TensorFlow has no client."""
+    if not files.location.startswith("http"):
+        return lambda n: tf.io.read_file(files.location + "/" + n), lambda n: tf.data.TFRecordDataset(files.location + "/" + n)
 
     def fetch(name, split, shape):
         return tf.ensure_shape(tf.numpy_function(lambda n: split(files.read(n.decode())), [name], tf.string), shape)
@@ -39,7 +39,7 @@ def readers(files):
 
 
 def samples(args, records):
-    """All samples of an epoch, in its order."""
+    """Returns the samples of an epoch in shuffled order."""
     source = common.Files(args.data)
     index, (read_file, read_shard) = source.index(), readers(source)
     if records:
@@ -70,9 +70,9 @@ def main():
         saved.restore(manager.latest_checkpoint or "no checkpoint").assert_existing_objects_matched()
 
     @tf.function
-    def step(pictures, labels):
+    def step(images, labels):
         with tf.GradientTape() as tape:
-            loss = loss_of(labels, model(pictures, training=True))
+            loss = loss_of(labels, model(images, training=True))
             mean = loss / tf.cast(tf.size(labels), tf.float32)
         optimizer.apply_gradients(zip(tape.gradient(mean, model.trainable_variables), model.trainable_variables))
         return loss
@@ -80,8 +80,8 @@ def main():
     step.get_concrete_function(tf.TensorSpec((None, 224, 224, 3)), tf.TensorSpec((None,), tf.int32))
     epoch = common.Epoch(args.step)
     batches = samples(args, records).map(decode, num_parallel_calls=args.loaders).batch(32).prefetch(2)
-    for pictures, labels, digests in batches:
-        epoch.train(len(labels), int(tf.reduce_sum(digests)), lambda: float(step(pictures, labels)))
+    for images, labels, digests in batches:
+        epoch.train(len(labels), int(tf.reduce_sum(digests)), lambda: float(step(images, labels)))
     epoch.report()
     manager.save()
 

@@ -1,4 +1,4 @@
-"""Trains on JPEG files with PyTorch's DataLoader: each sample is opened, read whole, decoded, cropped and flipped."""
+"""Trains an image model with PyTorch's DataLoader, which reads, decodes, crops and flips each JPEG file."""
 
 import io
 import os
@@ -10,10 +10,10 @@ from torchvision import transforms
 import common
 
 
-class Pictures(torch.utils.data.Dataset):
-    """Samples as training sees them, with what tells their bytes."""
+class Images(torch.utils.data.Dataset):
+    """Yields each transformed image with its label and a hash of its bytes."""
 
-    look = transforms.Compose([transforms.RandomResizedCrop(224), transforms.RandomHorizontalFlip(), transforms.ToTensor()])
+    transform = transforms.Compose([transforms.RandomResizedCrop(224), transforms.RandomHorizontalFlip(), transforms.ToTensor()])
 
     def __init__(self, files):
         self.files, self.names = files, files.index()["images"]
@@ -24,7 +24,7 @@ class Pictures(torch.utils.data.Dataset):
     def __getitem__(self, i):
         name, label = self.names[i]
         data = self.files.read(name)
-        return self.look(Image.open(io.BytesIO(data)).convert("RGB")), label, common.digest(data)
+        return self.transform(Image.open(io.BytesIO(data)).convert("RGB")), label, common.digest(data)
 
 
 def main():
@@ -38,13 +38,13 @@ def main():
         saved = torch.load(path)
         model.load_state_dict(saved["model"])
         optimizer.load_state_dict(saved["optimizer"])
-    loader = torch.utils.data.DataLoader(Pictures(common.Files(args.data)), batch_size=32, shuffle=True, num_workers=args.loaders)
+    loader = torch.utils.data.DataLoader(Images(common.Files(args.data)), batch_size=32, shuffle=True, num_workers=args.loaders)
     epoch = common.Epoch(args.step)
-    for pictures, labels, digests in loader:
+    for images, labels, digests in loader:
 
         def work():
             optimizer.zero_grad()
-            loss = torch.nn.functional.cross_entropy(model(pictures), labels)
+            loss = torch.nn.functional.cross_entropy(model(images), labels)
             loss.backward()
             optimizer.step()
             return loss.item() * len(labels)

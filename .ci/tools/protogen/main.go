@@ -1,6 +1,6 @@
-// Command protogen compiles every .proto file of a folder and writes the Go code beside it.
-// It stands in for protoc, which the Go module proxy does not carry: protocompile parses, and plugins built from this module
-// generate: the two official ones, and one whose methods encode and decode without reflection.
+// Command protogen compiles the .proto files in a directory and writes the Go code next to them. It
+// replaces protoc, which is not available as a Go module. It parses with protocompile and runs
+// three plugins: the two official ones and vtprotobuf, which generates reflection-free codecs.
 package main
 
 import (
@@ -34,15 +34,15 @@ func main() {
 	}
 }
 
-// plugins are what generates, each with its parameter.
+// plugins lists the code generators and their parameters.
 var plugins = []struct{ name, parameter string }{
 	{"protoc-gen-go", "paths=source_relative"},
 	{"protoc-gen-go-grpc", "paths=source_relative"},
 	{"protoc-gen-go-vtproto", "paths=source_relative,features=marshal+unmarshal+size"},
 }
 
-// generate runs all plugins over the .proto files of dir, which may import each other and the standard ones.
-func generate(dir, folder string) error {
+// generate runs the plugins in pluginDir on the .proto files in dir.
+func generate(dir, pluginDir string) error {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.proto"))
 	if err != nil {
 		return err
@@ -70,15 +70,18 @@ func generate(dir, folder string) error {
 	}
 	for _, plugin := range plugins {
 		req.Parameter = &plugin.parameter
-		if err := run(filepath.Join(folder, plugin.name), req, dir); err != nil {
+		if err := run(filepath.Join(pluginDir, plugin.name), req, dir); err != nil {
 			return fmt.Errorf("%s: %w", plugin.name, err)
 		}
 	}
 	return nil
 }
 
-// appendFile appends f after everything that it imports, however deep, each file once: plugins want them in this order.
-func appendFile(out []*descriptorpb.FileDescriptorProto, seen map[string]bool, f protoreflect.FileDescriptor) []*descriptorpb.FileDescriptorProto {
+// appendFile appends f after its transitive imports, skipping files already seen. Plugins require
+// this order.
+func appendFile(
+	out []*descriptorpb.FileDescriptorProto, seen map[string]bool, f protoreflect.FileDescriptor,
+) []*descriptorpb.FileDescriptorProto {
 	if seen[f.Path()] {
 		return out
 	}
@@ -89,8 +92,8 @@ func appendFile(out []*descriptorpb.FileDescriptorProto, seen map[string]bool, f
 	return append(out, protoutil.ProtoFromFileDescriptor(f))
 }
 
-// run hands req to a plugin and writes what it answers below dir. Files are written in the end: a plugin that fails changes
-// none.
+// run sends req to a plugin and writes the generated files to dir. It writes nothing if the plugin
+// fails.
 func run(plugin string, req *pluginpb.CodeGeneratorRequest, dir string) error {
 	in, err := proto.Marshal(req)
 	if err != nil {
@@ -118,15 +121,20 @@ func run(plugin string, req *pluginpb.CodeGeneratorRequest, dir string) error {
 }
 
 var (
-	takesText    = regexp.MustCompile(`(?m)^.*\bstring\(dAtA\[iNdEx:(\w+)\]\).*$`)
-	skipsUnknown = regexp.MustCompile(`skippy, err := protohelpers\.Skip\(dAtA\[iNdEx:\]\)\s+if err != nil \{\s+return err\s`)
+	decodesString = regexp.MustCompile(`(?m)^.*\bstring\(dAtA\[iNdEx:(\w+)\]\).*$`)
+	skipsUnknown  = regexp.MustCompile(
+		`skippy, err := protohelpers\.Skip\(dAtA\[iNdEx:\]\)\s+if err != nil \{\s+return err\s`)
 )
 
-// strict has decoders without reflection refuse what protobuf's own refuse: text that is not UTF-8, and unknown fields that are
-// malformed, upon which printing the message would panic. Code without such decoders stays as it is.
+// strict patches vtprotobuf's decoders to reject what the standard decoder rejects: invalid UTF-8
+// in strings, and malformed unknown fields, which would make printing the message panic. Other code
+// is returned unchanged.
 func strict(code string) string {
-	checked := takesText.ReplaceAllString(code, "if !utf8.Valid(dAtA[iNdEx:$1]) {\nreturn fmt.Errorf(\"proto: a string is not valid UTF-8\")\n}\n$0")
-	checked = skipsUnknown.ReplaceAllString(checked, "number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])\nif skippy < 0 || number > protowire.MaxValidNumber {\nreturn fmt.Errorf(\"proto: an unknown field is malformed\")\n")
+	checked := decodesString.ReplaceAllString(code,
+		"if !utf8.Valid(dAtA[iNdEx:$1]) {\nreturn fmt.Errorf(\"proto: a string is not valid UTF-8\")\n}\n$0")
+	checked = skipsUnknown.ReplaceAllString(checked, "number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])\nif "+
+		"skippy < 0 || number > protowire.MaxValidNumber {\nreturn fmt.Errorf(\"proto: an unknown field is "+
+		"malformed\")\n")
 	for _, path := range []string{"unicode/utf8", "google.golang.org/protobuf/encoding/protowire"} {
 		name := filepath.Base(path)
 		if strings.Contains(checked, name+".") {
@@ -134,7 +142,8 @@ func strict(code string) string {
 		}
 	}
 	formatted, err := format.Source([]byte(checked))
-	if err != nil || checked == code { // if it cannot be formatted, the plugin has changed what it writes: the compiler tells where
+	if err != nil || checked == code {
+		// If formatting fails, the plugin's output has changed; let the compiler report where.
 		return checked
 	}
 	return string(formatted)

@@ -13,7 +13,8 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-// asPlugin makes this test binary be a plugin, which does what the variable says.
+// asPlugin is the environment variable that makes the test binary act as a plugin in the given
+// mode.
 const asPlugin = "PROTOGEN_TEST_PLUGIN"
 
 func TestMain(m *testing.M) {
@@ -23,7 +24,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// plugin answers with a file that lists what it was asked, or fails as it is told to.
+// plugin is a fake plugin. It generates a file that describes the request, or fails as mode
+// specifies.
 func plugin(mode, name string) int {
 	in, err := io.ReadAll(os.Stdin)
 	if err != nil {
@@ -38,13 +40,15 @@ func plugin(mode, name string) int {
 		all = append(all, f.GetName())
 	}
 	text := fmt.Sprintf("generate %v\nof %v\n%s\n", req.FileToGenerate, all, req.GetParameter())
-	resp := &pluginpb.CodeGeneratorResponse{File: []*pluginpb.CodeGeneratorResponse_File{{Name: proto.String(name + ".txt"), Content: &text}}}
+	resp := &pluginpb.CodeGeneratorResponse{
+		File: []*pluginpb.CodeGeneratorResponse_File{{Name: proto.String(name + ".txt"), Content: &text}},
+	}
 	switch mode {
 	case "refuse":
-		resp.Error = proto.String("it is not to my taste")
+		resp.Error = proto.String("fake plugin error")
 	case "die":
 		return 7
-	case "babble":
+	case "garbage":
 		fmt.Println("\xff\xff\xff")
 		return 0
 	}
@@ -56,7 +60,7 @@ func plugin(mode, name string) int {
 	return 0
 }
 
-// pluginsOf is a folder with all of them.
+// pluginsOf returns a directory with a fake for each plugin.
 func pluginsOf(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -65,14 +69,15 @@ func pluginsOf(t *testing.T) string {
 		t.Fatal(err)
 	}
 	for _, p := range plugins {
-		if err := os.WriteFile(filepath.Join(dir, p.name), fmt.Appendf(nil, "#!/bin/sh\nexec '%s' \"$0\"\n", self), 0o755); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, p.name), fmt.Appendf(nil, "#!/bin/sh\nexec '%s' \"$0\"\n", self),
+			0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
 	return dir
 }
 
-// protos writes .proto files into a new folder; each is its imports.
+// protos writes .proto files with the given imports to a new directory.
 func protos(t *testing.T, imports map[string][]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -88,15 +93,17 @@ func protos(t *testing.T, imports map[string][]string) string {
 	return dir
 }
 
-// TestOrder: every file comes after what it imports, though the names are in another order and the import is not its own but
-// that of an import; each once; and only the folder's own are generated.
+// TestOrder checks that plugins receive each file once and after its transitive imports, and
+// generate only the directory's own files.
 func TestOrder(t *testing.T) {
 	t.Setenv(asPlugin, "work")
 	for name, imports := range map[string]map[string][]string{
-		"alone":     {"a.proto": nil},
-		"a chain":   {"a.proto": {"b.proto"}, "b.proto": {"c.proto"}, "c.proto": {"d.proto"}, "d.proto": nil},
-		"a diamond": {"a.proto": {"b.proto", "c.proto"}, "b.proto": {"d.proto"}, "c.proto": {"d.proto"}, "d.proto": nil},
-		"standard":  {"a.proto": {"google/protobuf/type.proto"}}, // which imports others
+		"alone":   {"a.proto": nil},
+		"a chain": {"a.proto": {"b.proto"}, "b.proto": {"c.proto"}, "c.proto": {"d.proto"}, "d.proto": nil},
+		"a diamond": {
+			"a.proto": {"b.proto", "c.proto"}, "b.proto": {"d.proto"}, "c.proto": {"d.proto"}, "d.proto": nil,
+		},
+		"standard": {"a.proto": {"google/protobuf/type.proto"}}, // has imports of its own
 	} {
 		dir := protos(t, imports)
 		if err := generate(dir, pluginsOf(t)); err != nil {
@@ -131,7 +138,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestFailures: what cannot be compiled or generated is an error that says where, and writes nothing.
+// TestFailures checks that compile and plugin errors identify their source and write nothing.
 func TestFailures(t *testing.T) {
 	good := map[string][]string{"a.proto": nil}
 	for name, tt := range map[string]struct {
@@ -139,12 +146,12 @@ func TestFailures(t *testing.T) {
 		imports map[string][]string
 		want    string
 	}{
-		"a plugin refuses":  {"refuse", good, "it is not to my taste"},
-		"a plugin dies":     {"die", good, "protoc-gen-go: exit status 7"},
-		"a plugin babbles":  {"babble", good, "protoc-gen-go"},
-		"an import is none": {"work", map[string][]string{"a.proto": {"none.proto"}}, "none.proto"},
-		"a circle":          {"work", map[string][]string{"a.proto": {"b.proto"}, "b.proto": {"a.proto"}}, "cycle"},
-		"no files":          {"work", nil, "no .proto files"},
+		"plugin error":          {"refuse", good, "fake plugin error"},
+		"plugin crash":          {"die", good, "protoc-gen-go: exit status 7"},
+		"invalid plugin output": {"garbage", good, "protoc-gen-go"},
+		"missing import":        {"work", map[string][]string{"a.proto": {"none.proto"}}, "none.proto"},
+		"a cycle":               {"work", map[string][]string{"a.proto": {"b.proto"}, "b.proto": {"a.proto"}}, "cycle"},
+		"no files":              {"work", nil, "no .proto files"},
 	} {
 		t.Setenv(asPlugin, tt.mode)
 		dir := protos(t, tt.imports)
@@ -160,16 +167,17 @@ func TestFailures(t *testing.T) {
 		t.Errorf("no plugins: %v", err)
 	}
 	broken := t.TempDir()
-	if err := os.WriteFile(filepath.Join(broken, "bad.proto"), []byte("syntax = \"proto3\";\nmessage {"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(broken, "bad.proto"), []byte("syntax = \"proto3\";\nmessage {"),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := generate(broken, pluginsOf(t)); err == nil || !strings.Contains(err.Error(), "bad.proto:2") {
-		t.Errorf("broken text: %v", err)
+		t.Errorf("syntax error: %v", err)
 	}
 }
 
-// TestStrict: every place that takes a string from the wire looks at it first, in whatever way it takes it, and one that skips a field
-// has protobuf read it; a file without such a place is not touched.
+// TestStrict checks that strict adds a UTF-8 check to every string decode, validates skipped
+// fields, and leaves other code unchanged.
 func TestStrict(t *testing.T) {
 	code := "package p\nimport (\nfmt \"fmt\"\n)\nfunc f(dAtA []byte) (a string, b []string, err error) {\n" +
 		"iNdEx, postIndex, end := 0, 1, 2\n" +
@@ -180,16 +188,19 @@ func TestStrict(t *testing.T) {
 	for _, want := range []string{
 		"\tutf8 \"unicode/utf8\"\n",
 		"\tprotowire \"google.golang.org/protobuf/encoding/protowire\"\n",
-		"\tif !utf8.Valid(dAtA[iNdEx:postIndex]) {\n\t\treturn fmt.Errorf(\"proto: a string is not valid UTF-8\")\n\t}\n\ta = string(",
-		"\tif !utf8.Valid(dAtA[iNdEx:end]) {\n\t\treturn fmt.Errorf(\"proto: a string is not valid UTF-8\")\n\t}\n\tb = append(",
-		"\tnumber, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])\n\tif skippy < 0 || number > protowire.MaxValidNumber {\n\t\treturn fmt.Errorf(",
+		"\tif !utf8.Valid(dAtA[iNdEx:postIndex]) {\n\t\treturn fmt.Errorf(\"proto: a string is not valid " +
+			"UTF-8\")\n\t}\n\ta = string(",
+		"\tif !utf8.Valid(dAtA[iNdEx:end]) {\n\t\treturn fmt.Errorf(\"proto: a string is not valid " +
+			"UTF-8\")\n\t}\n\tb = append(",
+		"\tnumber, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])\n\tif skippy < 0 || number > " +
+			"protowire.MaxValidNumber {\n\t\treturn fmt.Errorf(",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}
 	}
 	if plain := "package p\nimport (\n)\n  var x = 1\n"; strict(plain) != plain {
-		t.Errorf("a file that takes no text became\n%s", strict(plain))
+		t.Errorf("a file without decoders became\n%s", strict(plain))
 	}
 	if broken := strict("not Go\nstring(dAtA[iNdEx:end])\n"); !strings.Contains(broken, "utf8.Valid") {
 		t.Errorf("code that cannot be formatted became %q", broken)

@@ -1,10 +1,9 @@
-// Command simcover tells how much of the production code the simulator executes: it builds forebay-lab with coverage of
-// system/..., runs the sweep and each small scenario once, and prints statement coverage by package. It ends with an error when
-// master, worker, job or client, each with the packages below it, is covered less than it must be, and when a run fails: what a
-// failing run covers shows nothing. make sim-cover runs it.
+// Command simcover reports how much production code the simulator executes. It builds forebay-lab
+// with coverage of system/..., runs a sweep and each small scenario, and prints statement coverage
+// by package. It fails if any run fails, or if the master, worker, job or client packages are below
+// the minimum. Run it with make sim-cover.
 //
-// What a process covers is written when it ends by itself. Statements are counted as Go's cover tool has them; generated code
-// and packages that no run links do not count.
+// Generated code and packages that forebay-lab does not link are not counted.
 package main
 
 import (
@@ -25,10 +24,10 @@ import (
 
 const module = "github.com/forebay/forebay/"
 
-// mostWorkers leaves out the scenarios that take minutes and gigabytes to run the same code.
-const mostWorkers = 100
+// maxWorkers excludes large scenarios, which take minutes and gigabytes but run the same code.
+const maxWorkers = 100
 
-// groups are what must be covered.
+// groups lists the package trees that must reach the minimum coverage.
 var groups = []string{"system/master", "system/worker", "system/job", "system/client"}
 
 func main() {
@@ -44,14 +43,17 @@ func main() {
 func command(ctx context.Context, args []string, out, progress io.Writer) error {
 	f := flag.NewFlagSet("simcover", flag.ContinueOnError)
 	f.SetOutput(progress)
-	root := f.String("root", ".", "the `folder` of the checkout")
-	seeds := f.Int("seeds", 200, "how many seeds to sweep")
-	least := f.Float64("least", 70, "`percent` of the statements of master, worker, job and client that must be executed")
+	root := f.String("root", ".", "root `directory` of the checkout")
+	seeds := f.Int("seeds", 200, "number of seeds to sweep")
+	minCoverage := f.Float64("min-coverage", 70,
+		"minimum statement coverage of master, worker, job and client, in `percent`")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if f.NArg() > 0 || *seeds < 1 || *least < 0 || *least > 100 {
-		return fmt.Errorf("%q, %d seeds, %v percent: want flags alone, at least 1 seed, and 0 to 100 percent", f.Args(), *seeds, *least)
+	if f.NArg() > 0 || *seeds < 1 || *minCoverage < 0 || *minCoverage > 100 {
+		return fmt.Errorf(
+			"arguments %q, -seeds %d, -min-coverage %v: want no arguments, at least 1 seed, and 0 to 100 percent",
+			f.Args(), *seeds, *minCoverage)
 	}
 	dir, err := os.MkdirTemp("", "simcover-")
 	if err != nil {
@@ -66,13 +68,13 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	if err != nil {
 		return err
 	}
-	return covered.report(out, *least)
+	return covered.report(out, *minCoverage)
 }
 
-// measure runs everything and gives the profile in the text form of go test.
+// measure runs the simulations and returns their coverage profile in text format.
 func measure(ctx context.Context, root, dir string, seeds int, progress io.Writer) (string, error) {
 	binary, data := filepath.Join(dir, "forebay-lab"), filepath.Join(dir, "data")
-	if err := os.Mkdir(data, 0o755); err != nil { //nolint:gosec // a temporary folder
+	if err := os.Mkdir(data, 0o755); err != nil { //nolint:gosec // a temporary directory
 		return "", err
 	}
 	run := func(name string, args ...string) (string, error) {
@@ -82,15 +84,18 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 		cmd.Stdout, cmd.Stderr = &stdout, &stderr
 		fmt.Fprintln(progress, "simcover:", filepath.Base(name), strings.Join(args, " "))
 		if err := cmd.Run(); err != nil {
-			return "", fmt.Errorf("%s %s: %w: %s", filepath.Base(name), strings.Join(args, " "), err, lastLines(stderr.String()))
+			return "", fmt.Errorf("%s %s: %w: %s",
+				filepath.Base(name), strings.Join(args, " "), err, lastLines(stderr.String()))
 		}
 		return stdout.String(), nil
 	}
-	// The main package must be among those covered, or nothing is written when the process ends.
-	if _, err := run("go", "build", "-p", "2", "-cover", "-coverpkg=./system/...,./cmd/forebay-lab", "-o", binary, "./cmd/forebay-lab"); err != nil {
+	// The main package must be instrumented too, or the process writes no coverage data.
+	if _, err := run("go", "build", "-p", "2", "-cover", "-coverpkg=./system/...,./cmd/forebay-lab", "-o", binary,
+		"./cmd/forebay-lab"); err != nil {
 		return "", err
 	}
-	if _, err := run(binary, "sim", "sweep", "--allow-unreached", "--save=", "--seeds", strconv.Itoa(seeds)); err != nil {
+	if _, err := run(binary, "sim", "sweep", "--allow-unreached", "--save=", "--seeds",
+		strconv.Itoa(seeds)); err != nil {
 		return "", err
 	}
 	listed, err := run(binary, "sim", "scenarios", "--json")
@@ -105,7 +110,7 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 		return "", fmt.Errorf("read the list of scenarios: %w", err)
 	}
 	for _, s := range scenarios {
-		if s.Workers <= mostWorkers {
+		if s.Workers <= maxWorkers {
 			if _, err := run(binary, "sim", "run", "--quiet", "--scenario", s.Name); err != nil {
 				return "", err
 			}
@@ -119,9 +124,9 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 	return string(profile), err
 }
 
-// lastLines is the end of what a process said: why it failed comes last.
+// lastLines returns the last few lines of a process's output, which usually hold the error.
 func lastLines(text string) string {
-	const most = 5
+	const maxLines = 5
 	lines := strings.Split(strings.TrimSpace(text), "\n")
-	return strings.Join(lines[max(len(lines)-most, 0):], "\n")
+	return strings.Join(lines[max(len(lines)-maxLines, 0):], "\n")
 }

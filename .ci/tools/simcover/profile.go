@@ -11,16 +11,16 @@ import (
 	"text/tabwriter"
 )
 
-// coverage is statements by package, below the module's root.
+// coverage maps package paths, relative to the module, to their statement counts.
 type coverage map[string]statements
 
-// statements counts those of a package and those of them that were executed.
+// statements holds a package's total and executed statement counts.
 type statements struct{ all, executed int }
 
 func (s statements) percent() float64 { return 100 * float64(s.executed) / float64(max(s.all, 1)) }
 
-// parseProfile reads lines of "file:from,to statements count". A block of several runs has one line; one that comes twice all the
-// same counts once, as executed if any line says so.
+// parseProfile parses lines of the form "file:from,to statements count". A block that appears twice
+// is counted once, as executed if either line says so.
 func parseProfile(text string) (coverage, error) {
 	type block struct {
 		statements int
@@ -33,18 +33,18 @@ func parseProfile(text string) (coverage, error) {
 			continue
 		}
 		if len(fields) != 3 {
-			return nil, fmt.Errorf("profile: line %q: want a place and two numbers", line)
+			return nil, fmt.Errorf("profile: line %q: want a position and two numbers", line)
 		}
 		n, err := strconv.Atoi(fields[1])
 		count, err2 := strconv.ParseUint(fields[2], 10, 64)
 		if err != nil || err2 != nil || !strings.HasPrefix(fields[0], module) {
-			return nil, fmt.Errorf("profile: line %q: want a place of this module and two numbers", line)
+			return nil, fmt.Errorf("profile: line %q: want a position in this module and two numbers", line)
 		}
 		blocks[fields[0]] = block{n, count > 0 || blocks[fields[0]].executed}
 	}
 	c := coverage{}
-	for place, b := range blocks {
-		file, _, _ := strings.Cut(strings.TrimPrefix(place, module), ":")
+	for position, b := range blocks {
+		file, _, _ := strings.Cut(strings.TrimPrefix(position, module), ":")
 		if !strings.HasPrefix(file, "system/") || strings.HasSuffix(file, ".pb.go") {
 			continue
 		}
@@ -58,7 +58,7 @@ func parseProfile(text string) (coverage, error) {
 	return c, nil
 }
 
-// sum is that of a package and of all below it.
+// sum returns the counts for a package and its subpackages.
 func (c coverage) sum(group string) (s statements) {
 	for name, one := range c {
 		if name == group || strings.HasPrefix(name, group+"/") {
@@ -69,8 +69,8 @@ func (c coverage) sum(group string) (s statements) {
 	return s
 }
 
-// report prints the packages that were executed, then those that were linked and never entered, then the groups.
-func (c coverage) report(out io.Writer, least float64) error {
+// report prints the coverage of each package and group, and fails if a group is below minCoverage.
+func (c coverage) report(out io.Writer, minCoverage float64) error {
 	var idle []string
 	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "statements\texecuted\tpercent\t package")
@@ -82,17 +82,19 @@ func (c coverage) report(out io.Writer, least float64) error {
 		}
 	}
 	_ = t.Flush()
-	fmt.Fprintln(out, "never entered:", strings.Join(idle, " "))
+	fmt.Fprintln(out, "never executed:", strings.Join(idle, " "))
 	var low []string
 	for _, group := range groups {
 		s := c.sum(group)
 		fmt.Fprintf(out, "%s/...: %d of %d statements, %.1f%%\n", group, s.executed, s.all, s.percent())
-		if s.percent() < least || s.all == 0 {
+		if s.percent() < minCoverage || s.all == 0 {
 			low = append(low, fmt.Sprintf("%s (%.1f%%)", group, s.percent()))
 		}
 	}
 	if len(low) > 0 {
-		return fmt.Errorf("less than %v%% of the statements are executed in the simulator: %s: widen the load of the sweep", least, strings.Join(low, ", "))
+		return fmt.Errorf(
+			"the simulator executes less than %v%% of the statements in: %s: extend the sweep's workload",
+			minCoverage, strings.Join(low, ", "))
 	}
 	return nil
 }

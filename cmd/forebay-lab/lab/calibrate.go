@@ -18,16 +18,16 @@ func fidelityFlags(cmd *cobra.Command, cfg *fidelity.Config) {
 	f := cmd.Flags()
 	f.IntVar(&cfg.Quiet.Slices, "slices", fidelity.DefaultQuiet.Slices,
 		"number of low-noise time slices to collect per workload")
-	f.DurationVar(&cfg.Quiet.Budget, "time-limit", fidelity.DefaultQuiet.Budget,
+	f.DurationVar(&cfg.Quiet.TimeLimit, "time-limit", fidelity.DefaultQuiet.TimeLimit,
 		"time limit per workload; when it expires, the least noisy slices are used")
 	f.BoolVar(&cfg.Quick, "quick", false, "run a short smoke test whose figures are not meaningful")
 }
 
 // checkFidelity validates the shared flags. what is the command name, used as the error prefix.
 func checkFidelity(what string, cfg fidelity.Config) error {
-	if cfg.Quiet.Slices < 1 || cfg.Quiet.Budget <= 0 {
+	if cfg.Quiet.Slices < 1 || cfg.Quiet.TimeLimit <= 0 {
 		return fmt.Errorf("%s: --slices %d, --time-limit %v: want at least 1 slice and a positive time limit",
-			what, cfg.Quiet.Slices, cfg.Quiet.Budget)
+			what, cfg.Quiet.Slices, cfg.Quiet.TimeLimit)
 	}
 	return nil
 }

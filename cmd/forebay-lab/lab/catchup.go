@@ -49,10 +49,11 @@ usage of the masters.`,
 	cmd.Flags().DurationVar(&cfg.Window, "window", 10*time.Second,
 		"length of the baseline measurements before, between and after the catch-ups")
 	cmd.Flags().IntVar(&cfg.Callers, "callers", 8, "number of clients whose latency is measured")
-	cmd.Flags().DurationVar(&cfg.Pace, "interval", 15*time.Millisecond, "delay between two operations of one caller")
-	cmd.Flags().DurationVar(&cfg.Load, "batch-interval", 10*time.Millisecond,
+	cmd.Flags().DurationVar(&cfg.Interval, "interval", 15*time.Millisecond,
+		"delay between two operations of one caller")
+	cmd.Flags().DurationVar(&cfg.BatchInterval, "batch-interval", 10*time.Millisecond,
 		"delay between two batches of 64 background creates")
-	cmd.Flags().DurationVar(&cfg.Patience, "timeout", 5*time.Minute, "time limit for each master to catch up")
+	cmd.Flags().DurationVar(&cfg.Timeout, "timeout", 5*time.Minute, "time limit for each master to catch up")
 	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and tables (default: print only)")
 	return cmd
 }

@@ -37,17 +37,18 @@ file descriptor limit.`,
   forebay-lab clients --clients 1000 --think-time 100ms --json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if cfg.Clients < 1 || cfg.Connections < 0 || cfg.For <= 0 || cfg.Pause <= 0 || cfg.Pause > cfg.For {
+			if cfg.Clients < 1 || cfg.Connections < 0 || cfg.Duration <= 0 || cfg.ThinkTime <= 0 ||
+				cfg.ThinkTime > cfg.Duration {
 				return fmt.Errorf("clients: --clients %d, --connections %d, --think-time %v, --duration %v: want at "+
 					"least 1 client and a positive think time of at most the duration",
-					cfg.Clients, cfg.Connections, cfg.Pause, cfg.For)
+					cfg.Clients, cfg.Connections, cfg.ThinkTime, cfg.Duration)
 			}
 			if cfg.Stragglers < 0 || cfg.Stragglers > 200 {
 				// Each straggler holds a page and one of the worker's 512 write slots.
 				return fmt.Errorf("clients: %d stragglers: want 0 to 200", cfg.Stragglers)
 			}
-			if cfg.Subscribed < 0 || cfg.Subscribed > cfg.Clients {
-				cfg.Subscribed = cfg.Clients
+			if cfg.CachingClients < 0 || cfg.CachingClients > cfg.Clients {
+				cfg.CachingClients = cfg.Clients
 			}
 			stop, err := startProfile(profile)
 			if err != nil {
@@ -61,12 +62,12 @@ file descriptor limit.`,
 			}
 			table := clientsTable(report)
 			cfg.Rec.Note("%d clients on %d connections to each server; shared streams to the master: %v",
-				report.Clients, report.Connections, !cfg.OwnStreams && cfg.Connections > 0)
+				report.Clients, report.Connections, !cfg.DedicatedStreams && cfg.Connections > 0)
 			cfg.Rec.Note(
 				"%d clients use the metadata cache; the last phase adds %d slow clients and as many dead ones",
-				cfg.Subscribed, cfg.Stragglers)
+				cfg.CachingClients, cfg.Stragglers)
 			for _, p := range report.Phases {
-				cfg.Rec.Note("%s: the master ends the phase with %d callback streams", p.Name, p.Master.Watches)
+				cfg.Rec.Note("%s: the master ends the phase with %d callback streams", p.Name, p.Master.CallbackStreams)
 			}
 			if asJSON {
 				err = writeJSON(cmd.OutOrStdout(), report)
@@ -86,15 +87,15 @@ file descriptor limit.`,
 	f.IntVar(&cfg.Clients, "clients", 30_000, "number of concurrent clients")
 	f.IntVar(&cfg.Connections, "connections", 100,
 		"number of shared connections to each server; 0 gives each client its own")
-	f.IntVar(&cfg.Subscribed, "caching-clients", -1,
+	f.IntVar(&cfg.CachingClients, "caching-clients", -1,
 		"number of clients with a metadata cache and callback stream; -1 means all")
-	f.BoolVar(&cfg.OwnStreams, "dedicated-streams", false,
+	f.BoolVar(&cfg.DedicatedStreams, "dedicated-streams", false,
 		"give each client its own streams to the master, even on a shared connection")
 	f.IntVar(&cfg.Stragglers, "stragglers", 32,
 		"number of slow clients, and of dead clients, added in a final phase; 0 skips it")
-	f.DurationVar(&cfg.Pause, "think-time", 10*time.Second,
+	f.DurationVar(&cfg.ThinkTime, "think-time", 10*time.Second,
 		"delay between two operations of one client in the paced phase")
-	f.DurationVar(&cfg.For, "duration", 20*time.Second, "length of each phase")
+	f.DurationVar(&cfg.Duration, "duration", 20*time.Second, "length of each phase")
 	f.StringVar(&cfg.Profiles, "server-profiles", "",
 		"directory for heap and goroutine profiles of the servers, taken at the end")
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile of the clients to `file`")
@@ -114,7 +115,7 @@ func clientsTable(r *clients.Report) string {
 	for _, p := range r.Phases {
 		fmt.Fprintf(&b, "%-28s %10d %10.1f %10.1f %10.1f %8d to %5d %10.1f to %7.1f\n",
 			p.Name, p.Operations, ms(p.Median), ms(p.P99), ms(p.Max),
-			p.Least, p.Most, ms(p.Fastest), ms(p.Slowest))
+			p.MinOps, p.MaxOps, ms(p.Fastest), ms(p.Slowest))
 	}
 	fmt.Fprintf(&b, "\n%-28s %10s %12s %12s\n", "at end of phase", "memory MB", "descriptors", "goroutines")
 	row := func(name string, u clients.Usage) {

@@ -24,10 +24,10 @@ func failoverReport(n int) *failover.Report {
 	r := &failover.Report{Acknowledged: 1000, Took: time.Minute}
 	for i := range n {
 		gap := time.Duration(i+1) * time.Millisecond
-		r.Deaths = append(r.Deaths,
-			failover.Death{
+		r.Events = append(r.Events,
+			failover.Event{
 				At: time.Duration(i) * time.Second, Leader: "m1", Next: "m2", Gap: gap, Worst: 2 * gap, Terms: 1,
-				Back: time.Second,
+				Rejoin: time.Second,
 			})
 	}
 	return r
@@ -35,7 +35,7 @@ func failoverReport(n int) *failover.Report {
 
 // TestFailoverSummary checks the quantiles in the summary table.
 func TestFailoverSummary(t *testing.T) {
-	table := failoverSummary(failover.Config{How: failover.Pause}, failoverReport(100))
+	table := failoverSummary(failover.Config{Method: failover.Pause}, failoverReport(100))
 	for _, want := range []string{
 		fmt.Sprintf("%-16s %8d %8d %8d %8d %8d\n", "all writers", 1, 50, 90, 99, 100),
 		fmt.Sprintf("%-16s %8d %8d %8d %8d %8d\n", "worst writer", 2, 100, 180, 198, 200),
@@ -51,7 +51,7 @@ func TestFailoverSummary(t *testing.T) {
 // returned.
 func TestFailoverResults(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "failover", "kill")
-	cfg := failover.Config{How: failover.Kill, Seed: 7, Writers: 3}
+	cfg := failover.Config{Method: failover.Kill, Seed: 7, Writers: 3}
 	if err := failoverResults(dir, cfg, failoverReport(5), "the table\n"); err != nil {
 		t.Fatal(err)
 	}

@@ -30,9 +30,9 @@ func failoverCommand() *cobra.Command {
   forebay-lab failover --method pause --kills 20`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg.How, cfg.Out = failover.How(method), cmd.ErrOrStderr()
+			cfg.Method, cfg.Out = failover.Method(method), cmd.ErrOrStderr()
 			if cfg.Kills < 1 || cfg.Writers < 1 ||
-				!slices.Contains([]failover.How{failover.Kill, failover.Stop, failover.Pause}, cfg.How) {
+				!slices.Contains([]failover.Method{failover.Kill, failover.Stop, failover.Pause}, cfg.Method) {
 				return fmt.Errorf("failover: --kills %d, --writers %d, --method %s: want at least 1 kill and 1 "+
 					"writer, and method kill, stop or pause", cfg.Kills, cfg.Writers, method)
 			}
@@ -62,8 +62,8 @@ func failoverCommand() *cobra.Command {
 }
 
 // collect returns one figure from each failover, in chronological order.
-func collect(r *failover.Report, figure func(failover.Death) time.Duration) (values []time.Duration) {
-	for _, d := range r.Deaths {
+func collect(r *failover.Report, figure func(failover.Event) time.Duration) (values []time.Duration) {
+	for _, d := range r.Events {
 		values = append(values, figure(d))
 	}
 	return values
@@ -71,8 +71,8 @@ func collect(r *failover.Report, figure func(failover.Death) time.Duration) (val
 
 // gap returns how long no writer made progress, and worstGap the longest stall of any single
 // writer.
-func gap(d failover.Death) time.Duration      { return d.Gap }
-func worstGap(d failover.Death) time.Duration { return d.Worst }
+func gap(d failover.Event) time.Duration      { return d.Gap }
+func worstGap(d failover.Event) time.Duration { return d.Worst }
 
 // failoverSummary formats the distribution of gaps. It includes the minimum and maximum because,
 // with 100 failovers, the 99th percentile is a single sample.
@@ -88,7 +88,7 @@ func failoverSummary(cfg failover.Config, r *failover.Report) string {
 	row("all writers", collect(r, gap))
 	row("worst writer", collect(r, worstGap))
 	return text + fmt.Sprintf("%d leader failures (%s), %d acknowledged operations, 0 lost\n",
-		len(r.Deaths), cfg.How, r.Acknowledged)
+		len(r.Events), cfg.Method, r.Acknowledged)
 }
 
 // failoverResults writes the manifest, one row per failover, the summary and a plot to dir,
@@ -115,7 +115,7 @@ func failoverResults(dir string, cfg failover.Config, r *failover.Report, table 
 		}
 	}
 	return plot.Distribution(filepath.Join(dir, "gaps.png"),
-		fmt.Sprintf("Write unavailability during leader failover (%d failovers, %s)", len(r.Deaths), cfg.How),
+		fmt.Sprintf("Write unavailability during leader failover (%d failovers, %s)", len(r.Events), cfg.Method),
 		plot.Sample{Label: "all writers", Values: collect(r, gap)},
 		plot.Sample{Label: "worst writer", Values: collect(r, worstGap)})
 }

@@ -42,7 +42,7 @@ varies over time.`,
 			}
 			raw := &bytes.Buffer{}
 			cfg.Progress, cfg.Raw = cmd.ErrOrStderr(), raw
-			report, err := fidelity.Both(cmd.Context(), cfg, m)
+			report, err := fidelity.CalibrateAndRun(cmd.Context(), cfg, m)
 			if err != nil {
 				return err
 			}

@@ -40,16 +40,16 @@ system under test. The command needs permission to mount FUSE file systems.`,
 			if cfg.KiB < 1 || cfg.KiB > 1024 {
 				return fmt.Errorf("fuse: --kib %d: want 1 to 1024", cfg.KiB)
 			}
-			if cfg.Names < 1 || cfg.Entries < 0 || !slices.Contains([]int{1, 3, 5}, cfg.Masters) {
+			if cfg.MetadataFiles < 1 || cfg.Entries < 0 || !slices.Contains([]int{1, 3, 5}, cfg.Masters) {
 				return fmt.Errorf("fuse: --metadata-files %d, --entries %d, --masters %d: want at least 1 file, at "+
-					"least 0 entries, and 1, 3 or 5 masters", cfg.Names, cfg.Entries, cfg.Masters)
+					"least 0 entries, and 1, 3 or 5 masters", cfg.MetadataFiles, cfg.Entries, cfg.Masters)
 			}
 			for _, part := range only {
 				if cfg.Only = append(cfg.Only, fuse.Part(part)); !slices.Contains(fuse.Parts, fuse.Part(part)) {
 					return fmt.Errorf("fuse: --only %q: want any of %v", part, fuse.Parts)
 				}
 			}
-			for _, name := range cfg.Without {
+			for _, name := range cfg.Exclude {
 				if !slices.Contains(fuse.Daemons, name) {
 					return fmt.Errorf("fuse: --exclude %q: want any of %q", name, fuse.Daemons)
 				}
@@ -82,13 +82,13 @@ system under test. The command needs permission to mount FUSE file systems.`,
 	cmd.Flags().IntVar(&cfg.KiB, "kib", 100,
 		"size of a small file in KiB; memory holds up to three copies of a warm data set")
 	cmd.Flags().StringSliceVar(&only, "only", nil, fmt.Sprintf("run only these `parts`: %v", fuse.Parts))
-	cmd.Flags().StringSliceVar(&cfg.Without, "exclude", nil, fmt.Sprintf("skip these `targets`: %q", fuse.Daemons))
+	cmd.Flags().StringSliceVar(&cfg.Exclude, "exclude", nil, fmt.Sprintf("skip these `targets`: %q", fuse.Daemons))
 	cmd.Flags().StringArrayVar(&peers, "peer", nil,
 		"also measure the mounted directory `NAME=PATH`, which receives a copy of the data set")
 	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil,
 		"count the CPU time of process `NAME=PID` toward a peer (repeatable)")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "number of masters")
-	cmd.Flags().IntVar(&cfg.Names, "metadata-files", 300,
+	cmd.Flags().IntVar(&cfg.MetadataFiles, "metadata-files", 300,
 		"number of files to create, rename and remove in the metadata benchmarks")
 	cmd.Flags().IntVar(&cfg.Entries, "entries", 50_000, "number of entries in the large directory; 0 skips it")
 	cmd.Flags().StringVar(&cfg.Rclone, "rclone", "", "also measure a mount by this rclone `binary` (needs fusermount3)")

@@ -133,7 +133,7 @@ func crashCommand() *cobra.Command {
 	cmd.Flags().IntVar(&cfg.Kills, "kills", 200, "number of processes to kill, one at a time")
 	cmd.Flags().BoolVar(&cfg.LoseDisks, "lose-disks", false,
 		"restart killed workers with empty disks, and evict files continuously")
-	cmd.Flags().DurationVar(&cfg.For, "duration", 0, "minimum length of the run")
+	cmd.Flags().DurationVar(&cfg.Duration, "duration", 0, "minimum length of the run")
 	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed (default: the current time)")
 	return cmd
 }

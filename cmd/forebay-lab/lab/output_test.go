@@ -25,9 +25,9 @@ func clientsReport() *clients.Report {
 	return &clients.Report{
 		Clients: 40, Connections: 3, Idle: clients.Usage{MemoryBytes: 30e6, Descriptors: 9, Goroutines: 50},
 		Phases: []clients.Phase{
-			{Name: "arrive", Operations: 40, Median: 1500 * time.Microsecond, Least: 1, Most: 1},
+			{Name: "arrive", Operations: 40, Median: 1500 * time.Microsecond, MinOps: 1, MaxOps: 1},
 			{Name: "an operation each 1s", Operations: 123, Median: 2 * time.Millisecond, P99: 30 * time.Millisecond,
-				Max: 1234567 * time.Microsecond, Least: 2, Most: 5,
+				Max: 1234567 * time.Microsecond, MinOps: 2, MaxOps: 5,
 				Slowest: 9 * time.Millisecond, Fastest: time.Millisecond,
 				Master: clients.Usage{MemoryBytes: 99e6, Descriptors: 77, Goroutines: 555},
 				Worker: clients.Usage{MemoryBytes: 88e6}, Latencies: []time.Duration{2e6, 30e6}},

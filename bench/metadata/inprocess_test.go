@@ -10,8 +10,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// TestStoresHoldTheSame: the comparison of stores is of equals: each has every file of the tree, and a lookup of what is not there is an
-// error and not a fast answer.
+// TestStoresHoldTheSame checks that both stores contain every file of the tree and no others.
 func TestStoresHoldTheSame(t *testing.T) {
 	h := host.NewReal()
 	heap, err := inodestore.OpenHeap(h, "")
@@ -19,12 +18,13 @@ func TestStoresHoldTheSame(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer heap.Close()
-	pebble, err := inodestore.OpenPebble(h, filepath.Join(t.TempDir(), "store"), inodestore.Options{InodeCacheBytes: 1 << 20})
+	pebble, err := inodestore.OpenPebble(h, filepath.Join(t.TempDir(), "store"),
+		inodestore.Options{InodeCacheBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pebble.Close()
-	const files = 12_345 // more than a batch
+	const files = 12_345 // more than one batch
 	for _, s := range []inodestore.Store{heap, pebble} {
 		if err := fillTree(s, files); err != nil {
 			t.Fatal(err)
@@ -33,20 +33,21 @@ func TestStoresHoldTheSame(t *testing.T) {
 			t.Errorf("%d lookups: %v", n, err)
 		}
 		if _, err := lookupAll(s, [][lookupDepth]string{treePath(files)}); err == nil {
-			t.Error("a file that was never made is found")
+			t.Error("found a file that was never created")
 		}
 	}
 }
 
-// TestLoopsEnd: a loop that was never made is closed like others, and waits for entries no longer than the caller does.
-func TestLoopsEnd(t *testing.T) {
+// TestLoop checks that a nil loop can be closed, that commit errors are returned, and that entries
+// have the requested shape.
+func TestLoop(t *testing.T) {
 	var none *loop
 	none.close()
 	broken := errors.New("no quorum")
 	l := &loop{propose: func(context.Context, []byte) func(context.Context) error {
 		return func(context.Context) error { return broken }
 	}}
-	for _, operations := range []int{1, 100} { // the error is met while entries fly, and behind the last
+	for _, operations := range []int{1, 100} { // the error occurs in the final wait, and inside the loop
 		if _, err := l.run(t.Context(), shape{operations: 2, bytes: 10}, operations, 3); !errors.Is(err, broken) {
 			t.Errorf("%d operations: %v", operations, err)
 		}
@@ -56,7 +57,8 @@ func TestLoopsEnd(t *testing.T) {
 		entries, largest = entries+1, max(largest, len(data))
 		return func(context.Context) error { return nil }
 	}
-	if n, err := l.run(t.Context(), shape{operations: 8, bytes: 500}, 100, 3); err != nil || n != 96 || entries != 12 || largest != 500 {
+	if n, err := l.run(t.Context(), shape{operations: 8, bytes: 500}, 100, 3); err != nil || n != 96 ||
+		entries != 12 || largest != 500 {
 		t.Errorf("%d operations in %d entries of %d bytes: %v", n, entries, largest, err)
 	}
 }

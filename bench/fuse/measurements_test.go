@@ -18,7 +18,7 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// TestMain is the loopback's daemon when it is told to be.
+// TestMain runs the loopback daemon if the arguments request it.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 4 && os.Args[1] == "loopback" {
 		fmt.Fprintln(os.Stderr, Loopback(context.Background(), os.Args[2], os.Args[3]))
@@ -27,31 +27,39 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// checkFurtherRows looks at what TestRun has measured of some targets only, and at whose daemons were counted.
+// checkFurtherRows checks the rows that exist only for some targets, and which daemons' CPU time
+// was counted.
 func checkFurtherRows(t *testing.T, rec *record.Recorder, files int64) {
 	t.Helper()
 	for _, target := range []string{"general", "loopback"} {
-		for name, ops := range map[string]int64{uncachedStat: files, coldSmall: files, coldLarge: 1, hugeListing: 300, "rename" + apart: files, "rename" + atOnce: files} {
+		for name, ops := range map[string]int64{
+			uncachedStat: files, coldSmall: files, coldLarge: 1, hugeListing: 300, "rename" + perThreadDirs: files,
+			"rename" + withoutPause: files,
+		} {
 			if row, _ := rec.Median(name + ", " + target); row.Ops != ops || row.ServerCPU <= 0 {
 				t.Errorf("%s, %s: %+v", name, target, row)
 			}
 		}
 	}
 	if row, _ := rec.Median("create, native"); row.ServerCPU != 0 {
-		t.Errorf("the local disk pays for daemons: %+v", row)
+		t.Errorf("the local disk has server CPU time: %+v", row)
 	}
 	storm, _ := rec.Median("create, general")
-	if all, _ := rec.Median("create" + drained + ", general"); all.Ops != files || all.ServerCPU <= storm.ServerCPU {
-		t.Errorf("the storm: %+v; with what it left: %+v", storm, all)
+	if all, _ := rec.Median("create" + untilPersisted + ", general"); all.Ops != files ||
+		all.ServerCPU <= storm.ServerCPU {
+		t.Errorf("create: %+v; until persisted: %+v", storm, all)
 	}
-	for _, want := range []string{"warm, general without passthrough", "dataset: the daemon has", "peer: the CPU time of its daemons is missing", "3 masters"} {
+	for _, want := range []string{
+		"warm, general without passthrough", "dataset: the daemon uses",
+		"peer: the CPU time of its daemons is missing", "3 masters",
+	} {
 		if !strings.Contains(rec.Table(), want) {
 			t.Errorf("no %q in\n%s", want, rec.Table())
 		}
 	}
 }
 
-// TestDrain: afterwards the under store has what was created, so that the next storm does not pay for it.
+// TestDrain checks that all files are in the under store when drain returns.
 func TestDrain(t *testing.T) {
 	c, under := nodetest.Embedded(t)
 	for i := range 5 {
@@ -69,23 +77,29 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// TestDaemonsThatFail: one that does not mount is quoted, and one that is gone gives no row.
-func TestDaemonsThatFail(t *testing.T) {
-	for want, command := range map[string][]string{"it said: no fuse": {"sh", "-c", "echo no fuse >&2"}, "start other": {"/does/not/exist"}} {
-		_, _, err := server{name: "other", command: command}.start(t.Context(), t.TempDir(), filepath.Join(t.TempDir(), "point"))
+// TestFailingDaemons checks that the error for a failed mount includes the daemon's output, and
+// that no row is recorded without the daemon.
+func TestFailingDaemons(t *testing.T) {
+	for want, command := range map[string][]string{
+		"its output: no fuse": {"sh", "-c", "echo no fuse >&2"}, "start other": {"/does/not/exist"},
+	} {
+		_, _, err := server{name: "other", command: command}.start(t.Context(), t.TempDir(),
+			filepath.Join(t.TempDir(), "point"))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: %v", command, err)
 		}
 	}
 	b := &bench{cfg: Config{Rec: record.New("fuse", io.Discard)}}
-	err := b.measure(Target{Name: "peer", Daemons: []int{1 << 23}}, "stat", 1, func() (int64, int64, error) { return 1, 0, nil })
+	err := b.measure(Target{Name: "peer", Daemons: []int{1 << 23}}, "stat", 1, func() (int64, int64, error) {
+		return 1, 0, nil
+	})
 	if err == nil || !b.cfg.Rec.Empty() {
 		t.Errorf("measured without its daemon: %v", err)
 	}
 }
 
-// TestRcloneLeftOut: the table says why.
-func TestRcloneLeftOut(t *testing.T) {
+// TestRcloneSkipped checks that the table says why rclone was not measured.
+func TestRcloneSkipped(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	for program, want := range map[string]string{"": "--rclone", "/bin/rclone": "install fuse3"} {
 		cfg := Config{Rclone: program, Rec: record.New("fuse", io.Discard)}
@@ -95,10 +109,10 @@ func TestRcloneLeftOut(t *testing.T) {
 	}
 }
 
-// TestShared: everything is done once, and an error is not lost among the threads that had none.
-func TestShared(t *testing.T) {
+// TestPartitioned checks that each index is processed once and that an error is returned.
+func TestPartitioned(t *testing.T) {
 	var done [21]atomic.Int32
-	err := shared(len(done), threads, func(i int) error {
+	err := partitioned(len(done), threads, func(i int) error {
 		if done[i].Add(1); i == 19 {
 			return syscall.EIO
 		}
@@ -114,21 +128,22 @@ func TestShared(t *testing.T) {
 	}
 }
 
-// TestCalls: each does what it is called, and one that fails names its file.
-func TestCalls(t *testing.T) {
+// TestMetadataOps checks the effect of each operation, and that errors name the file.
+func TestMetadataOps(t *testing.T) {
 	dir := t.TempDir()
 	for i, want := range []string{"f", "f.new", ""} {
-		err := storms[i].one(filepath.Join(dir, "f"))
+		err := metadataOps[i].fn(filepath.Join(dir, "f"))
 		if names, _ := fs.Glob(os.DirFS(dir), "*"); err != nil || strings.Join(names, " ") != want {
-			t.Errorf("after %s there is %v: %v", storms[i].name, names, err)
+			t.Errorf("after %s the directory has %v: %v", metadataOps[i].name, names, err)
 		}
-		if err := storms[i].one("/no/such"); !errors.Is(err, syscall.ENOENT) || !strings.Contains(err.Error(), "/no/such") {
+		if err := metadataOps[i].fn("/no/such"); !errors.Is(err, syscall.ENOENT) ||
+			!strings.Contains(err.Error(), "/no/such") {
 			t.Error(err)
 		}
 	}
 }
 
-// TestListNames: an entry too few or too many fails the listing.
+// TestListNames checks that a wrong entry count is an error.
 func TestListNames(t *testing.T) {
 	dir := t.TempDir()
 	nodetest.Tree(t, dir, map[string][]byte{"a": nil, "b": nil})
@@ -139,23 +154,23 @@ func TestListNames(t *testing.T) {
 	}
 }
 
-// TestHoldsData: a read is not cold while a real worker has a page, whatever it names its files.
+// TestHoldsData checks holdsData against a real worker's directory layout.
 func TestHoldsData(t *testing.T) {
 	c, under := nodetest.Embedded(t)
 	if holdsData(filepath.Dir(under)) {
-		t.Error("a new worker holds something")
+		t.Error("holdsData is true for a new worker")
 	}
 	if err := c.WriteFile(t.Context(), "/f", []byte("x")); err != nil || !holdsData(filepath.Dir(under)) {
 		t.Errorf("a cached file is not found: %v", err)
 	}
 }
 
-// TestLoad: afterwards nothing of the data set comes from the under store; a missing file is an error.
+// TestLoad checks that load caches the whole data set, and fails if a file is missing.
 func TestLoad(t *testing.T) {
-	small(t)
+	shrinkLargeFile(t)
 	c, under := nodetest.Embedded(t)
 	b := &bench{cfg: Config{Files: 2}, client: c, under: under}
-	if err := errors.Join(b.originals(under), b.load(t.Context())); err != nil {
+	if err := errors.Join(b.writeDataSet(under), b.load(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{"/large", "/small/" + name(0), "/small/" + name(1)} {
@@ -170,24 +185,26 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestStorms: the warm-up has no rows, other targets have none for persistence, and a peer's folder is left as it was.
-func TestStorms(t *testing.T) {
-	b := &bench{cfg: Config{Names: 19, Rec: record.New("fuse", io.Discard)}}
+// TestMetadataRows checks that the warm-up records no rows, that a peer has no persistence rows,
+// and that its directory is cleaned up.
+func TestMetadataRows(t *testing.T) {
+	b := &bench{cfg: Config{MetadataFiles: 19, Rec: record.New("fuse", io.Discard)}}
 	peer := Target{Name: "peer", Dir: t.TempDir()}
 	for run := range 2 {
-		if err := b.names(t.Context(), peer, run, threads, apart); err != nil {
+		if err := b.metadata(t.Context(), peer, run, threads, perThreadDirs); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, s := range storms {
-		if rows := b.cfg.Rec.Runs(s.name + apart + ", peer"); len(rows) != 1 || rows[0].Ops != 19 {
+	for _, s := range metadataOps {
+		if rows := b.cfg.Rec.Runs(s.name + perThreadDirs + ", peer"); len(rows) != 1 || rows[0].Ops != 19 {
 			t.Errorf("%s: %+v", s.name, rows)
 		}
-		if s.one(filepath.Join(peer.Dir, "no/such")) == nil {
-			t.Errorf("%s that fails is counted", s.name)
+		if s.fn(filepath.Join(peer.Dir, "no/such")) == nil {
+			t.Errorf("%s succeeded on a missing directory", s.name)
 		}
 	}
-	if left, err := os.ReadDir(peer.Dir); err != nil || len(left) > 0 || strings.Contains(b.cfg.Rec.Table(), drained) {
+	if left, err := os.ReadDir(peer.Dir); err != nil || len(left) > 0 ||
+		strings.Contains(b.cfg.Rec.Table(), untilPersisted) {
 		t.Errorf("%v, %v\n%s", left, err, b.cfg.Rec.Table())
 	}
 }

@@ -17,30 +17,29 @@ import (
 	"github.com/forebay/forebay/system/journal/raftjournal"
 )
 
-// loop proposes entries to a replicated log of which nobody applies anything.
-// propose keeps the order of its calls, as Raft does; the wait that it returns is called once.
+// loop is a replicated log without a real state machine. propose must preserve the order of its
+// calls.
 type loop struct {
-	propose func(context.Context, []byte) func(context.Context) error // returns how to wait for it
+	// Returns a function that waits for the commit.
+	propose func(context.Context, []byte) func(context.Context) error
 	stop    func()
 }
 
-// run proposes as many entries of a shape as so many operations need, inFlight at a time, and returns how many operations that is.
-//
-// The oldest is waited for when enough are under way: as with a window of a stream, the log always has work, and never
-// more than was asked for.
+// run proposes enough entries of shape s for the given number of operations, keeping inFlight of
+// them outstanding. It returns the number of operations covered.
 func (l *loop) run(ctx context.Context, s shape, operations, inFlight int) (int64, error) {
 	entries := max(int(float64(operations)/s.operations), 1)
-	var flying []func(context.Context) error
+	var pending []func(context.Context) error
 	for range entries {
-		if len(flying) == inFlight {
-			if err := flying[0](ctx); err != nil {
+		if len(pending) == inFlight {
+			if err := pending[0](ctx); err != nil {
 				return 0, err
 			}
-			flying = flying[1:]
+			pending = pending[1:]
 		}
-		flying = append(flying, l.propose(ctx, make([]byte, s.bytes)))
+		pending = append(pending, l.propose(ctx, make([]byte, s.bytes)))
 	}
-	for _, wait := range flying {
+	for _, wait := range pending {
 		if err := wait(ctx); err != nil {
 			return 0, err
 		}
@@ -48,18 +47,15 @@ func (l *loop) run(ctx context.Context, s shape, operations, inFlight int) (int6
 	return int64(float64(entries) * s.operations), nil
 }
 
-// close ends the loop's members; of a loop that was never made it does nothing.
+// close stops the members. It does nothing if l is nil.
 func (l *loop) close() {
 	if l != nil {
 		l.stop()
 	}
 }
 
-// journalLoop is our journal without a master.
-//
-// Members talk through loopback and sync to one disk, as those of the whole cluster beside it do: what is compared is
-// the software. The loop is ready when the leader's barrier has returned, since what is proposed before that would be
-// measured with the election.
+// journalLoop starts Forebay's journal with n members on loopback and one disk, without masters. It
+// returns after the leader's barrier, so that the election is not measured.
 func journalLoop(ctx context.Context, n int) (*loop, error) {
 	members, err := loopback(n)
 	if err != nil {
@@ -72,7 +68,7 @@ func journalLoop(ctx context.Context, n int) (*loop, error) {
 	var all []*raftjournal.Journal
 	l := &loop{stop: func() {
 		for _, j := range all {
-			_ = j.Close() // its folder goes
+			_ = j.Close() // the directory is removed anyway
 		}
 		_ = os.RemoveAll(dir)
 	}}
@@ -102,11 +98,8 @@ func journalLoop(ctx context.Context, n int) (*loop, error) {
 	}
 }
 
-// bareLoop is hashicorp/raft as its authors ship it: its TCP transport, raft-wal with its own files, and a state machine that does
-// nothing. Only what makes batches is set as in our journal.
-//
-// It is the bound that others would reach with the same library. Its state machine does nothing and its snapshots are
-// thrown away, so that a difference in the figures is the log's.
+// bareLoop starts stock hashicorp/raft with its TCP transport, raft-wal and a no-op state machine,
+// as a baseline. Only the batching options are set to match Forebay's journal.
 func bareLoop(ctx context.Context, n int) (*loop, error) {
 	members, err := loopback(n)
 	if err != nil {
@@ -125,7 +118,8 @@ func bareLoop(ctx context.Context, n int) (*loop, error) {
 	}}
 	first := raft.Configuration{}
 	for _, m := range members {
-		first.Servers = append(first.Servers, raft.Server{ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Address)})
+		first.Servers = append(first.Servers,
+			raft.Server{ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Address)})
 	}
 	var all []*raft.Raft
 	for _, m := range members {
@@ -153,7 +147,7 @@ func bareLoop(ctx context.Context, n int) (*loop, error) {
 	return nil, ctx.Err()
 }
 
-// bareMember starts one member. end gives back what it has, also after an error.
+// bareMember starts one hashicorp/raft member. The caller must call end, even after an error.
 func bareMember(dir string, m journal.Member, first raft.Configuration) (r *raft.Raft, end func(), err error) {
 	end = func() {}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -177,29 +171,29 @@ func bareMember(dir string, m journal.Member, first raft.Configuration) (r *raft
 	if err := raft.BootstrapCluster(c, log, log, snapshots, transport, first); err != nil {
 		return nil, end, err
 	}
-	if r, err = raft.NewRaft(c, idle{}, log, log, snapshots, transport); err != nil {
+	if r, err = raft.NewRaft(c, noopFSM{}, log, log, snapshots, transport); err != nil {
 		return nil, end, err
 	}
 	return r, func() { _ = errors.Join(r.Shutdown().Error(), transport.Close(), log.Close()) }, nil
 }
 
-// idle is a state machine of hashicorp/raft that does nothing.
-type idle struct{}
+// noopFSM is a raft.FSM that does nothing.
+type noopFSM struct{}
 
 // Apply implements raft.FSM.
-func (idle) Apply(*raft.Log) any { return nil }
+func (noopFSM) Apply(*raft.Log) any { return nil }
 
 // ApplyBatch implements raft.BatchingFSM.
-func (idle) ApplyBatch(logs []*raft.Log) []any { return make([]any, len(logs)) }
+func (noopFSM) ApplyBatch(logs []*raft.Log) []any { return make([]any, len(logs)) }
 
 // Snapshot implements raft.FSM.
-func (idle) Snapshot() (raft.FSMSnapshot, error) { return idle{}, nil }
+func (noopFSM) Snapshot() (raft.FSMSnapshot, error) { return noopFSM{}, nil }
 
 // Restore implements raft.FSM.
-func (idle) Restore(r io.ReadCloser) error { return r.Close() }
+func (noopFSM) Restore(r io.ReadCloser) error { return r.Close() }
 
 // Persist implements raft.FSMSnapshot.
-func (idle) Persist(s raft.SnapshotSink) error { return s.Close() }
+func (noopFSM) Persist(s raft.SnapshotSink) error { return s.Close() }
 
 // Release implements raft.FSMSnapshot.
-func (idle) Release() {}
+func (noopFSM) Release() {}

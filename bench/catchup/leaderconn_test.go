@@ -16,56 +16,57 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// refusing is a master that answers every batch with one error, in the reply or in place of it.
-type refusing struct {
+// failingMaster responds to every batch with the same error, either inside the reply or as the RPC
+// status.
+type failingMaster struct {
 	proto.UnimplementedMetadataServer
-	kind    dfs.Kind // 0: none
-	instead bool
-	asked   *atomic.Int64
+	kind     dfs.Kind // 0 means success
+	asStatus bool
+	requests *atomic.Int64
 }
 
-func (r refusing) Execute(context.Context, *proto.OperationBatch) (*proto.ResultBatch, error) {
-	r.asked.Add(1)
+func (r failingMaster) Execute(context.Context, *proto.OperationBatch) (*proto.ResultBatch, error) {
+	r.requests.Add(1)
 	if r.kind == 0 {
 		return &proto.ResultBatch{}, nil
 	}
 	err := dfs.Errorf(r.kind, "execute", "/a", "not here")
-	if r.instead {
+	if r.asStatus {
 		return nil, rpc.ToStatus(err)
 	}
 	return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}, nil
 }
 
-// TestDoorAsksAgain: what another master may do is asked again, of whoever leads then; every other answer is the caller's. A connection that is
-// given up stays open, since calls of others may be on it.
-func TestDoorAsksAgain(t *testing.T) {
+// TestLeaderConnRetries checks that only NotLeader and Unavailable cause a search for a new leader,
+// and that the old connection stays open until close.
+func TestLeaderConnRetries(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind           dfs.Kind
 		instead, moves bool
 	}{
 		"done":                     {0, false, false},
 		"refused":                  {dfs.AlreadyExists, false, false},
-		"refused as a whole":       {dfs.InvalidArgument, true, false},
+		"failed RPC":               {dfs.InvalidArgument, true, false},
 		"not the leader":           {dfs.NotLeader, false, true},
 		"not the leader, no reply": {dfs.NotLeader, true, true},
-		"not there":                {dfs.Unavailable, true, true},
+		"unavailable":              {dfs.Unavailable, true, true},
 	} {
-		h, asked := host.NewReal(), new(atomic.Int64)
+		h, requests := host.NewReal(), new(atomic.Int64)
 		server, err := h.Listen("127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		proto.RegisterMetadataServer(server, refusing{kind: c.kind, instead: c.instead, asked: asked})
+		proto.RegisterMetadataServer(server, failingMaster{kind: c.kind, asStatus: c.instead, requests: requests})
 		server.Serve()
 		conn, err := h.Dial(server.Addr())
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := &door{c: &testcluster.Cluster{}, conn: conn} // nobody else will lead
+		d := &leaderConn{c: &testcluster.Cluster{}, conn: conn} // an empty cluster, so no new leader is found
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		ended := make(chan struct{})
 		if c.moves {
-			go func() { // the caller's time ends once it looks for another
+			go func() { // cancel the call once it searches for a new leader
 				defer close(ended)
 				for {
 					d.mu.Lock()
@@ -82,19 +83,21 @@ func TestDoorAsksAgain(t *testing.T) {
 		}
 		res, err := d.execute(ctx, &proto.OperationBatch{})
 		<-ended
-		if c.moves != (d.conn == nil) || c.moves != (len(d.old) == 1) || asked.Load() != 1 {
-			t.Errorf("%s: asked %d times, %d connections given up; %v", name, asked.Load(), len(d.old), err)
+		if c.moves != (d.conn == nil) || c.moves != (len(d.old) == 1) || requests.Load() != 1 {
+			t.Errorf("%s: %d requests, %d old connections; %v", name, requests.Load(), len(d.old), err)
 		}
-		if answered := err == nil && res != nil; !c.moves && answered == c.instead || answered && (res.Error != nil) != (c.kind != 0) {
+		if answered := err == nil && res != nil; !c.moves && answered == c.instead ||
+			answered && (res.Error != nil) != (c.kind != 0) {
 			t.Errorf("%s: the caller gets %v, %v", name, res, err)
 		}
 		other, cancelOther := context.WithTimeout(t.Context(), 20*time.Second)
-		if _, err := proto.NewMetadataClient(conn).Execute(other, &proto.OperationBatch{}); asked.Load() != 2 {
-			t.Errorf("%s: others' calls on the connection fail: %v", name, err)
+		if _, err := proto.NewMetadataClient(conn).Execute(other, &proto.OperationBatch{}); requests.Load() != 2 {
+			t.Errorf("%s: another call on the old connection failed: %v", name, err)
 		}
 		d.close()
-		if _, err := proto.NewMetadataClient(conn).Execute(other, &proto.OperationBatch{}); err == nil || asked.Load() != 2 {
-			t.Errorf("%s: the connection is left open", name)
+		if _, err := proto.NewMetadataClient(conn).Execute(other, &proto.OperationBatch{}); err == nil ||
+			requests.Load() != 2 {
+			t.Errorf("%s: the connection is still open after close", name)
 		}
 		cancelOther()
 		cancel()
@@ -102,8 +105,9 @@ func TestDoorAsksAgain(t *testing.T) {
 	}
 }
 
-// TestScanSweepOutput: what the one that catches up takes is told apart from the largest of the others; one look is made however soon it ends.
-func TestWatch(t *testing.T) {
+// TestSampleUsage checks that the catching-up master is reported separately from the others, and
+// that at least one sample is taken.
+func TestSampleUsage(t *testing.T) {
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "sleeper")
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
@@ -126,11 +130,12 @@ func TestWatch(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	r := &run{cfg: Config{Out: io.Discard}, dir: dir, c: c}
-	use := r.watch(ended, Behind, masters[0])
-	if use.Phase != Behind || use.Disk>>20 != 3 || use.OthersDisk>>20 != 2 || use.Memory <= 0 || use.OthersMemory <= 0 || use.OthersBefore != use.OthersMemory {
+	use := r.sampleUsage(ended, Behind, masters[0])
+	if use.Phase != Behind || use.Disk>>20 != 3 || use.OthersDisk>>20 != 2 || use.Memory <= 0 ||
+		use.OthersMemory <= 0 || use.OthersBefore != use.OthersMemory {
 		t.Errorf("%+v", use)
 	}
-	if other := r.other(masters[0]); other == nil || other == masters[0] {
-		t.Error("the leader is taken for another")
+	if other := r.follower(masters[0]); other == nil || other == masters[0] {
+		t.Error("follower returned the leader or nil")
 	}
 }

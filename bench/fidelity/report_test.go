@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// TestWhy: each quantity in which the two worlds differ is named, with its sign, and no other; what is near to nothing in reality
-// explains nothing, and neither does a small difference.
+// TestWhy checks that why lists exactly the quantities that differ significantly, with their signs.
 func TestWhy(t *testing.T) {
 	same := Sample{ClientCPU: 100, MasterCPU: 50, WorkerCPU: 20, Messages: 2, Entries: 1}
 	for _, tt := range []struct {
@@ -21,11 +20,17 @@ func TestWhy(t *testing.T) {
 		{"nothing", nil, nil, "CPU time and messages agree: waits (disk, network, queues) do not"},
 		{"client CPU", nil, func(s *Sample) { s.ClientCPU = 150 }, "client CPU +50%"},
 		{"master CPU", nil, func(s *Sample) { s.MasterCPU = 25 }, "master CPU -50%"},
-		{"two at once", nil, func(s *Sample) { s.WorkerCPU, s.Entries = 40, 0.5 }, "worker CPU +100%, journal entries -50%"},
+		{"two at once", nil, func(s *Sample) {
+			s.WorkerCPU, s.Entries = 40, 0.5
+		}, "worker CPU +100%, journal entries -50%"},
 		{"messages", nil, func(s *Sample) { s.Messages = 3 }, "metadata messages +50%"},
-		{"small differences", nil, func(s *Sample) { s.ClientCPU, s.Messages = 110, 2.2 }, "CPU time and messages agree: waits (disk, network, queues) do not"},
-		{"a worker that did nothing", func(s *Sample) { s.WorkerCPU = 0.5 }, nil, "CPU time and messages agree: waits (disk, network, queues) do not"},
-		{"others", func(s *Sample) { s.Others = 0.4 }, nil, "other processes had 40% of the machine"},
+		{"small differences", nil, func(s *Sample) {
+			s.ClientCPU, s.Messages = 110, 2.2
+		}, "CPU time and messages agree: waits (disk, network, queues) do not"},
+		{"a worker that did nothing", func(s *Sample) {
+			s.WorkerCPU = 0.5
+		}, nil, "CPU time and messages agree: waits (disk, network, queues) do not"},
+		{"others", func(s *Sample) { s.Others = 0.4 }, nil, "other processes used 40% of the machine"},
 	} {
 		row := Row{Measured: same, Simulated: same}
 		if tt.real != nil {
@@ -40,19 +45,22 @@ func TestWhy(t *testing.T) {
 	}
 }
 
-// TestConclusionsHold: over random rows the report's figures are what their words say: half of the rows are no further off than the
-// median, the worst are the worst, in order, and each row is in the group of its operation.
-func TestConclusionsHold(t *testing.T) {
+// TestAggregateProperties checks on random rows that the median errors are medians, that Worst
+// holds the largest errors in order, and that every row is in a group.
+func TestAggregateProperties(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		var r Report
 		for range 1 + rng.IntN(30) {
-			real := Sample{Workload: Workload{Op: []string{opStatus, opMkdir, opWarm}[rng.IntN(3)], Callers: rng.IntN(100)}, Throughput: 100, Median: time.Millisecond, P99: time.Second}
+			real := Sample{
+				Workload:   Workload{Op: []string{opStatus, opMkdir, opWarm}[rng.IntN(3)], Callers: rng.IntN(100)},
+				Throughput: 100, Median: time.Millisecond, P99: time.Second,
+			}
 			sim := real
 			sim.Throughput, sim.Median = 200*rng.Float64(), time.Duration(2*rng.Float64()*float64(time.Millisecond))
 			r.Rows = append(r.Rows, compare(real, sim))
 		}
-		r.conclude()
+		r.aggregate()
 		within := func(limit float64, of func(Row) float64) (n int) {
 			for _, x := range r.Rows {
 				if math.Abs(of(x)) <= limit {
@@ -75,12 +83,14 @@ func TestConclusionsHold(t *testing.T) {
 		if grouped != len(r.Rows) || len(r.Worst) != min(worstRows, len(r.Rows)) {
 			t.Errorf("seed %d: %d of %d rows in groups, %d worst", seed, grouped, len(r.Rows), len(r.Worst))
 		}
-		if !slices.IsSortedFunc(r.Worst, func(a, b Cause) int { return int(math.Copysign(1, math.Abs(b.Error)-math.Abs(a.Error))) }) {
+		if !slices.IsSortedFunc(r.Worst, func(a, b Cause) int {
+			return int(math.Copysign(1, math.Abs(b.Error)-math.Abs(a.Error)))
+		}) {
 			t.Errorf("seed %d: the worst are not in order: %+v", seed, r.Worst)
 		}
-		least := math.Abs(r.Worst[len(r.Worst)-1].Error)
-		if n := within(least, Row.worst); n < len(r.Rows)-len(r.Worst)+1 {
-			t.Errorf("seed %d: %d rows are within %.2f, which is the error of the last of the worst", seed, n, least)
+		minimum := math.Abs(r.Worst[len(r.Worst)-1].Error)
+		if n := within(minimum, Row.worst); n < len(r.Rows)-len(r.Worst)+1 {
+			t.Errorf("seed %d: %d rows are within %.2f, the smallest error in Worst", seed, n, minimum)
 		}
 		if lines := strings.Count(r.withModel().Table(), "\n| "); lines != 2+len(r.Rows)+len(r.ByOperation) {
 			t.Errorf("seed %d: the table has %d lines", seed, lines)
@@ -88,8 +98,8 @@ func TestConclusionsHold(t *testing.T) {
 	}
 }
 
-// withModel gives the report what its table says of the machine.
+// withModel sets the model, which Table needs.
 func (r *Report) withModel() *Report {
-	r.Model = known()
+	r.Model = testModel()
 	return r
 }
