@@ -2,7 +2,7 @@ package fuse
 
 import "testing"
 
-// TestGCSettings: lots grow while they are in use; they end when most are not, when nobody reads what was pushed, and when the kernel drops it.
+// TestPace: lots grow while they are in use; they end when most are not, when nobody reads what was pushed, and when the kernel drops it.
 func TestPace(t *testing.T) {
 	const lotOf = 1 << 20
 	fresh := func() *pace { return &pace{room: func() int64 { return 400 * lotOf }} }

@@ -25,7 +25,8 @@ func inSimulator(t *testing.T, f func(ctx context.Context, s *simulation)) {
 	c := cluster.New(w, cluster.Config{Masters: 1, Workers: 1, Model: testModel(), OneMachine: true})
 	n := w.NewNode("client", c.NodeConfig(0))
 	s := &simulation{
-		cluster: c, node: n, driver: driver{h: n, counts: &counts{}}, background: w.NewNode("neighbours", c.NodeConfig(0)),
+		cluster: c, node: n, driver: driver{h: n, counts: &counts{}},
+		background: w.NewNode("neighbours", c.NodeConfig(0)),
 	}
 	s.writeSource = s.put
 	n.Go("driver", func() {

@@ -169,7 +169,8 @@ func (b *loadBench) byForebay(ctx context.Context, run int) error {
 		return err
 	}
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: b.cfg.Binary, Dir: dir, Masters: 1, Workers: b.cfg.Workers, Capacity: strconv.FormatInt(b.capacity(), 10),
+		Binary: b.cfg.Binary, Dir: dir, Masters: 1, Workers: b.cfg.Workers,
+		Capacity: strconv.FormatInt(b.capacity(), 10),
 	})
 	if err != nil {
 		return err

@@ -234,7 +234,7 @@ func TestPrefetch(t *testing.T) {
 	}
 }
 
-// TestFlagValidation checks the kinds of what cannot be answered.
+// TestRefusals checks the kinds of what cannot be answered.
 func TestRefusals(t *testing.T) {
 	f := setup(t, 3*mib, nil)
 	want := func(what string, kind dfs.Kind, q fetch.Request) {
