@@ -127,11 +127,11 @@ func TestBatch(t *testing.T) {
 		"right":          {},
 		"an error":       {err: errors.New("no master"), fails: "no master"},
 		"missing result": {change: func(r *proto.ResultBatch) { r.Results = r.Results[1:] }, fails: "511 results"},
-		"wrong order":    {change: func(r *proto.ResultBatch) { slices.Reverse(r.Results) }, fails: "status of"},
+		"wrong order":    {change: func(r *proto.ResultBatch) { slices.Reverse(r.Results) }, fails: "stat of"},
 		"wrong mode": {change: func(r *proto.ResultBatch) {
 			r.Results[511].Status.Mode ^= 1
 		}, fails: "expecting mode"},
-		"no status": {change: func(r *proto.ResultBatch) { r.Results[7].Status = nil }, fails: "status of"},
+		"no status": {change: func(r *proto.ResultBatch) { r.Results[7].Status = nil }, fails: "stat of"},
 	} {
 		for _, first := range []int{0, 299, 512 * 9} {
 			err := f.batch(&fakeMaster{modes: modes, change: tt.change, err: tt.err}, first)

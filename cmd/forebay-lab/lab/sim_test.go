@@ -222,7 +222,7 @@ func TestSimRunFaultsAndModel(t *testing.T) {
 	if r.Faults == 0 || r.Kinds["read"].Median < 40*time.Millisecond {
 		t.Errorf("%d faults; median read takes %v although a stat costs 50 ms", r.Faults, r.Kinds["read"].Median)
 	}
-	for flag, want := range map[string]string{"--faults": "no kind of fault", "--model": "forebay-lab calibrate"} {
+	for flag, want := range map[string]string{"--faults": "unknown kind", "--model": "forebay-lab calibrate"} {
 		if out, _, err := runSplit(t.Context(), append(run, flag, "nonsense")...); err == nil || out != "" ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", flag, err, want)

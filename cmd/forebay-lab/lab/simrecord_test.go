@@ -102,7 +102,7 @@ func TestSimReplayErrors(t *testing.T) {
 			append([]string{"sim", "replay", path, "--quiet", "--timeline", ""}, args...)...)
 		return out, err
 	}
-	if out, err := replayed(good); err == nil || !strings.Contains(err.Error(), "the file says 0123") ||
+	if out, err := replayed(good); err == nil || !strings.Contains(err.Error(), "the saved run has 0123") ||
 		strings.Contains(out, "matches the saved run") {
 		t.Errorf("another history: %v\n%s", err, out)
 	}
@@ -123,7 +123,7 @@ func TestSimReplayErrors(t *testing.T) {
 		{[]string{"replay"}, "accepts 1 arg"},
 		{[]string{"replay", "./none.yaml"}, "none.yaml"},
 		{[]string{"replay", scenarioFile(t, tinyScenario)}, "sim run --scenario"},
-		{[]string{"replay", path, "--grep", "("}, "no regular expression"},
+		{[]string{"replay", path, "--grep", "("}, "not a regular expression"},
 		{[]string{"run", "--from", "3s"}, "--timeline or --trace"},
 		{[]string{"run", "--timeline", "-", "--json"}, "standard output"},
 		{[]string{"run", "--timeline", "-", "--max-events", "0"}, "--max-events 0"},

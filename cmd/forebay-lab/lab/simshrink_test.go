@@ -50,9 +50,9 @@ func TestSimShrinkTargets(t *testing.T) {
 		{[]string{"--scenario", "mixed"}, "no run specified"},
 		{[]string{"--scenario", "none", "--seed", "1"}, "mixed"},
 		{[]string{path, "--runs", "0"}, "--runs 0"},
-		{[]string{file}, "it is no saved run"},
+		{[]string{file}, "not a saved run"},
 		{[]string{path, path}, "at most 1 arg"},
-		{[]string{path, "--quiet"}, "it does not fail"},
+		{[]string{path, "--quiet"}, "does not fail"},
 	} {
 		out, _, err := runSplit(t.Context(), append([]string{"sim", "shrink"}, tt.args...)...)
 		if err == nil || !strings.Contains(err.Error(), tt.want) || out != "" {
@@ -91,7 +91,7 @@ func TestWriteShrunk(t *testing.T) {
 	}
 	text, _ := os.ReadFile(file)
 	for _, want := range []string{
-		"# note: left are 2 of 9 clients", "# seed: 4", "# failure: some words", "# sort: a-sort",
+		"# note: kept 2 of 9 clients", "# seed: 4", "# failure: some words", "# sort: a-sort",
 	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the file lacks %q:\n%s", want, text)
