@@ -146,11 +146,11 @@ func TestFill(t *testing.T) {
 		"whole sector": {dfs.FileStatus{Length: 512}, syscall.S_IFREG, 1, 512, 1},
 		"next sector":  {dfs.FileStatus{Length: 513}, syscall.S_IFREG, 1, 513, 2},
 		"directory":    {dfs.FileStatus{Type: dfs.TypeDirectory, Mode: 0o1777}, syscall.S_IFDIR | 0o1777, 1, 0, 0},
-		"link":         {dfs.FileStatus{Mode: 0o777, Xattr: map[string][]byte{dfs.SymlinkXattr: []byte("../there")}}, syscall.S_IFLNK | 0o777, 1, 8, 0},
-		"moved file": {dfs.FileStatus{Path: "/a/b", Mode: 0o777, Xattr: map[string][]byte{dfs.SymlinkXattr: []byte("/cold/a/b"), dfs.MovedXattr: nil}},
+		"link":         {dfs.FileStatus{Mode: 0o777, Type: dfs.TypeSymlink, Target: "../there"}, syscall.S_IFLNK | 0o777, 1, 8, 0},
+		"moved file": {dfs.FileStatus{Path: "/a/b", Mode: 0o777, Type: dfs.TypeSymlink, Target: "/cold/a/b", Xattr: map[string][]byte{dfs.MovedXattr: nil}},
 			syscall.S_IFLNK | 0o777, 1, uint64(len("../cold/a/b")), 0},
-		"pipe":       {dfs.FileStatus{Mode: 0o600, Xattr: map[string][]byte{dfs.SpecialXattr: []byte("fifo")}}, syscall.S_IFIFO | 0o600, 1, 0, 0},
-		"newer kind": {dfs.FileStatus{Mode: 0o600, Xattr: map[string][]byte{dfs.SpecialXattr: []byte("door")}}, syscall.S_IFREG | 0o600, 1, 0, 0},
+		"pipe":       {dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "fifo"}, syscall.S_IFIFO | 0o600, 1, 0, 0},
+		"newer kind": {dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "door"}, syscall.S_IFREG | 0o600, 1, 0, 0},
 	} {
 		c.status.ID, c.status.ModTime, c.status.Owner, c.status.Group = 9, at, "ann", "nobody-knows"
 		var a fuse.Attr

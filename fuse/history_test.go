@@ -78,8 +78,8 @@ func anotherLeader(t *testing.T, masters []string) (n int) {
 			t.Error(err)
 			return n
 		}
-		change := &pb.ChangeQuorumRequest{Change: &pb.ChangeQuorumRequest_Transfer{Transfer: "any"}}
-		if _, err := pb.NewAdminClient(conn).ChangeQuorum(ctx, change); err == nil {
+		change := &pb.ChangeMembershipRequest{Change: &pb.ChangeMembershipRequest_Transfer{Transfer: "any"}}
+		if _, err := pb.NewAdminClient(conn).ChangeMembership(ctx, change); err == nil {
 			n++
 		}
 		_ = conn.Close()

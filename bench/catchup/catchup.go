@@ -189,9 +189,9 @@ func (r *run) waitCaughtUp(ctx context.Context, follower *testcluster.Node) erro
 // add adds a new master as a voter. The request fails with a retryable error while the master is
 // still a learner, so add returns when the master counts toward the quorum.
 func (r *run) add(ctx context.Context, fresh *testcluster.Node) error {
-	change := &proto.ChangeQuorumRequest{
-		Change: &proto.ChangeQuorumRequest_Add{
-			Add: &proto.QuorumMember{Id: fresh.Name, Address: fresh.Journal, Voter: true},
+	change := &proto.ChangeMembershipRequest{
+		Change: &proto.ChangeMembershipRequest_Add{
+			Add: &proto.Member{Id: fresh.Name, Address: fresh.Journal, Voter: true},
 		},
 	}
 	for {
@@ -199,7 +199,7 @@ func (r *run) add(ctx context.Context, fresh *testcluster.Node) error {
 		if err != nil {
 			return err
 		}
-		_, err = proto.NewAdminClient(conn).ChangeQuorum(ctx, change)
+		_, err = proto.NewAdminClient(conn).ChangeMembership(ctx, change)
 		if err = rpc.FromStatus(err); err == nil || !r.conn.shouldRetry(ctx, err) {
 			return err
 		}

@@ -320,7 +320,7 @@ func createSome(
 			b.Operations = append(b.Operations,
 				&proto.Operation{Sequence: sequence, Kind: &proto.Operation_CreateFile{CreateFile: &proto.CreateFile{
 					Path: fmt.Sprintf("%s/sample-%08d.jpg", dir, j), Mode: 0o644,
-					WriteType: uint32(dfs.WriteMustCache)}}})
+					WriteType: proto.WriteType(dfs.WriteMustCache)}}})
 		}
 		res, err := f.all(ctx, b)
 		if err != nil {

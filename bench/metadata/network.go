@@ -238,7 +238,7 @@ func (n *network) session(ctx context.Context, nonce uint64, dir string) (uint64
 func opCreate(p string, sequence uint64) *proto.Operation {
 	return &proto.Operation{
 		Sequence: sequence, Kind: &proto.Operation_CreateFile{
-			CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: uint32(dfs.WriteMustCache)},
+			CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: proto.WriteType(dfs.WriteMustCache)},
 		},
 	}
 }

@@ -44,7 +44,7 @@ func (n *Nemesis) waitCaughtUp(target *testcluster.Node) error {
 func (n *Nemesis) replace(ctx context.Context, s Step, target *testcluster.Node) error {
 	err := n.retry("remove "+target.Name, func(ctx context.Context) error {
 		err := n.changeMembership(ctx,
-			&proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: target.Name}})
+			&proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Remove{Remove: target.Name}})
 		if dfs.IsKind(err, dfs.InvalidArgument) { // An earlier attempt already removed the member.
 			return nil
 		}
@@ -57,8 +57,8 @@ func (n *Nemesis) replace(ctx context.Context, s Step, target *testcluster.Node)
 		return err
 	}
 	return n.retry("add "+target.Name, func(ctx context.Context) error {
-		return n.changeMembership(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Add{
-			Add: &proto.QuorumMember{Id: target.Name, Address: target.Journal, Voter: true}}})
+		return n.changeMembership(ctx, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Add{
+			Add: &proto.Member{Id: target.Name, Address: target.Journal, Voter: true}}})
 	})
 }
 
@@ -72,13 +72,13 @@ func eraseAndStart(ctx context.Context, after time.Duration, target *testcluster
 }
 
 // changeMembership sends a membership change to the current leader.
-func (n *Nemesis) changeMembership(ctx context.Context, change *proto.ChangeQuorumRequest) error {
+func (n *Nemesis) changeMembership(ctx context.Context, change *proto.ChangeMembershipRequest) error {
 	leader := n.Cluster.Leader(ctx)
 	if leader == nil {
 		return dfs.Errorf(dfs.Unavailable, "change membership", "", "no leader")
 	}
 	return n.admin(ctx, leader, func(ctx context.Context, to proto.AdminClient) error {
-		_, err := to.ChangeQuorum(ctx, change)
+		_, err := to.ChangeMembership(ctx, change)
 		return rpc.FromStatus(err)
 	})
 }

@@ -238,8 +238,8 @@ func (n *Nemesis) isolate(s Step, target *testcluster.Node) string {
 // transfer asks a master to transfer leadership to any other.
 func (n *Nemesis) transfer(ctx context.Context, leader *testcluster.Node) error {
 	return n.admin(ctx, leader, func(ctx context.Context, to proto.AdminClient) error {
-		_, err := to.ChangeQuorum(ctx,
-			&proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Transfer{Transfer: "any"}})
+		_, err := to.ChangeMembership(ctx,
+			&proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "any"}})
 		return err
 	})
 }

@@ -92,13 +92,13 @@ func (s *statuses) notFound(q *asking, found bool, result *pb.Result) {
 	case q.absence.filter != q.filter: // it is broken already
 	case found:
 		q.absence.filter, q.absence.misses = nil, q.absence.patience
-	case len(names) != dfs.NameFilterBytes || result.PromisedNs <= 0 || q.watch != s.id:
+	case len(names) != dfs.NameFilterBytes || result.LeaseNs <= 0 || q.watch != s.id:
 		q.absence.drop()
 	default:
 		for i, bits := range names {
 			q.filter.names[i] |= bits
 		}
-		q.filter.span = span{q.asked, time.Duration(result.PromisedNs)}
+		q.filter.span = span{q.asked, time.Duration(result.LeaseNs)}
 	}
 }
 
@@ -137,7 +137,7 @@ func (s *statuses) dropFiltersLocked(broken func(*absence) bool) {
 
 // foretell adds the name that a mutation makes to its directory's filter, and returns what the leader is to hear of that; nil: nothing. Without it the mutation
 // would break the promise, which costs time and no truth.
-func (s *statuses) foretell(who *rpc.Caller, mutation *pb.Operation) *pb.Foretold {
+func (s *statuses) foretell(who *rpc.Caller, mutation *pb.Operation) *pb.NameHint {
 	var path dfs.Path
 	switch k := mutation.Kind.(type) {
 	case *pb.Operation_CreateFile:
@@ -160,5 +160,5 @@ func (s *statuses) foretell(who *rpc.Caller, mutation *pb.Operation) *pb.Foretol
 	}
 	name := dfs.HashName(path.Name())
 	a.filter.names.Add(name)
-	return &pb.Foretold{Filter: a.filter.id, Name: uint64(name)}
+	return &pb.NameHint{Filter: a.filter.id, Name: uint64(name)}
 }

@@ -78,7 +78,7 @@ func namespaceCalls() []call {
 		{"unpin", func(ctx context.Context, c *Client) error { return c.Unpin(ctx, "/a") },
 			setAttribute(&pb.SetAttribute{Path: "/a", Recursive: true, Pinned: new(false)}), []string{"set attributes"}, false},
 		{"time to live", func(ctx context.Context, c *Client) error { return c.SetTTL(ctx, "/a", ttl, action) },
-			setAttribute(&pb.SetAttribute{Path: "/a", Ttl: new(int64(ttl)), TtlAction: new(uint32(action))}), []string{"set attributes"}, false},
+			setAttribute(&pb.SetAttribute{Path: "/a", Ttl: new(int64(ttl)), TtlAction: new(pb.TTLAction(action))}), []string{"set attributes"}, false},
 		{"times and owner", func(ctx context.Context, c *Client) error {
 			return c.SetAttr(ctx, "/a", Attributes{ModTime: &stamp, Owner: new("o"), Group: new(""), Mode: new(uint32(0))})
 		}, setAttribute(&pb.SetAttribute{Path: "/a", ModTime: new(int64(12_000_000_034)), Owner: new("o"), Group: new(""), Mode: new(uint32(0))}), []string{"set attributes"}, false},

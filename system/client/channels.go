@@ -15,8 +15,8 @@ import (
 
 // conversation is what a watch needs of a stream. One task may send while another receives.
 type conversation interface {
-	Send(*pb.WatchRequest) error
-	Recv() (*pb.WatchResponse, error)
+	Send(*pb.CallbackRequest) error
+	Recv() (*pb.CallbackResponse, error)
 }
 
 // Messages that may wait; beyond them who brings more does.
@@ -32,7 +32,7 @@ const (
 type trunk struct {
 	h      host.Host
 	cancel context.CancelFunc
-	out    *host.Queue[*pb.WatchRequest]
+	out    *host.Queue[*pb.CallbackRequest]
 
 	mu       sync.Mutex
 	channels map[uint64]*channel // nil: it has ended
@@ -44,7 +44,7 @@ type channel struct {
 	t      *trunk
 	ctx    context.Context
 	number uint64
-	in     *host.Queue[*pb.WatchResponse]
+	in     *host.Queue[*pb.CallbackResponse]
 	end    error // of the trunk; set before in is closed
 }
 
@@ -58,7 +58,7 @@ func (m *master) channel(ctx context.Context, h host.Host) *channel {
 		}
 	}
 	life, cancel := h.WithCancel(context.Background())
-	t := &trunk{h: h, cancel: cancel, out: host.NewQueue[*pb.WatchRequest](h, trunkRequests), channels: map[uint64]*channel{}}
+	t := &trunk{h: h, cancel: cancel, out: host.NewQueue[*pb.CallbackRequest](h, trunkRequests), channels: map[uint64]*channel{}}
 	m.trunk = t
 	ch := t.add(ctx)
 	h.Go("watch-trunk", func() { t.close(t.run(life, m.watches)) })
@@ -73,14 +73,14 @@ func (t *trunk) add(ctx context.Context) *channel {
 		return nil
 	}
 	t.last++
-	ch := &channel{t: t, ctx: ctx, number: t.last, in: host.NewQueue[*pb.WatchResponse](t.h, channelResponses)}
+	ch := &channel{t: t, ctx: ctx, number: t.last, in: host.NewQueue[*pb.CallbackResponse](t.h, channelResponses)}
 	t.channels[ch.number] = ch
 	return ch
 }
 
 // run carries messages until the stream ends, and tells why it did.
-func (t *trunk) run(ctx context.Context, master pb.WatchesClient) error {
-	stream, err := master.WatchMany(ctx)
+func (t *trunk) run(ctx context.Context, master pb.CallbacksClient) error {
+	stream, err := master.OpenMany(ctx)
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (t *trunk) close(why error) {
 }
 
 // Send implements conversation. That the trunk has ended is for Recv to tell, which knows why.
-func (ch *channel) Send(r *pb.WatchRequest) error {
+func (ch *channel) Send(r *pb.CallbackRequest) error {
 	r.Channel = ch.number
 	if err := ch.t.out.Send(ch.ctx, r); !errors.Is(err, host.ErrQueueClosed) {
 		return err
@@ -132,7 +132,7 @@ func (ch *channel) Send(r *pb.WatchRequest) error {
 }
 
 // Recv implements conversation.
-func (ch *channel) Recv() (*pb.WatchResponse, error) {
+func (ch *channel) Recv() (*pb.CallbackResponse, error) {
 	r, err := ch.in.Recv(ch.ctx)
 	switch {
 	case errors.Is(err, host.ErrQueueClosed):
@@ -154,5 +154,5 @@ func (ch *channel) leave() {
 		t.cancel()
 		return
 	}
-	t.h.Go("leave-watch", func() { _ = t.out.Send(context.Background(), &pb.WatchRequest{Channel: ch.number, Leave: true}) }) // it ends with the trunk
+	t.h.Go("leave-watch", func() { _ = t.out.Send(context.Background(), &pb.CallbackRequest{Channel: ch.number, Close: true}) }) // it ends with the trunk
 }

@@ -15,22 +15,22 @@ import (
 
 // exchange is a master's end of trunks, one after the other.
 type exchange struct {
-	pb.WatchesClient
+	pb.CallbacksClient
 	grpc.ClientStream
 	opened int
 	ctx    context.Context
-	heard  []*pb.WatchRequest
-	says   *host.Queue[*pb.WatchResponse] // nil ends the stream
+	heard  []*pb.CallbackRequest
+	says   *host.Queue[*pb.CallbackResponse] // nil ends the stream
 }
 
-func (e *exchange) WatchMany(ctx context.Context, _ ...grpc.CallOption) (grpc.BidiStreamingClient[pb.WatchRequest, pb.WatchResponse], error) {
+func (e *exchange) OpenMany(ctx context.Context, _ ...grpc.CallOption) (grpc.BidiStreamingClient[pb.CallbackRequest, pb.CallbackResponse], error) {
 	e.opened, e.ctx = e.opened+1, ctx
 	return e, nil
 }
 
-func (e *exchange) Send(r *pb.WatchRequest) error { e.heard = append(e.heard, r); return nil }
+func (e *exchange) Send(r *pb.CallbackRequest) error { e.heard = append(e.heard, r); return nil }
 
-func (e *exchange) Recv() (*pb.WatchResponse, error) {
+func (e *exchange) Recv() (*pb.CallbackResponse, error) {
 	r, err := e.says.Recv(e.ctx)
 	if r == nil && err == nil {
 		err = rpc.ToStatus(dfs.Errorf(dfs.NotLeader, "watch", "", "scripted"))
@@ -43,7 +43,7 @@ func onTrunk(t *testing.T, body func(e *exchange, a, b *channel, another func() 
 	inVirtualTime(t, Config{}, scripts{nil}, func(h host.Host, _ *Client, _ []*fakeMaster) {
 		ctx, cancel := h.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		e := &exchange{says: host.NewQueue[*pb.WatchResponse](h, 100)}
+		e := &exchange{says: host.NewQueue[*pb.CallbackResponse](h, 100)}
 		m := &master{watches: e}
 		another := func() *channel { return m.channel(ctx, h) }
 		body(e, another(), another(), another, func() { _ = h.Sleep(ctx, time.Millisecond) })
@@ -55,8 +55,8 @@ func TestTrunkLosesNothing(t *testing.T) {
 	onTrunk(t, func(e *exchange, a, b *channel, _ func() *channel, settle func()) {
 		const many = 2 * channelResponses
 		for i := range uint64(many) {
-			e.says.TrySend(&pb.WatchResponse{Channel: a.number, Number: i})
-			e.says.TrySend(&pb.WatchResponse{Channel: b.number, Number: many + i})
+			e.says.TrySend(&pb.CallbackResponse{Channel: a.number, Number: i})
+			e.says.TrySend(&pb.CallbackResponse{Channel: b.number, Number: many + i})
 		}
 		settle()
 		b.leave()
@@ -65,7 +65,7 @@ func TestTrunkLosesNothing(t *testing.T) {
 				t.Errorf("response %d: %v, %v", i, r, err)
 			}
 		}
-		if settle(); e.opened != 1 || e.ctx.Err() != nil || len(e.heard) != 1 || !e.heard[0].Leave || e.heard[0].Channel != b.number {
+		if settle(); e.opened != 1 || e.ctx.Err() != nil || len(e.heard) != 1 || !e.heard[0].Close || e.heard[0].Channel != b.number {
 			t.Errorf("%d streams, %v; the master has heard %v", e.opened, e.ctx.Err(), e.heard)
 		}
 		if a.leave(); e.ctx.Err() == nil {
@@ -77,13 +77,13 @@ func TestTrunkLosesNothing(t *testing.T) {
 // TestTrunkTellsWhy: the end of a channel and that of the stream keep their kinds, by which clients open sessions and find leaders.
 func TestTrunkTellsWhy(t *testing.T) {
 	onTrunk(t, func(e *exchange, a, b *channel, another func() *channel, settle func()) {
-		e.says.TrySend(&pb.WatchResponse{Channel: a.number, End: rpc.ErrorToProto(dfs.Errorf(dfs.SessionExpired, "watch", "", "scripted"))})
+		e.says.TrySend(&pb.CallbackResponse{Channel: a.number, End: rpc.ErrorToProto(dfs.Errorf(dfs.SessionExpired, "watch", "", "scripted"))})
 		e.says.TrySend(nil)
 		settle()
 		next := another()
 		defer next.leave()
 		for ch, want := range map[*channel]dfs.Kind{a: dfs.SessionExpired, b: dfs.NotLeader} {
-			err := ch.Send(&pb.WatchRequest{Ping: 1})
+			err := ch.Send(&pb.CallbackRequest{Ping: 1})
 			if err == nil {
 				_, err = ch.Recv()
 			}

@@ -115,7 +115,7 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 	c.door = &door{h: c.h, master: c.master}
 	pb.RegisterMetadataServer(server, c.door)
 	pb.RegisterBlocksServer(server, c.master)
-	c.master.RegisterServices(only{server, pb.Watches_ServiceDesc.ServiceName})
+	c.master.RegisterServices(only{server, pb.Callbacks_ServiceDesc.ServiceName})
 	pb.RegisterAdminServer(server, c.master)
 	server.Serve()
 	if err := c.master.Start(); err != nil {

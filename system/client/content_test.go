@@ -60,7 +60,7 @@ func (w *blockWorld) script(_ context.Context, b *pb.OperationBatch) (*pb.Result
 // its own kind, since they ask different things of the reader.
 func TestCandidates(t *testing.T) {
 	now := func(version uint32, persist dfs.PersistState) *pb.FileStatus {
-		return &pb.FileStatus{Id: 7, Version: version, Path: "/f", Length: 2500, BlockSize: 1000, Persist: uint32(persist), UfsPath: "f"}
+		return &pb.FileStatus{Id: 7, Version: version, Path: "/f", Length: 2500, BlockSize: 1000, Persist: pb.PersistState(persist), UfsPath: "f"}
 	}
 	for name, tt := range map[string]struct {
 		world blockWorld
@@ -201,7 +201,7 @@ func tree(files map[string]*pb.FileStatus) func(context.Context, *pb.OperationBa
 }
 
 func directory(p string) *pb.FileStatus {
-	return &pb.FileStatus{Path: p, Type: uint32(dfs.TypeDirectory), Mode: 0o1755}
+	return &pb.FileStatus{Path: p, Type: pb.FileType(dfs.TypeDirectory), Mode: 0o1755}
 }
 
 // TestFSErrors: each error of the client is what errors.Is of package io/fs looks for, with the operation and the name.

@@ -81,7 +81,7 @@ func (m *fakeMaster) count(is func(*pb.Operation) bool) (n int) {
 }
 
 func isOpen(op *pb.Operation) bool     { return op.GetOpenSession() != nil }
-func isKeep(op *pb.Operation) bool     { return op.GetKeepSession() != nil }
+func isKeep(op *pb.Operation) bool     { return op.GetKeepAlive() != nil }
 func isMutation(op *pb.Operation) bool { return op.Sequence != 0 }
 
 // answer is a batch with one result, or with one error.

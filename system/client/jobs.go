@@ -63,7 +63,7 @@ func (c *Client) ControlJob(ctx context.Context, id uint64, action pb.ControlJob
 // LeaseTask is for executors: it waits for a task, up to wait. An answer without a task says that there was none.
 func (c *Client) LeaseTask(ctx context.Context, executor string, wait time.Duration) (*pb.LeaseTaskResponse, error) {
 	return askJobs(ctx, c.core, "lease task", wait+jobCallTimeout, func(ctx context.Context, jobs pb.JobsClient) (*pb.LeaseTaskResponse, error) {
-		return jobs.Lease(ctx, &pb.LeaseTaskRequest{Executor: executor, WaitNs: int64(wait), KnowsAccess: true})
+		return jobs.Lease(ctx, &pb.LeaseTaskRequest{Executor: executor, WaitNs: int64(wait)})
 	})
 }
 

@@ -107,7 +107,7 @@ func HeldBy(address string) *Checks { return &Checks{place: place{address: addre
 // flock that lasts for as long as the kernel reads: the worker neither changes nor evicts it meanwhile.
 func (c *Client) Lend(ctx context.Context, status *dfs.FileStatus, checks *Checks) bool {
 	path, _, ok := checks.Whole()
-	told := c.askHolder(ctx, checks, &pb.LocalRequest{File: refOf(status), ReadType: uint32(c.options(nil).readType), Lend: true})
+	told := c.askHolder(ctx, checks, &pb.LocalRequest{File: refOf(status), ReadType: pb.ReadType(c.options(nil).readType), Lend: true})
 	return ok && told.GetLent() && told.GetPath() == path && told.GetLength() == status.Length
 }
 

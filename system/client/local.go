@@ -235,7 +235,7 @@ func (t *content) askLocal(ctx context.Context, readType dfs.ReadType, offset in
 		near.open.Add(-1)
 		return nil
 	}
-	part := t.openLocal(ctx, address, &pb.LocalRequest{File: t.fileRef(), Offset: offset, ReadType: uint32(readType)})
+	part := t.openLocal(ctx, address, &pb.LocalRequest{File: t.fileRef(), Offset: offset, ReadType: pb.ReadType(readType)})
 	near.answered(address, part != nil)
 	if part == nil {
 		near.open.Add(-1)

@@ -73,7 +73,7 @@ func (c *Client) localFiles(ctx context.Context, files []*dfs.FileStatus, guess 
 	}
 	for _, address := range order {
 		if !guess || c.core.near.isHere(address) {
-			c.core.askTogether(ctx, address, &pb.LocalRequest{ReadType: uint32(o.readType), Guess: guess}, files, asked[address], found)
+			c.core.askTogether(ctx, address, &pb.LocalRequest{ReadType: pb.ReadType(o.readType), Guess: guess}, files, asked[address], found)
 		}
 	}
 	return found

@@ -42,7 +42,7 @@ func TestOldAnswersGiveNoLock(t *testing.T) {
 		if told = append(told, fmt.Sprint(l.Inode, len(l.Locks))); len(told) == 1 {
 			_ = h.Sleep(context.Background(), 40*time.Second)
 		}
-		return &pb.Result{Count: 1, PromisedNs: int64(30 * time.Second)}, nil
+		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
 	}, func(_ host.Host, c *Client) {
 		r := exclusive(1, true)
 		if asked, err := c.Lock(context.Background(), r); !asked || err != nil || c.LocksLost(r.By) {
@@ -73,7 +73,7 @@ func TestGivenUpLocksAreTakenBack(t *testing.T) {
 	lockers(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
 		_ = h.Sleep(context.Background(), time.Second)
 		held = len(l.Locks)
-		return &pb.Result{PromisedNs: int64(30 * time.Second)}, nil // others have locks, too
+		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil // others have locks, too
 	}, func(h host.Host, c *Client) {
 		ctx, cancel := h.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
@@ -97,9 +97,9 @@ func withLeader(t *testing.T, body func(h host.Host, c *Client, l *leading)) {
 	t.Helper()
 	l := &leading{promiser: &promiser{}}
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
-		op, r := b.Operations[0].GetLockFile(), &pb.Result{PromisedNs: int64(30 * time.Second)}
+		op, r := b.Operations[0].GetLockFile(), &pb.Result{LeaseNs: int64(30 * time.Second)}
 		how := "listed"
-		if op.Alone {
+		if op.Delegate {
 			how, r.Count = "alone", 1
 		}
 		l.told = append(l.told, fmt.Sprint(how, " ", len(op.Locks)))
@@ -115,7 +115,7 @@ func withLeader(t *testing.T, body func(h host.Host, c *Client, l *leading)) {
 // tell has the client hear that others want a file, and waits until it has answered.
 func (l *leading) tell(h host.Host, ids ...uint64) {
 	_ = h.Sleep(context.Background(), 20*time.Second) // the watch has begun by then
-	l.watch.out.TrySend(&pb.WatchResponse{Locks: ids})
+	l.watch.out.TrySend(&pb.CallbackResponse{Locks: ids})
 	_ = h.Sleep(context.Background(), time.Millisecond)
 }
 
@@ -329,7 +329,7 @@ func TestRemovedWhileItIsGivenBack(t *testing.T) {
 		if l.Path == "" {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "lock", "", "no path")
 		}
-		return &pb.Result{Count: 1, PromisedNs: int64(30 * time.Second)}, nil
+		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
 	}, func(h host.Host, c *Client) {
 		ctx := context.Background()
 		r := exclusive(1, false)
@@ -363,7 +363,7 @@ func TestLostWishesAreTakenBack(t *testing.T) {
 		if l.Inode != 0 { // it took everything back before it heard of the second
 			held = len(l.Locks)
 		}
-		return &pb.Result{PromisedNs: int64(30 * time.Second)}, nil
+		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil
 	}, func(h host.Host, c *Client) {
 		ctx := context.Background()
 		r := exclusive(1, true)
@@ -424,7 +424,7 @@ func TestLossIsNoticed(t *testing.T) {
 		case isOpen(b.Operations[0]):
 			return answer(&pb.Result{Session: 1}, nil)
 		case b.Operations[0].GetLockFile() != nil:
-			return answer(&pb.Result{Count: 1, PromisedNs: int64(30 * time.Second)}, nil)
+			return answer(&pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil)
 		}
 		return nil, dfs.Errorf(dfs.Unavailable, "execute", "", "scripted")
 	}

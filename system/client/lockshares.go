@@ -167,7 +167,7 @@ func (m *locks) shareOf(f *lockedFile, w *wish, alone bool) (op *pb.LockFile, sy
 		return nil, nil, errDecidedHere
 	}
 	table := f.table
-	op = &pb.LockFile{Path: string(f.path), Inode: uint64(f.id), Alone: alone}
+	op = &pb.LockFile{Path: string(f.path), Inode: uint64(f.id), Delegate: alone}
 	less := f.excess
 	if w != nil && w.lost() {
 		if !w.asked {
@@ -180,7 +180,7 @@ func (m *locks) shareOf(f *lockedFile, w *wish, alone bool) (op *pb.LockFile, sy
 	}
 	if w != nil && !w.gone {
 		less = less || table.weakenedBy(w.Lock)
-		table, op.Waits = table.with(w.held), true
+		table, op.Notify = table.with(w.held), true
 	}
 	for _, h := range table {
 		op.Locks = append(op.Locks, rpc.LockToProto(h.Lock))
@@ -229,7 +229,7 @@ func (m *locks) heed(f *lockedFile, w *wish, generation int, asked time.Time, re
 	case m.generation != generation:
 		return false, nil
 	}
-	m.heard, m.lease, m.old = asked, time.Duration(result.PromisedNs), time.Time{}
+	m.heard, m.lease, m.old = asked, time.Duration(result.LeaseNs), time.Time{}
 	if m.lapseLocked() { // it may be an answer that was given long ago, and came again
 		return false, nil
 	}

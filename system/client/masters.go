@@ -43,7 +43,7 @@ type masters struct {
 type master struct {
 	address string
 	stream  *rpc.Coalescer
-	watches pb.WatchesClient
+	watches pb.CallbacksClient
 
 	mu    sync.Mutex
 	trunk *trunk // the last one; nil: there was none
@@ -77,7 +77,7 @@ func (m *masters) reach(address string) (*master, error) {
 	if err != nil {
 		return nil, err
 	}
-	made := &master{address: address, stream: rpc.NewCoalescer(m.h, pb.NewMetadataClient(conn), m.habits(address)), watches: pb.NewWatchesClient(conn)}
+	made := &master{address: address, stream: rpc.NewCoalescer(m.h, pb.NewMetadataClient(conn), m.habits(address)), watches: pb.NewCallbacksClient(conn)}
 	m.known[address] = made
 	return made, nil
 }

@@ -104,10 +104,10 @@ func (w *memWorker) register(ctx context.Context, master pb.BlocksClient) (uint6
 }
 
 // held is what the worker holds, for a master that has given it up.
-func (w *memWorker) held() (files []*pb.HeldFile) {
+func (w *memWorker) held() (files []*pb.CachedFile) {
 	w.with(func() {
 		for b := range w.blocks {
-			files = append(files, &pb.HeldFile{Inode: uint64(b.File.Inode), Version: b.File.Version, Blocks: []uint32{b.Index}})
+			files = append(files, &pb.CachedFile{Inode: uint64(b.File.Inode), Version: b.File.Version, Blocks: []uint32{b.Index}})
 		}
 	})
 	return files

@@ -288,7 +288,7 @@ func (c *Client) SetAttr(ctx context.Context, path dfs.Path, a Attributes) error
 		set.Ttl = new(int64(*a.TTL))
 	}
 	if a.TTLAction != nil {
-		set.TtlAction = new(uint32(*a.TTLAction))
+		set.TtlAction = new(pb.TTLAction(*a.TTLAction))
 	}
 	way := shared
 	if a.Recursive {

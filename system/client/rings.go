@@ -50,7 +50,7 @@ func (c *ringCache) get(version uint64, encoded []byte) (*ring, error) {
 	tiers := make([]Tier, len(p.Workers))
 	for i, w := range p.Workers {
 		tiers[i] = Tier{CapacityBytes: w.CapacityBytes}
-		workers[i] = Worker{ID: dfs.WorkerID(w.Id), Address: w.Address, Live: true, Tiers: tiers[i : i+1], Leaving: w.Leaving}
+		workers[i] = Worker{ID: dfs.WorkerID(w.Id), Address: w.Address, Live: true, Tiers: tiers[i : i+1], Leaving: w.Decommissioning}
 	}
 	made := &sharedRing{*newRing(workers), encoded}
 	if len(c.known) >= maxRings {

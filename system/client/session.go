@@ -171,7 +171,7 @@ func (s *sessions) keepOnce(current *session) error {
 	who := &rpc.Caller{
 		Identity: rpc.IdentityToProto(s.c.cfg.Identity), Session: current.id, AckedBelow: current.ackedBelow,
 	}
-	keep := &pb.Operation{Kind: &pb.Operation_KeepSession{KeepSession: &pb.KeepSession{}}}
+	keep := &pb.Operation{Kind: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAlive{}}}
 	_, _, err := s.c.execute(ctx, who, keep, alone)
 	return err
 }
@@ -198,7 +198,7 @@ func (c *Client) mutate(ctx context.Context, op, path string, mutation *pb.Opera
 			return nil, dfs.Wrap(err, op, path)
 		}
 		sequence := current.begin()
-		numbered := &pb.Operation{Sequence: sequence, Kind: mutation.Kind, Foretold: c.core.statuses.foretell(c.reads, mutation)}
+		numbered := &pb.Operation{Sequence: sequence, Kind: mutation.Kind, NameHint: c.core.statuses.foretell(c.reads, mutation)}
 		result, doubt, err := c.core.execute(ctx, c.caller(current, way), numbered, way)
 		current.end(sequence)
 		if dfs.IsKind(err, dfs.SessionExpired) {

@@ -36,7 +36,7 @@ func (w *Writer) newUpload(p *places, toUfs bool) *upload {
 	u := &upload{
 		c: w.c.core, ctx: w.ctx, path: w.status.Path, places: p, replayable: true,
 		header: &pb.WriteHeader{
-			File: w.ref, ToUfs: toUfs, WriteType: uint32(w.o.writeType), Mode: w.status.PlainMode(),
+			File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.writeType), Mode: w.status.PlainMode(),
 			Owner: w.status.Owner, Group: w.status.Group, Exclusive: toUfs && w.status.Unpublished && w.status.Version == 1,
 		},
 	}

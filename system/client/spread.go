@@ -91,7 +91,7 @@ func (t *content) copyBlock(ctx context.Context, index uint32, p *places) (copie
 	r := t.newRangeReader(ctx, offset, end, dfs.ReadNoCache, 0)
 	defer r.close()
 	u := &upload{c: t.c.core, ctx: ctx, path: t.status.Path, places: p, replayable: true,
-		header: &pb.WriteHeader{File: t.fileRef(), WriteType: uint32(dfs.WriteAsyncThrough), Mode: t.status.PlainMode()}}
+		header: &pb.WriteHeader{File: t.fileRef(), WriteType: pb.WriteType(dfs.WriteAsyncThrough), Mode: t.status.PlainMode()}}
 	defer u.close()
 	for at := offset; at < end; {
 		page := rpc.NewPageBuffer(int(min(dfs.PageSizeBytes, end-at)))

@@ -140,7 +140,7 @@ func (s *statuses) askTogether(ctx context.Context, c *Client, questions []*aski
 	batch := &pb.OperationBatch{Identity: c.reads.Identity, TimeoutNs: int64(s.c.cfg.Timeout)}
 	for _, q := range questions {
 		get := q.question()
-		get.Ahead = true
+		get.Statahead = true
 		batch.Operations = append(batch.Operations, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}})
 	}
 	var answer *pb.ResultBatch
@@ -150,8 +150,8 @@ func (s *statuses) askTogether(ctx context.Context, c *Client, questions []*aski
 	}
 	for i, q := range questions {
 		if results := answer.GetResults(); len(results) == len(questions) && results[i].Error == nil && results[i].Status != nil {
-			s.answered(q, rpc.StatusFromProto(results[i].Status), time.Duration(results[i].PromisedNs))
-			promised = promised || results[i].PromisedNs > 0
+			s.answered(q, rpc.StatusFromProto(results[i].Status), time.Duration(results[i].LeaseNs))
+			promised = promised || results[i].LeaseNs > 0
 		} else {
 			s.answered(q, nil, 0)
 		}

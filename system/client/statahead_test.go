@@ -30,7 +30,7 @@ func (f *folder) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBa
 	if list := b.Operations[0].GetListStatus(); list != nil {
 		return f.list(list)
 	}
-	if !b.Operations[0].GetGetStatus().Ahead {
+	if !b.Operations[0].GetGetStatus().Statahead {
 		return f.promiser.script(ctx, b)
 	}
 	out := &pb.ResultBatch{}
@@ -39,7 +39,7 @@ func (f *folder) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBa
 			out.Results = append(out.Results, &pb.Result{})
 			continue
 		}
-		out.Results = append(out.Results, &pb.Result{Status: &pb.FileStatus{Path: op.GetGetStatus().Path, Length: f.length}, PromisedNs: int64(f.promised)})
+		out.Results = append(out.Results, &pb.Result{Status: &pb.FileStatus{Path: op.GetGetStatus().Path, Length: f.length}, LeaseNs: int64(f.promised)})
 	}
 	if f.meanwhile != nil {
 		f.meanwhile()
@@ -128,7 +128,7 @@ func TestStataheadOvertaken(t *testing.T) {
 	f := &folder{promiser: promiser{promised: time.Hour}}
 	f.meanwhile = func() {
 		f.length++
-		f.watch.out.TrySend(&pb.WatchResponse{Number: uint64(f.length), Trees: []string{"/d"}})
+		f.watch.out.TrySend(&pb.CallbackResponse{Number: uint64(f.length), Trees: []string{"/d"}})
 		_ = f.h.Sleep(context.Background(), time.Millisecond)
 	}
 	if f.visit(t, ascending(40), 10*time.Millisecond); f.ahead == 0 {

@@ -104,9 +104,9 @@ func (s *statuses) stat(ctx context.Context, c *Client, path dfs.Path) (*dfs.Fil
 	if err == nil {
 		status, err = statusOf(result, "stat", path)
 	}
-	s.answered(a, status, time.Duration(result.GetPromisedNs()))
+	s.answered(a, status, time.Duration(result.GetLeaseNs()))
 	s.notFound(a, !dfs.IsKind(err, dfs.NotFound), result)
-	if status != nil && result.PromisedNs > 0 && !a.again {
+	if status != nil && result.LeaseNs > 0 && !a.again {
 		s.missed(c, path, a.asked)
 	}
 	return status, dfs.Wrap(err, "stat", string(path))
@@ -148,7 +148,7 @@ func (s *statuses) askLocked(who *rpc.Caller, path dfs.Path, now time.Time) *ask
 
 // question is what the leader is sent.
 func (a *asking) question() *pb.GetStatus {
-	get := &pb.GetStatus{Path: string(a.path), Watch: a.watch, Leased: a.leased}
+	get := &pb.GetStatus{Path: string(a.path), StreamId: a.watch, Leased: a.leased}
 	if a.filter != nil {
 		get.Filter = a.filter.id
 	}
@@ -314,11 +314,11 @@ func (s *statuses) dropLocked(k *known) {
 
 // take does what a response says, in the order of its fields.
 // That order matters: a pong that comes with something broken gives a lease only for what is left (INV-4 of package promise).
-func (s *statuses) take(w *watching, r *pb.WatchResponse) {
+func (s *statuses) take(w *watching, r *pb.CallbackResponse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Watch != 0 {
-		s.id = r.Watch
+	if r.StreamId != 0 {
+		s.id = r.StreamId
 		s.every = time.Duration(float64(r.LeaseNs) * leaseShare / roundsInLease)
 	}
 	for _, path := range r.Paths {

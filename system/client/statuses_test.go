@@ -18,7 +18,7 @@ import (
 
 // promiser is a leader that gives promises, as the test says. It tells versions of files by their length.
 type promiser struct {
-	pb.WatchesClient
+	pb.CallbacksClient
 	h        host.Host
 	length   int64
 	asked    int
@@ -43,8 +43,8 @@ func (p *promiser) script(ctx context.Context, b *pb.OperationBatch) (*pb.Result
 	if p.fails != dfs.Unknown {
 		return answer(nil, dfs.Errorf(p.fails, "status", get.Path, "scripted"))
 	}
-	if p.watch != nil && get.Watch == p.watches {
-		r.PromisedNs = int64(p.promised)
+	if p.watch != nil && get.StreamId == p.watches {
+		r.LeaseNs = int64(p.promised)
 	}
 	if p.late != nil {
 		_ = p.late.Wait(ctx)
@@ -52,14 +52,14 @@ func (p *promiser) script(ctx context.Context, b *pb.OperationBatch) (*pb.Result
 	return answer(r, nil)
 }
 
-// Watch implements pb.WatchesClient.
-func (p *promiser) Watch(ctx context.Context, _ ...grpc.CallOption) (grpc.BidiStreamingClient[pb.WatchRequest, pb.WatchResponse], error) {
+// Watch implements pb.CallbacksClient.
+func (p *promiser) Open(ctx context.Context, _ ...grpc.CallOption) (grpc.BidiStreamingClient[pb.CallbackRequest, pb.CallbackResponse], error) {
 	if p.tries++; p.refused != nil {
 		return nil, p.refused
 	}
 	p.watches++
-	p.watch = &watchStream{p: p, ctx: ctx, out: host.NewQueue[*pb.WatchResponse](p.h, 100)}
-	p.watch.out.TrySend(&pb.WatchResponse{Watch: p.watches, LeaseNs: int64(time.Second)})
+	p.watch = &watchStream{p: p, ctx: ctx, out: host.NewQueue[*pb.CallbackResponse](p.h, 100)}
+	p.watch.out.TrySend(&pb.CallbackResponse{StreamId: p.watches, LeaseNs: int64(time.Second)})
 	return p.watch, nil
 }
 
@@ -67,19 +67,19 @@ type watchStream struct {
 	grpc.ClientStream
 	p            *promiser
 	ctx          context.Context
-	out          *host.Queue[*pb.WatchResponse]
+	out          *host.Queue[*pb.CallbackResponse]
 	pings        int
 	acknowledged uint64
 }
 
-func (w *watchStream) Recv() (*pb.WatchResponse, error) { return w.out.Recv(w.ctx) }
-func (w *watchStream) Send(r *pb.WatchRequest) error {
+func (w *watchStream) Recv() (*pb.CallbackResponse, error) { return w.out.Recv(w.ctx) }
+func (w *watchStream) Send(r *pb.CallbackRequest) error {
 	if r.Acknowledged != 0 {
 		w.acknowledged = r.Acknowledged
 	}
 	if r.Ping != 0 {
 		if w.pings++; !w.p.silent {
-			w.out.TrySend(&pb.WatchResponse{Pong: r.Ping})
+			w.out.TrySend(&pb.CallbackResponse{Pong: r.Ping})
 		}
 	}
 	return nil
@@ -122,14 +122,14 @@ func TestKeptStatus(t *testing.T) {
 	wait := func(h host.Host, d time.Duration) { _ = h.Sleep(context.Background(), d) }
 	for what, change := range map[string]func(host.Host, *promiser){
 		"broken": func(h host.Host, p *promiser) {
-			p.watch.out.TrySend(&pb.WatchResponse{Number: 1, Paths: []string{"/d/f"}})
+			p.watch.out.TrySend(&pb.CallbackResponse{Number: 1, Paths: []string{"/d/f"}})
 			wait(h, time.Millisecond)
 			if p.watch.acknowledged != 1 {
 				t.Error("what was broken is not acknowledged")
 			}
 		},
 		"directory": func(h host.Host, p *promiser) {
-			p.watch.out.TrySend(&pb.WatchResponse{Number: 1, Trees: []string{"/d"}})
+			p.watch.out.TrySend(&pb.CallbackResponse{Number: 1, Trees: []string{"/d"}})
 			wait(h, time.Millisecond)
 		},
 		"promise out": func(h host.Host, p *promiser) { wait(h, 15*time.Second) },
@@ -142,7 +142,7 @@ func TestKeptStatus(t *testing.T) {
 				length("/d/f")
 				wait(h, 10*time.Second)
 				p.want(t, "kept", length("/d/f"), 1, begun+1)
-				p.watch.out.TrySend(&pb.WatchResponse{Number: 9, Paths: []string{"/d"}, Trees: []string{"/d/fg"}})
+				p.watch.out.TrySend(&pb.CallbackResponse{Number: 9, Paths: []string{"/d"}, Trees: []string{"/d/fg"}})
 				wait(h, time.Millisecond)
 				p.want(t, "others were broken", length("/d/f"), 1, begun+1)
 				p.length = 2
@@ -193,7 +193,7 @@ func TestSpan(t *testing.T) {
 
 // TestBrokenMeanwhile: the word of a change can come before the answer that it makes old, by the other stream. Such an answer is given, and not kept.
 func TestBrokenMeanwhile(t *testing.T) {
-	for what, broken := range map[string]*pb.WatchResponse{
+	for what, broken := range map[string]*pb.CallbackResponse{
 		"file": {Number: 1, Paths: []string{"/d/f"}}, "directory": {Number: 1, Trees: []string{"/"}}, "watch": nil,
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -404,7 +404,7 @@ func TestOnRecall(t *testing.T) {
 		heard := ""
 		stop := p.c.OnRecall(func(path dfs.Path, below bool) { heard += fmt.Sprintf("%s %v;", path, below) })
 		for number := range uint64(2) {
-			p.watch.out.TrySend(&pb.WatchResponse{Number: number + 1, Paths: []string{"/f"}, Trees: []string{"/d"}})
+			p.watch.out.TrySend(&pb.CallbackResponse{Number: number + 1, Paths: []string{"/f"}, Trees: []string{"/d"}})
 			_ = h.Sleep(context.Background(), time.Millisecond)
 			stop()
 		}

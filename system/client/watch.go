@@ -84,14 +84,14 @@ func (s *statuses) watchOnce(carried bool) (current *session, address string, er
 	}
 	w := s.newWatching()
 	if !carried {
-		w.stream, err = m.watches.Watch(ctx)
+		w.stream, err = m.watches.Open(ctx)
 	} else {
 		ch := m.channel(ctx, s.c.h)
 		defer ch.leave()
 		w.stream = ch
 	}
 	if err == nil {
-		err = w.send(ctx, &pb.WatchRequest{Session: current.id})
+		err = w.send(ctx, &pb.CallbackRequest{Session: current.id})
 	}
 	if err != nil {
 		return current, m.address, rpc.FromStatus(err)
@@ -108,7 +108,7 @@ func (s *statuses) watchOnce(carried bool) (current *session, address string, er
 		if r.Number == 0 {
 			continue
 		}
-		if err := w.send(ctx, &pb.WatchRequest{Acknowledged: r.Number}); err != nil {
+		if err := w.send(ctx, &pb.CallbackRequest{Acknowledged: r.Number}); err != nil {
 			return current, m.address, rpc.FromStatus(err)
 		}
 	}
@@ -123,7 +123,7 @@ func (s *statuses) newWatching() *watching {
 
 // send is for both tasks of the watch: gRPC allows one sender at a time.
 // An error ends the stream, and the task that receives hears of it and tells why.
-func (w *watching) send(ctx context.Context, r *pb.WatchRequest) error {
+func (w *watching) send(ctx context.Context, r *pb.CallbackRequest) error {
 	if err := w.sending.Lock(ctx); err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (w *watching) renew(ctx context.Context, cancel context.CancelFunc) {
 				return
 			}
 			continue
-		case ping != 0 && w.send(ctx, &pb.WatchRequest{Ping: ping}) != nil:
+		case ping != 0 && w.send(ctx, &pb.CallbackRequest{Ping: ping}) != nil:
 			return
 		}
 		if w.s.c.h.Sleep(ctx, w.s.roundLength()) != nil {

@@ -142,7 +142,7 @@ func (w *workerList) load(ctx context.Context) (*ring, error) {
 	if known != 0 {
 		way = shared
 	}
-	list := &pb.Operation{Kind: &pb.Operation_ListWorkers{ListWorkers: &pb.ListWorkers{Placement: true, Known: known}}}
+	list := &pb.Operation{Kind: &pb.Operation_ListWorkers{ListWorkers: &pb.ListWorkers{Placement: true, KnownVersion: known}}}
 	result, _, err := w.c.execute(ctx, w.c.own, list, way)
 	if err != nil {
 		return nil, dfs.Wrap(err, "list workers", "")
@@ -264,7 +264,7 @@ func workerFromProto(info *pb.WorkerInfo) Worker {
 	w := Worker{
 		ID: dfs.WorkerID(info.Id), Address: info.Address, Live: info.Live, Registered: info.Registered,
 		LastHeartbeat: time.Unix(0, info.LastHeartbeat), Started: time.Unix(0, info.Started), Version: info.Version,
-		Blocks: info.Blocks, Leaving: info.Leaving,
+		Blocks: info.Blocks, Leaving: info.Decommissioning,
 	}
 	for _, t := range info.Tiers {
 		w.Tiers = append(w.Tiers, Tier{

@@ -78,8 +78,8 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, opts ...Option) (*Wr
 func (o *options) create(path dfs.Path, empty bool) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{
 		Path: string(path), BlockSize: o.blockSize, Mode: o.mode, Overwrite: o.overwrite, Recursive: o.recursive, Empty: empty,
-		WriteType: uint32(o.writeType), ReplicationMin: o.minReplicas, ReplicationMax: o.maxReplicas,
-		ReplicationDurable: o.replication, Ttl: int64(o.ttl), TtlAction: uint32(o.ttlAction), Symlink: o.symlink, Special: o.special,
+		WriteType: pb.WriteType(o.writeType), ReplicationMin: o.minReplicas, ReplicationMax: o.maxReplicas,
+		ReplicationDurable: o.replication, Ttl: int64(o.ttl), TtlAction: pb.TTLAction(o.ttlAction), Symlink: o.symlink, Special: o.special,
 		IfInode: uint64(o.expected.Inode), IfVersion: o.expected.Version, NoTakeover: o.noTakeover,
 	}}}
 }
@@ -262,7 +262,7 @@ func (w *Writer) commit() error {
 	}
 	complete := &pb.CompleteFile{
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,
-		WriteType: uint32(w.o.writeType), Path: string(w.status.Path),
+		WriteType: pb.WriteType(w.o.writeType), Path: string(w.status.Path),
 		Staged: w.staged, Conditional: w.o.expected.Inode != 0, BaseModTime: w.baseModTime, WrittenTime: w.writtenTime,
 	}
 	if !w.o.modTime.IsZero() {

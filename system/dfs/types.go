@@ -13,6 +13,8 @@ type FileType uint8
 const (
 	TypeFile FileType = iota
 	TypeDirectory
+	TypeSymlink // the master never follows symbolic links; clients such as the FUSE mount do
+	TypeSpecial // a FIFO, socket or device, which only FUSE mounts interpret
 )
 
 // ReadType says what a read does to the cache.
@@ -119,8 +121,9 @@ type FileStatus struct {
 	Path      Path
 	Name      string
 	Type      FileType
-	Length    int64 // bytes; for a directory the number of known entries is not kept: 0
-	BlockSize int64 // bytes
+	Target    string // see Symlink and Special
+	Length    int64  // bytes; for a directory the number of known entries is not kept: 0
+	BlockSize int64  // bytes
 	Version   uint32
 	Completed bool
 	Mode      uint32 // permission bits, 0o7777
@@ -159,10 +162,6 @@ func (s *FileStatus) File() FileVersion { return FileVersion{s.ID, s.Version} }
 
 // IsDir tells whether this is a directory.
 func (s *FileStatus) IsDir() bool { return s.Type == TypeDirectory }
-
-// SymlinkXattr is the extended attribute that makes an empty file a symbolic link, and holds where it leads. Doors whose users know
-// links follow them; paths of the namespace do not lead through them.
-const SymlinkXattr = "forebay.symlink"
 
 // MovedXattr marks symbolic links that a policy has left in the place of files. They lead to an absolute path of the namespace, whatever becomes
 // of the link, and a mount, which the namespace is only a part of, must tell programs another one.
@@ -208,15 +207,19 @@ func (s *FileStatus) CopyOf(source *FileStatus) bool {
 	return s.Completed && s.Length == source.Length && string(s.Xattr[CopiedXattr]) == CopyMark(source, s.Version)
 }
 
-// Symlink is where a symbolic link leads; "" when this is none.
-func (s *FileStatus) Symlink() string { return string(s.Xattr[SymlinkXattr]) }
+// Symlink returns the target of a symbolic link, or "" for other types.
+func (s *FileStatus) Symlink() string { return s.targetOf(TypeSymlink) }
 
-// SpecialXattr is the extended attribute that makes an empty file a pipe, a socket or a device, and holds which: see FileStatus.Special.
-const SpecialXattr = "forebay.special"
+// Special returns "fifo", "socket", "char MAJOR:MINOR" or "block MAJOR:MINOR" for a special file,
+// and "" for other types.
+func (s *FileStatus) Special() string { return s.targetOf(TypeSpecial) }
 
-// Special is "fifo", "socket", "char MAJOR:MINOR" or "block MAJOR:MINOR"; "" for all that is none of them. Such names mean something to the
-// machines that mount the namespace alone.
-func (s *FileStatus) Special() string { return string(s.Xattr[SpecialXattr]) }
+func (s *FileStatus) targetOf(t FileType) string {
+	if s.Type != t {
+		return ""
+	}
+	return s.Target
+}
 
 // Blocks is the number of blocks that Length spans.
 // The last one may be short. A file without a block size, as a directory is, has none.

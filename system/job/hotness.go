@@ -36,7 +36,7 @@ type Hotness struct {
 // trackedFile is the state of one file. At a steady rate, reads converges to the rate times
 // decayTime.
 type trackedFile struct {
-	last      *proto.FileHeat
+	last      *proto.FileReads
 	reads     float64 // decays exponentially
 	at        time.Time
 	replicas  int32
@@ -45,7 +45,7 @@ type trackedFile struct {
 
 // HotFile describes a tracked file.
 type HotFile struct {
-	*proto.FileHeat
+	*proto.FileReads
 	Replicas int32 // current number of replicas
 	// PerSecond is the read rate.
 	PerSecond float64
@@ -59,7 +59,7 @@ func (w *trackedFile) decay(now time.Time) {
 
 // Add records one worker's read counts. It ignores a new file if the table is full of replicated
 // files.
-func (h *Hotness) Add(now time.Time, files []*proto.FileHeat) {
+func (h *Hotness) Add(now time.Time, files []*proto.FileReads) {
 	for _, f := range files {
 		id := dfs.InodeID(f.Inode)
 		w := h.files[id]

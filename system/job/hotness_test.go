@@ -23,7 +23,7 @@ func (w *hotnessDriver) run(seconds int, reads int64) (changes []string) {
 		w.now = w.now.Add(time.Second)
 		if reads > 0 {
 			// From two workers.
-			w.Add(w.now, []*proto.FileHeat{{Inode: 5, Reads: reads / 2}, {Inode: 5, Reads: reads - reads/2}})
+			w.Add(w.now, []*proto.FileReads{{Inode: 5, Reads: reads / 2}, {Inode: 5, Reads: reads - reads/2}})
 		}
 		for _, c := range w.Update(w.now, 100, func(HotFile) (int32, float64) { return w.limit, 100 }) {
 			changes = append(changes, fmt.Sprintf("%d@%d", c.Replicas, s+1))
@@ -68,7 +68,7 @@ func TestHotnessForgets(t *testing.T) {
 	w := hotnessDriver{now: time.Unix(1000, 0), limit: 3}
 	w.run(10, 1000)
 	for i := range 5 * maxTracked {
-		w.Add(w.now, []*proto.FileHeat{{Inode: uint64(100 + i), Reads: int64(i)}})
+		w.Add(w.now, []*proto.FileReads{{Inode: uint64(100 + i), Reads: int64(i)}})
 	}
 	if w.Len() > maxTracked || w.Len() < maxTracked/2 || w.Replicas()[5] != 3 || len(w.Replicas()) != 1 {
 		t.Errorf("%d files are watched, %v served", w.Len(), w.Replicas())

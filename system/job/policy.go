@@ -2,7 +2,6 @@ package job
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -163,11 +162,6 @@ func Matches(p *proto.Policy, s *dfs.FileStatus, now time.Time) (fits bool, why 
 
 // NeedsAccessTime reports whether a policy has a condition on reads.
 func NeedsAccessTime(p *proto.Policy) bool { return p.UnreadNs > 0 || p.ReadNs > 0 }
-
-// NeedsAccessTime reports whether any policy has a condition on reads.
-func (s *Scheduler) NeedsAccessTime() bool {
-	return slices.ContainsFunc(s.policies.Policies, NeedsAccessTime)
-}
 
 // DescribeActions lists a policy's actions for display.
 func DescribeActions(p *proto.Policy) string {

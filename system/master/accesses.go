@@ -29,16 +29,6 @@ type accesses struct {
 	former time.Time
 }
 
-// unknown notes that a worker serves files and does not tell which, as those of an older release do: any file may have been read.
-func (a *accesses) unknown() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if now := a.l.m.h.Now(); now.Sub(a.former) > time.Hour {
-		a.former = now
-		a.lost = append(a.lost, 0)
-	}
-}
-
 // reported takes in notes, and tells how many of the files. All lost mounts are taken: nobody else may forget them.
 func (a *accesses) reported(files []*proto.FileAccess, lost []uint64) (taken int) {
 	if len(files)+len(lost) == 0 {

@@ -48,9 +48,6 @@ func TestAccesses(t *testing.T) {
 	if all := list(true); unread(all[2]) < 9*access.Slack {
 		t.Errorf("a file that nobody has read: %v", all[2])
 	}
-	w.former = true
-	w.beat(&proto.HeartbeatRequest{})
-	r.until("everything counts as read while a worker cannot tell", func() bool { return unread(list(true)[2]) < access.Slack })
 	for _, asked := range []bool{false, true, false} {
 		one := r.must(&proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/m/a", Access: asked}}}).Status
 		if all := list(asked); (one.AccessTime != 0) != asked || all[0].AccessTime != one.AccessTime {

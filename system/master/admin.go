@@ -66,7 +66,7 @@ func (l *leadership) problems() []string {
 	workers := l.m.workers.List()
 	live := 0
 	for _, w := range workers {
-		if !w.Live && w.Leaving { // as it was to be
+		if !w.Live && w.Decommissioning { // as it was to be
 			continue
 		}
 		if !w.Live {

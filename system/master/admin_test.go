@@ -119,26 +119,26 @@ func stage(j *staged) func(*Config) {
 func TestChangeQuorum(t *testing.T) {
 	j := &staged{}
 	r := newRig(t, stage(j))
-	ids := func(q *proto.QuorumResponse) string {
+	ids := func(q *proto.MembershipResponse) string {
 		var out []string
 		for _, m := range q.GetMembers() {
 			out = append(out, m.Id)
 		}
 		return strings.Join(out, " ")
 	}
-	change := func(req *proto.ChangeQuorumRequest) (string, error) {
-		q, err := r.m.ChangeQuorum(within(t), req)
+	change := func(req *proto.ChangeMembershipRequest) (string, error) {
+		q, err := r.m.ChangeMembership(within(t), req)
 		return ids(q), rpc.FromStatus(err)
 	}
-	add := func(id, address string) *proto.ChangeQuorumRequest {
-		return &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Add{Add: &proto.QuorumMember{Id: id, Address: address}}}
+	add := func(id, address string) *proto.ChangeMembershipRequest {
+		return &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Add{Add: &proto.Member{Id: id, Address: address}}}
 	}
-	remove := func(id string) *proto.ChangeQuorumRequest {
-		return &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: id}}
+	remove := func(id string) *proto.ChangeMembershipRequest {
+		return &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Remove{Remove: id}}
 	}
 	for _, c := range []struct {
 		what string
-		req  *proto.ChangeQuorumRequest
+		req  *proto.ChangeMembershipRequest
 		kind dfs.Kind
 		want string
 	}{
@@ -147,19 +147,19 @@ func TestChangeQuorum(t *testing.T) {
 		{"add without an id", add("", "d:1"), dfs.InvalidArgument, ""},
 		{"remove", remove("m2"), 0, "memory m3"},
 		{"remove again", remove("m2"), dfs.NotFound, ""},
-		{"nothing", &proto.ChangeQuorumRequest{}, dfs.InvalidArgument, ""},
+		{"nothing", &proto.ChangeMembershipRequest{}, dfs.InvalidArgument, ""},
 	} {
 		got, err := change(c.req)
 		if got != c.want || err != nil && !dfs.IsKind(err, c.kind) || err == nil && c.kind != 0 {
 			t.Errorf("%s: %q, %v; want %q, kind %v", c.what, got, err, c.want, c.kind)
 		}
 	}
-	q, err := r.m.Quorum(within(t), nil)
+	q, err := r.m.Membership(within(t), nil)
 	if err != nil || q.Term != 7 || q.Leader != "127.0.0.1:1" || ids(q) != "memory m3" || !q.Members[0].Voter || !q.Members[0].Leader {
 		t.Errorf("quorum %v, %v", q, err)
 	}
 	j.with(func() { j.fault = dfs.Errorf(dfs.Unavailable, "list members", "", "no majority") })
-	if _, err := r.m.Quorum(within(t), nil); !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
+	if _, err := r.m.Membership(within(t), nil); !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
 		t.Errorf("a quorum that cannot be listed: %v", err)
 	}
 }
@@ -192,7 +192,7 @@ func TestTransfer(t *testing.T) {
 			onVirtualTime(t, func(r *rig) {
 				ctx, cancel := r.h.WithTimeout(context.Background(), 10*time.Second)
 				defer cancel()
-				_, err := r.m.ChangeQuorum(ctx, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Transfer{Transfer: c.target}})
+				_, err := r.m.ChangeMembership(ctx, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: c.target}})
 				if err = rpc.FromStatus(err); err != nil && !dfs.IsKind(err, c.want) || err == nil && c.want != 0 {
 					t.Errorf("%v, want kind %v", err, c.want)
 				}
@@ -459,7 +459,7 @@ func TestKeepSessionDoesNotQueue(t *testing.T) {
 	if err := l.slow.Acquire(within(t), maxSlowOperations); err != nil {
 		t.Fatal(err)
 	}
-	res := r.must(&proto.Operation{Kind: &proto.Operation_KeepSession{KeepSession: &proto.KeepSession{}}})
+	res := r.must(&proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}})
 	if res.Session != r.session {
 		t.Errorf("answer %v", res)
 	}

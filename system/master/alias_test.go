@@ -123,7 +123,7 @@ func TestNamesAreAsked(t *testing.T) {
 	mode := uint32(0o600)
 	for _, p := range []string{"/m/f", "/m/d"} {
 		for _, op := range []*proto.Operation{
-			{Kind: &proto.Operation_LockFile{LockFile: &proto.LockFile{Path: p, Inode: id, Alone: true}}},
+			{Kind: &proto.Operation_LockFile{LockFile: &proto.LockFile{Path: p, Inode: id, Delegate: true}}},
 			{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p, Recursive: true}}},
 			{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m", Recursive: true}}},
 			{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p, Mode: &mode}}},
@@ -243,7 +243,7 @@ func TestExpiredWithAllNames(t *testing.T) {
 		for _, name := range []string{"/m/g", "/m/d/h"} {
 			r.must(opLink("/m/f", name))
 		}
-		ttl, action := int64(time.Second), uint32(dfs.TTLDelete)
+		ttl, action := int64(time.Second), proto.TTLAction(dfs.TTLDelete)
 		r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/d/h", Ttl: &ttl, TtlAction: &action}}})
 		r.sleep(20 * time.Second)
 		if got, below := names(r.must(opListNow("/m"))), names(r.must(opListNow("/m/d"))); got != "d/ stays" || below != "empty" {

@@ -18,7 +18,7 @@ func (r *rig) crowd(files int) (lease uint64, inodes map[uint64]bool) {
 			r.t.Fatal(err)
 		}
 	}
-	var all []*proto.HeldFile
+	var all []*proto.CachedFile
 	inodes = map[uint64]bool{}
 	for _, s := range r.must(opList("/m/d")).Entries {
 		all, inodes[s.Id] = append(all, held(s.Id, s.Version, false, 0)...), true

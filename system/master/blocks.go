@@ -67,7 +67,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 		if msg.Last && !m.workers.Complete(id, lease, m.h.Now()) {
 			return dfs.Errorf(dfs.Conflict, "register worker", first.Worker.Id, "another registration of this worker began: is a second process using its directory?")
 		}
-		if err := stream.Send(&proto.RegisterResponse{Lease: lease, Leaving: m.workers.IsLeaving(id)}); err != nil || msg.Last {
+		if err := stream.Send(&proto.RegisterResponse{Lease: lease, Decommissioning: m.workers.IsLeaving(id)}); err != nil || msg.Last {
 			return err
 		}
 		if msg, err = stream.Recv(); err != nil {
@@ -94,7 +94,7 @@ func (l *leadership) accept(id dfs.WorkerID, lease uint64, msg *proto.RegisterRe
 // hold records what a worker holds, and brings in line what it believes of files that changed while it was away.
 // Files that may be evicted need no word: a stale copy is found by its version, which no reader asks for any more.
 // Only copies that the worker keeps from eviction are looked at.
-func (l *leadership) hold(id dfs.WorkerID, files []*proto.HeldFile) error {
+func (l *leadership) hold(id dfs.WorkerID, files []*proto.CachedFile) error {
 	if !l.m.blocks.AddList(id, blockIDs(files)) {
 		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id), "more than 65,535 workers were seen by this leader: move leadership to reset its table")
 	}
@@ -123,7 +123,7 @@ func (l *leadership) pinEnded(f dfs.FileVersion) bool {
 }
 
 // blockIDs is what a worker's message names, block by block.
-func blockIDs(files []*proto.HeldFile) []dfs.BlockID {
+func blockIDs(files []*proto.CachedFile) []dfs.BlockID {
 	n := 0
 	for _, f := range files {
 		n += len(f.Blocks)
@@ -137,7 +137,7 @@ func blockIDs(files []*proto.HeldFile) []dfs.BlockID {
 	return ids
 }
 
-func fileVersion(f *proto.HeldFile) dfs.FileVersion {
+func fileVersion(f *proto.CachedFile) dfs.FileVersion {
 	return dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}
 }
 
@@ -189,10 +189,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	if err := l.persist.reported(ctx, req.Persisted); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	l.heat.reported(req.Heat)
-	if !req.KnowsAccess {
-		l.accesses.unknown()
-	}
+	l.heat.reported(req.HotFiles)
 	response.AccessesTaken = int32(l.accesses.reported(req.Accessed, req.AccessesLost))
 	response.Position = m.historyPosition()
 	response.NextNs = int64(m.workers.Patience())

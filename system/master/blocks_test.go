@@ -51,7 +51,7 @@ func within(t *testing.T) context.Context {
 	return ctx
 }
 
-func (s *speaker) register(batches ...[]*proto.HeldFile) {
+func (s *speaker) register(batches ...[]*proto.CachedFile) {
 	s.t.Helper()
 	stream, err := s.c.Register(within(s.t))
 	if err != nil {
@@ -75,12 +75,12 @@ func (s *speaker) register(batches ...[]*proto.HeldFile) {
 
 func (s *speaker) beat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	s.t.Helper()
-	req.Worker, req.Lease, req.Heard, req.KnowsAccess = s.id, s.lease, s.heard, !s.former
+	req.Worker, req.Lease, req.AckedSequence = s.id, s.lease, s.heard
 	res, err := s.c.Heartbeat(within(s.t), req)
 	if err != nil {
 		s.t.Fatal(rpc.FromStatus(err))
 	}
-	s.heard = res.Answer
+	s.heard = res.Sequence
 	return res
 }
 
@@ -99,8 +99,8 @@ func (s *speaker) await(r *rig, action proto.WorkerCommand_Action) *proto.Worker
 	return found
 }
 
-func held(inode uint64, version uint32, unpersisted bool, blocks ...uint32) []*proto.HeldFile {
-	return []*proto.HeldFile{{Inode: inode, Version: version, Blocks: blocks, Unpersisted: unpersisted}}
+func held(inode uint64, version uint32, unpersisted bool, blocks ...uint32) []*proto.CachedFile {
+	return []*proto.CachedFile{{Inode: inode, Version: version, Blocks: blocks, Unpersisted: unpersisted}}
 }
 
 func opLocate(inode uint64, version, count uint32) *proto.Operation {

@@ -30,7 +30,7 @@ func (l *leadership) planCreate(op *proto.CreateFile) (plan createPlan) {
 	}
 	mount, _ := l.m.machine.Mounts().Resolve(p)
 	if op.Symlink != "" && (mount == nil || !mount.POSIX) {
-		op.WriteType = uint32(dfs.WriteMustCache)
+		op.WriteType = proto.WriteType(dfs.WriteMustCache)
 		return plan
 	}
 	if mount == nil || mount.ReadOnly {
@@ -105,7 +105,7 @@ func (l *leadership) symlinkClaimed(ctx context.Context, r namespace.Request, p 
 		return nil, err
 	}
 	resumed := r.Intended
-	if n, _, _, _ := l.m.machine.Peek(p); resumed && n != nil && string(n.Xattr[dfs.SymlinkXattr]) == op.Symlink {
+	if n, _, _, _ := l.m.machine.Peek(p); resumed && n != nil && n.Type == dfs.TypeSymlink && n.Target == op.Symlink {
 		return l.finish(ctx, op.Path)(l.e.Acknowledge(ctx, r, p)) // a sync loaded what the first attempt made
 	}
 	if err := l.e.CheckCreate(r, p, op); err != nil {

@@ -78,7 +78,7 @@ func (x *execution) start(i int, op *proto.Operation, alone bool) {
 		x.reads = append(x.reads, i)
 		return
 	}
-	if f := op.Foretold; f != nil {
+	if f := op.NameHint; f != nil {
 		x.l.promises.Foretell(f.Filter, dfs.NameHash(f.Name))
 	}
 	itself, file := x.l.itself(&x.req, op)
@@ -281,10 +281,10 @@ func (x *execution) leased(ops []*proto.Operation) bool {
 	checked := uint64(0)
 	for _, i := range x.reads {
 		get := ops[i].GetGetStatus()
-		if !get.GetLeased() || get.Watch == 0 || get.Watch != checked && !x.l.promises.Leased(get.Watch) {
+		if !get.GetLeased() || get.StreamId == 0 || get.StreamId != checked && !x.l.promises.Leased(get.StreamId) {
 			return false
 		}
-		checked = get.Watch
+		checked = get.StreamId
 	}
 	return true
 }

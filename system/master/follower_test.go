@@ -80,7 +80,7 @@ func TestReadIndexKeepsPromises(t *testing.T) {
 		if got, err := ask(); err == nil {
 			t.Errorf("%v was given during the recall", got)
 		}
-		w.say(&proto.WatchRequest{Acknowledged: w.hear().Number})
+		w.say(&proto.CallbackRequest{Acknowledged: w.hear().Number})
 		if got, err := ask(); err != nil || got.Index != r.m.machine.AppliedIndex() {
 			t.Errorf("after the recall: %v, %v", got, err)
 		}

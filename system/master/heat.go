@@ -31,7 +31,7 @@ type heat struct {
 
 // reported takes in what a worker has counted.
 // It is called with each heartbeat, and so by many tasks at once. Most workers have nothing to tell.
-func (h *heat) reported(files []*proto.FileHeat) {
+func (h *heat) reported(files []*proto.FileReads) {
 	if len(files) == 0 {
 		return
 	}
@@ -71,7 +71,7 @@ func (h *heat) look() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	changed := h.files.Update(now, least, func(w job.HotFile) (int32, float64) {
-		n, p := h.find(w.FileHeat)
+		n, p := h.find(w.FileReads)
 		if n == nil || n.Persist != dfs.Persisted {
 			// A file that only workers have cannot be fetched by others, and one that is gone needs no copies.
 			return 1, 1
@@ -94,7 +94,7 @@ func (h *heat) look() {
 // change does what a new number of workers means for the copies that are there. The caller holds mu.
 // A file that cools falls back to what it had before it was hot, and never below the copies that somebody has asked for.
 func (h *heat) change(w job.HotFile) {
-	n, p := h.find(w.FileHeat)
+	n, p := h.find(w.FileReads)
 	h.l.m.log.Info("a file is served by another number of workers, since its heat has changed", "path", p, "reads_per_second", int(w.PerSecond), "workers", w.Replicas)
 	if n != nil {
 		h.l.hotter(n)
@@ -118,7 +118,7 @@ func (h *heat) change(w job.HotFile) {
 
 // find is the file that a worker has told of, if it is still there. Workers know where its under store has it.
 // Where another inode lies at its path by now, the heat was not that one's. A path is given as far as it is known, for the log.
-func (h *heat) find(f *proto.FileHeat) (*inodestore.Inode, dfs.Path) {
+func (h *heat) find(f *proto.FileReads) (*inodestore.Inode, dfs.Path) {
 	mount := h.l.m.machine.Mounts().ByID(dfs.MountID(f.MountId))
 	if mount == nil {
 		return nil, ""

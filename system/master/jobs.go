@@ -114,9 +114,7 @@ func (j *jobs) lease(ctx context.Context, r *proto.LeaseTaskRequest, wait time.D
 		var work host.Event
 		next := until
 		err := j.with(ctx, func(now time.Time, s *job.Scheduler) error {
-			if r.KnowsAccess || !s.NeedsAccessTime() { // executors of an older release do nothing until they are upgraded
-				given = s.Lease(now, r.Executor)
-			}
+			given = s.Lease(now, r.Executor)
 			if given == nil && now.Before(until) {
 				work = h.NewEvent()
 				j.waiting = append(j.waiting, work)

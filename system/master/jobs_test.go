@@ -242,30 +242,6 @@ func TestAfterOwnJobs(t *testing.T) {
 	}
 }
 
-// TestFormerExecutors: a worker of a release that does not know when files were last read gets no task while a policy asks for that: it would take
-// the rule for one without the condition, and remove what is in use.
-func TestFormerExecutors(t *testing.T) {
-	r := newRig(t)
-	lease := func(knows bool) *proto.Job {
-		t.Helper()
-		given, err := r.jobs().Lease(t.Context(), &proto.LeaseTaskRequest{Executor: "x", KnowsAccess: knows})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return given.Job
-	}
-	put := &proto.PoliciesRequest{Identity: r.identity(), Put: &proto.Policy{Name: "cold", Pattern: "/", UnreadNs: int64(30 * 24 * time.Hour), Expire: new(true)}, Run: true}
-	if _, err := r.jobs().Policies(t.Context(), put); err != nil {
-		t.Fatal(err)
-	}
-	if j := lease(false); j != nil {
-		t.Errorf("a former executor got %v", j)
-	}
-	if lease(true) == nil {
-		t.Error("one that knows got nothing")
-	}
-}
-
 // TestNoTasksOfLostJobs: a job whose entry is lost has its number given to the next one. No executor may have a task under it by then, or its
 // report would end a job that nobody has done (seed 1639).
 func TestNoTasksOfLostJobs(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
-	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -57,9 +56,6 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 		return made, rpc.ToStatus(err)
 	}
 	roots, err := j.check(ctx, r.Spec, r.Identity)
-	if err == nil && r.Spec.Kind == job.Balance {
-		err = s.m.machine.DemandVersion(namespace.Version2, "submit balance job", "")
-	}
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}

@@ -27,7 +27,7 @@ func (d deposed) VerifyLeader(ctx context.Context) error {
 func TestLeasedReads(t *testing.T) {
 	type ops = []*proto.Operation
 	ask := func(path string, watch uint64, leased bool) *proto.Operation {
-		return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path, Watch: watch, Leased: leased}}}
+		return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path, StreamId: watch, Leased: leased}}}
 	}
 	for name, c := range map[string]struct {
 		batch    func(r *rig, w *watcher) ops

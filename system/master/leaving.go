@@ -199,7 +199,7 @@ func (m *Master) staying(workers []dfs.WorkerID) (n int) {
 // stayingWorkers is RegisteredWorkers without those that are to be stopped: on so many a file can have copies.
 func (m *Master) stayingWorkers() (n int) {
 	for _, w := range m.workers.List() {
-		if w.Live && w.Registered && !w.Leaving {
+		if w.Live && w.Registered && !w.Decommissioning {
 			n++
 		}
 	}
@@ -210,7 +210,7 @@ func (m *Master) stayingWorkers() (n int) {
 // One that was stopped is done with, and no report need name it.
 func (v *leaving) all() (all []*proto.DecommissioningWorker) {
 	for _, w := range v.l.m.workers.List() {
-		if w.Live && w.Leaving {
+		if w.Live && w.Decommissioning {
 			all = append(all, &proto.DecommissioningWorker{Id: w.Id, Address: w.Address})
 		}
 	}

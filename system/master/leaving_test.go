@@ -30,7 +30,7 @@ func (r *rig) beats(workers ...*leaver) *proto.DecommissioningWorker {
 	r.t.Helper()
 	for range 20 {
 		for _, w := range workers {
-			r.heartbeat(&proto.HeartbeatRequest{Worker: w.id, Lease: w.lease, Closed: w.closed})
+			r.heartbeat(&proto.HeartbeatRequest{Worker: w.id, Lease: w.lease, WritesStopped: w.closed})
 		}
 		r.sleep(500 * time.Millisecond)
 	}
@@ -47,8 +47,8 @@ func TestReadyToStop(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.session = r.must(&proto.Operation{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}}}).Session
 		r.must(opMount("/m", "mem://a", false))
-		held := func(s *proto.FileStatus) []*proto.HeldFile {
-			return []*proto.HeldFile{{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Unpersisted: true}}
+		held := func(s *proto.FileStatus) []*proto.CachedFile {
+			return []*proto.CachedFile{{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Unpersisted: true}}
 		}
 		a, b := &leaver{id: "a", lease: r.join("a", nil)}, &leaver{id: "b", lease: r.join("b", nil)}
 		create := r.must(opCreate("/m/f", dfs.WriteMustCache)).Status
@@ -117,7 +117,7 @@ func TestLeavingTogether(t *testing.T) {
 		holds := func(s *proto.FileStatus, workers ...*leaver) {
 			for _, w := range workers {
 				r.heartbeat(&proto.HeartbeatRequest{Worker: w.id, Lease: w.lease,
-					Added: []*proto.HeldFile{{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Unpersisted: true}}})
+					Added: []*proto.CachedFile{{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Unpersisted: true}}})
 			}
 		}
 		var both *proto.FileStatus

@@ -68,7 +68,7 @@ func (l *leadership) lockFile(op *proto.LockFile) evaluated {
 		id := dfs.InodeID(op.Inode)
 		out, err := l.e.Lock(ctx, r, op)
 		if err != nil {
-			if op.Waits && (dfs.IsKind(err, dfs.Conflict) || dfs.IsKind(err, dfs.Incomplete)) {
+			if op.Notify && (dfs.IsKind(err, dfs.Conflict) || dfs.IsKind(err, dfs.Incomplete)) {
 				l.locks.add(id, r.Session)
 			}
 			if out.Alone != 0 {
@@ -83,7 +83,7 @@ func (l *leadership) lockFile(op *proto.LockFile) evaluated {
 				}
 			}
 			_, _, count := t.Answer()
-			return &proto.Result{Count: count, PromisedNs: int64(l.lockLease())}, nil
+			return &proto.Result{Count: count, LeaseNs: int64(l.lockLease())}, nil
 		}, nil
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // opLock asks for an exclusive lock of a whole file, or gives back.
 func opLock(s *proto.FileStatus, alone bool, locks int) *proto.Operation {
-	op := &proto.LockFile{Path: s.Path, Inode: s.Id, Alone: alone, Waits: true}
+	op := &proto.LockFile{Path: s.Path, Inode: s.Id, Delegate: alone, Notify: true}
 	for range locks {
 		op.Locks = append(op.Locks, &proto.FileLock{Exclusive: true, Owner: 1, Pid: 7, End: dfs.LockEnd})
 	}
@@ -29,7 +29,7 @@ func TestLocksAreAskedBack(t *testing.T) {
 		a, b := r.watch(0), r.watch(0)
 		f := r.in(a).must(opCreate("/f", dfs.WriteMustCache)).Status
 		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
-		if got := r.must(opLock(f, true, 1)); got.Count != 1 || time.Duration(got.PromisedNs) != maxLockLease {
+		if got := r.must(opLock(f, true, 1)); got.Count != 1 || time.Duration(got.LeaseNs) != maxLockLease {
 			t.Errorf("the first lock: %v", got)
 		}
 		list := func() []*proto.HeldLock {

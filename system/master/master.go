@@ -90,7 +90,7 @@ func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
 	proto.RegisterFollowersServer(s, m)
 	checked := rpc.CheckCluster(s, m.checkCluster) // The Metadata and Blocks services check the cluster themselves.
 	proto.RegisterJobsServer(checked, &jobsServer{m: m})
-	proto.RegisterWatchesServer(checked, &watchesServer{m: m})
+	proto.RegisterCallbacksServer(checked, &watchesServer{m: m})
 }
 
 // Start begins to follow the journal's leadership. It returns at once; Serving tells when this master leads. Start is

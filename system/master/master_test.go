@@ -204,10 +204,10 @@ func opMount(p, uri string, ro bool) *proto.Operation {
 		Options: map[string]string{"secret_key": "hush"}}}}
 }
 func opCreate(p string, w dfs.WriteType) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_CreateFile{CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: uint32(w)}}}
+	return &proto.Operation{Kind: &proto.Operation_CreateFile{CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: proto.WriteType(w)}}}
 }
 func opComplete(s *proto.FileStatus, w dfs.WriteType, length int64, fingerprint, worker string) *proto.Operation {
-	c := &proto.CompleteFile{Inode: s.Id, Version: s.Version, Length: length, WriteType: uint32(w), Path: s.Path, Fingerprint: fingerprint}
+	c := &proto.CompleteFile{Inode: s.Id, Version: s.Version, Length: length, WriteType: proto.WriteType(w), Path: s.Path, Fingerprint: fingerprint}
 	if worker != "" {
 		c.Blocks = []*proto.BlockLocations{{Index: 0, Workers: []string{worker}}}
 	}

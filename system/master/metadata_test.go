@@ -141,7 +141,7 @@ func TestSessionExpiry(t *testing.T) {
 	if _, err := r.do(opMkdir("/late")); !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("a mutation of an expired session: %v", err)
 	}
-	keep := &proto.Operation{Kind: &proto.Operation_KeepSession{KeepSession: &proto.KeepSession{}}}
+	keep := &proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}
 	if _, err := r.do(keep); !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("keeping an expired session: %v", err)
 	}
@@ -154,7 +154,7 @@ func TestTTL(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.must(opStat("/m/f"))
-	ttl, del := int64(time.Millisecond), uint32(dfs.TTLDelete)
+	ttl, del := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete)
 	set := &proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/f", Ttl: &ttl, TtlAction: &del}}}
 	r.must(set)
 	r.until("the file is removed from the under store", func() bool {
@@ -163,7 +163,7 @@ func TestTTL(t *testing.T) {
 	})
 	s := r.must(opCreate("/keep", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
-	free := uint32(dfs.TTLFree)
+	free := proto.TTLAction(dfs.TTLFree)
 	r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/keep", Ttl: &ttl, TtlAction: &free}}})
 	r.until("the TTL is spent", func() bool { return r.must(opStat("/keep")).Status.Ttl == 0 })
 }
@@ -229,7 +229,7 @@ func TestNotLeaderNamesTheLeader(t *testing.T) {
 	if _, err := r.m.Heartbeat(within(t), &proto.HeartbeatRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
 		t.Errorf("heartbeat: %v", err)
 	}
-	if _, err := r.m.ChangeQuorum(within(t), &proto.ChangeQuorumRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
+	if _, err := r.m.ChangeMembership(within(t), &proto.ChangeMembershipRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
 		t.Errorf("change quorum: %v", err)
 	}
 }

@@ -26,14 +26,14 @@ const maxPromised = time.Hour
 // watchesServer is the master as the Watches service.
 // Clients of former versions do not know it, and ask for each status; masters of former versions answer UnsupportedFeature, and clients do the same.
 type watchesServer struct {
-	proto.UnimplementedWatchesServer
+	proto.UnimplementedCallbacksServer
 	m *Master
 }
 
-type watchStream = grpc.BidiStreamingServer[proto.WatchRequest, proto.WatchResponse]
+type watchStream = grpc.BidiStreamingServer[proto.CallbackRequest, proto.CallbackResponse]
 
-// Watch implements proto.WatchesServer.
-func (s *watchesServer) Watch(stream watchStream) error { return s.serve(stream, (*leadership).watch) }
+// Watch implements proto.CallbacksServer.
+func (s *watchesServer) Open(stream watchStream) error { return s.serve(stream, (*leadership).watch) }
 
 // serve has the leadership of this moment serve a stream, and names the next leader when that ends.
 func (s *watchesServer) serve(stream watchStream, how func(*leadership, watchStream) error) error {
@@ -142,14 +142,14 @@ func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Pat
 		return 0
 	}
 	way, err := namespace.Way(r, p)
-	if err != nil || !l.promises.Promise(op.Watch, p, way, n.IsDir()) {
+	if err != nil || !l.promises.Promise(op.StreamId, p, way, n.IsDir()) {
 		return 0
 	}
 	if n.IsDir() {
 		if l.m.h.Now().Sub(namespace.EntriesChanged(r, n)).Abs() < busyDirectory {
 			return min(rest, busyDirectoryTTL)
 		}
-		l.promises.PromiseTimes(op.Watch, way[len(way)-1])
+		l.promises.PromiseTimes(op.StreamId, way[len(way)-1])
 	}
 	return rest
 }
@@ -189,8 +189,8 @@ func (l *leadership) promiseNames(r inodestore.Reader, req *namespace.Request, o
 		return
 	}
 	way, err := namespace.Way(r, parent)
-	if err == nil && l.promises.Promise(op.Watch, parent, way, true) && l.promises.PromiseNames(op.Watch, op.Filter, dir.ID, names) {
-		res.Names, res.PromisedNs = names[:], int64(rest)
+	if err == nil && l.promises.Promise(op.StreamId, parent, way, true) && l.promises.PromiseNames(op.StreamId, op.Filter, dir.ID, names) {
+		res.Names, res.LeaseNs = names[:], int64(rest)
 	}
 }
 

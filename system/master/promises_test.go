@@ -24,17 +24,17 @@ type watcher struct {
 	r       *rig
 	ctx     context.Context
 	cancel  context.CancelFunc
-	in      *host.Queue[*proto.WatchRequest]
-	out     *host.Queue[*proto.WatchResponse]
+	in      *host.Queue[*proto.CallbackRequest]
+	out     *host.Queue[*proto.CallbackResponse]
 	session uint64
 	id      uint64
 	err     error // of the service; valid once over
 	over    host.Event
 }
 
-func (w *watcher) Context() context.Context          { return w.ctx }
-func (w *watcher) Send(r *proto.WatchResponse) error { return w.out.Send(w.ctx, r) }
-func (w *watcher) Recv() (*proto.WatchRequest, error) {
+func (w *watcher) Context() context.Context             { return w.ctx }
+func (w *watcher) Send(r *proto.CallbackResponse) error { return w.out.Send(w.ctx, r) }
+func (w *watcher) Recv() (*proto.CallbackRequest, error) {
 	r, err := w.in.Recv(w.ctx)
 	if errors.Is(err, host.ErrQueueClosed) {
 		err = io.EOF
@@ -48,31 +48,31 @@ func (r *rig) watch(session uint64) *watcher {
 		session = r.must(opSession(r.h.Rand().Uint64())).Session
 	}
 	w := &watcher{
-		r: r, in: host.NewQueue[*proto.WatchRequest](r.h, 9), out: host.NewQueue[*proto.WatchResponse](r.h, 9), session: session, over: r.h.NewEvent(),
+		r: r, in: host.NewQueue[*proto.CallbackRequest](r.h, 9), out: host.NewQueue[*proto.CallbackResponse](r.h, 9), session: session, over: r.h.NewEvent(),
 	}
 	w.ctx, w.cancel = r.h.WithCancel(context.Background())
 	r.h.Go("watch", func() {
-		w.err = rpc.FromStatus((&watchesServer{m: r.m}).Watch(w))
+		w.err = rpc.FromStatus((&watchesServer{m: r.m}).Open(w))
 		w.cancel() // as gRPC does it
 		w.over.Set()
 	})
-	w.say(&proto.WatchRequest{Session: session})
+	w.say(&proto.CallbackRequest{Session: session})
 	first := w.hear()
-	w.id = first.Watch
-	if first.Watch == 0 || time.Duration(first.LeaseNs) != promiseLease {
+	w.id = first.StreamId
+	if first.StreamId == 0 || time.Duration(first.LeaseNs) != promiseLease {
 		r.t.Fatalf("the watch begins with %v", first)
 	}
 	return w
 }
 
-func (w *watcher) say(r *proto.WatchRequest) {
+func (w *watcher) say(r *proto.CallbackRequest) {
 	if err := w.in.Send(w.ctx, r); err != nil {
 		w.r.t.Fatal(err)
 	}
 }
 
 // hear is the next response, which must come at once.
-func (w *watcher) hear() *proto.WatchResponse {
+func (w *watcher) hear() *proto.CallbackResponse {
 	ctx, cancel := w.r.h.WithTimeout(w.ctx, 50*time.Millisecond)
 	defer cancel()
 	r, err := w.out.Recv(ctx)
@@ -84,7 +84,7 @@ func (w *watcher) hear() *proto.WatchResponse {
 
 // lease gets the client a lease.
 func (w *watcher) lease(ping uint64) {
-	w.say(&proto.WatchRequest{Ping: ping})
+	w.say(&proto.CallbackRequest{Ping: ping})
 	if r := w.hear(); r.Pong != ping {
 		w.r.t.Fatalf("ping %d is answered by %v", ping, r)
 	}
@@ -100,13 +100,13 @@ func (w *watcher) ask(paths ...string) {
 }
 
 func (w *watcher) promised(p string) time.Duration {
-	op := &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, Watch: w.id}}}
-	return time.Duration(w.r.must(op).PromisedNs)
+	op := &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id}}}
+	return time.Duration(w.r.must(op).LeaseNs)
 }
 
 // opFilter asks for a name that is not there, and for its directory's filter.
 func (w *watcher) opFilter(p string, id uint64) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, Watch: w.id, Filter: id}}}
+	return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id, Filter: id}}}
 }
 
 // start runs an operation beside the test, as another client.
@@ -175,7 +175,7 @@ func TestPromiseKept(t *testing.T) {
 						t.Errorf("answer %d did not wait", i)
 					}
 				}
-				w.say(&proto.WatchRequest{Acknowledged: 1})
+				w.say(&proto.CallbackRequest{Acknowledged: 1})
 				r.sleep(time.Millisecond)
 				for i, a := range answers {
 					if !a.IsSet() {
@@ -207,7 +207,7 @@ func TestNobodyOvertakesARecall(t *testing.T) {
 		if r.sleep(time.Millisecond); filtered.IsSet() {
 			t.Error("the filter is given at once")
 		}
-		slow.say(&proto.WatchRequest{Acknowledged: slow.hear().Number})
+		slow.say(&proto.CallbackRequest{Acknowledged: slow.hear().Number})
 		_ = filtered.Wait(context.Background())
 
 		r.start(opRename("/e", "/d"))
@@ -215,7 +215,7 @@ func TestNobodyOvertakesARecall(t *testing.T) {
 		if made.IsSet() || !r.start(opMkdir("/other/new")).IsSet() {
 			t.Error("what is made below the new directory does not wait, or what is made elsewhere does")
 		}
-		slow.say(&proto.WatchRequest{Acknowledged: slow.hear().Number})
+		slow.say(&proto.CallbackRequest{Acknowledged: slow.hear().Number})
 		_ = made.Wait(context.Background())
 
 		_, _ = r.do(slow.opFilter("/other/none", 7))
@@ -223,7 +223,7 @@ func TestNobodyOvertakesARecall(t *testing.T) {
 		if made = r.start(opMkdir("/other/unknown/new")); made.IsSet() {
 			t.Error("what is made below a directory that a filter does not have does not wait")
 		}
-		slow.say(&proto.WatchRequest{Acknowledged: slow.hear().Number})
+		slow.say(&proto.CallbackRequest{Acknowledged: slow.hear().Number})
 		_ = made.Wait(context.Background())
 		slow.cancel()
 		quick.cancel()
@@ -265,7 +265,7 @@ func TestPromisesOfNames(t *testing.T) {
 				if len(told.Paths)+len(told.Trees) == 0 {
 					t.Errorf("%s: the watch is told %v", c.what, told)
 				}
-				w.say(&proto.WatchRequest{Acknowledged: told.Number})
+				w.say(&proto.CallbackRequest{Acknowledged: told.Number})
 				r.sleep(time.Millisecond)
 				if !answered.IsSet() {
 					t.Errorf("%s: it still waits", c.what)
@@ -313,7 +313,7 @@ func TestPingsWithoutAcknowledgement(t *testing.T) {
 		changed := r.start(opMode("/f", 0o600, false))
 		for ping := range uint64(8) {
 			if !w.over.IsSet() {
-				w.say(&proto.WatchRequest{Ping: ping + 2})
+				w.say(&proto.CallbackRequest{Ping: ping + 2})
 			}
 			r.sleep(promiseLease / 5)
 		}
@@ -335,7 +335,7 @@ func TestWatcherWithoutLease(t *testing.T) {
 		if !r.start(opMode("/f", 0o600, false)).IsSet() {
 			t.Error("the change waits for a client without a lease")
 		}
-		w.say(&proto.WatchRequest{Ping: 2})
+		w.say(&proto.CallbackRequest{Ping: 2})
 		r.sleep(time.Millisecond)
 		if first := w.hear(); !slices.Equal(first.Paths, []string{"/f"}) {
 			t.Errorf("first it hears %v", first)
@@ -370,7 +370,7 @@ func TestRetriedChange(t *testing.T) {
 		if answers[0].IsSet() || answers[1].IsSet() {
 			t.Error("a try was answered before the change was acknowledged")
 		}
-		w.say(&proto.WatchRequest{Acknowledged: 1})
+		w.say(&proto.CallbackRequest{Acknowledged: 1})
 		r.sleep(time.Millisecond)
 		if !answers[0].IsSet() || !answers[1].IsSet() {
 			t.Error("a try still waits")

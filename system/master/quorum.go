@@ -13,19 +13,19 @@ import (
 // Quorum implements proto.AdminServer.
 // Any member answers, from the membership that its own journal has applied; the leader named may be former by a
 // moment.
-func (m *Master) Quorum(ctx context.Context, _ *proto.QuorumRequest) (*proto.QuorumResponse, error) {
+func (m *Master) Membership(ctx context.Context, _ *proto.MembershipRequest) (*proto.MembershipResponse, error) {
 	return m.quorum(ctx)
 }
 
 // quorum lists the members as the journal has them at this moment. Only the leader knows who has been added a moment ago; others may tell an older list.
-func (m *Master) quorum(ctx context.Context) (*proto.QuorumResponse, error) {
+func (m *Master) quorum(ctx context.Context) (*proto.MembershipResponse, error) {
 	members, err := m.journal.Members(ctx)
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, "list the quorum", ""))
 	}
-	out := &proto.QuorumResponse{Term: m.journal.Status().Term, Leader: m.leaderAddress()}
+	out := &proto.MembershipResponse{Term: m.journal.Status().Term, Leader: m.leaderAddress()}
 	for _, member := range members {
-		out.Members = append(out.Members, &proto.QuorumMember{Id: member.ID, Address: member.Address, Voter: member.Voter, Leader: member.Leader})
+		out.Members = append(out.Members, &proto.Member{Id: member.ID, Address: member.Address, Voter: member.Voter, Leader: member.Leader})
 	}
 	return out, nil
 }
@@ -34,7 +34,7 @@ func (m *Master) quorum(ctx context.Context) (*proto.QuorumResponse, error) {
 // It returns once the change is committed, with the membership after it. The error's kind says what to do:
 // InvalidArgument to ask otherwise, Unavailable to look at the members and ask again, which does no harm. A master
 // that is added must be running: it counts for the majority once it has caught up.
-func (m *Master) ChangeQuorum(ctx context.Context, req *proto.ChangeQuorumRequest) (*proto.QuorumResponse, error) {
+func (m *Master) ChangeMembership(ctx context.Context, req *proto.ChangeMembershipRequest) (*proto.MembershipResponse, error) {
 	if m.leader.Load() == nil {
 		return nil, rpc.ToStatus(m.notLeader("change the quorum"))
 	}
@@ -47,18 +47,18 @@ func (m *Master) ChangeQuorum(ctx context.Context, req *proto.ChangeQuorumReques
 // changeQuorum does one change. The journal's own errors say what it refuses, such as removing a member that is not
 // there.
 // One member at a time is what the journal changes safely; replacing a master is an add and then a remove.
-func (m *Master) changeQuorum(ctx context.Context, req *proto.ChangeQuorumRequest) error {
+func (m *Master) changeQuorum(ctx context.Context, req *proto.ChangeMembershipRequest) error {
 	switch change := req.Change.(type) {
-	case *proto.ChangeQuorumRequest_Add:
+	case *proto.ChangeMembershipRequest_Add:
 		if change.Add.GetId() == "" || change.Add.GetAddress() == "" {
 			return dfs.Errorf(dfs.InvalidArgument, "add a master", "", "give its id and its journal address")
 		}
 		ctx, cancel := m.h.WithTimeout(ctx, catchUpWithin)
 		defer cancel()
 		return m.journal.Add(ctx, journal.Member{ID: change.Add.Id, Address: change.Add.Address, Voter: true})
-	case *proto.ChangeQuorumRequest_Remove:
+	case *proto.ChangeMembershipRequest_Remove:
 		return m.journal.Remove(ctx, change.Remove)
-	case *proto.ChangeQuorumRequest_Transfer:
+	case *proto.ChangeMembershipRequest_Transfer:
 		return m.transfer(ctx, change.Transfer)
 	}
 	return dfs.Errorf(dfs.InvalidArgument, "change the quorum", "", "say what to add, remove or transfer")

@@ -56,10 +56,10 @@ func (rd *reader) status(r inodestore.Reader, req *namespace.Request, op *proto.
 	}
 	n, at, err := rd.m.machine.Status(r, req, p)
 	sync := rd.mustSync(at, n, err, interval(op.SyncOverride, op.SyncInterval), false)
-	if op.Ahead && (sync || rd.leading == nil || rd.leading.promises.Crowded()) {
+	if op.Statahead && (sync || rd.leading == nil || rd.leading.promises.Crowded()) {
 		return &proto.Result{}, false, nil
 	}
-	if op.Filter != 0 && op.Watch != 0 && !sync && dfs.IsKind(err, dfs.NotFound) {
+	if op.Filter != 0 && op.StreamId != 0 && !sync && dfs.IsKind(err, dfs.NotFound) {
 		res := errorResult(err)
 		rd.leading.promiseNames(r, req, op, p, res)
 		return res, false, nil
@@ -68,13 +68,13 @@ func (rd *reader) status(r inodestore.Reader, req *namespace.Request, op *proto.
 		return nil, sync, err
 	}
 	res := &proto.Result{}
-	if op.Watch != 0 && !sync && at == p { // what is promised is a place, and the file lies at another one
-		res.PromisedNs = int64(rd.leading.promise(r, op, p, n))
+	if op.StreamId != 0 && !sync && at == p { // what is promised is a place, and the file lies at another one
+		res.LeaseNs = int64(rd.leading.promise(r, op, p, n))
 	}
 	s := statusFor(r, req, n, at, rd.m.machine.Mounts())
 	s.Path = string(p)
 	if rd.leading != nil {
-		s.HotCopies = rd.leading.heat.copies(n.ID) // behind the promise, which a change of it breaks
+		s.HotReplicas = rd.leading.heat.copies(n.ID) // behind the promise, which a change of it breaks
 	}
 	if op.Locations && !n.IsDir() {
 		s.CachedBytes = rd.leading.cachedBytes(n)
@@ -218,7 +218,7 @@ func (l *leadership) listWorkers(op *proto.ListWorkers) *proto.Result {
 		return &proto.Result{Workers: l.m.workerInfos(), WorkersVersion: l.m.workers.Version()}
 	}
 	version, placement := l.m.workers.Placement()
-	if op.Known == version {
+	if op.KnownVersion == version {
 		placement = nil
 	}
 	return &proto.Result{Placement: placement, WorkersVersion: version, WorkersPartial: l.young()}

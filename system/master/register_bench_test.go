@@ -42,7 +42,7 @@ func BenchmarkTakeBatch(b *testing.B) {
 func batchOf(files, perFile, i int) []byte {
 	message := &proto.RegisterRequest{}
 	for f := range files {
-		held := &proto.HeldFile{Inode: 1<<40 + uint64(i*files+f), Version: 1}
+		held := &proto.CachedFile{Inode: 1<<40 + uint64(i*files+f), Version: 1}
 		for index := range perFile {
 			held.Blocks = append(held.Blocks, uint32(index))
 		}

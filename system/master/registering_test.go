@@ -142,7 +142,7 @@ func TestReconcileStates(t *testing.T) {
 		again := opCreate("/over", dfs.WriteMustCache)
 		again.GetCreateFile().Overwrite = true
 		r.must(again)
-		var files []*proto.HeldFile
+		var files []*proto.CachedFile
 		for _, f := range []*proto.FileStatus{replaced, writing, removed, waits, kept, over} {
 			files = append(files, held(f.Id, 1, true, 0)...)
 		}

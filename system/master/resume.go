@@ -29,7 +29,7 @@ type plan struct {
 // planOf is empty for the leader's own requests, and in a cluster of an older version: one of its leaders would let others change the
 // paths and leave the plan for its successor to carry out.
 func (l *leadership) planOf(r *namespace.Request) ([]byte, error) {
-	if r.Operation == nil || l.m.machine.Version() < namespace.Version3 {
+	if r.Operation == nil {
 		return nil, nil
 	}
 	op, err := r.Operation.MarshalVT()

@@ -49,7 +49,7 @@ func (l *leadership) rosterUpdates(now time.Time) (updates []namespace.RosterEnt
 	workers := l.m.workers.List()
 	live, taken := map[dfs.WorkerID]bool{}, map[string]bool{}
 	for _, w := range workers {
-		if w.Live && !w.Leaving {
+		if w.Live && !w.Decommissioning {
 			live[dfs.WorkerID(w.Id)], taken[w.Address] = true, true
 		}
 	}
@@ -69,7 +69,7 @@ func (l *leadership) rosterUpdates(now time.Time) (updates []namespace.RosterEnt
 		switch old, known := listed[e.ID]; {
 		case live[e.ID] && old != e:
 			updates = append(updates, e)
-		case !known && !w.Live && !w.Leaving && !taken[w.Address]: // It was lost before it was listed.
+		case !known && !w.Live && !w.Decommissioning && !taken[w.Address]: // It was lost before it was listed.
 			e.LostAt = now
 			updates = append(updates, e)
 		}

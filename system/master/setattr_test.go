@@ -126,7 +126,7 @@ func TestRefusedAttributesAskNoStore(t *testing.T) {
 		"below a file":   {opMode("/m/d/f/x", 0o600, false), dfs.NotDirectory},
 		"TTL of a dir":   {opSet("/m/d", &proto.SetAttribute{Ttl: ptr(int64(1))}), dfs.InvalidArgument},
 		"negative TTL":   {opSet("/m/d/f", &proto.SetAttribute{Ttl: ptr(int64(-1))}), dfs.InvalidArgument},
-		"unknown action": {opSet("/m/d/f", &proto.SetAttribute{TtlAction: ptr(uint32(99))}), dfs.InvalidArgument},
+		"unknown action": {opSet("/m/d/f", &proto.SetAttribute{TtlAction: ptr(proto.TTLAction(99))}), dfs.InvalidArgument},
 		"more than at most": {opSet("/m/d/f", &proto.SetAttribute{ReplicationMin: ptr(int32(3)), ReplicationMax: ptr(int32(2))}),
 			dfs.InvalidArgument},
 	} {

@@ -39,7 +39,7 @@ type slowRun struct {
 
 // runSlow runs a mutation that may wait for an under store or walk a tree, or joins the run of its first try.
 func (l *leadership) runSlow(ctx context.Context, r namespace.Request, op *proto.Operation) *proto.Result {
-	if _, ok := op.Kind.(*proto.Operation_KeepSession); ok { // must not queue behind stores that hang
+	if _, ok := op.Kind.(*proto.Operation_KeepAlive); ok { // must not queue behind stores that hang
 		res, err := l.keepSession(ctx, r)
 		if err != nil {
 			return errorResult(err)

@@ -215,7 +215,7 @@ func TestTTLSparesOnlyCopies(t *testing.T) {
 	w.register(nil)
 	s := r.must(opCreate("/only", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 4, "", "w1"))
-	ttl, free := int64(time.Millisecond), uint32(dfs.TTLFree)
+	ttl, free := int64(time.Millisecond), proto.TTLAction(dfs.TTLFree)
 	r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/only", Ttl: &ttl, TtlAction: &free}}})
 	r.until("the TTL is spent", func() bool { return r.must(opStat("/only")).Status.Ttl == 0 })
 	for _, c := range w.beat(&proto.HeartbeatRequest{}).Commands {

@@ -13,12 +13,12 @@ func TestStalePinsAreReleased(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
-	var held []*proto.HeldFile
+	var held []*proto.CachedFile
 	for _, p := range []string{"/m/pinned", "/m/unpinned", "/m/removed"} {
 		r.mustPut(p, "THROUGH")
 		r.must(opSet(p, &proto.SetAttribute{Pinned: new(true)}))
 		s := r.must(opStat(p)).Status
-		held = append(held, &proto.HeldFile{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Pinned: true})
+		held = append(held, &proto.CachedFile{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Pinned: true})
 	}
 	r.must(opSet("/m/unpinned", &proto.SetAttribute{Pinned: new(false)}))
 	r.must(opRemove("/m/removed", false))

@@ -31,7 +31,7 @@ func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto
 		case latest != answer.To:
 			return nil, rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, "",
 				"the build of master %s knows cluster versions up to %d, that of the leader %s up to %d: restart all masters with the new build first",
-				member.ID, max(latest, uint32(namespace.Version1)), m.cfg.ID, answer.To))
+				member.ID, latest, m.cfg.ID, answer.To))
 		}
 	}
 	return answer, rpc.ToStatus(dfs.Wrap(l.e.Upgrade(ctx), op, ""))

@@ -51,7 +51,7 @@ func (s *registration) Send(res *proto.RegisterResponse) error {
 func worker(id string) *proto.WorkerInfo { return &proto.WorkerInfo{Id: id, Address: id + ":1"} }
 
 // join registers a worker with all that it holds, and returns its lease.
-func (r *rig) join(id string, files []*proto.HeldFile) uint64 {
+func (r *rig) join(id string, files []*proto.CachedFile) uint64 {
 	r.t.Helper()
 	s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{{Worker: worker(id), Files: files, Last: true}}}
 	if err := r.m.register(s); err != nil || len(s.answers) != 1 {
@@ -63,7 +63,7 @@ func (r *rig) join(id string, files []*proto.HeldFile) uint64 {
 // heartbeat gives what a worker is told.
 func (r *rig) heartbeat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	r.t.Helper()
-	req.Heard = r.heard[req.Lease]
+	req.AckedSequence = r.heard[req.Lease]
 	res, err := r.m.Heartbeat(context.Background(), req)
 	if err != nil {
 		r.t.Fatal(err)
@@ -71,7 +71,7 @@ func (r *rig) heartbeat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	if r.heard == nil {
 		r.heard = map[uint64]uint64{}
 	}
-	r.heard[req.Lease] = res.Answer
+	r.heard[req.Lease] = res.Sequence
 	return res
 }
 
@@ -191,7 +191,7 @@ func TestSessionsExpireBySilence(t *testing.T) {
 			return err
 		}
 		keep := func() *proto.Operation {
-			return &proto.Operation{Kind: &proto.Operation_KeepSession{KeepSession: &proto.KeepSession{}}}
+			return &proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}
 		}
 		for minute := range 25 {
 			r.sleep(time.Minute)
@@ -273,7 +273,7 @@ func TestTTLOfReadOnlyMount(t *testing.T) {
 		r.must(opMount("/ro", "mem://a", true))
 		f, pinned := r.must(opStat("/ro/f")).Status, r.must(opStat("/ro/pinned")).Status
 		lease := r.join("w1", append(held(f.Id, 1, false, 0), held(pinned.Id, 1, false, 0)...))
-		ttl, action, pin := int64(time.Millisecond), uint32(dfs.TTLDelete), true
+		ttl, action, pin := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete), true
 		for p, op := range map[string]*proto.SetAttribute{"/ro/f": {}, "/ro/pinned": {Pinned: &pin}} {
 			op.Path, op.Ttl, op.TtlAction = p, &ttl, &action
 			r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: op}})
@@ -302,7 +302,7 @@ func TestFailingTTLStopsNobody(t *testing.T) {
 	}
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		ttl, action := int64(time.Millisecond), uint32(dfs.TTLDelete)
+		ttl, action := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete)
 		for i, name := range []string{"stuck", "goes"} {
 			if _, err := r.store(name, "data"); err != nil {
 				t.Error(err)

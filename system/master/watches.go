@@ -16,8 +16,8 @@ import (
 // maxChannels bounds the watches on one stream.
 const maxChannels = 1 << 16
 
-// WatchMany implements proto.WatchesServer.
-func (s *watchesServer) WatchMany(stream watchStream) error {
+// WatchMany implements proto.CallbacksServer.
+func (s *watchesServer) OpenMany(stream watchStream) error {
 	return s.serve(stream, (*leadership).watchMany)
 }
 
@@ -77,7 +77,7 @@ func (c *channels) receive(ctx context.Context, stream watchStream) error {
 }
 
 // take does what one request says. An error ends the stream.
-func (c *channels) take(ctx context.Context, r *proto.WatchRequest) error {
+func (c *channels) take(ctx context.Context, r *proto.CallbackRequest) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ch := c.open[r.Channel]
@@ -91,10 +91,10 @@ func (c *channels) take(ctx context.Context, r *proto.WatchRequest) error {
 		c.open[r.Channel] = ch
 		c.l.m.h.Go("begin-watch", func() { c.begin(ctx, ch, dfs.SessionID(r.Session)) })
 	case ch.watch == nil:
-		if r.Leave {
+		if r.Close {
 			ch.giveUp()
 		}
-	case r.Leave:
+	case r.Close:
 		ch.watch.Close()
 	default:
 		ch.watch.Acknowledge(r.Acknowledged)
@@ -154,7 +154,7 @@ func (c *channels) send(ctx context.Context, stream watchStream) error {
 		if err != nil {
 			return err
 		}
-		var out *proto.WatchResponse
+		var out *proto.CallbackResponse
 		if err = ch.refusal; err == nil {
 			out, err = ch.watch.Next(ctx) // at once
 		}
@@ -162,7 +162,7 @@ func (c *channels) send(ctx context.Context, stream watchStream) error {
 			return err
 		}
 		if err != nil {
-			out = &proto.WatchResponse{End: rpc.ErrorToProto(err)}
+			out = &proto.CallbackResponse{End: rpc.ErrorToProto(err)}
 			c.mu.Lock()
 			c.endLocked(ch)
 			c.mu.Unlock()

@@ -15,25 +15,25 @@ import (
 // watchMany opens a stream with the channels 1 and 2, which have leases and were promised /f and /g.
 func (r *rig) watchMany() *watcher {
 	r.files(nil, "/f", "/g")
-	w := &watcher{r: r, in: host.NewQueue[*proto.WatchRequest](r.h, 9), out: host.NewQueue[*proto.WatchResponse](r.h, 9), over: r.h.NewEvent()}
+	w := &watcher{r: r, in: host.NewQueue[*proto.CallbackRequest](r.h, 9), out: host.NewQueue[*proto.CallbackResponse](r.h, 9), over: r.h.NewEvent()}
 	w.ctx, w.cancel = r.h.WithCancel(context.Background())
 	r.h.Go("watch", func() {
-		w.err = rpc.FromStatus((&watchesServer{m: r.m}).WatchMany(w))
+		w.err = rpc.FromStatus((&watchesServer{m: r.m}).OpenMany(w))
 		w.cancel()
 		w.over.Set()
 	})
 	for i, path := range []string{"/f", "/g"} {
 		channel := uint64(i + 1)
 		w.session = r.must(opSession(channel + 100)).Session
-		w.say(&proto.WatchRequest{Channel: channel, Session: w.session})
-		w.id = w.hearIn(channel).Watch
+		w.say(&proto.CallbackRequest{Channel: channel, Session: w.session})
+		w.id = w.hearIn(channel).StreamId
 		w.leaseIn(channel, 1)
 		w.ask(path)
 	}
 	return w
 }
 
-func (w *watcher) hearIn(channel uint64) *proto.WatchResponse {
+func (w *watcher) hearIn(channel uint64) *proto.CallbackResponse {
 	r := w.hear()
 	if r.Channel != channel {
 		w.r.t.Fatalf("%v, want a response in channel %d", r, channel)
@@ -42,7 +42,7 @@ func (w *watcher) hearIn(channel uint64) *proto.WatchResponse {
 }
 
 func (w *watcher) leaseIn(channel, ping uint64) {
-	w.say(&proto.WatchRequest{Channel: channel, Ping: ping})
+	w.say(&proto.CallbackRequest{Channel: channel, Ping: ping})
 	if r := w.hearIn(channel); r.Pong != ping {
 		w.r.t.Fatalf("ping %d is answered by %v", ping, r)
 	}
@@ -68,7 +68,7 @@ func TestChannelsAcknowledgeApart(t *testing.T) {
 			t.Errorf("told %v", told)
 		}
 		for _, channel := range []uint64{2, 7, 1} {
-			w.say(&proto.WatchRequest{Channel: channel, Acknowledged: told.Number})
+			w.say(&proto.CallbackRequest{Channel: channel, Acknowledged: told.Number})
 			if r.sleep(time.Millisecond); answered.IsSet() != (channel == 1) {
 				t.Errorf("after channel %d has acknowledged the change is answered: %v", channel, answered.IsSet())
 			}
@@ -85,12 +85,12 @@ func TestChannelsEndApart(t *testing.T) {
 		kind    dfs.Kind
 		left    int
 	}{
-		{"leaves", func(_ *rig, w *watcher) { w.say(&proto.WatchRequest{Channel: 1, Leave: true}) }, 1, dfs.DeadlineExceeded, 1},
+		{"leaves", func(_ *rig, w *watcher) { w.say(&proto.CallbackRequest{Channel: 1, Close: true}) }, 1, dfs.DeadlineExceeded, 1},
 		{"leaves while it is being opened", func(r *rig, w *watcher) {
-			w.say(&proto.WatchRequest{Channel: 3, Session: r.must(opSession(9)).Session})
-			w.say(&proto.WatchRequest{Channel: 3, Leave: true})
+			w.say(&proto.CallbackRequest{Channel: 3, Session: r.must(opSession(9)).Session})
+			w.say(&proto.CallbackRequest{Channel: 3, Close: true})
 		}, 3, dfs.Canceled, 2},
-		{"has no session", func(_ *rig, w *watcher) { w.say(&proto.WatchRequest{Channel: 3, Session: 1 << 40}) }, 3, dfs.SessionExpired, 2},
+		{"has no session", func(_ *rig, w *watcher) { w.say(&proto.CallbackRequest{Channel: 3, Session: 1 << 40}) }, 3, dfs.SessionExpired, 2},
 		{"does not acknowledge", func(r *rig, w *watcher) {
 			r.must(opMode("/f", 0o600, false))
 			w.hearIn(1)
@@ -103,10 +103,10 @@ func TestChannelsEndApart(t *testing.T) {
 				if err := rpc.ErrorFromProto(w.hearIn(c.channel).End); !dfs.IsKind(err, c.kind) {
 					t.Errorf("it ends with %v, want %v", err, c.kind)
 				}
-				w.say(&proto.WatchRequest{Channel: c.channel, Ping: 2}) // too late, and no harm
+				w.say(&proto.CallbackRequest{Channel: c.channel, Ping: 2}) // too late, and no harm
 				w.leaseIn(2, 2)
 				r.wantWatches(c.left)
-				w.say(&proto.WatchRequest{Channel: 9, Session: r.must(opSession(10)).Session})
+				w.say(&proto.CallbackRequest{Channel: 9, Session: r.must(opSession(10)).Session})
 				w.in.Close()
 				r.wantWatches(0)
 			})
@@ -132,7 +132,7 @@ func TestAheadLeavesTheStoreAlone(t *testing.T) {
 		r.must(opMount("/m", "mem://ahead", false))
 		for path, answered := range map[string]bool{"/known": true, "/m/unknown": false} {
 			op := opStat(path)
-			op.GetGetStatus().Ahead, op.GetGetStatus().SyncOverride = true, true
+			op.GetGetStatus().Statahead, op.GetGetStatus().SyncOverride = true, true
 			if got := r.must(op); (got.Status != nil) != answered {
 				t.Errorf("%s: %v", path, got)
 			}

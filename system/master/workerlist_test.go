@@ -20,7 +20,7 @@ func TestListWorkersPlacement(t *testing.T) {
 	if len(first.Placement) == 0 || len(first.Workers) != 0 || first.WorkersVersion == 0 {
 		t.Fatalf("%v", first)
 	}
-	if same := ask(&proto.ListWorkers{Placement: true, Known: first.WorkersVersion}); same.Placement != nil || same.WorkersVersion != first.WorkersVersion {
+	if same := ask(&proto.ListWorkers{Placement: true, KnownVersion: first.WorkersVersion}); same.Placement != nil || same.WorkersVersion != first.WorkersVersion {
 		t.Errorf("unchanged: %v", same)
 	}
 	// A young leader says that there may be more, and tells no version by the way; an older one tells both as they are.
@@ -36,7 +36,7 @@ func TestListWorkersPlacement(t *testing.T) {
 		}
 	}
 	r.m.workers.Begin(&proto.WorkerInfo{Id: "w2", Address: "a:2"}, r.h.Now())
-	if next := ask(&proto.ListWorkers{Placement: true, Known: first.WorkersVersion}); len(next.Placement) <= len(first.Placement) || next.WorkersVersion == first.WorkersVersion {
+	if next := ask(&proto.ListWorkers{Placement: true, KnownVersion: first.WorkersVersion}); len(next.Placement) <= len(first.Placement) || next.WorkersVersion == first.WorkersVersion {
 		t.Errorf("changed: %v", next)
 	}
 	if all := ask(&proto.ListWorkers{}); len(all.Workers) != 2 || all.Placement != nil {

@@ -429,12 +429,12 @@ func TestQuorumGrows(t *testing.T) {
 	admin := proto.NewAdminClient(conn)
 	call, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	res, err := admin.ChangeQuorum(call, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Add{
-		Add: &proto.QuorumMember{Id: "joiner", Address: m.Journal.Address}}})
+	res, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Add{
+		Add: &proto.Member{Id: "joiner", Address: m.Journal.Address}}})
 	if err != nil || len(res.Members) != 2 {
 		t.Fatalf("add: %v, %v", res, err)
 	}
-	if _, err := admin.ChangeQuorum(call, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Transfer{Transfer: "joiner"}}); err != nil {
+	if _, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "joiner"}}); err != nil {
 		t.Fatalf("transfer: %v", err)
 	}
 	deadline := time.Now().Add(20 * time.Second)
@@ -468,7 +468,7 @@ func TestQuorumGrows(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn2.Close()
-	if _, err := proto.NewAdminClient(conn2).ChangeQuorum(call, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Transfer{Transfer: "m1"}}); err != nil {
+	if _, err := proto.NewAdminClient(conn2).ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "m1"}}); err != nil {
 		t.Fatalf("transfer back: %v", err)
 	}
 	for !c.masters[0].Serving() {
@@ -477,7 +477,7 @@ func TestQuorumGrows(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	if res, err := admin.ChangeQuorum(call, &proto.ChangeQuorumRequest{Change: &proto.ChangeQuorumRequest_Remove{Remove: "joiner"}}); err != nil || len(res.Members) != 1 {
+	if res, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Remove{Remove: "joiner"}}); err != nil || len(res.Members) != 1 {
 		t.Errorf("remove: %v, %v", res, err)
 	}
 	if err := cl.WriteFile(ctx, "/alone", []byte("z")); err != nil {

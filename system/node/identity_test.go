@@ -423,7 +423,7 @@ func TestAdvertise(t *testing.T) {
 	s.awaitWorkers(m, 1)
 	report, err := m.master.Report(s.Context(), &proto.ReportRequest{})
 	s.must(err)
-	quorum, err := m.master.Quorum(s.Context(), &proto.QuorumRequest{})
+	quorum, err := m.master.Membership(s.Context(), &proto.MembershipRequest{})
 	s.must(err)
 	for _, address := range []string{report.Leader, report.Workers[0].Address, quorum.Members[0].Address} {
 		if !strings.HasPrefix(address, "localhost:") {

@@ -32,7 +32,7 @@ func TestLargeAttributesAtOnce(t *testing.T) {
 	const files = 400
 	value := make([]byte, 60<<10)
 	term := func() uint64 {
-		q, err := c.masters[0].master.Quorum(t.Context(), nil)
+		q, err := c.masters[0].master.Membership(t.Context(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,7 @@ const (
 
 type ReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Probe         bool                   `protobuf:"varint,1,opt,name=probe,proto3" json:"probe,omitempty"` // also contact the other members of the quorum, and report their problems
+	Probe         bool                   `protobuf:"varint,1,opt,name=probe,proto3" json:"probe,omitempty"` // also contact the other members and report their problems
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -69,7 +69,7 @@ type ReportResponse struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Node           string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Leader         string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`    // address for clients; empty when unknown
-	Serving        bool                   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"` // this master leads and has passed its barrier
+	Serving        bool                   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"` // this master is the leader and accepts requests
 	AppliedIndex   uint64                 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	FlushedIndex   uint64                 `protobuf:"varint,5,opt,name=flushed_index,json=flushedIndex,proto3" json:"flushed_index,omitempty"`
 	CommitIndex    uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
@@ -87,9 +87,9 @@ type ReportResponse struct {
 	Started        int64                  `protobuf:"varint,18,opt,name=started,proto3" json:"started,omitempty"`
 	Version        string                 `protobuf:"bytes,19,opt,name=version,proto3" json:"version,omitempty"`
 	ToPersist      int64                  `protobuf:"varint,20,opt,name=to_persist,json=toPersist,proto3" json:"to_persist,omitempty"`
-	Problems       []string               `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`                                    // what a doctor would say, each with its remedy
-	ClusterVersion uint32                 `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"` // what the journal may hold
-	LatestVersion  uint32                 `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"`    // the highest cluster version that this master's build knows; 0: it knows of none
+	Problems       []string               `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`                                    // for doctor; each includes its remedy
+	ClusterVersion uint32                 `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"` // selects the features that the journal may contain
+	LatestVersion  uint32                 `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"`    // the highest cluster version that this build supports
 	Cluster        *Cluster               `protobuf:"bytes,40,opt,name=cluster,proto3" json:"cluster,omitempty"`                                      // absent until this master has applied the cluster's first entries
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -332,7 +332,7 @@ func (*CheckStoresRequest) Descriptor() ([]byte, []int) {
 type CheckStoresResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Problems      []string               `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
-	HealthyMounts []uint64               `protobuf:"varint,2,rep,packed,name=healthy_mounts,json=healthyMounts,proto3" json:"healthy_mounts,omitempty"` // IDs of the mounts whose stores answered the leader
+	HealthyMounts []uint64               `protobuf:"varint,2,rep,packed,name=healthy_mounts,json=healthyMounts,proto3" json:"healthy_mounts,omitempty"` // the mounts whose under stores responded to the leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -383,7 +383,7 @@ func (x *CheckStoresResponse) GetHealthyMounts() []uint64 {
 
 type UpgradeRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
-	LatestVersions map[string]uint32      `protobuf:"bytes,1,rep,name=latest_versions,json=latestVersions,proto3" json:"latest_versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member id, as their reports have just said
+	LatestVersions map[string]uint32      `protobuf:"bytes,1,rep,name=latest_versions,json=latestVersions,proto3" json:"latest_versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // ReportResponse.latest_version by member ID
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -477,26 +477,26 @@ func (x *UpgradeResponse) GetTo() uint32 {
 	return 0
 }
 
-type QuorumRequest struct {
+type MembershipRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *QuorumRequest) Reset() {
-	*x = QuorumRequest{}
+func (x *MembershipRequest) Reset() {
+	*x = MembershipRequest{}
 	mi := &file_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *QuorumRequest) String() string {
+func (x *MembershipRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*QuorumRequest) ProtoMessage() {}
+func (*MembershipRequest) ProtoMessage() {}
 
-func (x *QuorumRequest) ProtoReflect() protoreflect.Message {
+func (x *MembershipRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -508,35 +508,35 @@ func (x *QuorumRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use QuorumRequest.ProtoReflect.Descriptor instead.
-func (*QuorumRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use MembershipRequest.ProtoReflect.Descriptor instead.
+func (*MembershipRequest) Descriptor() ([]byte, []int) {
 	return file_admin_proto_rawDescGZIP(), []int{6}
 }
 
-type QuorumMember struct {
+type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // of the journal
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // the journal's address
 	Voter         bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
 	Leader        bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *QuorumMember) Reset() {
-	*x = QuorumMember{}
+func (x *Member) Reset() {
+	*x = Member{}
 	mi := &file_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *QuorumMember) String() string {
+func (x *Member) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*QuorumMember) ProtoMessage() {}
+func (*Member) ProtoMessage() {}
 
-func (x *QuorumMember) ProtoReflect() protoreflect.Message {
+func (x *Member) ProtoReflect() protoreflect.Message {
 	mi := &file_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -548,62 +548,62 @@ func (x *QuorumMember) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use QuorumMember.ProtoReflect.Descriptor instead.
-func (*QuorumMember) Descriptor() ([]byte, []int) {
+// Deprecated: Use Member.ProtoReflect.Descriptor instead.
+func (*Member) Descriptor() ([]byte, []int) {
 	return file_admin_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *QuorumMember) GetId() string {
+func (x *Member) GetId() string {
 	if x != nil {
 		return x.Id
 	}
 	return ""
 }
 
-func (x *QuorumMember) GetAddress() string {
+func (x *Member) GetAddress() string {
 	if x != nil {
 		return x.Address
 	}
 	return ""
 }
 
-func (x *QuorumMember) GetVoter() bool {
+func (x *Member) GetVoter() bool {
 	if x != nil {
 		return x.Voter
 	}
 	return false
 }
 
-func (x *QuorumMember) GetLeader() bool {
+func (x *Member) GetLeader() bool {
 	if x != nil {
 		return x.Leader
 	}
 	return false
 }
 
-type QuorumResponse struct {
+type MembershipResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Members       []*QuorumMember        `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	Members       []*Member              `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *QuorumResponse) Reset() {
-	*x = QuorumResponse{}
+func (x *MembershipResponse) Reset() {
+	*x = MembershipResponse{}
 	mi := &file_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *QuorumResponse) String() string {
+func (x *MembershipResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*QuorumResponse) ProtoMessage() {}
+func (*MembershipResponse) ProtoMessage() {}
 
-func (x *QuorumResponse) ProtoReflect() protoreflect.Message {
+func (x *MembershipResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -615,58 +615,58 @@ func (x *QuorumResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use QuorumResponse.ProtoReflect.Descriptor instead.
-func (*QuorumResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use MembershipResponse.ProtoReflect.Descriptor instead.
+func (*MembershipResponse) Descriptor() ([]byte, []int) {
 	return file_admin_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *QuorumResponse) GetMembers() []*QuorumMember {
+func (x *MembershipResponse) GetMembers() []*Member {
 	if x != nil {
 		return x.Members
 	}
 	return nil
 }
 
-func (x *QuorumResponse) GetTerm() uint64 {
+func (x *MembershipResponse) GetTerm() uint64 {
 	if x != nil {
 		return x.Term
 	}
 	return 0
 }
 
-func (x *QuorumResponse) GetLeader() string {
+func (x *MembershipResponse) GetLeader() string {
 	if x != nil {
 		return x.Leader
 	}
 	return ""
 }
 
-type ChangeQuorumRequest struct {
+type ChangeMembershipRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Change:
 	//
-	//	*ChangeQuorumRequest_Add
-	//	*ChangeQuorumRequest_Remove
-	//	*ChangeQuorumRequest_Transfer
-	Change        isChangeQuorumRequest_Change `protobuf_oneof:"change"`
+	//	*ChangeMembershipRequest_Add
+	//	*ChangeMembershipRequest_Remove
+	//	*ChangeMembershipRequest_Transfer
+	Change        isChangeMembershipRequest_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ChangeQuorumRequest) Reset() {
-	*x = ChangeQuorumRequest{}
+func (x *ChangeMembershipRequest) Reset() {
+	*x = ChangeMembershipRequest{}
 	mi := &file_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ChangeQuorumRequest) String() string {
+func (x *ChangeMembershipRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ChangeQuorumRequest) ProtoMessage() {}
+func (*ChangeMembershipRequest) ProtoMessage() {}
 
-func (x *ChangeQuorumRequest) ProtoReflect() protoreflect.Message {
+func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -678,66 +678,66 @@ func (x *ChangeQuorumRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ChangeQuorumRequest.ProtoReflect.Descriptor instead.
-func (*ChangeQuorumRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
+func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
 	return file_admin_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *ChangeQuorumRequest) GetChange() isChangeQuorumRequest_Change {
+func (x *ChangeMembershipRequest) GetChange() isChangeMembershipRequest_Change {
 	if x != nil {
 		return x.Change
 	}
 	return nil
 }
 
-func (x *ChangeQuorumRequest) GetAdd() *QuorumMember {
+func (x *ChangeMembershipRequest) GetAdd() *Member {
 	if x != nil {
-		if x, ok := x.Change.(*ChangeQuorumRequest_Add); ok {
+		if x, ok := x.Change.(*ChangeMembershipRequest_Add); ok {
 			return x.Add
 		}
 	}
 	return nil
 }
 
-func (x *ChangeQuorumRequest) GetRemove() string {
+func (x *ChangeMembershipRequest) GetRemove() string {
 	if x != nil {
-		if x, ok := x.Change.(*ChangeQuorumRequest_Remove); ok {
+		if x, ok := x.Change.(*ChangeMembershipRequest_Remove); ok {
 			return x.Remove
 		}
 	}
 	return ""
 }
 
-func (x *ChangeQuorumRequest) GetTransfer() string {
+func (x *ChangeMembershipRequest) GetTransfer() string {
 	if x != nil {
-		if x, ok := x.Change.(*ChangeQuorumRequest_Transfer); ok {
+		if x, ok := x.Change.(*ChangeMembershipRequest_Transfer); ok {
 			return x.Transfer
 		}
 	}
 	return ""
 }
 
-type isChangeQuorumRequest_Change interface {
-	isChangeQuorumRequest_Change()
+type isChangeMembershipRequest_Change interface {
+	isChangeMembershipRequest_Change()
 }
 
-type ChangeQuorumRequest_Add struct {
-	Add *QuorumMember `protobuf:"bytes,1,opt,name=add,proto3,oneof"`
+type ChangeMembershipRequest_Add struct {
+	Add *Member `protobuf:"bytes,1,opt,name=add,proto3,oneof"`
 }
 
-type ChangeQuorumRequest_Remove struct {
-	Remove string `protobuf:"bytes,2,opt,name=remove,proto3,oneof"` // id
+type ChangeMembershipRequest_Remove struct {
+	Remove string `protobuf:"bytes,2,opt,name=remove,proto3,oneof"` // a member ID
 }
 
-type ChangeQuorumRequest_Transfer struct {
-	Transfer string `protobuf:"bytes,3,opt,name=transfer,proto3,oneof"` // id to make leader; empty id "" is refused, use "any"
+type ChangeMembershipRequest_Transfer struct {
+	Transfer string `protobuf:"bytes,3,opt,name=transfer,proto3,oneof"` // the ID of the next leader, or "any"
 }
 
-func (*ChangeQuorumRequest_Add) isChangeQuorumRequest_Change() {}
+func (*ChangeMembershipRequest_Add) isChangeMembershipRequest_Change() {}
 
-func (*ChangeQuorumRequest_Remove) isChangeQuorumRequest_Change() {}
+func (*ChangeMembershipRequest_Remove) isChangeMembershipRequest_Change() {}
 
-func (*ChangeQuorumRequest_Transfer) isChangeQuorumRequest_Change() {}
+func (*ChangeMembershipRequest_Transfer) isChangeMembershipRequest_Change() {}
 
 type CheckpointRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -821,7 +821,7 @@ func (x *CheckpointResponse) GetIndex() uint64 {
 
 type BackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Any           bool                   `protobuf:"varint,1,opt,name=any,proto3" json:"any,omitempty"` // also from a master that does not lead
+	Any           bool                   `protobuf:"varint,1,opt,name=any,proto3" json:"any,omitempty"` // accept a follower, whose state may be behind
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -865,8 +865,8 @@ func (x *BackupRequest) GetAny() bool {
 
 type BackupChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`                             // of the journal, that the backup stands for; in each chunk, like total_bytes
-	TotalBytes    int64                  `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"` // of the whole file
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`                             // the journal index of the snapshot; repeated in every chunk
+	TotalBytes    int64                  `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"` // the size of the whole backup; repeated in every chunk
 	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -972,19 +972,19 @@ const file_admin_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"5\n" +
 	"\x0fUpgradeResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\rR\x02to\"\x0f\n" +
-	"\rQuorumRequest\"f\n" +
-	"\fQuorumMember\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\rR\x02to\"\x13\n" +
+	"\x11MembershipRequest\"`\n" +
+	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05voter\x18\x03 \x01(\bR\x05voter\x12\x16\n" +
-	"\x06leader\x18\x04 \x01(\bR\x06leader\"p\n" +
-	"\x0eQuorumResponse\x122\n" +
-	"\amembers\x18\x01 \x03(\v2\x18.forebay.v1.QuorumMemberR\amembers\x12\x12\n" +
+	"\x06leader\x18\x04 \x01(\bR\x06leader\"n\n" +
+	"\x12MembershipResponse\x12,\n" +
+	"\amembers\x18\x01 \x03(\v2\x12.forebay.v1.MemberR\amembers\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x16\n" +
-	"\x06leader\x18\x03 \x01(\tR\x06leader\"\x85\x01\n" +
-	"\x13ChangeQuorumRequest\x12,\n" +
-	"\x03add\x18\x01 \x01(\v2\x18.forebay.v1.QuorumMemberH\x00R\x03add\x12\x18\n" +
+	"\x06leader\x18\x03 \x01(\tR\x06leader\"\x83\x01\n" +
+	"\x17ChangeMembershipRequest\x12&\n" +
+	"\x03add\x18\x01 \x01(\v2\x12.forebay.v1.MemberH\x00R\x03add\x12\x18\n" +
 	"\x06remove\x18\x02 \x01(\tH\x00R\x06remove\x12\x1c\n" +
 	"\btransfer\x18\x03 \x01(\tH\x00R\btransferB\b\n" +
 	"\x06change\"\x13\n" +
@@ -997,12 +997,13 @@ const file_admin_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
 	"totalBytes\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data2\xf7\x03\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data2\x8f\x04\n" +
 	"\x05Admin\x12?\n" +
 	"\x06Report\x12\x19.forebay.v1.ReportRequest\x1a\x1a.forebay.v1.ReportResponse\x12N\n" +
-	"\vCheckStores\x12\x1e.forebay.v1.CheckStoresRequest\x1a\x1f.forebay.v1.CheckStoresResponse\x12?\n" +
-	"\x06Quorum\x12\x19.forebay.v1.QuorumRequest\x1a\x1a.forebay.v1.QuorumResponse\x12K\n" +
-	"\fChangeQuorum\x12\x1f.forebay.v1.ChangeQuorumRequest\x1a\x1a.forebay.v1.QuorumResponse\x12K\n" +
+	"\vCheckStores\x12\x1e.forebay.v1.CheckStoresRequest\x1a\x1f.forebay.v1.CheckStoresResponse\x12K\n" +
+	"\n" +
+	"Membership\x12\x1d.forebay.v1.MembershipRequest\x1a\x1e.forebay.v1.MembershipResponse\x12W\n" +
+	"\x10ChangeMembership\x12#.forebay.v1.ChangeMembershipRequest\x1a\x1e.forebay.v1.MembershipResponse\x12K\n" +
 	"\n" +
 	"Checkpoint\x12\x1d.forebay.v1.CheckpointRequest\x1a\x1e.forebay.v1.CheckpointResponse\x12>\n" +
 	"\x06Backup\x12\x19.forebay.v1.BackupRequest\x1a\x17.forebay.v1.BackupChunk0\x01\x12B\n" +
@@ -1022,43 +1023,43 @@ func file_admin_proto_rawDescGZIP() []byte {
 
 var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_admin_proto_goTypes = []any{
-	(*ReportRequest)(nil),       // 0: forebay.v1.ReportRequest
-	(*ReportResponse)(nil),      // 1: forebay.v1.ReportResponse
-	(*CheckStoresRequest)(nil),  // 2: forebay.v1.CheckStoresRequest
-	(*CheckStoresResponse)(nil), // 3: forebay.v1.CheckStoresResponse
-	(*UpgradeRequest)(nil),      // 4: forebay.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),     // 5: forebay.v1.UpgradeResponse
-	(*QuorumRequest)(nil),       // 6: forebay.v1.QuorumRequest
-	(*QuorumMember)(nil),        // 7: forebay.v1.QuorumMember
-	(*QuorumResponse)(nil),      // 8: forebay.v1.QuorumResponse
-	(*ChangeQuorumRequest)(nil), // 9: forebay.v1.ChangeQuorumRequest
-	(*CheckpointRequest)(nil),   // 10: forebay.v1.CheckpointRequest
-	(*CheckpointResponse)(nil),  // 11: forebay.v1.CheckpointResponse
-	(*BackupRequest)(nil),       // 12: forebay.v1.BackupRequest
-	(*BackupChunk)(nil),         // 13: forebay.v1.BackupChunk
-	nil,                         // 14: forebay.v1.UpgradeRequest.LatestVersionsEntry
-	(*WorkerInfo)(nil),          // 15: forebay.v1.WorkerInfo
-	(*Mount)(nil),               // 16: forebay.v1.Mount
-	(*Cluster)(nil),             // 17: forebay.v1.Cluster
+	(*ReportRequest)(nil),           // 0: forebay.v1.ReportRequest
+	(*ReportResponse)(nil),          // 1: forebay.v1.ReportResponse
+	(*CheckStoresRequest)(nil),      // 2: forebay.v1.CheckStoresRequest
+	(*CheckStoresResponse)(nil),     // 3: forebay.v1.CheckStoresResponse
+	(*UpgradeRequest)(nil),          // 4: forebay.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),         // 5: forebay.v1.UpgradeResponse
+	(*MembershipRequest)(nil),       // 6: forebay.v1.MembershipRequest
+	(*Member)(nil),                  // 7: forebay.v1.Member
+	(*MembershipResponse)(nil),      // 8: forebay.v1.MembershipResponse
+	(*ChangeMembershipRequest)(nil), // 9: forebay.v1.ChangeMembershipRequest
+	(*CheckpointRequest)(nil),       // 10: forebay.v1.CheckpointRequest
+	(*CheckpointResponse)(nil),      // 11: forebay.v1.CheckpointResponse
+	(*BackupRequest)(nil),           // 12: forebay.v1.BackupRequest
+	(*BackupChunk)(nil),             // 13: forebay.v1.BackupChunk
+	nil,                             // 14: forebay.v1.UpgradeRequest.LatestVersionsEntry
+	(*WorkerInfo)(nil),              // 15: forebay.v1.WorkerInfo
+	(*Mount)(nil),                   // 16: forebay.v1.Mount
+	(*Cluster)(nil),                 // 17: forebay.v1.Cluster
 }
 var file_admin_proto_depIdxs = []int32{
 	15, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
 	16, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
 	17, // 2: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
 	14, // 3: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
-	7,  // 4: forebay.v1.QuorumResponse.members:type_name -> forebay.v1.QuorumMember
-	7,  // 5: forebay.v1.ChangeQuorumRequest.add:type_name -> forebay.v1.QuorumMember
+	7,  // 4: forebay.v1.MembershipResponse.members:type_name -> forebay.v1.Member
+	7,  // 5: forebay.v1.ChangeMembershipRequest.add:type_name -> forebay.v1.Member
 	0,  // 6: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
 	2,  // 7: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
-	6,  // 8: forebay.v1.Admin.Quorum:input_type -> forebay.v1.QuorumRequest
-	9,  // 9: forebay.v1.Admin.ChangeQuorum:input_type -> forebay.v1.ChangeQuorumRequest
+	6,  // 8: forebay.v1.Admin.Membership:input_type -> forebay.v1.MembershipRequest
+	9,  // 9: forebay.v1.Admin.ChangeMembership:input_type -> forebay.v1.ChangeMembershipRequest
 	10, // 10: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
 	12, // 11: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
 	4,  // 12: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
 	1,  // 13: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
 	3,  // 14: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
-	8,  // 15: forebay.v1.Admin.Quorum:output_type -> forebay.v1.QuorumResponse
-	8,  // 16: forebay.v1.Admin.ChangeQuorum:output_type -> forebay.v1.QuorumResponse
+	8,  // 15: forebay.v1.Admin.Membership:output_type -> forebay.v1.MembershipResponse
+	8,  // 16: forebay.v1.Admin.ChangeMembership:output_type -> forebay.v1.MembershipResponse
 	11, // 17: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
 	13, // 18: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
 	5,  // 19: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
@@ -1076,9 +1077,9 @@ func file_admin_proto_init() {
 	}
 	file_common_proto_init()
 	file_admin_proto_msgTypes[9].OneofWrappers = []any{
-		(*ChangeQuorumRequest_Add)(nil),
-		(*ChangeQuorumRequest_Remove)(nil),
-		(*ChangeQuorumRequest_Transfer)(nil),
+		(*ChangeMembershipRequest_Add)(nil),
+		(*ChangeMembershipRequest_Remove)(nil),
+		(*ChangeMembershipRequest_Transfer)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -19,31 +19,31 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_Report_FullMethodName       = "/forebay.v1.Admin/Report"
-	Admin_CheckStores_FullMethodName  = "/forebay.v1.Admin/CheckStores"
-	Admin_Quorum_FullMethodName       = "/forebay.v1.Admin/Quorum"
-	Admin_ChangeQuorum_FullMethodName = "/forebay.v1.Admin/ChangeQuorum"
-	Admin_Checkpoint_FullMethodName   = "/forebay.v1.Admin/Checkpoint"
-	Admin_Backup_FullMethodName       = "/forebay.v1.Admin/Backup"
-	Admin_Upgrade_FullMethodName      = "/forebay.v1.Admin/Upgrade"
+	Admin_Report_FullMethodName           = "/forebay.v1.Admin/Report"
+	Admin_CheckStores_FullMethodName      = "/forebay.v1.Admin/CheckStores"
+	Admin_Membership_FullMethodName       = "/forebay.v1.Admin/Membership"
+	Admin_ChangeMembership_FullMethodName = "/forebay.v1.Admin/ChangeMembership"
+	Admin_Checkpoint_FullMethodName       = "/forebay.v1.Admin/Checkpoint"
+	Admin_Backup_FullMethodName           = "/forebay.v1.Admin/Backup"
+	Admin_Upgrade_FullMethodName          = "/forebay.v1.Admin/Upgrade"
 )
 
 // AdminClient is the client API for Admin service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Admin is what operators ask of a master.
+// Admin is the master's service for operators.
 type AdminClient interface {
 	Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*ReportResponse, error)
-	// CheckStores probes every under store and looks for lost files. Only the leader answers.
+	// CheckStores probes every under store and searches for lost files. It needs the leader.
 	CheckStores(ctx context.Context, in *CheckStoresRequest, opts ...grpc.CallOption) (*CheckStoresResponse, error)
-	Quorum(ctx context.Context, in *QuorumRequest, opts ...grpc.CallOption) (*QuorumResponse, error)
-	ChangeQuorum(ctx context.Context, in *ChangeQuorumRequest, opts ...grpc.CallOption) (*QuorumResponse, error)
+	Membership(ctx context.Context, in *MembershipRequest, opts ...grpc.CallOption) (*MembershipResponse, error)
+	ChangeMembership(ctx context.Context, in *ChangeMembershipRequest, opts ...grpc.CallOption) (*MembershipResponse, error)
 	Checkpoint(ctx context.Context, in *CheckpointRequest, opts ...grpc.CallOption) (*CheckpointResponse, error)
-	// Backup sends the masters' state as a file that a new cluster can be founded from. The leader alone answers, unless any is set:
-	// another master may be behind.
+	// Backup streams a snapshot from which a new cluster can be restored. It needs the leader unless
+	// BackupRequest.any is set.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupChunk], error)
-	// Upgrade raises the cluster version to the latest of the leader's build, if that is the latest of every member.
+	// Upgrade raises the cluster version to the latest that every member supports.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
 }
 
@@ -75,20 +75,20 @@ func (c *adminClient) CheckStores(ctx context.Context, in *CheckStoresRequest, o
 	return out, nil
 }
 
-func (c *adminClient) Quorum(ctx context.Context, in *QuorumRequest, opts ...grpc.CallOption) (*QuorumResponse, error) {
+func (c *adminClient) Membership(ctx context.Context, in *MembershipRequest, opts ...grpc.CallOption) (*MembershipResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(QuorumResponse)
-	err := c.cc.Invoke(ctx, Admin_Quorum_FullMethodName, in, out, cOpts...)
+	out := new(MembershipResponse)
+	err := c.cc.Invoke(ctx, Admin_Membership_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *adminClient) ChangeQuorum(ctx context.Context, in *ChangeQuorumRequest, opts ...grpc.CallOption) (*QuorumResponse, error) {
+func (c *adminClient) ChangeMembership(ctx context.Context, in *ChangeMembershipRequest, opts ...grpc.CallOption) (*MembershipResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(QuorumResponse)
-	err := c.cc.Invoke(ctx, Admin_ChangeQuorum_FullMethodName, in, out, cOpts...)
+	out := new(MembershipResponse)
+	err := c.cc.Invoke(ctx, Admin_ChangeMembership_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -138,18 +138,18 @@ func (c *adminClient) Upgrade(ctx context.Context, in *UpgradeRequest, opts ...g
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
 //
-// Admin is what operators ask of a master.
+// Admin is the master's service for operators.
 type AdminServer interface {
 	Report(context.Context, *ReportRequest) (*ReportResponse, error)
-	// CheckStores probes every under store and looks for lost files. Only the leader answers.
+	// CheckStores probes every under store and searches for lost files. It needs the leader.
 	CheckStores(context.Context, *CheckStoresRequest) (*CheckStoresResponse, error)
-	Quorum(context.Context, *QuorumRequest) (*QuorumResponse, error)
-	ChangeQuorum(context.Context, *ChangeQuorumRequest) (*QuorumResponse, error)
+	Membership(context.Context, *MembershipRequest) (*MembershipResponse, error)
+	ChangeMembership(context.Context, *ChangeMembershipRequest) (*MembershipResponse, error)
 	Checkpoint(context.Context, *CheckpointRequest) (*CheckpointResponse, error)
-	// Backup sends the masters' state as a file that a new cluster can be founded from. The leader alone answers, unless any is set:
-	// another master may be behind.
+	// Backup streams a snapshot from which a new cluster can be restored. It needs the leader unless
+	// BackupRequest.any is set.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupChunk]) error
-	// Upgrade raises the cluster version to the latest of the leader's build, if that is the latest of every member.
+	// Upgrade raises the cluster version to the latest that every member supports.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
@@ -167,11 +167,11 @@ func (UnimplementedAdminServer) Report(context.Context, *ReportRequest) (*Report
 func (UnimplementedAdminServer) CheckStores(context.Context, *CheckStoresRequest) (*CheckStoresResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckStores not implemented")
 }
-func (UnimplementedAdminServer) Quorum(context.Context, *QuorumRequest) (*QuorumResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Quorum not implemented")
+func (UnimplementedAdminServer) Membership(context.Context, *MembershipRequest) (*MembershipResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Membership not implemented")
 }
-func (UnimplementedAdminServer) ChangeQuorum(context.Context, *ChangeQuorumRequest) (*QuorumResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ChangeQuorum not implemented")
+func (UnimplementedAdminServer) ChangeMembership(context.Context, *ChangeMembershipRequest) (*MembershipResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeMembership not implemented")
 }
 func (UnimplementedAdminServer) Checkpoint(context.Context, *CheckpointRequest) (*CheckpointResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Checkpoint not implemented")
@@ -239,38 +239,38 @@ func _Admin_CheckStores_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Admin_Quorum_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(QuorumRequest)
+func _Admin_Membership_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MembershipRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(AdminServer).Quorum(ctx, in)
+		return srv.(AdminServer).Membership(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Admin_Quorum_FullMethodName,
+		FullMethod: Admin_Membership_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServer).Quorum(ctx, req.(*QuorumRequest))
+		return srv.(AdminServer).Membership(ctx, req.(*MembershipRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Admin_ChangeQuorum_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ChangeQuorumRequest)
+func _Admin_ChangeMembership_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeMembershipRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(AdminServer).ChangeQuorum(ctx, in)
+		return srv.(AdminServer).ChangeMembership(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Admin_ChangeQuorum_FullMethodName,
+		FullMethod: Admin_ChangeMembership_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServer).ChangeQuorum(ctx, req.(*ChangeQuorumRequest))
+		return srv.(AdminServer).ChangeMembership(ctx, req.(*ChangeMembershipRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -338,12 +338,12 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Admin_CheckStores_Handler,
 		},
 		{
-			MethodName: "Quorum",
-			Handler:    _Admin_Quorum_Handler,
+			MethodName: "Membership",
+			Handler:    _Admin_Membership_Handler,
 		},
 		{
-			MethodName: "ChangeQuorum",
-			Handler:    _Admin_ChangeQuorum_Handler,
+			MethodName: "ChangeMembership",
+			Handler:    _Admin_ChangeMembership_Handler,
 		},
 		{
 			MethodName: "Checkpoint",

@@ -456,7 +456,7 @@ func (m *UpgradeResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *QuorumRequest) MarshalVT() (dAtA []byte, err error) {
+func (m *MembershipRequest) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -469,12 +469,12 @@ func (m *QuorumRequest) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *QuorumRequest) MarshalToVT(dAtA []byte) (int, error) {
+func (m *MembershipRequest) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *QuorumRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *MembershipRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -489,7 +489,7 @@ func (m *QuorumRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *QuorumMember) MarshalVT() (dAtA []byte, err error) {
+func (m *Member) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -502,12 +502,12 @@ func (m *QuorumMember) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *QuorumMember) MarshalToVT(dAtA []byte) (int, error) {
+func (m *Member) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *QuorumMember) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *Member) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -556,7 +556,7 @@ func (m *QuorumMember) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *QuorumResponse) MarshalVT() (dAtA []byte, err error) {
+func (m *MembershipResponse) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -569,12 +569,12 @@ func (m *QuorumResponse) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *QuorumResponse) MarshalToVT(dAtA []byte) (int, error) {
+func (m *MembershipResponse) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *QuorumResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *MembershipResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -613,7 +613,7 @@ func (m *QuorumResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *ChangeQuorumRequest) MarshalVT() (dAtA []byte, err error) {
+func (m *ChangeMembershipRequest) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -626,12 +626,12 @@ func (m *ChangeQuorumRequest) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *ChangeQuorumRequest) MarshalToVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *ChangeQuorumRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -655,12 +655,12 @@ func (m *ChangeQuorumRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *ChangeQuorumRequest_Add) MarshalToVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest_Add) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *ChangeQuorumRequest_Add) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest_Add) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	i := len(dAtA)
 	if m.Add != nil {
 		size, err := m.Add.MarshalToSizedBufferVT(dAtA[:i])
@@ -678,12 +678,12 @@ func (m *ChangeQuorumRequest_Add) MarshalToSizedBufferVT(dAtA []byte) (int, erro
 	}
 	return len(dAtA) - i, nil
 }
-func (m *ChangeQuorumRequest_Remove) MarshalToVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest_Remove) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *ChangeQuorumRequest_Remove) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest_Remove) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	i := len(dAtA)
 	i -= len(m.Remove)
 	copy(dAtA[i:], m.Remove)
@@ -692,12 +692,12 @@ func (m *ChangeQuorumRequest_Remove) MarshalToSizedBufferVT(dAtA []byte) (int, e
 	dAtA[i] = 0x12
 	return len(dAtA) - i, nil
 }
-func (m *ChangeQuorumRequest_Transfer) MarshalToVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest_Transfer) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *ChangeQuorumRequest_Transfer) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *ChangeMembershipRequest_Transfer) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	i := len(dAtA)
 	i -= len(m.Transfer)
 	copy(dAtA[i:], m.Transfer)
@@ -1045,7 +1045,7 @@ func (m *UpgradeResponse) SizeVT() (n int) {
 	return n
 }
 
-func (m *QuorumRequest) SizeVT() (n int) {
+func (m *MembershipRequest) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1055,7 +1055,7 @@ func (m *QuorumRequest) SizeVT() (n int) {
 	return n
 }
 
-func (m *QuorumMember) SizeVT() (n int) {
+func (m *Member) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1079,7 +1079,7 @@ func (m *QuorumMember) SizeVT() (n int) {
 	return n
 }
 
-func (m *QuorumResponse) SizeVT() (n int) {
+func (m *MembershipResponse) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1102,7 +1102,7 @@ func (m *QuorumResponse) SizeVT() (n int) {
 	return n
 }
 
-func (m *ChangeQuorumRequest) SizeVT() (n int) {
+func (m *ChangeMembershipRequest) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1115,7 +1115,7 @@ func (m *ChangeQuorumRequest) SizeVT() (n int) {
 	return n
 }
 
-func (m *ChangeQuorumRequest_Add) SizeVT() (n int) {
+func (m *ChangeMembershipRequest_Add) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1129,7 +1129,7 @@ func (m *ChangeQuorumRequest_Add) SizeVT() (n int) {
 	}
 	return n
 }
-func (m *ChangeQuorumRequest_Remove) SizeVT() (n int) {
+func (m *ChangeMembershipRequest_Remove) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1139,7 +1139,7 @@ func (m *ChangeQuorumRequest_Remove) SizeVT() (n int) {
 	n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	return n
 }
-func (m *ChangeQuorumRequest_Transfer) SizeVT() (n int) {
+func (m *ChangeMembershipRequest_Transfer) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -2364,7 +2364,7 @@ func (m *UpgradeResponse) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *QuorumRequest) UnmarshalVT(dAtA []byte) error {
+func (m *MembershipRequest) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -2387,10 +2387,10 @@ func (m *QuorumRequest) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: QuorumRequest: wiretype end group for non-group")
+			return fmt.Errorf("proto: MembershipRequest: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: QuorumRequest: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: MembershipRequest: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		default:
@@ -2415,7 +2415,7 @@ func (m *QuorumRequest) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *QuorumMember) UnmarshalVT(dAtA []byte) error {
+func (m *Member) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -2438,10 +2438,10 @@ func (m *QuorumMember) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: QuorumMember: wiretype end group for non-group")
+			return fmt.Errorf("proto: Member: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: QuorumMember: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: Member: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -2576,7 +2576,7 @@ func (m *QuorumMember) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *QuorumResponse) UnmarshalVT(dAtA []byte) error {
+func (m *MembershipResponse) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -2599,10 +2599,10 @@ func (m *QuorumResponse) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: QuorumResponse: wiretype end group for non-group")
+			return fmt.Errorf("proto: MembershipResponse: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: QuorumResponse: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: MembershipResponse: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -2634,7 +2634,7 @@ func (m *QuorumResponse) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Members = append(m.Members, &QuorumMember{})
+			m.Members = append(m.Members, &Member{})
 			if err := m.Members[len(m.Members)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -2715,7 +2715,7 @@ func (m *QuorumResponse) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *ChangeQuorumRequest) UnmarshalVT(dAtA []byte) error {
+func (m *ChangeMembershipRequest) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -2738,10 +2738,10 @@ func (m *ChangeQuorumRequest) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: ChangeQuorumRequest: wiretype end group for non-group")
+			return fmt.Errorf("proto: ChangeMembershipRequest: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: ChangeQuorumRequest: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: ChangeMembershipRequest: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -2773,16 +2773,16 @@ func (m *ChangeQuorumRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			if oneof, ok := m.Change.(*ChangeQuorumRequest_Add); ok {
+			if oneof, ok := m.Change.(*ChangeMembershipRequest_Add); ok {
 				if err := oneof.Add.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 					return err
 				}
 			} else {
-				v := &QuorumMember{}
+				v := &Member{}
 				if err := v.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 					return err
 				}
-				m.Change = &ChangeQuorumRequest_Add{Add: v}
+				m.Change = &ChangeMembershipRequest_Add{Add: v}
 			}
 			iNdEx = postIndex
 		case 2:
@@ -2818,7 +2818,7 @@ func (m *ChangeQuorumRequest) UnmarshalVT(dAtA []byte) error {
 			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
 				return fmt.Errorf("proto: a string is not valid UTF-8")
 			}
-			m.Change = &ChangeQuorumRequest_Remove{Remove: string(dAtA[iNdEx:postIndex])}
+			m.Change = &ChangeMembershipRequest_Remove{Remove: string(dAtA[iNdEx:postIndex])}
 			iNdEx = postIndex
 		case 3:
 			if wireType != 2 {
@@ -2853,7 +2853,7 @@ func (m *ChangeQuorumRequest) UnmarshalVT(dAtA []byte) error {
 			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
 				return fmt.Errorf("proto: a string is not valid UTF-8")
 			}
-			m.Change = &ChangeQuorumRequest_Transfer{Transfer: string(dAtA[iNdEx:postIndex])}
+			m.Change = &ChangeMembershipRequest_Transfer{Transfer: string(dAtA[iNdEx:postIndex])}
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

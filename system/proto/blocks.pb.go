@@ -25,26 +25,26 @@ type WorkerCommand_Action int32
 
 const (
 	WorkerCommand_NONE           WorkerCommand_Action = 0
-	WorkerCommand_FREE           WorkerCommand_Action = 1 // drop every page of this file version (0: all versions)
-	WorkerCommand_PERSIST        WorkerCommand_Action = 2 // write it to the under store and report
+	WorkerCommand_FREE           WorkerCommand_Action = 1 // drop the file version, or all versions if version is 0
+	WorkerCommand_PERSIST        WorkerCommand_Action = 2 // write the file to the under store and report the result
 	WorkerCommand_PIN            WorkerCommand_Action = 3
 	WorkerCommand_UNPIN          WorkerCommand_Action = 4
-	WorkerCommand_SET_PERSISTED  WorkerCommand_Action = 5  // the under store has it now: may be evicted
-	WorkerCommand_DROP           WorkerCommand_Action = 6  // drop some blocks, if the under store has the file
-	WorkerCommand_REFRESH_MOUNTS WorkerCommand_Action = 10 // a mount's settings changed: fetch the mount table now
+	WorkerCommand_SET_PERSISTED  WorkerCommand_Action = 5 // the file version may be evicted from now on
+	WorkerCommand_DROP           WorkerCommand_Action = 6 // drop some blocks, provided that the file is persisted
+	WorkerCommand_REFRESH_MOUNTS WorkerCommand_Action = 7 // fetch the mount table, which has changed
 )
 
 // Enum value maps for WorkerCommand_Action.
 var (
 	WorkerCommand_Action_name = map[int32]string{
-		0:  "NONE",
-		1:  "FREE",
-		2:  "PERSIST",
-		3:  "PIN",
-		4:  "UNPIN",
-		5:  "SET_PERSISTED",
-		6:  "DROP",
-		10: "REFRESH_MOUNTS",
+		0: "NONE",
+		1: "FREE",
+		2: "PERSIST",
+		3: "PIN",
+		4: "UNPIN",
+		5: "SET_PERSISTED",
+		6: "DROP",
+		7: "REFRESH_MOUNTS",
 	}
 	WorkerCommand_Action_value = map[string]int32{
 		"NONE":           0,
@@ -54,7 +54,7 @@ var (
 		"UNPIN":          4,
 		"SET_PERSISTED":  5,
 		"DROP":           6,
-		"REFRESH_MOUNTS": 10,
+		"REFRESH_MOUNTS": 7,
 	}
 )
 
@@ -149,8 +149,8 @@ func (x *HistoryPosition) GetSequence() uint64 {
 type IdentifyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        *WorkerInfo            `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
-	Cluster       *Cluster               `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // recorded in the worker's directory; absent before its first registration
-	Seen          *HistoryPosition       `protobuf:"bytes,3,opt,name=seen,proto3" json:"seen,omitempty"`       // the latest position that a leader of that cluster has reported to the worker
+	Cluster       *Cluster               `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // from the worker's directory; absent before its first registration
+	Seen          *HistoryPosition       `protobuf:"bytes,3,opt,name=seen,proto3" json:"seen,omitempty"`       // the latest position that a leader has reported to the worker
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -209,7 +209,7 @@ func (x *IdentifyRequest) GetSeen() *HistoryPosition {
 type IdentifyResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Refusal  *Error                 `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`    // why the worker may not register; the fields from 3 on are unset then
-	Diverged bool                   `protobuf:"varint,2,opt,name=diverged,proto3" json:"diverged,omitempty"` // with a refusal: the masters' history does not contain what the worker has seen
+	Diverged bool                   `protobuf:"varint,2,opt,name=diverged,proto3" json:"diverged,omitempty"` // with a refusal: the masters' history lacks the position that the worker saw
 	Cluster  *Cluster               `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// This generation allocates inode IDs from first_inode on, and versions above base_version.
 	FirstInode    uint64           `protobuf:"varint,4,opt,name=first_inode,json=firstInode,proto3" json:"first_inode,omitempty"`
@@ -291,31 +291,32 @@ func (x *IdentifyResponse) GetPosition() *HistoryPosition {
 	return nil
 }
 
-type HeldFile struct {
+// CachedFile lists the blocks of one file version on a worker.
+type CachedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`    // complete block indexes
-	Unpersisted   bool                   `protobuf:"varint,4,opt,name=unpersisted,proto3" json:"unpersisted,omitempty"` // the under store does not have it
-	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`           // the worker keeps it from eviction because of a pin
+	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`    // indexes of complete blocks
+	Unpersisted   bool                   `protobuf:"varint,4,opt,name=unpersisted,proto3" json:"unpersisted,omitempty"` // not evictable because the under store does not have it
+	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`           // not evictable because of a pin
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *HeldFile) Reset() {
-	*x = HeldFile{}
+func (x *CachedFile) Reset() {
+	*x = CachedFile{}
 	mi := &file_blocks_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *HeldFile) String() string {
+func (x *CachedFile) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*HeldFile) ProtoMessage() {}
+func (*CachedFile) ProtoMessage() {}
 
-func (x *HeldFile) ProtoReflect() protoreflect.Message {
+func (x *CachedFile) ProtoReflect() protoreflect.Message {
 	mi := &file_blocks_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -327,40 +328,40 @@ func (x *HeldFile) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use HeldFile.ProtoReflect.Descriptor instead.
-func (*HeldFile) Descriptor() ([]byte, []int) {
+// Deprecated: Use CachedFile.ProtoReflect.Descriptor instead.
+func (*CachedFile) Descriptor() ([]byte, []int) {
 	return file_blocks_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *HeldFile) GetInode() uint64 {
+func (x *CachedFile) GetInode() uint64 {
 	if x != nil {
 		return x.Inode
 	}
 	return 0
 }
 
-func (x *HeldFile) GetVersion() uint32 {
+func (x *CachedFile) GetVersion() uint32 {
 	if x != nil {
 		return x.Version
 	}
 	return 0
 }
 
-func (x *HeldFile) GetBlocks() []uint32 {
+func (x *CachedFile) GetBlocks() []uint32 {
 	if x != nil {
 		return x.Blocks
 	}
 	return nil
 }
 
-func (x *HeldFile) GetUnpersisted() bool {
+func (x *CachedFile) GetUnpersisted() bool {
 	if x != nil {
 		return x.Unpersisted
 	}
 	return false
 }
 
-func (x *HeldFile) GetPinned() bool {
+func (x *CachedFile) GetPinned() bool {
 	if x != nil {
 		return x.Pinned
 	}
@@ -369,8 +370,8 @@ func (x *HeldFile) GetPinned() bool {
 
 type RegisterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Worker        *WorkerInfo            `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"` // in the first message
-	Files         []*HeldFile            `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`   // at most 10,000 blocks
+	Worker        *WorkerInfo            `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"` // only in the first message
+	Files         []*CachedFile          `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`   // at most 10,000 blocks
 	Last          bool                   `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -413,7 +414,7 @@ func (x *RegisterRequest) GetWorker() *WorkerInfo {
 	return nil
 }
 
-func (x *RegisterRequest) GetFiles() []*HeldFile {
+func (x *RegisterRequest) GetFiles() []*CachedFile {
 	if x != nil {
 		return x.Files
 	}
@@ -428,12 +429,12 @@ func (x *RegisterRequest) GetLast() bool {
 }
 
 type RegisterResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lease         uint64                 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"` // give it in heartbeats; a heartbeat with an unknown lease is told to register
-	Commands      []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
-	Leaving       bool                   `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"` // as in HeartbeatResponse
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Lease           uint64                 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"` // identifies this registration in heartbeats
+	Commands        []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	Decommissioning bool                   `protobuf:"varint,3,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"` // as in HeartbeatResponse
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RegisterResponse) Reset() {
@@ -480,9 +481,9 @@ func (x *RegisterResponse) GetCommands() []*WorkerCommand {
 	return nil
 }
 
-func (x *RegisterResponse) GetLeaving() bool {
+func (x *RegisterResponse) GetDecommissioning() bool {
 	if x != nil {
-		return x.Leaving
+		return x.Decommissioning
 	}
 	return false
 }
@@ -492,16 +493,16 @@ type HeartbeatRequest struct {
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
 	Lease         uint64                 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
 	Tiers         []*TierInfo            `protobuf:"bytes,3,rep,name=tiers,proto3" json:"tiers,omitempty"`
-	Added         []*HeldFile            `protobuf:"bytes,4,rep,name=added,proto3" json:"added,omitempty"`
-	Removed       []*HeldFile            `protobuf:"bytes,5,rep,name=removed,proto3" json:"removed,omitempty"`
+	Added         []*CachedFile          `protobuf:"bytes,4,rep,name=added,proto3" json:"added,omitempty"`
+	Removed       []*CachedFile          `protobuf:"bytes,5,rep,name=removed,proto3" json:"removed,omitempty"`
 	Persisted     []*PersistResult       `protobuf:"bytes,6,rep,name=persisted,proto3" json:"persisted,omitempty"`
-	Heard         uint64                 `protobuf:"varint,7,opt,name=heard,proto3" json:"heard,omitempty"`                                           // of the last answer in this lease whose commands were taken
-	Heat          []*FileHeat            `protobuf:"bytes,8,rep,name=heat,proto3" json:"heat,omitempty"`                                              // the files that were read most since the last heartbeat
-	Closed        bool                   `protobuf:"varint,9,opt,name=closed,proto3" json:"closed,omitempty"`                                         // it takes no writes, and has told of every block of those that it took
-	Accessed      []*FileAccess          `protobuf:"bytes,10,rep,name=accessed,proto3" json:"accessed,omitempty"`                                     // the oldest first; what is not taken comes again
-	KnowsAccess   bool                   `protobuf:"varint,12,opt,name=knows_access,json=knowsAccess,proto3" json:"knows_access,omitempty"`           // it tells of files that are read; of others nobody knows what is read from them
-	AccessesLost  []uint64               `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"` // mounts with files that were read, and of which there was no room to tell; 0: of no mount
-	Started       int64                  `protobuf:"varint,13,opt,name=started,proto3" json:"started,omitempty"`                                      // as in WorkerInfo; it distinguishes two processes that have the same worker ID
+	AckedSequence uint64                 `protobuf:"varint,7,opt,name=acked_sequence,json=ackedSequence,proto3" json:"acked_sequence,omitempty"` // of the last response whose commands the worker accepted
+	HotFiles      []*FileReads           `protobuf:"bytes,8,rep,name=hot_files,json=hotFiles,proto3" json:"hot_files,omitempty"`                 // the files read most often since the last heartbeat
+	WritesStopped bool                   `protobuf:"varint,9,opt,name=writes_stopped,json=writesStopped,proto3" json:"writes_stopped,omitempty"` // the worker accepts no writes and has reported all its blocks
+	Accessed      []*FileAccess          `protobuf:"bytes,10,rep,name=accessed,proto3" json:"accessed,omitempty"`                                // oldest first; the worker resends those not accepted
+	// Under-store mounts for which the worker had to drop access reports; 0 means all files.
+	AccessesLost  []uint64 `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"`
+	Started       int64    `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"` // as in WorkerInfo; distinguishes two processes with the same worker ID
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,14 +558,14 @@ func (x *HeartbeatRequest) GetTiers() []*TierInfo {
 	return nil
 }
 
-func (x *HeartbeatRequest) GetAdded() []*HeldFile {
+func (x *HeartbeatRequest) GetAdded() []*CachedFile {
 	if x != nil {
 		return x.Added
 	}
 	return nil
 }
 
-func (x *HeartbeatRequest) GetRemoved() []*HeldFile {
+func (x *HeartbeatRequest) GetRemoved() []*CachedFile {
 	if x != nil {
 		return x.Removed
 	}
@@ -578,23 +579,23 @@ func (x *HeartbeatRequest) GetPersisted() []*PersistResult {
 	return nil
 }
 
-func (x *HeartbeatRequest) GetHeard() uint64 {
+func (x *HeartbeatRequest) GetAckedSequence() uint64 {
 	if x != nil {
-		return x.Heard
+		return x.AckedSequence
 	}
 	return 0
 }
 
-func (x *HeartbeatRequest) GetHeat() []*FileHeat {
+func (x *HeartbeatRequest) GetHotFiles() []*FileReads {
 	if x != nil {
-		return x.Heat
+		return x.HotFiles
 	}
 	return nil
 }
 
-func (x *HeartbeatRequest) GetClosed() bool {
+func (x *HeartbeatRequest) GetWritesStopped() bool {
 	if x != nil {
-		return x.Closed
+		return x.WritesStopped
 	}
 	return false
 }
@@ -604,13 +605,6 @@ func (x *HeartbeatRequest) GetAccessed() []*FileAccess {
 		return x.Accessed
 	}
 	return nil
-}
-
-func (x *HeartbeatRequest) GetKnowsAccess() bool {
-	if x != nil {
-		return x.KnowsAccess
-	}
-	return false
 }
 
 func (x *HeartbeatRequest) GetAccessesLost() []uint64 {
@@ -627,31 +621,31 @@ func (x *HeartbeatRequest) GetStarted() int64 {
 	return 0
 }
 
-// FileHeat is how often a file was read.
-type FileHeat struct {
+// FileReads counts the reads of a file.
+type FileReads struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	MountId       uint64                 `protobuf:"varint,2,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath       string                 `protobuf:"bytes,3,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Reads         int64                  `protobuf:"varint,4,opt,name=reads,proto3" json:"reads,omitempty"` // at least
+	Reads         int64                  `protobuf:"varint,4,opt,name=reads,proto3" json:"reads,omitempty"` // a lower bound
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FileHeat) Reset() {
-	*x = FileHeat{}
+func (x *FileReads) Reset() {
+	*x = FileReads{}
 	mi := &file_blocks_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FileHeat) String() string {
+func (x *FileReads) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FileHeat) ProtoMessage() {}
+func (*FileReads) ProtoMessage() {}
 
-func (x *FileHeat) ProtoReflect() protoreflect.Message {
+func (x *FileReads) ProtoReflect() protoreflect.Message {
 	mi := &file_blocks_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -663,33 +657,33 @@ func (x *FileHeat) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FileHeat.ProtoReflect.Descriptor instead.
-func (*FileHeat) Descriptor() ([]byte, []int) {
+// Deprecated: Use FileReads.ProtoReflect.Descriptor instead.
+func (*FileReads) Descriptor() ([]byte, []int) {
 	return file_blocks_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *FileHeat) GetInode() uint64 {
+func (x *FileReads) GetInode() uint64 {
 	if x != nil {
 		return x.Inode
 	}
 	return 0
 }
 
-func (x *FileHeat) GetMountId() uint64 {
+func (x *FileReads) GetMountId() uint64 {
 	if x != nil {
 		return x.MountId
 	}
 	return 0
 }
 
-func (x *FileHeat) GetUfsPath() string {
+func (x *FileReads) GetUfsPath() string {
 	if x != nil {
 		return x.UfsPath
 	}
 	return ""
 }
 
-func (x *FileHeat) GetReads() int64 {
+func (x *FileReads) GetReads() int64 {
 	if x != nil {
 		return x.Reads
 	}
@@ -697,16 +691,17 @@ func (x *FileHeat) GetReads() int64 {
 }
 
 type HeartbeatResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Register      bool                   `protobuf:"varint,1,opt,name=register,proto3" json:"register,omitempty"` // the master does not know this worker: register anew
-	Commands      []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
-	NextNs        int64                  `protobuf:"varint,3,opt,name=next_ns,json=nextNs,proto3" json:"next_ns,omitempty"`                      // a worker that has told everything need not come back sooner: with thousands of them the master asks for patience
-	Answer        uint64                 `protobuf:"varint,4,opt,name=answer,proto3" json:"answer,omitempty"`                                    // counts the answers of a lease: the commands of one that was not heard come again
-	Leaving       bool                   `protobuf:"varint,5,opt,name=leaving,proto3" json:"leaving,omitempty"`                                  // take no writes until an answer says otherwise
-	AccessesTaken int32                  `protobuf:"varint,6,opt,name=accesses_taken,json=accessesTaken,proto3" json:"accesses_taken,omitempty"` // of those that the heartbeat told
-	Position      *HistoryPosition       `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Register bool                   `protobuf:"varint,1,opt,name=register,proto3" json:"register,omitempty"` // the lease is unknown, so the worker must register again
+	Commands []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	// The minimum heartbeat interval for a worker with nothing to report. It grows with the cluster.
+	NextNs          int64            `protobuf:"varint,3,opt,name=next_ns,json=nextNs,proto3" json:"next_ns,omitempty"`
+	Sequence        uint64           `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"`                                // numbers a lease's responses; unacknowledged commands are resent
+	Decommissioning bool             `protobuf:"varint,5,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`                  // reject writes until a response clears this
+	AccessesTaken   int32            `protobuf:"varint,6,opt,name=accesses_taken,json=accessesTaken,proto3" json:"accesses_taken,omitempty"` // the length of the accepted prefix of HeartbeatRequest.accessed
+	Position        *HistoryPosition `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *HeartbeatResponse) Reset() {
@@ -760,16 +755,16 @@ func (x *HeartbeatResponse) GetNextNs() int64 {
 	return 0
 }
 
-func (x *HeartbeatResponse) GetAnswer() uint64 {
+func (x *HeartbeatResponse) GetSequence() uint64 {
 	if x != nil {
-		return x.Answer
+		return x.Sequence
 	}
 	return 0
 }
 
-func (x *HeartbeatResponse) GetLeaving() bool {
+func (x *HeartbeatResponse) GetDecommissioning() bool {
 	if x != nil {
-		return x.Leaving
+		return x.Decommissioning
 	}
 	return false
 }
@@ -789,19 +784,21 @@ func (x *HeartbeatResponse) GetPosition() *HistoryPosition {
 }
 
 type WorkerCommand struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Action        WorkerCommand_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=forebay.v1.WorkerCommand_Action" json:"action,omitempty"`
-	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	MountId       uint64                 `protobuf:"varint,4,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // with PERSIST
-	UfsPath       string                 `protobuf:"bytes,5,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
-	BlockSize     int64                  `protobuf:"varint,7,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
-	Mode          uint32                 `protobuf:"varint,8,opt,name=mode,proto3" json:"mode,omitempty"`
-	Staged        string                 `protobuf:"bytes,9,opt,name=staged,proto3" json:"staged,omitempty"`          // where to write it: the leader renames it to ufs_path, or removes it
-	Blocks        []uint32               `protobuf:"varint,10,rep,packed,name=blocks,proto3" json:"blocks,omitempty"` // with DROP
-	Owner         string                 `protobuf:"bytes,20,opt,name=owner,proto3" json:"owner,omitempty"`           // with PERSIST
-	Group         string                 `protobuf:"bytes,21,opt,name=group,proto3" json:"group,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Action  WorkerCommand_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=forebay.v1.WorkerCommand_Action" json:"action,omitempty"`
+	Inode   uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	// For PERSIST.
+	MountId   uint64 `protobuf:"varint,4,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath   string `protobuf:"bytes,5,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	Length    int64  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
+	BlockSize int64  `protobuf:"varint,7,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
+	Mode      uint32 `protobuf:"varint,8,opt,name=mode,proto3" json:"mode,omitempty"`
+	Owner     string `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
+	Group     string `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
+	Staged    string `protobuf:"bytes,11,opt,name=staged,proto3" json:"staged,omitempty"` // the path to write; the leader renames it to ufs_path or removes it
+	// For DROP.
+	Blocks        []uint32 `protobuf:"varint,12,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -892,20 +889,6 @@ func (x *WorkerCommand) GetMode() uint32 {
 	return 0
 }
 
-func (x *WorkerCommand) GetStaged() string {
-	if x != nil {
-		return x.Staged
-	}
-	return ""
-}
-
-func (x *WorkerCommand) GetBlocks() []uint32 {
-	if x != nil {
-		return x.Blocks
-	}
-	return nil
-}
-
 func (x *WorkerCommand) GetOwner() string {
 	if x != nil {
 		return x.Owner
@@ -920,14 +903,28 @@ func (x *WorkerCommand) GetGroup() string {
 	return ""
 }
 
+func (x *WorkerCommand) GetStaged() string {
+	if x != nil {
+		return x.Staged
+	}
+	return ""
+}
+
+func (x *WorkerCommand) GetBlocks() []uint32 {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
 type PersistResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath       string                 `protobuf:"bytes,4,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Error         *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
-	Staged        string                 `protobuf:"bytes,7,opt,name=staged,proto3" json:"staged,omitempty"` // as in the command
+	Error         *Error                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	Staged        string                 `protobuf:"bytes,6,opt,name=staged,proto3" json:"staged,omitempty"` // as in the command
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1006,7 +1003,7 @@ func (x *PersistResult) GetStaged() string {
 
 type MountsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // 0 selects all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,47 +1110,47 @@ const file_blocks_proto_rawDesc = "" +
 	"\vfirst_inode\x18\x04 \x01(\x04R\n" +
 	"firstInode\x12!\n" +
 	"\fbase_version\x18\x05 \x01(\rR\vbaseVersion\x127\n" +
-	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x8c\x01\n" +
-	"\bHeldFile\x12\x14\n" +
+	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x8e\x01\n" +
+	"\n" +
+	"CachedFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12 \n" +
 	"\vunpersisted\x18\x04 \x01(\bR\vunpersisted\x12\x16\n" +
-	"\x06pinned\x18\x05 \x01(\bR\x06pinned\"\x81\x01\n" +
+	"\x06pinned\x18\x05 \x01(\bR\x06pinned\"\x83\x01\n" +
 	"\x0fRegisterRequest\x12.\n" +
-	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12*\n" +
-	"\x05files\x18\x02 \x03(\v2\x14.forebay.v1.HeldFileR\x05files\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\bR\x04last\"y\n" +
+	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12,\n" +
+	"\x05files\x18\x02 \x03(\v2\x16.forebay.v1.CachedFileR\x05files\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\bR\x04last\"\x89\x01\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
-	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x18\n" +
-	"\aleaving\x18\x03 \x01(\bR\aleaving\"\xef\x03\n" +
+	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12(\n" +
+	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\"\xfa\x03\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
-	"\x05tiers\x18\x03 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12*\n" +
-	"\x05added\x18\x04 \x03(\v2\x14.forebay.v1.HeldFileR\x05added\x12.\n" +
-	"\aremoved\x18\x05 \x03(\v2\x14.forebay.v1.HeldFileR\aremoved\x127\n" +
-	"\tpersisted\x18\x06 \x03(\v2\x19.forebay.v1.PersistResultR\tpersisted\x12\x14\n" +
-	"\x05heard\x18\a \x01(\x04R\x05heard\x12(\n" +
-	"\x04heat\x18\b \x03(\v2\x14.forebay.v1.FileHeatR\x04heat\x12\x16\n" +
-	"\x06closed\x18\t \x01(\bR\x06closed\x122\n" +
+	"\x05tiers\x18\x03 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12,\n" +
+	"\x05added\x18\x04 \x03(\v2\x16.forebay.v1.CachedFileR\x05added\x120\n" +
+	"\aremoved\x18\x05 \x03(\v2\x16.forebay.v1.CachedFileR\aremoved\x127\n" +
+	"\tpersisted\x18\x06 \x03(\v2\x19.forebay.v1.PersistResultR\tpersisted\x12%\n" +
+	"\x0eacked_sequence\x18\a \x01(\x04R\rackedSequence\x122\n" +
+	"\thot_files\x18\b \x03(\v2\x15.forebay.v1.FileReadsR\bhotFiles\x12%\n" +
+	"\x0ewrites_stopped\x18\t \x01(\bR\rwritesStopped\x122\n" +
 	"\baccessed\x18\n" +
-	" \x03(\v2\x16.forebay.v1.FileAccessR\baccessed\x12!\n" +
-	"\fknows_access\x18\f \x01(\bR\vknowsAccess\x12#\n" +
+	" \x03(\v2\x16.forebay.v1.FileAccessR\baccessed\x12#\n" +
 	"\raccesses_lost\x18\v \x03(\x04R\faccessesLost\x12\x18\n" +
-	"\astarted\x18\r \x01(\x03R\astarted\"l\n" +
-	"\bFileHeat\x12\x14\n" +
+	"\astarted\x18\f \x01(\x03R\astarted\"m\n" +
+	"\tFileReads\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\x91\x02\n" +
+	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xa5\x02\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
-	"\anext_ns\x18\x03 \x01(\x03R\x06nextNs\x12\x16\n" +
-	"\x06answer\x18\x04 \x01(\x04R\x06answer\x12\x18\n" +
-	"\aleaving\x18\x05 \x01(\bR\aleaving\x12%\n" +
+	"\anext_ns\x18\x03 \x01(\x03R\x06nextNs\x12\x1a\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\x12(\n" +
+	"\x0fdecommissioning\x18\x05 \x01(\bR\x0fdecommissioning\x12%\n" +
 	"\x0eaccesses_taken\x18\x06 \x01(\x05R\raccessesTaken\x127\n" +
 	"\bposition\x18\a \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\xc6\x03\n" +
 	"\rWorkerCommand\x128\n" +
@@ -1165,12 +1162,12 @@ const file_blocks_proto_rawDesc = "" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1d\n" +
 	"\n" +
 	"block_size\x18\a \x01(\x03R\tblockSize\x12\x12\n" +
-	"\x04mode\x18\b \x01(\rR\x04mode\x12\x16\n" +
-	"\x06staged\x18\t \x01(\tR\x06staged\x12\x16\n" +
-	"\x06blocks\x18\n" +
-	" \x03(\rR\x06blocks\x12\x14\n" +
-	"\x05owner\x18\x14 \x01(\tR\x05owner\x12\x14\n" +
-	"\x05group\x18\x15 \x01(\tR\x05group\"n\n" +
+	"\x04mode\x18\b \x01(\rR\x04mode\x12\x14\n" +
+	"\x05owner\x18\t \x01(\tR\x05owner\x12\x14\n" +
+	"\x05group\x18\n" +
+	" \x01(\tR\x05group\x12\x16\n" +
+	"\x06staged\x18\v \x01(\tR\x06staged\x12\x16\n" +
+	"\x06blocks\x18\f \x03(\rR\x06blocks\"n\n" +
 	"\x06Action\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04FREE\x10\x01\x12\v\n" +
@@ -1179,15 +1176,14 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05UNPIN\x10\x04\x12\x11\n" +
 	"\rSET_PERSISTED\x10\x05\x12\b\n" +
 	"\x04DROP\x10\x06\x12\x12\n" +
-	"\x0eREFRESH_MOUNTS\x10\n" +
-	"\"\xbc\x01\n" +
+	"\x0eREFRESH_MOUNTS\x10\a\"\xb6\x01\n" +
 	"\rPersistResult\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x19\n" +
 	"\bmount_id\x18\x03 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x04 \x01(\tR\aufsPath\x12'\n" +
-	"\x05error\x18\x06 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12\x16\n" +
-	"\x06staged\x18\a \x01(\tR\x06stagedJ\x04\b\x05\x10\x06\"\x1f\n" +
+	"\x05error\x18\x05 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12\x16\n" +
+	"\x06staged\x18\x06 \x01(\tR\x06staged\"\x1f\n" +
 	"\rMountsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\";\n" +
 	"\x0eMountsResponse\x12)\n" +
@@ -1217,11 +1213,11 @@ var file_blocks_proto_goTypes = []any{
 	(*HistoryPosition)(nil),   // 1: forebay.v1.HistoryPosition
 	(*IdentifyRequest)(nil),   // 2: forebay.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),  // 3: forebay.v1.IdentifyResponse
-	(*HeldFile)(nil),          // 4: forebay.v1.HeldFile
+	(*CachedFile)(nil),        // 4: forebay.v1.CachedFile
 	(*RegisterRequest)(nil),   // 5: forebay.v1.RegisterRequest
 	(*RegisterResponse)(nil),  // 6: forebay.v1.RegisterResponse
 	(*HeartbeatRequest)(nil),  // 7: forebay.v1.HeartbeatRequest
-	(*FileHeat)(nil),          // 8: forebay.v1.FileHeat
+	(*FileReads)(nil),         // 8: forebay.v1.FileReads
 	(*HeartbeatResponse)(nil), // 9: forebay.v1.HeartbeatResponse
 	(*WorkerCommand)(nil),     // 10: forebay.v1.WorkerCommand
 	(*PersistResult)(nil),     // 11: forebay.v1.PersistResult
@@ -1242,13 +1238,13 @@ var file_blocks_proto_depIdxs = []int32{
 	15, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
 	1,  // 5: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
 	14, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
-	4,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.HeldFile
+	4,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
 	10, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
 	17, // 9: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
-	4,  // 10: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.HeldFile
-	4,  // 11: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.HeldFile
+	4,  // 10: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
+	4,  // 11: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
 	11, // 12: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	8,  // 13: forebay.v1.HeartbeatRequest.heat:type_name -> forebay.v1.FileHeat
+	8,  // 13: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
 	18, // 14: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
 	10, // 15: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
 	1,  // 16: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition

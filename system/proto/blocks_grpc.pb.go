@@ -29,15 +29,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Blocks is what workers ask of the master.
+// Blocks is the master's service for workers.
 type BlocksClient interface {
-	// Identify precedes each registration. It returns the leader's cluster and whether the worker may register with it.
+	// Identify precedes each registration. It returns the leader's cluster and whether the worker
+	// may register with it.
 	Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error)
-	// Register announces a worker and everything that it holds, in batches; each is acknowledged before the next is
-	// sent, and the master admits a bounded number of registrations at a time.
+	// Register sends a worker's block list in batches. The leader acknowledges each batch before the
+	// worker sends the next, and admits a bounded number of registrations at a time.
 	Register(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RegisterRequest, RegisterResponse], error)
 	Heartbeat(ctx context.Context, in *HeartbeatRequest, opts ...grpc.CallOption) (*HeartbeatResponse, error)
-	// Mounts answers the mount table with its secrets, for workers only.
+	// Mounts returns the mount table, including its secrets.
 	Mounts(ctx context.Context, in *MountsRequest, opts ...grpc.CallOption) (*MountsResponse, error)
 }
 
@@ -96,15 +97,16 @@ func (c *blocksClient) Mounts(ctx context.Context, in *MountsRequest, opts ...gr
 // All implementations must embed UnimplementedBlocksServer
 // for forward compatibility.
 //
-// Blocks is what workers ask of the master.
+// Blocks is the master's service for workers.
 type BlocksServer interface {
-	// Identify precedes each registration. It returns the leader's cluster and whether the worker may register with it.
+	// Identify precedes each registration. It returns the leader's cluster and whether the worker
+	// may register with it.
 	Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error)
-	// Register announces a worker and everything that it holds, in batches; each is acknowledged before the next is
-	// sent, and the master admits a bounded number of registrations at a time.
+	// Register sends a worker's block list in batches. The leader acknowledges each batch before the
+	// worker sends the next, and admits a bounded number of registrations at a time.
 	Register(grpc.BidiStreamingServer[RegisterRequest, RegisterResponse]) error
 	Heartbeat(context.Context, *HeartbeatRequest) (*HeartbeatResponse, error)
-	// Mounts answers the mount table with its secrets, for workers only.
+	// Mounts returns the mount table, including its secrets.
 	Mounts(context.Context, *MountsRequest) (*MountsResponse, error)
 	mustEmbedUnimplementedBlocksServer()
 }

@@ -216,7 +216,7 @@ func (m *IdentifyResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *HeldFile) MarshalVT() (dAtA []byte, err error) {
+func (m *CachedFile) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -229,12 +229,12 @@ func (m *HeldFile) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *HeldFile) MarshalToVT(dAtA []byte) (int, error) {
+func (m *CachedFile) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *HeldFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *CachedFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -394,9 +394,9 @@ func (m *RegisterResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		i--
-		if m.Leaving {
+		if m.Decommissioning {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -457,16 +457,6 @@ func (m *HeartbeatRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.Started != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Started))
 		i--
-		dAtA[i] = 0x68
-	}
-	if m.KnowsAccess {
-		i--
-		if m.KnowsAccess {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
 		dAtA[i] = 0x60
 	}
 	if len(m.AccessesLost) > 0 {
@@ -501,9 +491,9 @@ func (m *HeartbeatRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0x52
 		}
 	}
-	if m.Closed {
+	if m.WritesStopped {
 		i--
-		if m.Closed {
+		if m.WritesStopped {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -511,9 +501,9 @@ func (m *HeartbeatRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x48
 	}
-	if len(m.Heat) > 0 {
-		for iNdEx := len(m.Heat) - 1; iNdEx >= 0; iNdEx-- {
-			size, err := m.Heat[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
+	if len(m.HotFiles) > 0 {
+		for iNdEx := len(m.HotFiles) - 1; iNdEx >= 0; iNdEx-- {
+			size, err := m.HotFiles[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
 			if err != nil {
 				return 0, err
 			}
@@ -523,8 +513,8 @@ func (m *HeartbeatRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0x42
 		}
 	}
-	if m.Heard != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Heard))
+	if m.AckedSequence != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.AckedSequence))
 		i--
 		dAtA[i] = 0x38
 	}
@@ -591,7 +581,7 @@ func (m *HeartbeatRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *FileHeat) MarshalVT() (dAtA []byte, err error) {
+func (m *FileReads) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -604,12 +594,12 @@ func (m *FileHeat) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *FileHeat) MarshalToVT(dAtA []byte) (int, error) {
+func (m *FileReads) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *FileHeat) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *FileReads) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -691,9 +681,9 @@ func (m *HeartbeatResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x30
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		i--
-		if m.Leaving {
+		if m.Decommissioning {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -701,8 +691,8 @@ func (m *HeartbeatResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x28
 	}
-	if m.Answer != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Answer))
+	if m.Sequence != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Sequence))
 		i--
 		dAtA[i] = 0x20
 	}
@@ -766,24 +756,6 @@ func (m *WorkerCommand) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.Group) > 0 {
-		i -= len(m.Group)
-		copy(dAtA[i:], m.Group)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Group)))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xaa
-	}
-	if len(m.Owner) > 0 {
-		i -= len(m.Owner)
-		copy(dAtA[i:], m.Owner)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Owner)))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xa2
-	}
 	if len(m.Blocks) > 0 {
 		var pksize2 int
 		for _, num := range m.Blocks {
@@ -802,12 +774,26 @@ func (m *WorkerCommand) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(pksize2))
 		i--
-		dAtA[i] = 0x52
+		dAtA[i] = 0x62
 	}
 	if len(m.Staged) > 0 {
 		i -= len(m.Staged)
 		copy(dAtA[i:], m.Staged)
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Staged)))
+		i--
+		dAtA[i] = 0x5a
+	}
+	if len(m.Group) > 0 {
+		i -= len(m.Group)
+		copy(dAtA[i:], m.Group)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Group)))
+		i--
+		dAtA[i] = 0x52
+	}
+	if len(m.Owner) > 0 {
+		i -= len(m.Owner)
+		copy(dAtA[i:], m.Owner)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Owner)))
 		i--
 		dAtA[i] = 0x4a
 	}
@@ -891,7 +877,7 @@ func (m *PersistResult) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		copy(dAtA[i:], m.Staged)
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Staged)))
 		i--
-		dAtA[i] = 0x3a
+		dAtA[i] = 0x32
 	}
 	if m.Error != nil {
 		size, err := m.Error.MarshalToSizedBufferVT(dAtA[:i])
@@ -901,7 +887,7 @@ func (m *PersistResult) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= size
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
 		i--
-		dAtA[i] = 0x32
+		dAtA[i] = 0x2a
 	}
 	if len(m.UfsPath) > 0 {
 		i -= len(m.UfsPath)
@@ -1083,7 +1069,7 @@ func (m *IdentifyResponse) SizeVT() (n int) {
 	return n
 }
 
-func (m *HeldFile) SizeVT() (n int) {
+func (m *CachedFile) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1150,7 +1136,7 @@ func (m *RegisterResponse) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -1194,16 +1180,16 @@ func (m *HeartbeatRequest) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.Heard != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Heard))
+	if m.AckedSequence != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.AckedSequence))
 	}
-	if len(m.Heat) > 0 {
-		for _, e := range m.Heat {
+	if len(m.HotFiles) > 0 {
+		for _, e := range m.HotFiles {
 			l = e.SizeVT()
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.Closed {
+	if m.WritesStopped {
 		n += 2
 	}
 	if len(m.Accessed) > 0 {
@@ -1219,9 +1205,6 @@ func (m *HeartbeatRequest) SizeVT() (n int) {
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
 	}
-	if m.KnowsAccess {
-		n += 2
-	}
 	if m.Started != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Started))
 	}
@@ -1229,7 +1212,7 @@ func (m *HeartbeatRequest) SizeVT() (n int) {
 	return n
 }
 
-func (m *FileHeat) SizeVT() (n int) {
+func (m *FileReads) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1270,10 +1253,10 @@ func (m *HeartbeatResponse) SizeVT() (n int) {
 	if m.NextNs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.NextNs))
 	}
-	if m.Answer != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Answer))
+	if m.Sequence != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Sequence))
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		n += 2
 	}
 	if m.AccessesTaken != 0 {
@@ -1318,6 +1301,14 @@ func (m *WorkerCommand) SizeVT() (n int) {
 	if m.Mode != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Mode))
 	}
+	l = len(m.Owner)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	l = len(m.Group)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
 	l = len(m.Staged)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
@@ -1328,14 +1319,6 @@ func (m *WorkerCommand) SizeVT() (n int) {
 			l += protohelpers.SizeOfVarint(uint64(e))
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
-	}
-	l = len(m.Owner)
-	if l > 0 {
-		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
-	}
-	l = len(m.Group)
-	if l > 0 {
-		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -1876,7 +1859,7 @@ func (m *IdentifyResponse) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *HeldFile) UnmarshalVT(dAtA []byte) error {
+func (m *CachedFile) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -1899,10 +1882,10 @@ func (m *HeldFile) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: HeldFile: wiretype end group for non-group")
+			return fmt.Errorf("proto: CachedFile: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: HeldFile: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: CachedFile: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -2175,7 +2158,7 @@ func (m *RegisterRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Files = append(m.Files, &HeldFile{})
+			m.Files = append(m.Files, &CachedFile{})
 			if err := m.Files[len(m.Files)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -2306,7 +2289,7 @@ func (m *RegisterResponse) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 3:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Leaving", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Decommissioning", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -2323,7 +2306,7 @@ func (m *RegisterResponse) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Leaving = bool(v != 0)
+			m.Decommissioning = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -2492,7 +2475,7 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Added = append(m.Added, &HeldFile{})
+			m.Added = append(m.Added, &CachedFile{})
 			if err := m.Added[len(m.Added)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -2526,7 +2509,7 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Removed = append(m.Removed, &HeldFile{})
+			m.Removed = append(m.Removed, &CachedFile{})
 			if err := m.Removed[len(m.Removed)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -2567,9 +2550,9 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 7:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Heard", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field AckedSequence", wireType)
 			}
-			m.Heard = 0
+			m.AckedSequence = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -2579,14 +2562,14 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Heard |= uint64(b&0x7F) << shift
+				m.AckedSequence |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
 			}
 		case 8:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Heat", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field HotFiles", wireType)
 			}
 			var msglen int
 			for shift := uint(0); ; shift += 7 {
@@ -2613,14 +2596,14 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Heat = append(m.Heat, &FileHeat{})
-			if err := m.Heat[len(m.Heat)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+			m.HotFiles = append(m.HotFiles, &FileReads{})
+			if err := m.HotFiles[len(m.HotFiles)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex
 		case 9:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Closed", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field WritesStopped", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -2637,7 +2620,7 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Closed = bool(v != 0)
+			m.WritesStopped = bool(v != 0)
 		case 10:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Accessed", wireType)
@@ -2750,26 +2733,6 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 			}
 		case 12:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field KnowsAccess", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.KnowsAccess = bool(v != 0)
-		case 13:
-			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Started", wireType)
 			}
 			m.Started = 0
@@ -2809,7 +2772,7 @@ func (m *HeartbeatRequest) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *FileHeat) UnmarshalVT(dAtA []byte) error {
+func (m *FileReads) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -2832,10 +2795,10 @@ func (m *FileHeat) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: FileHeat: wiretype end group for non-group")
+			return fmt.Errorf("proto: FileReads: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: FileHeat: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: FileReads: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -3056,9 +3019,9 @@ func (m *HeartbeatResponse) UnmarshalVT(dAtA []byte) error {
 			}
 		case 4:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Answer", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Sequence", wireType)
 			}
-			m.Answer = 0
+			m.Sequence = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -3068,14 +3031,14 @@ func (m *HeartbeatResponse) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Answer |= uint64(b&0x7F) << shift
+				m.Sequence |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
 			}
 		case 5:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Leaving", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Decommissioning", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -3092,7 +3055,7 @@ func (m *HeartbeatResponse) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Leaving = bool(v != 0)
+			m.Decommissioning = bool(v != 0)
 		case 6:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field AccessesTaken", wireType)
@@ -3369,6 +3332,76 @@ func (m *WorkerCommand) UnmarshalVT(dAtA []byte) error {
 			}
 		case 9:
 			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Owner", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
+				return fmt.Errorf("proto: a string is not valid UTF-8")
+			}
+			m.Owner = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
+		case 10:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Group", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
+				return fmt.Errorf("proto: a string is not valid UTF-8")
+			}
+			m.Group = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
+		case 11:
+			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Staged", wireType)
 			}
 			var stringLen uint64
@@ -3402,7 +3435,7 @@ func (m *WorkerCommand) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Staged = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
-		case 10:
+		case 12:
 			if wireType == 0 {
 				var v uint32
 				for shift := uint(0); ; shift += 7 {
@@ -3478,76 +3511,6 @@ func (m *WorkerCommand) UnmarshalVT(dAtA []byte) error {
 			} else {
 				return fmt.Errorf("proto: wrong wireType = %d for field Blocks", wireType)
 			}
-		case 20:
-			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Owner", wireType)
-			}
-			var stringLen uint64
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				stringLen |= uint64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			intStringLen := int(stringLen)
-			if intStringLen < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			postIndex := iNdEx + intStringLen
-			if postIndex < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			if postIndex > l {
-				return io.ErrUnexpectedEOF
-			}
-			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
-				return fmt.Errorf("proto: a string is not valid UTF-8")
-			}
-			m.Owner = string(dAtA[iNdEx:postIndex])
-			iNdEx = postIndex
-		case 21:
-			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Group", wireType)
-			}
-			var stringLen uint64
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				stringLen |= uint64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			intStringLen := int(stringLen)
-			if intStringLen < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			postIndex := iNdEx + intStringLen
-			if postIndex < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			if postIndex > l {
-				return io.ErrUnexpectedEOF
-			}
-			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
-				return fmt.Errorf("proto: a string is not valid UTF-8")
-			}
-			m.Group = string(dAtA[iNdEx:postIndex])
-			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -3691,7 +3654,7 @@ func (m *PersistResult) UnmarshalVT(dAtA []byte) error {
 			}
 			m.UfsPath = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
-		case 6:
+		case 5:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Error", wireType)
 			}
@@ -3727,7 +3690,7 @@ func (m *PersistResult) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
-		case 7:
+		case 6:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Staged", wireType)
 			}

@@ -21,10 +21,374 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Error is a dfs.Error, carried in results and as a gRPC status detail. Kind numbers are append-only.
+type FileType int32
+
+const (
+	FileType_FILE_TYPE_FILE      FileType = 0
+	FileType_FILE_TYPE_DIRECTORY FileType = 1
+	FileType_FILE_TYPE_SYMLINK   FileType = 2
+	FileType_FILE_TYPE_SPECIAL   FileType = 3 // a FIFO, socket or device
+)
+
+// Enum value maps for FileType.
+var (
+	FileType_name = map[int32]string{
+		0: "FILE_TYPE_FILE",
+		1: "FILE_TYPE_DIRECTORY",
+		2: "FILE_TYPE_SYMLINK",
+		3: "FILE_TYPE_SPECIAL",
+	}
+	FileType_value = map[string]int32{
+		"FILE_TYPE_FILE":      0,
+		"FILE_TYPE_DIRECTORY": 1,
+		"FILE_TYPE_SYMLINK":   2,
+		"FILE_TYPE_SPECIAL":   3,
+	}
+)
+
+func (x FileType) Enum() *FileType {
+	p := new(FileType)
+	*p = x
+	return p
+}
+
+func (x FileType) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FileType) Descriptor() protoreflect.EnumDescriptor {
+	return file_common_proto_enumTypes[0].Descriptor()
+}
+
+func (FileType) Type() protoreflect.EnumType {
+	return &file_common_proto_enumTypes[0]
+}
+
+func (x FileType) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FileType.Descriptor instead.
+func (FileType) EnumDescriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{0}
+}
+
+type ReadType int32
+
+const (
+	ReadType_READ_TYPE_CACHE         ReadType = 0
+	ReadType_READ_TYPE_CACHE_PROMOTE ReadType = 1
+	ReadType_READ_TYPE_NO_CACHE      ReadType = 2
+)
+
+// Enum value maps for ReadType.
+var (
+	ReadType_name = map[int32]string{
+		0: "READ_TYPE_CACHE",
+		1: "READ_TYPE_CACHE_PROMOTE",
+		2: "READ_TYPE_NO_CACHE",
+	}
+	ReadType_value = map[string]int32{
+		"READ_TYPE_CACHE":         0,
+		"READ_TYPE_CACHE_PROMOTE": 1,
+		"READ_TYPE_NO_CACHE":      2,
+	}
+)
+
+func (x ReadType) Enum() *ReadType {
+	p := new(ReadType)
+	*p = x
+	return p
+}
+
+func (x ReadType) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReadType) Descriptor() protoreflect.EnumDescriptor {
+	return file_common_proto_enumTypes[1].Descriptor()
+}
+
+func (ReadType) Type() protoreflect.EnumType {
+	return &file_common_proto_enumTypes[1]
+}
+
+func (x ReadType) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReadType.Descriptor instead.
+func (ReadType) EnumDescriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{1}
+}
+
+type WriteType int32
+
+const (
+	WriteType_WRITE_TYPE_CACHE_THROUGH WriteType = 0
+	WriteType_WRITE_TYPE_MUST_CACHE    WriteType = 1
+	WriteType_WRITE_TYPE_THROUGH       WriteType = 2
+	WriteType_WRITE_TYPE_ASYNC_THROUGH WriteType = 3
+)
+
+// Enum value maps for WriteType.
+var (
+	WriteType_name = map[int32]string{
+		0: "WRITE_TYPE_CACHE_THROUGH",
+		1: "WRITE_TYPE_MUST_CACHE",
+		2: "WRITE_TYPE_THROUGH",
+		3: "WRITE_TYPE_ASYNC_THROUGH",
+	}
+	WriteType_value = map[string]int32{
+		"WRITE_TYPE_CACHE_THROUGH": 0,
+		"WRITE_TYPE_MUST_CACHE":    1,
+		"WRITE_TYPE_THROUGH":       2,
+		"WRITE_TYPE_ASYNC_THROUGH": 3,
+	}
+)
+
+func (x WriteType) Enum() *WriteType {
+	p := new(WriteType)
+	*p = x
+	return p
+}
+
+func (x WriteType) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WriteType) Descriptor() protoreflect.EnumDescriptor {
+	return file_common_proto_enumTypes[2].Descriptor()
+}
+
+func (WriteType) Type() protoreflect.EnumType {
+	return &file_common_proto_enumTypes[2]
+}
+
+func (x WriteType) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WriteType.Descriptor instead.
+func (WriteType) EnumDescriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{2}
+}
+
+type PersistState int32
+
+const (
+	PersistState_PERSIST_STATE_NOT_PERSISTED   PersistState = 0
+	PersistState_PERSIST_STATE_TO_BE_PERSISTED PersistState = 1
+	PersistState_PERSIST_STATE_PERSISTED       PersistState = 2
+)
+
+// Enum value maps for PersistState.
+var (
+	PersistState_name = map[int32]string{
+		0: "PERSIST_STATE_NOT_PERSISTED",
+		1: "PERSIST_STATE_TO_BE_PERSISTED",
+		2: "PERSIST_STATE_PERSISTED",
+	}
+	PersistState_value = map[string]int32{
+		"PERSIST_STATE_NOT_PERSISTED":   0,
+		"PERSIST_STATE_TO_BE_PERSISTED": 1,
+		"PERSIST_STATE_PERSISTED":       2,
+	}
+)
+
+func (x PersistState) Enum() *PersistState {
+	p := new(PersistState)
+	*p = x
+	return p
+}
+
+func (x PersistState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PersistState) Descriptor() protoreflect.EnumDescriptor {
+	return file_common_proto_enumTypes[3].Descriptor()
+}
+
+func (PersistState) Type() protoreflect.EnumType {
+	return &file_common_proto_enumTypes[3]
+}
+
+func (x PersistState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PersistState.Descriptor instead.
+func (PersistState) EnumDescriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{3}
+}
+
+type TTLAction int32
+
+const (
+	TTLAction_TTL_ACTION_DELETE TTLAction = 0
+	TTLAction_TTL_ACTION_FREE   TTLAction = 1
+)
+
+// Enum value maps for TTLAction.
+var (
+	TTLAction_name = map[int32]string{
+		0: "TTL_ACTION_DELETE",
+		1: "TTL_ACTION_FREE",
+	}
+	TTLAction_value = map[string]int32{
+		"TTL_ACTION_DELETE": 0,
+		"TTL_ACTION_FREE":   1,
+	}
+)
+
+func (x TTLAction) Enum() *TTLAction {
+	p := new(TTLAction)
+	*p = x
+	return p
+}
+
+func (x TTLAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TTLAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_common_proto_enumTypes[4].Descriptor()
+}
+
+func (TTLAction) Type() protoreflect.EnumType {
+	return &file_common_proto_enumTypes[4]
+}
+
+func (x TTLAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TTLAction.Descriptor instead.
+func (TTLAction) EnumDescriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{4}
+}
+
+// ErrorKind is a dfs.Kind.
+type ErrorKind int32
+
+const (
+	ErrorKind_ERROR_KIND_UNKNOWN             ErrorKind = 0
+	ErrorKind_ERROR_KIND_NOT_FOUND           ErrorKind = 1
+	ErrorKind_ERROR_KIND_ALREADY_EXISTS      ErrorKind = 2
+	ErrorKind_ERROR_KIND_NOT_DIRECTORY       ErrorKind = 3
+	ErrorKind_ERROR_KIND_IS_DIRECTORY        ErrorKind = 4
+	ErrorKind_ERROR_KIND_NOT_EMPTY           ErrorKind = 5
+	ErrorKind_ERROR_KIND_INVALID_ARGUMENT    ErrorKind = 6
+	ErrorKind_ERROR_KIND_NAME_TOO_LONG       ErrorKind = 7
+	ErrorKind_ERROR_KIND_PERMISSION_DENIED   ErrorKind = 8
+	ErrorKind_ERROR_KIND_INCOMPLETE          ErrorKind = 9
+	ErrorKind_ERROR_KIND_NOT_LEADER          ErrorKind = 10
+	ErrorKind_ERROR_KIND_UNAVAILABLE         ErrorKind = 11
+	ErrorKind_ERROR_KIND_DEADLINE_EXCEEDED   ErrorKind = 12
+	ErrorKind_ERROR_KIND_CANCELED            ErrorKind = 13
+	ErrorKind_ERROR_KIND_RESOURCE_EXHAUSTED  ErrorKind = 14
+	ErrorKind_ERROR_KIND_SESSION_EXPIRED     ErrorKind = 15
+	ErrorKind_ERROR_KIND_CORRUPTED           ErrorKind = 16
+	ErrorKind_ERROR_KIND_DATA_LOST           ErrorKind = 17
+	ErrorKind_ERROR_KIND_READ_ONLY           ErrorKind = 18
+	ErrorKind_ERROR_KIND_CROSS_MOUNT         ErrorKind = 19
+	ErrorKind_ERROR_KIND_UNSUPPORTED_FEATURE ErrorKind = 20
+	ErrorKind_ERROR_KIND_CONFLICT            ErrorKind = 21
+	ErrorKind_ERROR_KIND_NO_SPACE            ErrorKind = 22
+	ErrorKind_ERROR_KIND_UNDER_STORE         ErrorKind = 23
+	ErrorKind_ERROR_KIND_STALE               ErrorKind = 24
+)
+
+// Enum value maps for ErrorKind.
+var (
+	ErrorKind_name = map[int32]string{
+		0:  "ERROR_KIND_UNKNOWN",
+		1:  "ERROR_KIND_NOT_FOUND",
+		2:  "ERROR_KIND_ALREADY_EXISTS",
+		3:  "ERROR_KIND_NOT_DIRECTORY",
+		4:  "ERROR_KIND_IS_DIRECTORY",
+		5:  "ERROR_KIND_NOT_EMPTY",
+		6:  "ERROR_KIND_INVALID_ARGUMENT",
+		7:  "ERROR_KIND_NAME_TOO_LONG",
+		8:  "ERROR_KIND_PERMISSION_DENIED",
+		9:  "ERROR_KIND_INCOMPLETE",
+		10: "ERROR_KIND_NOT_LEADER",
+		11: "ERROR_KIND_UNAVAILABLE",
+		12: "ERROR_KIND_DEADLINE_EXCEEDED",
+		13: "ERROR_KIND_CANCELED",
+		14: "ERROR_KIND_RESOURCE_EXHAUSTED",
+		15: "ERROR_KIND_SESSION_EXPIRED",
+		16: "ERROR_KIND_CORRUPTED",
+		17: "ERROR_KIND_DATA_LOST",
+		18: "ERROR_KIND_READ_ONLY",
+		19: "ERROR_KIND_CROSS_MOUNT",
+		20: "ERROR_KIND_UNSUPPORTED_FEATURE",
+		21: "ERROR_KIND_CONFLICT",
+		22: "ERROR_KIND_NO_SPACE",
+		23: "ERROR_KIND_UNDER_STORE",
+		24: "ERROR_KIND_STALE",
+	}
+	ErrorKind_value = map[string]int32{
+		"ERROR_KIND_UNKNOWN":             0,
+		"ERROR_KIND_NOT_FOUND":           1,
+		"ERROR_KIND_ALREADY_EXISTS":      2,
+		"ERROR_KIND_NOT_DIRECTORY":       3,
+		"ERROR_KIND_IS_DIRECTORY":        4,
+		"ERROR_KIND_NOT_EMPTY":           5,
+		"ERROR_KIND_INVALID_ARGUMENT":    6,
+		"ERROR_KIND_NAME_TOO_LONG":       7,
+		"ERROR_KIND_PERMISSION_DENIED":   8,
+		"ERROR_KIND_INCOMPLETE":          9,
+		"ERROR_KIND_NOT_LEADER":          10,
+		"ERROR_KIND_UNAVAILABLE":         11,
+		"ERROR_KIND_DEADLINE_EXCEEDED":   12,
+		"ERROR_KIND_CANCELED":            13,
+		"ERROR_KIND_RESOURCE_EXHAUSTED":  14,
+		"ERROR_KIND_SESSION_EXPIRED":     15,
+		"ERROR_KIND_CORRUPTED":           16,
+		"ERROR_KIND_DATA_LOST":           17,
+		"ERROR_KIND_READ_ONLY":           18,
+		"ERROR_KIND_CROSS_MOUNT":         19,
+		"ERROR_KIND_UNSUPPORTED_FEATURE": 20,
+		"ERROR_KIND_CONFLICT":            21,
+		"ERROR_KIND_NO_SPACE":            22,
+		"ERROR_KIND_UNDER_STORE":         23,
+		"ERROR_KIND_STALE":               24,
+	}
+)
+
+func (x ErrorKind) Enum() *ErrorKind {
+	p := new(ErrorKind)
+	*p = x
+	return p
+}
+
+func (x ErrorKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ErrorKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_common_proto_enumTypes[5].Descriptor()
+}
+
+func (ErrorKind) Type() protoreflect.EnumType {
+	return &file_common_proto_enumTypes[5]
+}
+
+func (x ErrorKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ErrorKind.Descriptor instead.
+func (ErrorKind) EnumDescriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{5}
+}
+
+// Error is a dfs.Error. It is carried in results, and as a detail of a gRPC status.
 type Error struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind          ErrorKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=forebay.v1.ErrorKind" json:"kind,omitempty"`
 	Op            string                 `protobuf:"bytes,2,opt,name=op,proto3" json:"op,omitempty"`
 	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
 	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
@@ -63,11 +427,11 @@ func (*Error) Descriptor() ([]byte, []int) {
 	return file_common_proto_rawDescGZIP(), []int{0}
 }
 
-func (x *Error) GetKind() uint32 {
+func (x *Error) GetKind() ErrorKind {
 	if x != nil {
 		return x.Kind
 	}
-	return 0
+	return ErrorKind_ERROR_KIND_UNKNOWN
 }
 
 func (x *Error) GetOp() string {
@@ -98,11 +462,12 @@ func (x *Error) GetLeader() string {
 	return ""
 }
 
+// Identity is a dfs.Identity.
 type Identity struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	Groups        []string               `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
-	Gateway       string                 `protobuf:"bytes,3,opt,name=gateway,proto3" json:"gateway,omitempty"` // see dfs.Identity
+	Gateway       string                 `protobuf:"bytes,3,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -158,12 +523,12 @@ func (x *Identity) GetGateway() string {
 	return ""
 }
 
-// FileStatus is a dfs.FileStatus. Times are Unix nanoseconds, durations nanoseconds, sizes bytes.
+// FileStatus is a dfs.FileStatus.
 type FileStatus struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Id                 uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Path               string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	Type               uint32                 `protobuf:"varint,3,opt,name=type,proto3" json:"type,omitempty"`
+	Type               FileType               `protobuf:"varint,3,opt,name=type,proto3,enum=forebay.v1.FileType" json:"type,omitempty"`
 	Length             int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
 	BlockSize          int64                  `protobuf:"varint,5,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
 	Version            uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
@@ -172,7 +537,7 @@ type FileStatus struct {
 	Owner              string                 `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
 	Group              string                 `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
 	ModTime            int64                  `protobuf:"varint,11,opt,name=mod_time,json=modTime,proto3" json:"mod_time,omitempty"`
-	Persist            uint32                 `protobuf:"varint,12,opt,name=persist,proto3" json:"persist,omitempty"`
+	Persist            PersistState           `protobuf:"varint,12,opt,name=persist,proto3,enum=forebay.v1.PersistState" json:"persist,omitempty"`
 	MountId            uint64                 `protobuf:"varint,13,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	MountPoint         bool                   `protobuf:"varint,14,opt,name=mount_point,json=mountPoint,proto3" json:"mount_point,omitempty"`
 	UfsPath            string                 `protobuf:"bytes,15,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
@@ -181,16 +546,17 @@ type FileStatus struct {
 	ReplicationMax     int32                  `protobuf:"varint,18,opt,name=replication_max,json=replicationMax,proto3" json:"replication_max,omitempty"`
 	ReplicationDurable int32                  `protobuf:"varint,19,opt,name=replication_durable,json=replicationDurable,proto3" json:"replication_durable,omitempty"`
 	Ttl                int64                  `protobuf:"varint,20,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	TtlAction          uint32                 `protobuf:"varint,21,opt,name=ttl_action,json=ttlAction,proto3" json:"ttl_action,omitempty"`
+	TtlAction          TTLAction              `protobuf:"varint,21,opt,name=ttl_action,json=ttlAction,proto3,enum=forebay.v1.TTLAction" json:"ttl_action,omitempty"`
 	Xattr              map[string][]byte      `protobuf:"bytes,22,rep,name=xattr,proto3" json:"xattr,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Fingerprint        string                 `protobuf:"bytes,23,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	CachedBytes        int64                  `protobuf:"varint,24,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"`
-	Unreadable         bool                   `protobuf:"varint,25,opt,name=unreadable,proto3" json:"unreadable,omitempty"`                   // who asked may not read its content, and gets no xattr
-	HotCopies          int32                  `protobuf:"varint,26,opt,name=hot_copies,json=hotCopies,proto3" json:"hot_copies,omitempty"`    // so many workers serve it now, since it is read much; only of one path that is asked for
-	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"` // Unix nanoseconds: what counts as its last reading; 0: not asked for
-	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                             // names that the file has, if more than one (hard links); else 0
-	ChangeTime         int64                  `protobuf:"varint,40,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"` // see dfs.FileStatus; 0: none
-	Unpublished        bool                   `protobuf:"varint,41,opt,name=unpublished,proto3" json:"unpublished,omitempty"`                 // no version has reached the under store, so a write must not replace anything there
+	Unreadable         bool                   `protobuf:"varint,25,opt,name=unreadable,proto3" json:"unreadable,omitempty"`                      // the caller may not read the content or the user's extended attributes
+	HotReplicas        int32                  `protobuf:"varint,26,opt,name=hot_replicas,json=hotReplicas,proto3" json:"hot_replicas,omitempty"` // the number of workers that serve a hot file; not set in listings
+	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"`    // 0 unless requested
+	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                // the link count; 0 for a file that never had a hard link
+	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`    // 0 if the attributes never changed
+	Unpublished        bool                   `protobuf:"varint,30,opt,name=unpublished,proto3" json:"unpublished,omitempty"`                    // no version has reached the under store, so a write must be exclusive
+	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                               // the target of a symbolic link, or the description of a special file
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -239,11 +605,11 @@ func (x *FileStatus) GetPath() string {
 	return ""
 }
 
-func (x *FileStatus) GetType() uint32 {
+func (x *FileStatus) GetType() FileType {
 	if x != nil {
 		return x.Type
 	}
-	return 0
+	return FileType_FILE_TYPE_FILE
 }
 
 func (x *FileStatus) GetLength() int64 {
@@ -302,11 +668,11 @@ func (x *FileStatus) GetModTime() int64 {
 	return 0
 }
 
-func (x *FileStatus) GetPersist() uint32 {
+func (x *FileStatus) GetPersist() PersistState {
 	if x != nil {
 		return x.Persist
 	}
-	return 0
+	return PersistState_PERSIST_STATE_NOT_PERSISTED
 }
 
 func (x *FileStatus) GetMountId() uint64 {
@@ -365,11 +731,11 @@ func (x *FileStatus) GetTtl() int64 {
 	return 0
 }
 
-func (x *FileStatus) GetTtlAction() uint32 {
+func (x *FileStatus) GetTtlAction() TTLAction {
 	if x != nil {
 		return x.TtlAction
 	}
-	return 0
+	return TTLAction_TTL_ACTION_DELETE
 }
 
 func (x *FileStatus) GetXattr() map[string][]byte {
@@ -400,9 +766,9 @@ func (x *FileStatus) GetUnreadable() bool {
 	return false
 }
 
-func (x *FileStatus) GetHotCopies() int32 {
+func (x *FileStatus) GetHotReplicas() int32 {
 	if x != nil {
-		return x.HotCopies
+		return x.HotReplicas
 	}
 	return 0
 }
@@ -435,11 +801,18 @@ func (x *FileStatus) GetUnpublished() bool {
 	return false
 }
 
-// Unmappable describes what an under-store directory holds that no path of the namespace can name.
+func (x *FileStatus) GetTarget() []byte {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+// Unmappable lists the entries of an under-store directory whose names are not valid in a path.
 type Unmappable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	Entries       []*UnmappableEntry     `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"` // the first ones
+	Entries       []*UnmappableEntry     `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"` // a prefix of the entries
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -540,7 +913,8 @@ func (x *UnmappableEntry) GetReason() string {
 	return ""
 }
 
-// FileAccess tells that a file is being read. The under store's path leads to its name, since few files are found by their ids.
+// FileAccess reports that a file was read. The master finds the file by its under-store path,
+// because most files cannot be looked up by ID.
 type FileAccess struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -601,6 +975,7 @@ func (x *FileAccess) GetUfsPath() string {
 	return ""
 }
 
+// Mount is an under-store mount.
 type Mount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -608,8 +983,8 @@ type Mount struct {
 	Uri           string                 `protobuf:"bytes,3,opt,name=uri,proto3" json:"uri,omitempty"`
 	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	Shared        bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
-	Options       map[string]string      `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // secrets are replaced by "***" where people read them
-	SyncInterval  int64                  `protobuf:"varint,7,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`                                            // nanoseconds; negative: never after the first load, 0: at every access
+	Options       map[string]string      `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // secrets are replaced by "***", except for workers
+	SyncInterval  int64                  `protobuf:"varint,7,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`                                            // negative: only the first access syncs; 0: every access does
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -693,21 +1068,21 @@ func (x *Mount) GetSyncInterval() int64 {
 	return 0
 }
 
-// WorkerInfo is one worker as the master knows it.
+// WorkerInfo is the leader's view of a worker.
 type WorkerInfo struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Tiers         []*TierInfo            `protobuf:"bytes,3,rep,name=tiers,proto3" json:"tiers,omitempty"`
-	Live          bool                   `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
-	Registered    bool                   `protobuf:"varint,5,opt,name=registered,proto3" json:"registered,omitempty"`                            // its whole block list has arrived
-	LastHeartbeat int64                  `protobuf:"varint,6,opt,name=last_heartbeat,json=lastHeartbeat,proto3" json:"last_heartbeat,omitempty"` // Unix nanoseconds
-	Blocks        int64                  `protobuf:"varint,7,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Started       int64                  `protobuf:"varint,8,opt,name=started,proto3" json:"started,omitempty"` // Unix nanoseconds
-	Version       string                 `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
-	Leaving       bool                   `protobuf:"varint,10,opt,name=leaving,proto3" json:"leaving,omitempty"` // it is being decommissioned
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Id              string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address         string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Tiers           []*TierInfo            `protobuf:"bytes,3,rep,name=tiers,proto3" json:"tiers,omitempty"`
+	Live            bool                   `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
+	Registered      bool                   `protobuf:"varint,5,opt,name=registered,proto3" json:"registered,omitempty"` // the complete block list has arrived
+	LastHeartbeat   int64                  `protobuf:"varint,6,opt,name=last_heartbeat,json=lastHeartbeat,proto3" json:"last_heartbeat,omitempty"`
+	Blocks          int64                  `protobuf:"varint,7,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Started         int64                  `protobuf:"varint,8,opt,name=started,proto3" json:"started,omitempty"`
+	Version         string                 `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
+	Decommissioning bool                   `protobuf:"varint,10,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *WorkerInfo) Reset() {
@@ -803,16 +1178,16 @@ func (x *WorkerInfo) GetVersion() string {
 	return ""
 }
 
-func (x *WorkerInfo) GetLeaving() bool {
+func (x *WorkerInfo) GetDecommissioning() bool {
 	if x != nil {
-		return x.Leaving
+		return x.Decommissioning
 	}
 	return false
 }
 
 type TierInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // MEM, SSD, HDD
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // MEM, SSD or HDD
 	CapacityBytes int64                  `protobuf:"varint,2,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
 	UsedBytes     int64                  `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	Failed        bool                   `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
@@ -936,9 +1311,9 @@ var File_common_proto protoreflect.FileDescriptor
 const file_common_proto_rawDesc = "" +
 	"\n" +
 	"\fcommon.proto\x12\n" +
-	"forebay.v1\"o\n" +
-	"\x05Error\x12\x12\n" +
-	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
+	"forebay.v1\"\x86\x01\n" +
+	"\x05Error\x12)\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x15.forebay.v1.ErrorKindR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\tR\x04path\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x16\n" +
@@ -946,12 +1321,12 @@ const file_common_proto_rawDesc = "" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
-	"\agateway\x18\x03 \x01(\tR\agateway\"\xbc\a\n" +
+	"\agateway\x18\x03 \x01(\tR\agateway\"\x9f\b\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
-	"\x04type\x18\x03 \x01(\rR\x04type\x12\x16\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12(\n" +
+	"\x04type\x18\x03 \x01(\x0e2\x14.forebay.v1.FileTypeR\x04type\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x1d\n" +
 	"\n" +
 	"block_size\x18\x05 \x01(\x03R\tblockSize\x12\x18\n" +
@@ -961,8 +1336,8 @@ const file_common_proto_rawDesc = "" +
 	"\x05owner\x18\t \x01(\tR\x05owner\x12\x14\n" +
 	"\x05group\x18\n" +
 	" \x01(\tR\x05group\x12\x19\n" +
-	"\bmod_time\x18\v \x01(\x03R\amodTime\x12\x18\n" +
-	"\apersist\x18\f \x01(\rR\apersist\x12\x19\n" +
+	"\bmod_time\x18\v \x01(\x03R\amodTime\x122\n" +
+	"\apersist\x18\f \x01(\x0e2\x18.forebay.v1.PersistStateR\apersist\x12\x19\n" +
 	"\bmount_id\x18\r \x01(\x04R\amountId\x12\x1f\n" +
 	"\vmount_point\x18\x0e \x01(\bR\n" +
 	"mountPoint\x12\x19\n" +
@@ -971,23 +1346,23 @@ const file_common_proto_rawDesc = "" +
 	"\x0freplication_min\x18\x11 \x01(\x05R\x0ereplicationMin\x12'\n" +
 	"\x0freplication_max\x18\x12 \x01(\x05R\x0ereplicationMax\x12/\n" +
 	"\x13replication_durable\x18\x13 \x01(\x05R\x12replicationDurable\x12\x10\n" +
-	"\x03ttl\x18\x14 \x01(\x03R\x03ttl\x12\x1d\n" +
+	"\x03ttl\x18\x14 \x01(\x03R\x03ttl\x124\n" +
 	"\n" +
-	"ttl_action\x18\x15 \x01(\rR\tttlAction\x127\n" +
+	"ttl_action\x18\x15 \x01(\x0e2\x15.forebay.v1.TTLActionR\tttlAction\x127\n" +
 	"\x05xattr\x18\x16 \x03(\v2!.forebay.v1.FileStatus.XattrEntryR\x05xattr\x12 \n" +
 	"\vfingerprint\x18\x17 \x01(\tR\vfingerprint\x12!\n" +
 	"\fcached_bytes\x18\x18 \x01(\x03R\vcachedBytes\x12\x1e\n" +
 	"\n" +
 	"unreadable\x18\x19 \x01(\bR\n" +
-	"unreadable\x12\x1d\n" +
-	"\n" +
-	"hot_copies\x18\x1a \x01(\x05R\thotCopies\x12\x1f\n" +
+	"unreadable\x12!\n" +
+	"\fhot_replicas\x18\x1a \x01(\x05R\vhotReplicas\x12\x1f\n" +
 	"\vaccess_time\x18\x1b \x01(\x03R\n" +
 	"accessTime\x12\x14\n" +
 	"\x05links\x18\x1c \x01(\rR\x05links\x12\x1f\n" +
-	"\vchange_time\x18( \x01(\x03R\n" +
+	"\vchange_time\x18\x1d \x01(\x03R\n" +
 	"changeTime\x12 \n" +
-	"\vunpublished\x18) \x01(\bR\vunpublished\x1a8\n" +
+	"\vunpublished\x18\x1e \x01(\bR\vunpublished\x12\x16\n" +
+	"\x06target\x18\x1f \x01(\fR\x06target\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1014,7 +1389,7 @@ const file_common_proto_rawDesc = "" +
 	"\rsync_interval\x18\a \x01(\x03R\fsyncInterval\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa3\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x02\n" +
 	"\n" +
 	"WorkerInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1027,9 +1402,9 @@ const file_common_proto_rawDesc = "" +
 	"\x0elast_heartbeat\x18\x06 \x01(\x03R\rlastHeartbeat\x12\x16\n" +
 	"\x06blocks\x18\a \x01(\x03R\x06blocks\x12\x18\n" +
 	"\astarted\x18\b \x01(\x03R\astarted\x12\x18\n" +
-	"\aversion\x18\t \x01(\tR\aversion\x12\x18\n" +
-	"\aleaving\x18\n" +
-	" \x01(\bR\aleaving\"|\n" +
+	"\aversion\x18\t \x01(\tR\aversion\x12(\n" +
+	"\x0fdecommissioning\x18\n" +
+	" \x01(\bR\x0fdecommissioning\"|\n" +
 	"\bTierInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +
@@ -1040,7 +1415,55 @@ const file_common_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x06R\n" +
-	"generationB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"generation*e\n" +
+	"\bFileType\x12\x12\n" +
+	"\x0eFILE_TYPE_FILE\x10\x00\x12\x17\n" +
+	"\x13FILE_TYPE_DIRECTORY\x10\x01\x12\x15\n" +
+	"\x11FILE_TYPE_SYMLINK\x10\x02\x12\x15\n" +
+	"\x11FILE_TYPE_SPECIAL\x10\x03*T\n" +
+	"\bReadType\x12\x13\n" +
+	"\x0fREAD_TYPE_CACHE\x10\x00\x12\x1b\n" +
+	"\x17READ_TYPE_CACHE_PROMOTE\x10\x01\x12\x16\n" +
+	"\x12READ_TYPE_NO_CACHE\x10\x02*z\n" +
+	"\tWriteType\x12\x1c\n" +
+	"\x18WRITE_TYPE_CACHE_THROUGH\x10\x00\x12\x19\n" +
+	"\x15WRITE_TYPE_MUST_CACHE\x10\x01\x12\x16\n" +
+	"\x12WRITE_TYPE_THROUGH\x10\x02\x12\x1c\n" +
+	"\x18WRITE_TYPE_ASYNC_THROUGH\x10\x03*o\n" +
+	"\fPersistState\x12\x1f\n" +
+	"\x1bPERSIST_STATE_NOT_PERSISTED\x10\x00\x12!\n" +
+	"\x1dPERSIST_STATE_TO_BE_PERSISTED\x10\x01\x12\x1b\n" +
+	"\x17PERSIST_STATE_PERSISTED\x10\x02*7\n" +
+	"\tTTLAction\x12\x15\n" +
+	"\x11TTL_ACTION_DELETE\x10\x00\x12\x13\n" +
+	"\x0fTTL_ACTION_FREE\x10\x01*\xd4\x05\n" +
+	"\tErrorKind\x12\x16\n" +
+	"\x12ERROR_KIND_UNKNOWN\x10\x00\x12\x18\n" +
+	"\x14ERROR_KIND_NOT_FOUND\x10\x01\x12\x1d\n" +
+	"\x19ERROR_KIND_ALREADY_EXISTS\x10\x02\x12\x1c\n" +
+	"\x18ERROR_KIND_NOT_DIRECTORY\x10\x03\x12\x1b\n" +
+	"\x17ERROR_KIND_IS_DIRECTORY\x10\x04\x12\x18\n" +
+	"\x14ERROR_KIND_NOT_EMPTY\x10\x05\x12\x1f\n" +
+	"\x1bERROR_KIND_INVALID_ARGUMENT\x10\x06\x12\x1c\n" +
+	"\x18ERROR_KIND_NAME_TOO_LONG\x10\a\x12 \n" +
+	"\x1cERROR_KIND_PERMISSION_DENIED\x10\b\x12\x19\n" +
+	"\x15ERROR_KIND_INCOMPLETE\x10\t\x12\x19\n" +
+	"\x15ERROR_KIND_NOT_LEADER\x10\n" +
+	"\x12\x1a\n" +
+	"\x16ERROR_KIND_UNAVAILABLE\x10\v\x12 \n" +
+	"\x1cERROR_KIND_DEADLINE_EXCEEDED\x10\f\x12\x17\n" +
+	"\x13ERROR_KIND_CANCELED\x10\r\x12!\n" +
+	"\x1dERROR_KIND_RESOURCE_EXHAUSTED\x10\x0e\x12\x1e\n" +
+	"\x1aERROR_KIND_SESSION_EXPIRED\x10\x0f\x12\x18\n" +
+	"\x14ERROR_KIND_CORRUPTED\x10\x10\x12\x18\n" +
+	"\x14ERROR_KIND_DATA_LOST\x10\x11\x12\x18\n" +
+	"\x14ERROR_KIND_READ_ONLY\x10\x12\x12\x1a\n" +
+	"\x16ERROR_KIND_CROSS_MOUNT\x10\x13\x12\"\n" +
+	"\x1eERROR_KIND_UNSUPPORTED_FEATURE\x10\x14\x12\x17\n" +
+	"\x13ERROR_KIND_CONFLICT\x10\x15\x12\x17\n" +
+	"\x13ERROR_KIND_NO_SPACE\x10\x16\x12\x1a\n" +
+	"\x16ERROR_KIND_UNDER_STORE\x10\x17\x12\x14\n" +
+	"\x10ERROR_KIND_STALE\x10\x18B)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_common_proto_rawDescOnce sync.Once
@@ -1054,31 +1477,42 @@ func file_common_proto_rawDescGZIP() []byte {
 	return file_common_proto_rawDescData
 }
 
+var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_common_proto_goTypes = []any{
-	(*Error)(nil),           // 0: forebay.v1.Error
-	(*Identity)(nil),        // 1: forebay.v1.Identity
-	(*FileStatus)(nil),      // 2: forebay.v1.FileStatus
-	(*Unmappable)(nil),      // 3: forebay.v1.Unmappable
-	(*UnmappableEntry)(nil), // 4: forebay.v1.UnmappableEntry
-	(*FileAccess)(nil),      // 5: forebay.v1.FileAccess
-	(*Mount)(nil),           // 6: forebay.v1.Mount
-	(*WorkerInfo)(nil),      // 7: forebay.v1.WorkerInfo
-	(*TierInfo)(nil),        // 8: forebay.v1.TierInfo
-	(*Cluster)(nil),         // 9: forebay.v1.Cluster
-	nil,                     // 10: forebay.v1.FileStatus.XattrEntry
-	nil,                     // 11: forebay.v1.Mount.OptionsEntry
+	(FileType)(0),           // 0: forebay.v1.FileType
+	(ReadType)(0),           // 1: forebay.v1.ReadType
+	(WriteType)(0),          // 2: forebay.v1.WriteType
+	(PersistState)(0),       // 3: forebay.v1.PersistState
+	(TTLAction)(0),          // 4: forebay.v1.TTLAction
+	(ErrorKind)(0),          // 5: forebay.v1.ErrorKind
+	(*Error)(nil),           // 6: forebay.v1.Error
+	(*Identity)(nil),        // 7: forebay.v1.Identity
+	(*FileStatus)(nil),      // 8: forebay.v1.FileStatus
+	(*Unmappable)(nil),      // 9: forebay.v1.Unmappable
+	(*UnmappableEntry)(nil), // 10: forebay.v1.UnmappableEntry
+	(*FileAccess)(nil),      // 11: forebay.v1.FileAccess
+	(*Mount)(nil),           // 12: forebay.v1.Mount
+	(*WorkerInfo)(nil),      // 13: forebay.v1.WorkerInfo
+	(*TierInfo)(nil),        // 14: forebay.v1.TierInfo
+	(*Cluster)(nil),         // 15: forebay.v1.Cluster
+	nil,                     // 16: forebay.v1.FileStatus.XattrEntry
+	nil,                     // 17: forebay.v1.Mount.OptionsEntry
 }
 var file_common_proto_depIdxs = []int32{
-	10, // 0: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
-	4,  // 1: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	11, // 2: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
-	8,  // 3: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	4,  // [4:4] is the sub-list for method output_type
-	4,  // [4:4] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	5,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
+	0,  // 1: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
+	3,  // 2: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
+	4,  // 3: forebay.v1.FileStatus.ttl_action:type_name -> forebay.v1.TTLAction
+	16, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	10, // 5: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
+	17, // 6: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	14, // 7: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -1091,13 +1525,14 @@ func file_common_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      6,
 			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_common_proto_goTypes,
 		DependencyIndexes: file_common_proto_depIdxs,
+		EnumInfos:         file_common_proto_enumTypes,
 		MessageInfos:      file_common_proto_msgTypes,
 	}.Build()
 	File_common_proto = out.File

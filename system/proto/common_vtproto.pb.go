@@ -173,6 +173,15 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.Target) > 0 {
+		i -= len(m.Target)
+		copy(dAtA[i:], m.Target)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Target)))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xfa
+	}
 	if m.Unpublished {
 		i--
 		if m.Unpublished {
@@ -181,16 +190,16 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0
 		}
 		i--
-		dAtA[i] = 0x2
+		dAtA[i] = 0x1
 		i--
-		dAtA[i] = 0xc8
+		dAtA[i] = 0xf0
 	}
 	if m.ChangeTime != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ChangeTime))
 		i--
-		dAtA[i] = 0x2
+		dAtA[i] = 0x1
 		i--
-		dAtA[i] = 0xc0
+		dAtA[i] = 0xe8
 	}
 	if m.Links != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Links))
@@ -206,8 +215,8 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xd8
 	}
-	if m.HotCopies != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.HotCopies))
+	if m.HotReplicas != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.HotReplicas))
 		i--
 		dAtA[i] = 0x1
 		i--
@@ -678,9 +687,9 @@ func (m *WorkerInfo) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		i--
-		if m.Leaving {
+		if m.Decommissioning {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -1009,8 +1018,8 @@ func (m *FileStatus) SizeVT() (n int) {
 	if m.Unreadable {
 		n += 3
 	}
-	if m.HotCopies != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.HotCopies))
+	if m.HotReplicas != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.HotReplicas))
 	}
 	if m.AccessTime != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.AccessTime))
@@ -1023,6 +1032,10 @@ func (m *FileStatus) SizeVT() (n int) {
 	}
 	if m.Unpublished {
 		n += 3
+	}
+	l = len(m.Target)
+	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -1162,7 +1175,7 @@ func (m *WorkerInfo) SizeVT() (n int) {
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -1251,7 +1264,7 @@ func (m *Error) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Kind |= uint32(b&0x7F) << shift
+				m.Kind |= ErrorKind(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -1671,7 +1684,7 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Type |= uint32(b&0x7F) << shift
+				m.Type |= FileType(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -1875,7 +1888,7 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Persist |= uint32(b&0x7F) << shift
+				m.Persist |= PersistState(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -2064,7 +2077,7 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.TtlAction |= uint32(b&0x7F) << shift
+				m.TtlAction |= TTLAction(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -2276,9 +2289,9 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 			m.Unreadable = bool(v != 0)
 		case 26:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field HotCopies", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field HotReplicas", wireType)
 			}
-			m.HotCopies = 0
+			m.HotReplicas = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -2288,7 +2301,7 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.HotCopies |= int32(b&0x7F) << shift
+				m.HotReplicas |= int32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -2331,7 +2344,7 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 40:
+		case 29:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field ChangeTime", wireType)
 			}
@@ -2350,7 +2363,7 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 41:
+		case 30:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Unpublished", wireType)
 			}
@@ -2370,6 +2383,40 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Unpublished = bool(v != 0)
+		case 31:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Target", wireType)
+			}
+			var byteLen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				byteLen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if byteLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + byteLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Target = append(m.Target[:0], dAtA[iNdEx:postIndex]...)
+			if m.Target == nil {
+				m.Target = []byte{}
+			}
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -3339,7 +3386,7 @@ func (m *WorkerInfo) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 10:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Leaving", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Decommissioning", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -3356,7 +3403,7 @@ func (m *WorkerInfo) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Leaving = bool(v != 0)
+			m.Decommissioning = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -231,7 +231,7 @@ type ReadRequest struct {
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
 	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	ReadType      uint32                 `protobuf:"varint,4,opt,name=read_type,json=readType,proto3" json:"read_type,omitempty"`
+	ReadType      ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	CachedOnly    bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"` // answer NotFound rather than ask the under store
 	More          []*Range               `protobuf:"bytes,6,rep,name=more,proto3" json:"more,omitempty"`                                // further ranges, answered in order after the first
 	Prefetch      int64                  `protobuf:"varint,7,opt,name=prefetch,proto3" json:"prefetch,omitempty"`                       // bytes behind the last range that will probably be read next
@@ -290,11 +290,11 @@ func (x *ReadRequest) GetLength() int64 {
 	return 0
 }
 
-func (x *ReadRequest) GetReadType() uint32 {
+func (x *ReadRequest) GetReadType() ReadType {
 	if x != nil {
 		return x.ReadType
 	}
-	return 0
+	return ReadType_READ_TYPE_CACHE
 }
 
 func (x *ReadRequest) GetCachedOnly() bool {
@@ -536,7 +536,7 @@ type WriteHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored: the writer may not know it
 	ToUfs         bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // stream everything to the under store, visible at the commit
-	WriteType     uint32                 `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3" json:"write_type,omitempty"`
+	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
 	Mode          uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
 	FormerVersion uint32                 `protobuf:"varint,5,opt,name=former_version,json=formerVersion,proto3" json:"former_version,omitempty"` // of Rewrite: of the same inode, with the same block size
 	FormerLength  int64                  `protobuf:"varint,6,opt,name=former_length,json=formerLength,proto3" json:"former_length,omitempty"`
@@ -593,11 +593,11 @@ func (x *WriteHeader) GetToUfs() bool {
 	return false
 }
 
-func (x *WriteHeader) GetWriteType() uint32 {
+func (x *WriteHeader) GetWriteType() WriteType {
 	if x != nil {
 		return x.WriteType
 	}
-	return 0
+	return WriteType_WRITE_TYPE_CACHE_THROUGH
 }
 
 func (x *WriteHeader) GetMode() uint32 {
@@ -865,7 +865,7 @@ type LocalRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	File     *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
 	Offset   int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // the part around it is told, as far as it is held behind it
-	ReadType uint32                 `protobuf:"varint,3,opt,name=read_type,json=readType,proto3" json:"read_type,omitempty"`
+	ReadType ReadType               `protobuf:"varint,3,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	// The caller holds an exclusive flock of the file, and its kernel is about to read it past everybody, for as long as the lock is held. The whole
 	// file is told of then, without sums, or nothing.
 	Lend bool `protobuf:"varint,4,opt,name=lend,proto3" json:"lend,omitempty"`
@@ -923,11 +923,11 @@ func (x *LocalRequest) GetOffset() int64 {
 	return 0
 }
 
-func (x *LocalRequest) GetReadType() uint32 {
+func (x *LocalRequest) GetReadType() ReadType {
 	if x != nil {
 		return x.ReadType
 	}
-	return 0
+	return ReadType_READ_TYPE_CACHE
 }
 
 func (x *LocalRequest) GetLend() bool {
@@ -1413,12 +1413,12 @@ const file_data_proto_rawDesc = "" +
 	"\bufs_path\x18\x06 \x01(\tR\aufsPath\x12 \n" +
 	"\vfingerprint\x18\a \x01(\tR\vfingerprint\x12\x1c\n" +
 	"\tpersisted\x18\b \x01(\bR\tpersisted\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\bR\x06pinned\"\xe7\x01\n" +
+	"\x06pinned\x18\t \x01(\bR\x06pinned\"\xfd\x01\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x1b\n" +
-	"\tread_type\x18\x04 \x01(\rR\breadType\x12\x1f\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\x121\n" +
+	"\tread_type\x18\x04 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x05 \x01(\bR\n" +
 	"cachedOnly\x12%\n" +
 	"\x04more\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\x04more\x12\x1a\n" +
@@ -1438,12 +1438,12 @@ const file_data_proto_rawDesc = "" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12\x1c\n" +
 	"\tunchanged\x18\x06 \x01(\bR\tunchanged\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xc6\x02\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xdd\x02\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
-	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x12\x1d\n" +
+	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
 	"\n" +
-	"write_type\x18\x03 \x01(\rR\twriteType\x12\x12\n" +
+	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\rR\x04mode\x12%\n" +
 	"\x0eformer_version\x18\x05 \x01(\rR\rformerVersion\x12#\n" +
 	"\rformer_length\x18\x06 \x01(\x03R\fformerLength\x12\x16\n" +
@@ -1466,11 +1466,11 @@ const file_data_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12*\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12\x1a\n" +
 	"\bcompared\x18\x05 \x01(\x03R\bcompared\x12\x1c\n" +
-	"\tdifferent\x18\x06 \x01(\x03R\tdifferent\"\xee\x01\n" +
+	"\tdifferent\x18\x06 \x01(\x03R\tdifferent\"\x84\x02\n" +
 	"\fLocalRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x1b\n" +
-	"\tread_type\x18\x03 \x01(\rR\breadType\x12\x12\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x121\n" +
+	"\tread_type\x18\x03 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x12\n" +
 	"\x04lend\x18\x04 \x01(\bR\x04lend\x12\x12\n" +
 	"\x04take\x18\x05 \x01(\bR\x04take\x12\x14\n" +
 	"\x05close\x18\x06 \x01(\bR\x05close\x12,\n" +
@@ -1553,46 +1553,51 @@ var file_data_proto_goTypes = []any{
 	(*LookResponse)(nil),  // 16: forebay.v1.LookResponse
 	(*StoreEntry)(nil),    // 17: forebay.v1.StoreEntry
 	(*Cluster)(nil),       // 18: forebay.v1.Cluster
-	(*TierInfo)(nil),      // 19: forebay.v1.TierInfo
-	(*Error)(nil),         // 20: forebay.v1.Error
+	(ReadType)(0),         // 19: forebay.v1.ReadType
+	(WriteType)(0),        // 20: forebay.v1.WriteType
+	(*TierInfo)(nil),      // 21: forebay.v1.TierInfo
+	(*Error)(nil),         // 22: forebay.v1.Error
 }
 var file_data_proto_depIdxs = []int32{
 	18, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	2,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	4,  // 2: forebay.v1.ReadRequest.more:type_name -> forebay.v1.Range
-	7,  // 3: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	2,  // 4: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	2,  // 5: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	19, // 6: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	2,  // 7: forebay.v1.LocalRequest.file:type_name -> forebay.v1.FileRef
-	11, // 8: forebay.v1.LocalRequest.more:type_name -> forebay.v1.LocalRequest
-	12, // 9: forebay.v1.LocalResponse.more:type_name -> forebay.v1.LocalResponse
-	2,  // 10: forebay.v1.KeepRequest.file:type_name -> forebay.v1.FileRef
-	13, // 11: forebay.v1.KeepRequest.more:type_name -> forebay.v1.KeepRequest
-	20, // 12: forebay.v1.KeepResponse.error:type_name -> forebay.v1.Error
-	14, // 13: forebay.v1.KeepResponse.more:type_name -> forebay.v1.KeepResponse
-	17, // 14: forebay.v1.LookResponse.entries:type_name -> forebay.v1.StoreEntry
-	3,  // 15: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	6,  // 16: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	6,  // 17: forebay.v1.Data.Rewrite:input_type -> forebay.v1.WriteRequest
-	9,  // 18: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	15, // 19: forebay.v1.Data.Look:input_type -> forebay.v1.LookRequest
-	11, // 20: forebay.v1.Data.Local:input_type -> forebay.v1.LocalRequest
-	13, // 21: forebay.v1.Data.Keep:input_type -> forebay.v1.KeepRequest
-	0,  // 22: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	5,  // 23: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	8,  // 24: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	8,  // 25: forebay.v1.Data.Rewrite:output_type -> forebay.v1.WriteResponse
-	10, // 26: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	16, // 27: forebay.v1.Data.Look:output_type -> forebay.v1.LookResponse
-	12, // 28: forebay.v1.Data.Local:output_type -> forebay.v1.LocalResponse
-	14, // 29: forebay.v1.Data.Keep:output_type -> forebay.v1.KeepResponse
-	1,  // 30: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	23, // [23:31] is the sub-list for method output_type
-	15, // [15:23] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	19, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	4,  // 3: forebay.v1.ReadRequest.more:type_name -> forebay.v1.Range
+	7,  // 4: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	2,  // 5: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	20, // 6: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	2,  // 7: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	21, // 8: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	2,  // 9: forebay.v1.LocalRequest.file:type_name -> forebay.v1.FileRef
+	19, // 10: forebay.v1.LocalRequest.read_type:type_name -> forebay.v1.ReadType
+	11, // 11: forebay.v1.LocalRequest.more:type_name -> forebay.v1.LocalRequest
+	12, // 12: forebay.v1.LocalResponse.more:type_name -> forebay.v1.LocalResponse
+	2,  // 13: forebay.v1.KeepRequest.file:type_name -> forebay.v1.FileRef
+	13, // 14: forebay.v1.KeepRequest.more:type_name -> forebay.v1.KeepRequest
+	22, // 15: forebay.v1.KeepResponse.error:type_name -> forebay.v1.Error
+	14, // 16: forebay.v1.KeepResponse.more:type_name -> forebay.v1.KeepResponse
+	17, // 17: forebay.v1.LookResponse.entries:type_name -> forebay.v1.StoreEntry
+	3,  // 18: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	6,  // 19: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	6,  // 20: forebay.v1.Data.Rewrite:input_type -> forebay.v1.WriteRequest
+	9,  // 21: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	15, // 22: forebay.v1.Data.Look:input_type -> forebay.v1.LookRequest
+	11, // 23: forebay.v1.Data.Local:input_type -> forebay.v1.LocalRequest
+	13, // 24: forebay.v1.Data.Keep:input_type -> forebay.v1.KeepRequest
+	0,  // 25: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	5,  // 26: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	8,  // 27: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	8,  // 28: forebay.v1.Data.Rewrite:output_type -> forebay.v1.WriteResponse
+	10, // 29: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	16, // 30: forebay.v1.Data.Look:output_type -> forebay.v1.LookResponse
+	12, // 31: forebay.v1.Data.Local:output_type -> forebay.v1.LocalResponse
+	14, // 32: forebay.v1.Data.Keep:output_type -> forebay.v1.KeepResponse
+	1,  // 33: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	26, // [26:34] is the sub-list for method output_type
+	18, // [18:26] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }

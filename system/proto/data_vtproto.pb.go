@@ -2392,7 +2392,7 @@ func (m *ReadRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.ReadType |= uint32(b&0x7F) << shift
+				m.ReadType |= ReadType(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -3042,7 +3042,7 @@ func (m *WriteHeader) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.WriteType |= uint32(b&0x7F) << shift
+				m.WriteType |= WriteType(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -3832,7 +3832,7 @@ func (m *LocalRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.ReadType |= uint32(b&0x7F) << shift
+				m.ReadType |= ReadType(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

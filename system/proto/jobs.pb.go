@@ -2154,7 +2154,6 @@ type LeaseTaskRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Executor      string                 `protobuf:"bytes,1,opt,name=executor,proto3" json:"executor,omitempty"`
 	WaitNs        int64                  `protobuf:"varint,2,opt,name=wait_ns,json=waitNs,proto3" json:"wait_ns,omitempty"`
-	KnowsAccess   bool                   `protobuf:"varint,3,opt,name=knows_access,json=knowsAccess,proto3" json:"knows_access,omitempty"` // policies by when files were last read; who does not would take such a rule for one without that condition
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2201,13 +2200,6 @@ func (x *LeaseTaskRequest) GetWaitNs() int64 {
 		return x.WaitNs
 	}
 	return 0
-}
-
-func (x *LeaseTaskRequest) GetKnowsAccess() bool {
-	if x != nil {
-		return x.KnowsAccess
-	}
-	return false
 }
 
 type LeaseTaskResponse struct {
@@ -2672,11 +2664,10 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06CANCEL\x10\x01\x12\t\n" +
 	"\x05PAUSE\x10\x02\x12\n" +
 	"\n" +
-	"\x06RESUME\x10\x03\"j\n" +
+	"\x06RESUME\x10\x03\"G\n" +
 	"\x10LeaseTaskRequest\x12\x1a\n" +
 	"\bexecutor\x18\x01 \x01(\tR\bexecutor\x12\x17\n" +
-	"\await_ns\x18\x02 \x01(\x03R\x06waitNs\x12!\n" +
-	"\fknows_access\x18\x03 \x01(\bR\vknowsAccess\"\xc0\x01\n" +
+	"\await_ns\x18\x02 \x01(\x03R\x06waitNs\"\xc0\x01\n" +
 	"\x11LeaseTaskResponse\x12'\n" +
 	"\x04task\x18\x01 \x01(\v2\x13.forebay.v1.JobTaskR\x04task\x12!\n" +
 	"\x03job\x18\x02 \x01(\v2\x0f.forebay.v1.JobR\x03job\x12\x19\n" +

@@ -1820,16 +1820,6 @@ func (m *LeaseTaskRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.KnowsAccess {
-		i--
-		if m.KnowsAccess {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x18
-	}
 	if m.WaitNs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.WaitNs))
 		i--
@@ -2840,9 +2830,6 @@ func (m *LeaseTaskRequest) SizeVT() (n int) {
 	}
 	if m.WaitNs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.WaitNs))
-	}
-	if m.KnowsAccess {
-		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7598,26 +7585,6 @@ func (m *LeaseTaskRequest) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 3:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field KnowsAccess", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.KnowsAccess = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -21,13 +21,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Consistency is what a read's answer rests on.
+// Consistency selects how a master confirms its leadership before it serves a read.
 type Consistency int32
 
 const (
-	Consistency_LINEARIZABLE Consistency = 0 // a quorum that followed the master after the read came: every change that was acknowledged before is seen
-	Consistency_LEASE        Consistency = 1 // such a proof that is at most 100 ms old: what another leader did since then may be missing
-	Consistency_STALE        Consistency = 2 // the master's own belief that it leads
+	Consistency_LINEARIZABLE Consistency = 0 // with a quorum, after the read arrived
+	Consistency_LEASE        Consistency = 1 // with a quorum, at most 100 ms earlier; may miss a new leader's changes
+	Consistency_STALE        Consistency = 2 // not at all
 )
 
 // Enum value maps for Consistency.
@@ -151,31 +151,31 @@ func (x *ReadIndexResponse) GetIndex() uint64 {
 	return 0
 }
 
-type WatchRequest struct {
+type CallbackRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`           // in the first one
-	Ping          uint64                 `protobuf:"varint,2,opt,name=ping,proto3" json:"ping,omitempty"`                 // not 0: give it back in pong once this leader has proved that it leads
-	Acknowledged  uint64                 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"` // what responses up to this number have broken is forgotten
-	Channel       uint64                 `protobuf:"varint,4,opt,name=channel,proto3" json:"channel,omitempty"`           // of WatchMany: chosen by the client, and used for one watch alone
-	Leave         bool                   `protobuf:"varint,5,opt,name=leave,proto3" json:"leave,omitempty"`               // the channel's last request
+	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`           // only in the first request
+	Ping          uint64                 `protobuf:"varint,2,opt,name=ping,proto3" json:"ping,omitempty"`                 // if not 0, echoed in pong after the master has confirmed its leadership
+	Acknowledged  uint64                 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"` // the client has applied the invalidations up to this response number
+	Channel       uint64                 `protobuf:"varint,4,opt,name=channel,proto3" json:"channel,omitempty"`           // for OpenMany; chosen by the client and never reused
+	Close         bool                   `protobuf:"varint,5,opt,name=close,proto3" json:"close,omitempty"`               // for OpenMany; the channel's last request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *WatchRequest) Reset() {
-	*x = WatchRequest{}
+func (x *CallbackRequest) Reset() {
+	*x = CallbackRequest{}
 	mi := &file_metadata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *WatchRequest) String() string {
+func (x *CallbackRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*WatchRequest) ProtoMessage() {}
+func (*CallbackRequest) ProtoMessage() {}
 
-func (x *WatchRequest) ProtoReflect() protoreflect.Message {
+func (x *CallbackRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_metadata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -187,77 +187,77 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
-func (*WatchRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use CallbackRequest.ProtoReflect.Descriptor instead.
+func (*CallbackRequest) Descriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *WatchRequest) GetSession() uint64 {
+func (x *CallbackRequest) GetSession() uint64 {
 	if x != nil {
 		return x.Session
 	}
 	return 0
 }
 
-func (x *WatchRequest) GetPing() uint64 {
+func (x *CallbackRequest) GetPing() uint64 {
 	if x != nil {
 		return x.Ping
 	}
 	return 0
 }
 
-func (x *WatchRequest) GetAcknowledged() uint64 {
+func (x *CallbackRequest) GetAcknowledged() uint64 {
 	if x != nil {
 		return x.Acknowledged
 	}
 	return 0
 }
 
-func (x *WatchRequest) GetChannel() uint64 {
+func (x *CallbackRequest) GetChannel() uint64 {
 	if x != nil {
 		return x.Channel
 	}
 	return 0
 }
 
-func (x *WatchRequest) GetLeave() bool {
+func (x *CallbackRequest) GetClose() bool {
 	if x != nil {
-		return x.Leave
+		return x.Close
 	}
 	return false
 }
 
-// WatchResponse takes effect in the order of its fields: what is broken is forgotten before the pong counts.
-type WatchResponse struct {
+// The client must apply the invalidations in a CallbackResponse before its pong.
+type CallbackResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Watch         uint64                 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`                    // for GetStatus
-	LeaseNs       int64                  `protobuf:"varint,2,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"` // from the sending of a ping on, once its pong has come
-	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`                  // to be acknowledged; 0: nothing is broken
-	Paths         []string               `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"`                     // whose status is not promised any more
-	Trees         []string               `protobuf:"bytes,5,rep,name=trees,proto3" json:"trees,omitempty"`                     // the same, with everything below
+	StreamId      uint64                 `protobuf:"varint,1,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // for GetStatus.stream_id
+	LeaseNs       int64                  `protobuf:"varint,2,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`    // how long a pong validates the cache, measured from its ping
+	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`                     // to be acknowledged; 0 if nothing is invalidated
+	Paths         []string               `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"`                        // invalidated statuses
+	Trees         []string               `protobuf:"bytes,5,rep,name=trees,proto3" json:"trees,omitempty"`                        // invalidated statuses, including all descendants
 	Pong          uint64                 `protobuf:"varint,6,opt,name=pong,proto3" json:"pong,omitempty"`
-	Locks         []uint64               `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"`       // inodes: give back what is not needed of their locks, or ask again for one that was refused
-	Channel       uint64                 `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"`          // of WatchMany
-	End           *Error                 `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`                   // why this is the channel's last response
-	Filters       []uint64               `protobuf:"fixed64,10,rep,packed,name=filters,proto3" json:"filters,omitempty"` // of directories' names, that are not promised any more
+	Locks         []uint64               `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"`       // inodes whose delegation to return, or whose lock to retry
+	Channel       uint64                 `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"`          // for OpenMany
+	End           *Error                 `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`                   // for OpenMany; the reason why the channel has ended
+	Filters       []uint64               `protobuf:"fixed64,10,rep,packed,name=filters,proto3" json:"filters,omitempty"` // invalidated name filters
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *WatchResponse) Reset() {
-	*x = WatchResponse{}
+func (x *CallbackResponse) Reset() {
+	*x = CallbackResponse{}
 	mi := &file_metadata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *WatchResponse) String() string {
+func (x *CallbackResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*WatchResponse) ProtoMessage() {}
+func (*CallbackResponse) ProtoMessage() {}
 
-func (x *WatchResponse) ProtoReflect() protoreflect.Message {
+func (x *CallbackResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_metadata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -269,75 +269,75 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
-func (*WatchResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use CallbackResponse.ProtoReflect.Descriptor instead.
+func (*CallbackResponse) Descriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *WatchResponse) GetWatch() uint64 {
+func (x *CallbackResponse) GetStreamId() uint64 {
 	if x != nil {
-		return x.Watch
+		return x.StreamId
 	}
 	return 0
 }
 
-func (x *WatchResponse) GetLeaseNs() int64 {
+func (x *CallbackResponse) GetLeaseNs() int64 {
 	if x != nil {
 		return x.LeaseNs
 	}
 	return 0
 }
 
-func (x *WatchResponse) GetNumber() uint64 {
+func (x *CallbackResponse) GetNumber() uint64 {
 	if x != nil {
 		return x.Number
 	}
 	return 0
 }
 
-func (x *WatchResponse) GetPaths() []string {
+func (x *CallbackResponse) GetPaths() []string {
 	if x != nil {
 		return x.Paths
 	}
 	return nil
 }
 
-func (x *WatchResponse) GetTrees() []string {
+func (x *CallbackResponse) GetTrees() []string {
 	if x != nil {
 		return x.Trees
 	}
 	return nil
 }
 
-func (x *WatchResponse) GetPong() uint64 {
+func (x *CallbackResponse) GetPong() uint64 {
 	if x != nil {
 		return x.Pong
 	}
 	return 0
 }
 
-func (x *WatchResponse) GetLocks() []uint64 {
+func (x *CallbackResponse) GetLocks() []uint64 {
 	if x != nil {
 		return x.Locks
 	}
 	return nil
 }
 
-func (x *WatchResponse) GetChannel() uint64 {
+func (x *CallbackResponse) GetChannel() uint64 {
 	if x != nil {
 		return x.Channel
 	}
 	return 0
 }
 
-func (x *WatchResponse) GetEnd() *Error {
+func (x *CallbackResponse) GetEnd() *Error {
 	if x != nil {
 		return x.End
 	}
 	return nil
 }
 
-func (x *WatchResponse) GetFilters() []uint64 {
+func (x *CallbackResponse) GetFilters() []uint64 {
 	if x != nil {
 		return x.Filters
 	}
@@ -347,15 +347,16 @@ func (x *WatchResponse) GetFilters() []uint64 {
 type OperationBatch struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	BatchId     uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
-	Session     uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`                         // 0 when there are only reads
-	AckedBelow  uint64                 `protobuf:"varint,3,opt,name=acked_below,json=ackedBelow,proto3" json:"acked_below,omitempty"` // every mutation of this session with a smaller sequence has been answered
+	Session     uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`                         // 0 if the batch has only reads
+	AckedBelow  uint64                 `protobuf:"varint,3,opt,name=acked_below,json=ackedBelow,proto3" json:"acked_below,omitempty"` // the client has the results of all mutations with a lower sequence
 	Identity    *Identity              `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
-	TimeoutNs   int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // what is left of the caller's deadline; must be positive
+	TimeoutNs   int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // the time left until the caller's deadline; must be positive
 	Operations  []*Operation           `protobuf:"bytes,6,rep,name=operations,proto3" json:"operations,omitempty"`
-	Consistency Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // of the reads among them
-	// A follower may answer its statuses and listings, linearizably. What only the leader can answer gets NotLeader, each by itself.
+	Consistency Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // of the reads
+	// A follower may serve the batch's GetStatus and ListStatus operations, linearizably. Operations
+	// that need the leader fail individually with NOT_LEADER.
 	AnyMaster     bool     `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
-	Cluster       *Cluster `protobuf:"bytes,14,opt,name=cluster,proto3" json:"cluster,omitempty"` // the cluster that the client has talked to so far; absent before the first answer
+	Cluster       *Cluster `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"` // the cluster that the client is bound to; absent before the first reply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,10 +458,10 @@ type ResultBatch struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	BatchId uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
 	Results []*Result              `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
-	Error   *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // the whole batch was refused
-	// Of the placement that the leader would give now; 0: not told, as by a leader that is new. Who has this one need not ask.
+	Error   *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // the whole batch was rejected
+	// The version of the current Placement, or 0 if the leader is too new to know all workers.
 	WorkersVersion uint64   `protobuf:"varint,4,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
-	Cluster        *Cluster `protobuf:"bytes,14,opt,name=cluster,proto3" json:"cluster,omitempty"` // of the master; absent when the batch was refused
+	Cluster        *Cluster `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"` // absent if the batch was rejected
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -530,10 +531,12 @@ func (x *ResultBatch) GetCluster() *Cluster {
 	return nil
 }
 
+// Operation is one request to the namespace. docs/guide/adding-an-operation.md describes how to add
+// a kind.
 type Operation struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"` // of a mutation in its session, from 1; 0 for reads
-	Foretold *Foretold              `protobuf:"bytes,2,opt,name=foretold,proto3" json:"foretold,omitempty"`
+	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"` // a mutation's number in its session, from 1; 0 for a read
+	NameHint *NameHint              `protobuf:"bytes,2,opt,name=name_hint,json=nameHint,proto3" json:"name_hint,omitempty"`
 	// Types that are valid to be assigned to Kind:
 	//
 	//	*Operation_GetStatus
@@ -544,7 +547,7 @@ type Operation struct {
 	//	*Operation_ListLocks
 	//	*Operation_NoteAccess
 	//	*Operation_OpenSession
-	//	*Operation_KeepSession
+	//	*Operation_KeepAlive
 	//	*Operation_CreateFile
 	//	*Operation_CompleteFile
 	//	*Operation_MakeDirectory
@@ -603,9 +606,9 @@ func (x *Operation) GetSequence() uint64 {
 	return 0
 }
 
-func (x *Operation) GetForetold() *Foretold {
+func (x *Operation) GetNameHint() *NameHint {
 	if x != nil {
-		return x.Foretold
+		return x.NameHint
 	}
 	return nil
 }
@@ -689,10 +692,10 @@ func (x *Operation) GetOpenSession() *OpenSession {
 	return nil
 }
 
-func (x *Operation) GetKeepSession() *KeepSession {
+func (x *Operation) GetKeepAlive() *KeepAlive {
 	if x != nil {
-		if x, ok := x.Kind.(*Operation_KeepSession); ok {
-			return x.KeepSession
+		if x, ok := x.Kind.(*Operation_KeepAlive); ok {
+			return x.KeepAlive
 		}
 	}
 	return nil
@@ -878,8 +881,8 @@ type Operation_OpenSession struct {
 	OpenSession *OpenSession `protobuf:"bytes,20,opt,name=open_session,json=openSession,proto3,oneof"`
 }
 
-type Operation_KeepSession struct {
-	KeepSession *KeepSession `protobuf:"bytes,21,opt,name=keep_session,json=keepSession,proto3,oneof"`
+type Operation_KeepAlive struct {
+	KeepAlive *KeepAlive `protobuf:"bytes,21,opt,name=keep_alive,json=keepAlive,proto3,oneof"`
 }
 
 type Operation_CreateFile struct {
@@ -962,7 +965,7 @@ func (*Operation_NoteAccess) isOperation_Kind() {}
 
 func (*Operation_OpenSession) isOperation_Kind() {}
 
-func (*Operation_KeepSession) isOperation_Kind() {}
+func (*Operation_KeepAlive) isOperation_Kind() {}
 
 func (*Operation_CreateFile) isOperation_Kind() {}
 
@@ -996,29 +999,34 @@ func (*Operation_LockFile) isOperation_Kind() {}
 
 func (*Operation_LinkFile) isOperation_Kind() {}
 
+// Result is the result of one Operation. The operation's kind determines which fields are set.
 type Result struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Error     *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	Status    *FileStatus            `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
 	Entries   []*FileStatus          `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
-	NextToken string                 `protobuf:"bytes,4,opt,name=next_token,json=nextToken,proto3" json:"next_token,omitempty"` // of a listing: give it as start_after for the next page; empty at the end
+	NextToken string                 `protobuf:"bytes,4,opt,name=next_token,json=nextToken,proto3" json:"next_token,omitempty"` // the start_after of a listing's next page; empty after the last page
 	Blocks    []*BlockLocations      `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	Mounts    []*Mount               `protobuf:"bytes,6,rep,name=mounts,proto3" json:"mounts,omitempty"`
 	Workers   []*WorkerInfo          `protobuf:"bytes,7,rep,name=workers,proto3" json:"workers,omitempty"`
 	Session   uint64                 `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
-	Count     int64                  `protobuf:"varint,9,opt,name=count,proto3" json:"count,omitempty"` // of files affected, where that is the answer
-	// Of a placement: a hash of what it holds, the same at every master, and never 0. When it is the one that the caller knows,
-	// the placement is left out: the caller's is as good.
+	Count     int64                  `protobuf:"varint,9,opt,name=count,proto3" json:"count,omitempty"` // usually the number of files affected
+	// A non-zero hash of the Placement. If it equals ListWorkers.known_version, placement is omitted.
 	WorkersVersion uint64 `protobuf:"varint,10,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
-	Placement      []byte `protobuf:"bytes,11,opt,name=placement,proto3" json:"placement,omitempty"` // a Placement, encoded: it is encoded once for thousands of clients
-	// The leader is new, and workers may still have to register: who knows of others goes on with them too.
-	WorkersPartial bool             `protobuf:"varint,12,opt,name=workers_partial,json=workersPartial,proto3" json:"workers_partial,omitempty"`
-	PromisedNs     int64            `protobuf:"varint,13,opt,name=promised_ns,json=promisedNs,proto3" json:"promised_ns,omitempty"` // the status is promised for so long, from the question on; 0: it is not. Locks end after so long without a word
-	Locks          []*HeldLock      `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
-	Position       uint64           `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"`                                  // of a mutation in the journal: its entry's index << 16, plus its place in the entry; 0: not told
-	Names          []byte           `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`                                         // with NotFound: a dfs.NameFilter of the directory, promised for promised_ns
-	Unmappable     *Unmappable      `protobuf:"bytes,31,opt,name=unmappable,proto3" json:"unmappable,omitempty"`                               // with the first page of a listing
-	DirectoryTimes []*DirectoryTime `protobuf:"bytes,30,rep,name=directory_times,json=directoryTimes,proto3" json:"directory_times,omitempty"` // of the directories whose entries a mutation changed
+	Placement      []byte `protobuf:"bytes,11,opt,name=placement,proto3" json:"placement,omitempty"` // an encoded Placement, which the leader encodes once for all clients
+	// The leader is new and some workers may not have registered yet, so the client should keep using
+	// the workers that it already knows.
+	WorkersPartial bool `protobuf:"varint,12,opt,name=workers_partial,json=workersPartial,proto3" json:"workers_partial,omitempty"`
+	// For GetStatus, how long the result may be cached, measured from the request; 0 forbids caching.
+	// For LockFile, how long the session keeps its locks without sending a request.
+	LeaseNs int64       `protobuf:"varint,13,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
+	Locks   []*HeldLock `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
+	// A mutation's position in the journal: the entry's index << 16, plus its offset in the entry. It
+	// is 0 if unknown.
+	Position       uint64           `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"`
+	Names          []byte           `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`                                         // with NOT_FOUND, the directory's dfs.NameFilter, valid for lease_ns
+	DirectoryTimes []*DirectoryTime `protobuf:"bytes,17,rep,name=directory_times,json=directoryTimes,proto3" json:"directory_times,omitempty"` // of the directories that a mutation changed
+	Unmappable     *Unmappable      `protobuf:"bytes,18,opt,name=unmappable,proto3" json:"unmappable,omitempty"`                               // with the first page of a listing
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1137,9 +1145,9 @@ func (x *Result) GetWorkersPartial() bool {
 	return false
 }
 
-func (x *Result) GetPromisedNs() int64 {
+func (x *Result) GetLeaseNs() int64 {
 	if x != nil {
-		return x.PromisedNs
+		return x.LeaseNs
 	}
 	return 0
 }
@@ -1165,16 +1173,16 @@ func (x *Result) GetNames() []byte {
 	return nil
 }
 
-func (x *Result) GetUnmappable() *Unmappable {
+func (x *Result) GetDirectoryTimes() []*DirectoryTime {
 	if x != nil {
-		return x.Unmappable
+		return x.DirectoryTimes
 	}
 	return nil
 }
 
-func (x *Result) GetDirectoryTimes() []*DirectoryTime {
+func (x *Result) GetUnmappable() *Unmappable {
 	if x != nil {
-		return x.DirectoryTimes
+		return x.Unmappable
 	}
 	return nil
 }
@@ -1183,7 +1191,7 @@ func (x *Result) GetDirectoryTimes() []*DirectoryTime {
 type DirectoryTime struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"` // Unix nanoseconds
+	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1233,17 +1241,21 @@ func (x *DirectoryTime) GetTime() int64 {
 }
 
 type GetStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Locations     bool                   `protobuf:"varint,2,opt,name=locations,proto3" json:"locations,omitempty"`                           // fill cached_bytes
-	SyncInterval  int64                  `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"` // nanoseconds; overrides the mount's when sync_override
-	SyncOverride  bool                   `protobuf:"varint,4,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
-	Watch         uint64                 `protobuf:"varint,5,opt,name=watch,proto3" json:"watch,omitempty"`    // not 0: promise to tell this watch when the answer changes
-	Access        bool                   `protobuf:"varint,6,opt,name=access,proto3" json:"access,omitempty"`  // fill access_time
-	Ahead         bool                   `protobuf:"varint,7,opt,name=ahead,proto3" json:"ahead,omitempty"`    // nobody wants it yet: where the under store would have to be asked, or promises are scarce, the result is empty
-	Leased        bool                   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`  // watch had a lease when the caller asked: its leader need not prove that it leads
-	Filter        uint64                 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"` // not 0: if nothing is there, promise watch the names of the directory, under this number
-	Inode         uint64                 `protobuf:"varint,30,opt,name=inode,proto3" json:"inode,omitempty"`   // not 0: in place of path; see Client.StatInode
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Path         string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Locations    bool                   `protobuf:"varint,2,opt,name=locations,proto3" json:"locations,omitempty"`                           // fill in cached_bytes
+	SyncInterval int64                  `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"` // replaces the under-store mount's interval if sync_override is set
+	SyncOverride bool                   `protobuf:"varint,4,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
+	StreamId     uint64                 `protobuf:"varint,5,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // if not 0, request a cache lease with invalidations on this stream
+	Access       bool                   `protobuf:"varint,6,opt,name=access,proto3" json:"access,omitempty"`                     // fill in access_time
+	// The request is a prefetch. The result is empty if it would need an under-store request, or if
+	// the leader's lease table is filling up.
+	Statahead bool `protobuf:"varint,7,opt,name=statahead,proto3" json:"statahead,omitempty"`
+	// The stream's lease was valid when the client sent the request, so the master can skip the
+	// leadership check.
+	Leased        bool   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`
+	Filter        uint64 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"` // if not 0 and the path is missing, request a name filter with this ID
+	Inode         uint64 `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"`   // if not 0, look up this inode instead of path
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1306,9 +1318,9 @@ func (x *GetStatus) GetSyncOverride() bool {
 	return false
 }
 
-func (x *GetStatus) GetWatch() uint64 {
+func (x *GetStatus) GetStreamId() uint64 {
 	if x != nil {
-		return x.Watch
+		return x.StreamId
 	}
 	return 0
 }
@@ -1320,9 +1332,9 @@ func (x *GetStatus) GetAccess() bool {
 	return false
 }
 
-func (x *GetStatus) GetAhead() bool {
+func (x *GetStatus) GetStatahead() bool {
 	if x != nil {
-		return x.Ahead
+		return x.Statahead
 	}
 	return false
 }
@@ -1348,8 +1360,9 @@ func (x *GetStatus) GetInode() uint64 {
 	return 0
 }
 
-// Foretold says that a client has added a name which it is about to make to a filter that it was promised.
-type Foretold struct {
+// NameHint announces that the client has added the name which it is about to create to its copy of
+// a name filter. The leader adds it to its own copy, and so need not invalidate the filter.
+type NameHint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Filter        uint64                 `protobuf:"fixed64,1,opt,name=filter,proto3" json:"filter,omitempty"`
 	Name          uint64                 `protobuf:"fixed64,2,opt,name=name,proto3" json:"name,omitempty"` // a dfs.NameHash
@@ -1357,20 +1370,20 @@ type Foretold struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Foretold) Reset() {
-	*x = Foretold{}
+func (x *NameHint) Reset() {
+	*x = NameHint{}
 	mi := &file_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Foretold) String() string {
+func (x *NameHint) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Foretold) ProtoMessage() {}
+func (*NameHint) ProtoMessage() {}
 
-func (x *Foretold) ProtoReflect() protoreflect.Message {
+func (x *NameHint) ProtoReflect() protoreflect.Message {
 	mi := &file_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1382,19 +1395,19 @@ func (x *Foretold) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Foretold.ProtoReflect.Descriptor instead.
-func (*Foretold) Descriptor() ([]byte, []int) {
+// Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
+func (*NameHint) Descriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *Foretold) GetFilter() uint64 {
+func (x *NameHint) GetFilter() uint64 {
 	if x != nil {
 		return x.Filter
 	}
 	return 0
 }
 
-func (x *Foretold) GetName() uint64 {
+func (x *NameHint) GetName() uint64 {
 	if x != nil {
 		return x.Name
 	}
@@ -1404,8 +1417,8 @@ func (x *Foretold) GetName() uint64 {
 type ListStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	StartAfter    string                 `protobuf:"bytes,2,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"` // name of the last entry of the page before
-	Limit         int32                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                            // 0: the server's default; at most its maximum
+	StartAfter    string                 `protobuf:"bytes,2,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"` // the last name of the previous page
+	Limit         int32                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                            // 0 selects the server's default; the server also has a maximum
 	SyncInterval  int64                  `protobuf:"varint,4,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
 	SyncOverride  bool                   `protobuf:"varint,5,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
 	Locations     bool                   `protobuf:"varint,6,opt,name=locations,proto3" json:"locations,omitempty"`
@@ -1493,12 +1506,12 @@ func (x *ListStatus) GetAccess() bool {
 	return false
 }
 
-// NoteAccess tells of files that are read without a worker's help, as a mount's kernel does. The answer's count is how many were taken, of the
-// first; the others may come again later.
+// NoteAccess reports reads that no worker saw, such as FUSE passthrough reads. Result.count is the
+// length of the prefix of files that the leader accepted. The client may resend the rest.
 type NoteAccess struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileAccess          `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
-	Lost          []uint64               `protobuf:"varint,2,rep,packed,name=lost,proto3" json:"lost,omitempty"` // as in HeartbeatRequest
+	Lost          []uint64               `protobuf:"varint,2,rep,packed,name=lost,proto3" json:"lost,omitempty"` // as HeartbeatRequest.accesses_lost
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1547,11 +1560,12 @@ func (x *NoteAccess) GetLost() []uint64 {
 	return nil
 }
 
-// LocateBlocks answers, for each block index of the file's current version, which workers hold it.
+// LocateBlocks returns the workers that hold each block in a range. The file is given either by
+// path, or by inode and version.
 type LocateBlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"` // or by id and version, without a path
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version       uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	First         uint32                 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
 	Count         uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
@@ -1627,7 +1641,7 @@ func (x *LocateBlocks) GetCount() uint32 {
 type BlockLocations struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"` // ids
+	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"` // IDs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1714,8 +1728,8 @@ func (*ListMounts) Descriptor() ([]byte, []int) {
 
 type ListWorkers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Known         uint64                 `protobuf:"varint,1,opt,name=known,proto3" json:"known,omitempty"`         // workers_version of the placement that the caller has; 0: none
-	Placement     bool                   `protobuf:"varint,2,opt,name=placement,proto3" json:"placement,omitempty"` // only what blocks are placed by, in place of all that is known of workers
+	KnownVersion  uint64                 `protobuf:"varint,1,opt,name=known_version,json=knownVersion,proto3" json:"known_version,omitempty"` // the workers_version of the caller's Placement, or 0
+	Placement     bool                   `protobuf:"varint,2,opt,name=placement,proto3" json:"placement,omitempty"`                           // return a Placement instead of WorkerInfos
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1750,9 +1764,9 @@ func (*ListWorkers) Descriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
-func (x *ListWorkers) GetKnown() uint64 {
+func (x *ListWorkers) GetKnownVersion() uint64 {
 	if x != nil {
-		return x.Known
+		return x.KnownVersion
 	}
 	return 0
 }
@@ -1764,7 +1778,7 @@ func (x *ListWorkers) GetPlacement() bool {
 	return false
 }
 
-// Placement is what clients place blocks by: the live workers, by id.
+// Placement lists the live workers, ordered by ID. Clients hash blocks onto it.
 type Placement struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Workers       []*PlacedWorker        `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
@@ -1810,13 +1824,13 @@ func (x *Placement) GetWorkers() []*PlacedWorker {
 }
 
 type PlacedWorker struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	CapacityBytes int64                  `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // of the tiers that work; 0 of one that leaves, which older clients then ask last
-	Leaving       bool                   `protobuf:"varint,4,opt,name=leaving,proto3" json:"leaving,omitempty"`                                  // it takes nothing new, and is asked last
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Id              string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address         string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	CapacityBytes   int64                  `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // of the healthy tiers; 0 while decommissioning
+	Decommissioning bool                   `protobuf:"varint,4,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`                  // the worker accepts no writes, and readers try it last
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PlacedWorker) Reset() {
@@ -1870,17 +1884,17 @@ func (x *PlacedWorker) GetCapacityBytes() int64 {
 	return 0
 }
 
-func (x *PlacedWorker) GetLeaving() bool {
+func (x *PlacedWorker) GetDecommissioning() bool {
 	if x != nil {
-		return x.Leaving
+		return x.Decommissioning
 	}
 	return false
 }
 
 type OpenSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Client        string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"` // for people: host, process, program
-	Nonce         uint64                 `protobuf:"fixed64,2,opt,name=nonce,proto3" json:"nonce,omitempty"` // random: a retried open gets the same session
+	Client        string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"` // host, process and program, for display
+	Nonce         uint64                 `protobuf:"fixed64,2,opt,name=nonce,proto3" json:"nonce,omitempty"` // random; a retry with the same nonce returns the same session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1929,26 +1943,27 @@ func (x *OpenSession) GetNonce() uint64 {
 	return 0
 }
 
-type KeepSession struct {
+// KeepAlive extends the batch's session.
+type KeepAlive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeepSession) Reset() {
-	*x = KeepSession{}
+func (x *KeepAlive) Reset() {
+	*x = KeepAlive{}
 	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeepSession) String() string {
+func (x *KeepAlive) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeepSession) ProtoMessage() {}
+func (*KeepAlive) ProtoMessage() {}
 
-func (x *KeepSession) ProtoReflect() protoreflect.Message {
+func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1960,32 +1975,35 @@ func (x *KeepSession) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use KeepSession.ProtoReflect.Descriptor instead.
-func (*KeepSession) Descriptor() ([]byte, []int) {
+// Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
+func (*KeepAlive) Descriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
+// CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
+// write.
 type CreateFile struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Path               string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	BlockSize          int64                  `protobuf:"varint,2,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
 	Mode               uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
 	Overwrite          bool                   `protobuf:"varint,4,opt,name=overwrite,proto3" json:"overwrite,omitempty"`
-	Recursive          bool                   `protobuf:"varint,5,opt,name=recursive,proto3" json:"recursive,omitempty"` // make missing parents
-	WriteType          uint32                 `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3" json:"write_type,omitempty"`
+	Recursive          bool                   `protobuf:"varint,5,opt,name=recursive,proto3" json:"recursive,omitempty"` // create missing parents
+	WriteType          WriteType              `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
 	ReplicationMin     int32                  `protobuf:"varint,7,opt,name=replication_min,json=replicationMin,proto3" json:"replication_min,omitempty"`
 	ReplicationMax     int32                  `protobuf:"varint,8,opt,name=replication_max,json=replicationMax,proto3" json:"replication_max,omitempty"`
 	ReplicationDurable int32                  `protobuf:"varint,9,opt,name=replication_durable,json=replicationDurable,proto3" json:"replication_durable,omitempty"`
 	Ttl                int64                  `protobuf:"varint,10,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	TtlAction          uint32                 `protobuf:"varint,11,opt,name=ttl_action,json=ttlAction,proto3" json:"ttl_action,omitempty"`
-	Symlink            string                 `protobuf:"bytes,12,opt,name=symlink,proto3" json:"symlink,omitempty"`                          // not empty: the new file is a symbolic link to this, and has no content
-	Special            string                 `protobuf:"bytes,13,opt,name=special,proto3" json:"special,omitempty"`                          // not empty: it is a pipe, socket or device of this description, and has no content
-	Empty              bool                   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`                             // the new file is complete at once, without content; the under store gets it later, unless the write type is MUST_CACHE
-	IfInode            uint64                 `protobuf:"varint,30,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // not 0: overwrite only this file; STALE if the path leads to another one or to nothing
-	IfVersion          uint32                 `protobuf:"varint,31,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // not 0, with if_inode: STALE unless this is the file's readable version
-	NoTakeover         bool                   `protobuf:"varint,32,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // INCOMPLETE while another write of the file is open, instead of taking that write over
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	TtlAction          TTLAction              `protobuf:"varint,11,opt,name=ttl_action,json=ttlAction,proto3,enum=forebay.v1.TTLAction" json:"ttl_action,omitempty"`
+	Symlink            string                 `protobuf:"bytes,12,opt,name=symlink,proto3" json:"symlink,omitempty"` // if not empty, create a symbolic link with this target
+	Special            string                 `protobuf:"bytes,13,opt,name=special,proto3" json:"special,omitempty"` // if not empty, create a FIFO, socket or device with this description
+	// Create a complete, empty file. It is persisted asynchronously unless write_type is MUST_CACHE.
+	Empty         bool   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`
+	IfInode       uint64 `protobuf:"varint,15,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // if not 0, fail with STALE unless path is this file
+	IfVersion     uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is if_inode's readable version
+	NoTakeover    bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateFile) Reset() {
@@ -2053,11 +2071,11 @@ func (x *CreateFile) GetRecursive() bool {
 	return false
 }
 
-func (x *CreateFile) GetWriteType() uint32 {
+func (x *CreateFile) GetWriteType() WriteType {
 	if x != nil {
 		return x.WriteType
 	}
-	return 0
+	return WriteType_WRITE_TYPE_CACHE_THROUGH
 }
 
 func (x *CreateFile) GetReplicationMin() int32 {
@@ -2088,11 +2106,11 @@ func (x *CreateFile) GetTtl() int64 {
 	return 0
 }
 
-func (x *CreateFile) GetTtlAction() uint32 {
+func (x *CreateFile) GetTtlAction() TTLAction {
 	if x != nil {
 		return x.TtlAction
 	}
-	return 0
+	return TTLAction_TTL_ACTION_DELETE
 }
 
 func (x *CreateFile) GetSymlink() string {
@@ -2137,26 +2155,26 @@ func (x *CreateFile) GetNoTakeover() bool {
 	return false
 }
 
-// CompleteFile publishes a version. length, fingerprint and placement are what the writer saw.
+// CompleteFile publishes a version. length, fingerprint and blocks are as the writer saw them.
 type CompleteFile struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Inode       uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version     uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Length      int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	Fingerprint string                 `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // of the object in the under store, for the THROUGH types
+	Fingerprint string                 `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // of the under store's object, for the write-through types
 	Blocks      []*BlockLocations      `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	WriteType   uint32                 `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3" json:"write_type,omitempty"`
-	Path        string                 `protobuf:"bytes,7,opt,name=path,proto3" json:"path,omitempty"`                             // where the writer created it, for messages
-	ModTime     *int64                 `protobuf:"varint,8,opt,name=mod_time,json=modTime,proto3,oneof" json:"mod_time,omitempty"` // Unix nanoseconds; absent: now, by the master's clock
-	Staged      uint64                 `protobuf:"fixed64,30,opt,name=staged,proto3" json:"staged,omitempty"`                      // not 0: the object is at ufs.StagedWrite with this nonce, and the leader renames it
-	Conditional bool                   `protobuf:"varint,31,opt,name=conditional,proto3" json:"conditional,omitempty"`             // with staged: STALE if another program has changed the file's object in the under store
-	// For a writer that buffered its changes. The file keeps its modification time if that is no longer base_mod_time and
-	// was set after written_time, the time of the last buffered write.
-	BaseModTime int64 `protobuf:"varint,32,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
-	WrittenTime int64 `protobuf:"varint,33,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0: the writer did not buffer
-	// The session that sent CreateFile, if this request uses another. A completion that must copy a large object uses
-	// the client's session for slow operations.
-	CreateSession uint64 `protobuf:"varint,34,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
+	WriteType   WriteType              `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
+	Path        string                 `protobuf:"bytes,7,opt,name=path,proto3" json:"path,omitempty"`                             // where the writer created the file
+	ModTime     *int64                 `protobuf:"varint,8,opt,name=mod_time,json=modTime,proto3,oneof" json:"mod_time,omitempty"` // if absent, the leader's current time
+	Staged      uint64                 `protobuf:"fixed64,9,opt,name=staged,proto3" json:"staged,omitempty"`                       // if not 0, the nonce of the ufs.StagedWrite object for the leader to rename
+	Conditional bool                   `protobuf:"varint,10,opt,name=conditional,proto3" json:"conditional,omitempty"`             // with staged, fail with STALE if another program has changed the object
+	// For a writer that buffered its changes. The file keeps its modification time if that is no
+	// longer base_mod_time and was set after written_time, the time of the last buffered write.
+	BaseModTime int64 `protobuf:"varint,11,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
+	WrittenTime int64 `protobuf:"varint,12,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0 if the writer did not buffer
+	// The session that sent CreateFile, if this request uses another. A completion that must copy a
+	// large object uses the client's session for slow operations.
+	CreateSession uint64 `protobuf:"varint,13,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2226,11 +2244,11 @@ func (x *CompleteFile) GetBlocks() []*BlockLocations {
 	return nil
 }
 
-func (x *CompleteFile) GetWriteType() uint32 {
+func (x *CompleteFile) GetWriteType() WriteType {
 	if x != nil {
 		return x.WriteType
 	}
-	return 0
+	return WriteType_WRITE_TYPE_CACHE_THROUGH
 }
 
 func (x *CompleteFile) GetPath() string {
@@ -2338,8 +2356,8 @@ type MakeDirectory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Mode          uint32                 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"`
-	Recursive     bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"`                  // parents too, and no error when it exists
-	MustCache     bool                   `protobuf:"varint,4,opt,name=must_cache,json=mustCache,proto3" json:"must_cache,omitempty"` // not in the under store yet
+	Recursive     bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"`                  // create missing parents, and succeed if the directory exists
+	MustCache     bool                   `protobuf:"varint,4,opt,name=must_cache,json=mustCache,proto3" json:"must_cache,omitempty"` // do not create it in the under store yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2407,7 +2425,7 @@ type Rename struct {
 	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	NoReplace     bool                   `protobuf:"varint,3,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
-	Inode         uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"` // refuse with STALE a target that is not this file in this version; 0: whatever is there is replaced
+	Inode         uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"` // if not 0, fail with STALE unless the target is this inode and version
 	Version       uint32                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2478,11 +2496,11 @@ func (x *Rename) GetVersion() uint32 {
 	return 0
 }
 
-// LinkFile gives a file one more name (a hard link). Source may be any of those that it has.
+// LinkFile creates a hard link. source may be any link to the file.
 type LinkFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // where nothing is yet
+	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // must not exist
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2535,12 +2553,12 @@ type Remove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
-	CacheOnly     bool                   `protobuf:"varint,3,opt,name=cache_only,json=cacheOnly,proto3" json:"cache_only,omitempty"` // leave the under store as it is
-	Directory     bool                   `protobuf:"varint,4,opt,name=directory,proto3" json:"directory,omitempty"`                  // refuse a file (rmdir)
-	File          bool                   `protobuf:"varint,5,opt,name=file,proto3" json:"file,omitempty"`                            // refuse a directory (unlink)
-	Inode         uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // refuse with STALE what is not this file in this version; 0: whatever is there
+	CacheOnly     bool                   `protobuf:"varint,3,opt,name=cache_only,json=cacheOnly,proto3" json:"cache_only,omitempty"` // leave the under store unchanged
+	Directory     bool                   `protobuf:"varint,4,opt,name=directory,proto3" json:"directory,omitempty"`                  // fail on a file, as rmdir(2) does
+	File          bool                   `protobuf:"varint,5,opt,name=file,proto3" json:"file,omitempty"`                            // fail on a directory, as unlink(2) does
+	Inode         uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // if not 0, fail with STALE unless path is this inode and version
 	Version       uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
-	Force         bool                   `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"` // with recursive: also remove what other programs added since the directories were listed
+	Force         bool                   `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"` // with recursive, also remove what other programs added since the last listing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2631,7 +2649,7 @@ func (x *Remove) GetForce() bool {
 	return false
 }
 
-// SetAttribute changes what is present.
+// SetAttribute sets the fields that are present.
 type SetAttribute struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Path           string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -2642,10 +2660,10 @@ type SetAttribute struct {
 	ModTime        *int64                 `protobuf:"varint,6,opt,name=mod_time,json=modTime,proto3,oneof" json:"mod_time,omitempty"`
 	Pinned         *bool                  `protobuf:"varint,7,opt,name=pinned,proto3,oneof" json:"pinned,omitempty"`
 	Ttl            *int64                 `protobuf:"varint,8,opt,name=ttl,proto3,oneof" json:"ttl,omitempty"`
-	TtlAction      *uint32                `protobuf:"varint,9,opt,name=ttl_action,json=ttlAction,proto3,oneof" json:"ttl_action,omitempty"`
+	TtlAction      *TTLAction             `protobuf:"varint,9,opt,name=ttl_action,json=ttlAction,proto3,enum=forebay.v1.TTLAction,oneof" json:"ttl_action,omitempty"`
 	ReplicationMin *int32                 `protobuf:"varint,10,opt,name=replication_min,json=replicationMin,proto3,oneof" json:"replication_min,omitempty"`
 	ReplicationMax *int32                 `protobuf:"varint,11,opt,name=replication_max,json=replicationMax,proto3,oneof" json:"replication_max,omitempty"`
-	IfInode        uint64                 `protobuf:"varint,30,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"` // not 0: STALE if the path leads to another inode
+	IfInode        uint64                 `protobuf:"varint,12,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"` // if not 0, fail with STALE unless path is this inode
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2736,11 +2754,11 @@ func (x *SetAttribute) GetTtl() int64 {
 	return 0
 }
 
-func (x *SetAttribute) GetTtlAction() uint32 {
+func (x *SetAttribute) GetTtlAction() TTLAction {
 	if x != nil && x.TtlAction != nil {
 		return *x.TtlAction
 	}
-	return 0
+	return TTLAction_TTL_ACTION_DELETE
 }
 
 func (x *SetAttribute) GetReplicationMin() int32 {
@@ -2770,8 +2788,8 @@ type SetXattr struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	Remove        bool                   `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`
-	Create        bool                   `protobuf:"varint,5,opt,name=create,proto3" json:"create,omitempty"`   // refuse when it exists
-	Replace       bool                   `protobuf:"varint,6,opt,name=replace,proto3" json:"replace,omitempty"` // refuse when it does not
+	Create        bool                   `protobuf:"varint,5,opt,name=create,proto3" json:"create,omitempty"`   // fail if the attribute exists
+	Replace       bool                   `protobuf:"varint,6,opt,name=replace,proto3" json:"replace,omitempty"` // fail if it does not
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2984,13 +3002,13 @@ func (x *UnmountUfs) GetForce() bool {
 	return false
 }
 
-// ChangeMount makes the mount at path read-only or writable. With swap, the mount there takes its place in the same step, and it that one's:
-// what is open stays open, in the store that it was opened in.
+// ChangeMount makes the under-store mount at path read-only or writable. If swap is set, the two
+// mounts also exchange their paths atomically. Open files keep using their original under store.
 type ChangeMount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	ReadOnly      bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	Swap          string                 `protobuf:"bytes,3,opt,name=swap,proto3" json:"swap,omitempty"`     // empty: both stay where they are
+	Swap          string                 `protobuf:"bytes,3,opt,name=swap,proto3" json:"swap,omitempty"`
 	Update        *MountUpdate           `protobuf:"bytes,4,opt,name=update,proto3" json:"update,omitempty"` // if set, read_only and swap are ignored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3139,11 +3157,12 @@ func (x *MountUpdate) GetAcceptStore() bool {
 	return false
 }
 
+// Free drops the cached copies of persisted files.
 type Free struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
-	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"` // pinned ones too
+	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"` // include pinned files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3199,6 +3218,7 @@ func (x *Free) GetForce() bool {
 	return false
 }
 
+// Persist queues files that exist only in the cache for writing to the under store.
 type Persist struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -3251,7 +3271,7 @@ func (x *Persist) GetRecursive() bool {
 	return false
 }
 
-// Load loads metadata below a path from the under store.
+// Load loads metadata from the under store.
 type Load struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -3304,15 +3324,18 @@ func (x *Load) GetRecursive() bool {
 	return false
 }
 
-// LockFile says which locks a session has of a file from now on, in place of those that it had: all of them, or nothing changes. CONFLICT:
-// another session has one that excludes them. INCOMPLETE: another session decides about the file alone, and was told to say what it needs.
+// LockFile atomically replaces the session's set of locks on a file. It fails with CONFLICT if
+// another session holds a conflicting lock. It fails with INCOMPLETE if another session holds a
+// delegation, which the leader then asks that session to return.
 type LockFile struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`    // where the file was last; it is not looked at when the session has something of the file already
-	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"` // 0, without locks: the session gives back everything, of all files
-	Locks         []*FileLock            `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
-	Alone         bool                   `protobuf:"varint,4,opt,name=alone,proto3" json:"alone,omitempty"` // while no other session has any, decide about the file by yourself. count is 1 when that was granted
-	Waits         bool                   `protobuf:"varint,5,opt,name=waits,proto3" json:"waits,omitempty"` // when refused, tell the session's watch of the next change
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`    // checked only if the session has no locks on the file yet
+	Inode uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"` // 0 releases all of the session's locks on all files
+	Locks []*FileLock            `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
+	// If no other session has locks on the file, request a delegation, which lets the client grant
+	// locks locally. Result.count is 1 if it was granted.
+	Delegate      bool `protobuf:"varint,4,opt,name=delegate,proto3" json:"delegate,omitempty"`
+	Notify        bool `protobuf:"varint,5,opt,name=notify,proto3" json:"notify,omitempty"` // after a failure, notify the callback stream when the file's locks change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3368,20 +3391,21 @@ func (x *LockFile) GetLocks() []*FileLock {
 	return nil
 }
 
-func (x *LockFile) GetAlone() bool {
+func (x *LockFile) GetDelegate() bool {
 	if x != nil {
-		return x.Alone
+		return x.Delegate
 	}
 	return false
 }
 
-func (x *LockFile) GetWaits() bool {
+func (x *LockFile) GetNotify() bool {
 	if x != nil {
-		return x.Waits
+		return x.Notify
 	}
 	return false
 }
 
+// FileLock is a dfs.Lock.
 type FileLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flock         bool                   `protobuf:"varint,1,opt,name=flock,proto3" json:"flock,omitempty"`
@@ -3389,7 +3413,7 @@ type FileLock struct {
 	Owner         uint64                 `protobuf:"varint,3,opt,name=owner,proto3" json:"owner,omitempty"`
 	Pid           uint32                 `protobuf:"varint,4,opt,name=pid,proto3" json:"pid,omitempty"`
 	Start         uint64                 `protobuf:"varint,5,opt,name=start,proto3" json:"start,omitempty"`
-	End           uint64                 `protobuf:"varint,6,opt,name=end,proto3" json:"end,omitempty"` // the last byte
+	End           uint64                 `protobuf:"varint,6,opt,name=end,proto3" json:"end,omitempty"` // inclusive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3512,7 +3536,7 @@ func (x *ListLocks) GetPath() string {
 
 type HeldLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lock          *FileLock              `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"` // none: the session decides about the file alone, and only its client knows
+	Lock          *FileLock              `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"` // absent for a delegation, whose locks only the client knows
 	Session       uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
 	Client        string                 `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3578,15 +3602,15 @@ const file_metadata_proto_rawDesc = "" +
 	"forebay.v1\x1a\fcommon.proto\"\x12\n" +
 	"\x10ReadIndexRequest\")\n" +
 	"\x11ReadIndexResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"\x90\x01\n" +
-	"\fWatchRequest\x12\x18\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\x93\x01\n" +
+	"\x0fCallbackRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04ping\x18\x02 \x01(\x04R\x04ping\x12\"\n" +
 	"\facknowledged\x18\x03 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\achannel\x18\x04 \x01(\x04R\achannel\x12\x14\n" +
-	"\x05leave\x18\x05 \x01(\bR\x05leave\"\x87\x02\n" +
-	"\rWatchResponse\x12\x14\n" +
-	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12\x19\n" +
+	"\x05close\x18\x05 \x01(\bR\x05close\"\x91\x02\n" +
+	"\x10CallbackResponse\x12\x1b\n" +
+	"\tstream_id\x18\x01 \x01(\x04R\bstreamId\x12\x19\n" +
 	"\blease_ns\x18\x02 \x01(\x03R\aleaseNs\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05paths\x18\x04 \x03(\tR\x05paths\x12\x14\n" +
@@ -3611,16 +3635,16 @@ const file_metadata_proto_rawDesc = "" +
 	"\vconsistency\x18\a \x01(\x0e2\x17.forebay.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
 	"any_master\x18\b \x01(\bR\tanyMaster\x12-\n" +
-	"\acluster\x18\x0e \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xd7\x01\n" +
+	"\acluster\x18\t \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xd7\x01\n" +
 	"\vResultBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
-	"\acluster\x18\x0e \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xd8\v\n" +
+	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xd3\v\n" +
 	"\tOperation\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
-	"\bforetold\x18\x02 \x01(\v2\x14.forebay.v1.ForetoldR\bforetold\x126\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
+	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
 	"\n" +
 	"get_status\x18\n" +
 	" \x01(\v2\x15.forebay.v1.GetStatusH\x00R\tgetStatus\x129\n" +
@@ -3634,8 +3658,9 @@ const file_metadata_proto_rawDesc = "" +
 	"list_locks\x18\x0f \x01(\v2\x15.forebay.v1.ListLocksH\x00R\tlistLocks\x129\n" +
 	"\vnote_access\x18\x10 \x01(\v2\x16.forebay.v1.NoteAccessH\x00R\n" +
 	"noteAccess\x12<\n" +
-	"\fopen_session\x18\x14 \x01(\v2\x17.forebay.v1.OpenSessionH\x00R\vopenSession\x12<\n" +
-	"\fkeep_session\x18\x15 \x01(\v2\x17.forebay.v1.KeepSessionH\x00R\vkeepSession\x129\n" +
+	"\fopen_session\x18\x14 \x01(\v2\x17.forebay.v1.OpenSessionH\x00R\vopenSession\x126\n" +
+	"\n" +
+	"keep_alive\x18\x15 \x01(\v2\x15.forebay.v1.KeepAliveH\x00R\tkeepAlive\x129\n" +
 	"\vcreate_file\x18\x1e \x01(\v2\x16.forebay.v1.CreateFileH\x00R\n" +
 	"createFile\x12?\n" +
 	"\rcomplete_file\x18\x1f \x01(\v2\x18.forebay.v1.CompleteFileH\x00R\fcompleteFile\x12B\n" +
@@ -3653,7 +3678,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\fchange_mount\x18+ \x01(\v2\x17.forebay.v1.ChangeMountH\x00R\vchangeMount\x123\n" +
 	"\tlock_file\x18, \x01(\v2\x14.forebay.v1.LockFileH\x00R\blockFile\x123\n" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFileB\x06\n" +
-	"\x04kind\"\xde\x05\n" +
+	"\x04kind\"\xd8\x05\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -3668,31 +3693,31 @@ const file_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\n" +
 	" \x01(\x04R\x0eworkersVersion\x12\x1c\n" +
 	"\tplacement\x18\v \x01(\fR\tplacement\x12'\n" +
-	"\x0fworkers_partial\x18\f \x01(\bR\x0eworkersPartial\x12\x1f\n" +
-	"\vpromised_ns\x18\r \x01(\x03R\n" +
-	"promisedNs\x12*\n" +
+	"\x0fworkers_partial\x18\f \x01(\bR\x0eworkersPartial\x12\x19\n" +
+	"\blease_ns\x18\r \x01(\x03R\aleaseNs\x12*\n" +
 	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
 	"\bposition\x18\x0f \x01(\x04R\bposition\x12\x14\n" +
-	"\x05names\x18\x10 \x01(\fR\x05names\x126\n" +
+	"\x05names\x18\x10 \x01(\fR\x05names\x12B\n" +
+	"\x0fdirectory_times\x18\x11 \x03(\v2\x19.forebay.v1.DirectoryTimeR\x0edirectoryTimes\x126\n" +
 	"\n" +
-	"unmappable\x18\x1f \x01(\v2\x16.forebay.v1.UnmappableR\n" +
-	"unmappable\x12B\n" +
-	"\x0fdirectory_times\x18\x1e \x03(\v2\x19.forebay.v1.DirectoryTimeR\x0edirectoryTimes\"9\n" +
+	"unmappable\x18\x12 \x01(\v2\x16.forebay.v1.UnmappableR\n" +
+	"unmappable\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\x91\x02\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\xa0\x02\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
 	"\rsync_interval\x18\x03 \x01(\x03R\fsyncInterval\x12#\n" +
-	"\rsync_override\x18\x04 \x01(\bR\fsyncOverride\x12\x14\n" +
-	"\x05watch\x18\x05 \x01(\x04R\x05watch\x12\x16\n" +
-	"\x06access\x18\x06 \x01(\bR\x06access\x12\x14\n" +
-	"\x05ahead\x18\a \x01(\bR\x05ahead\x12\x16\n" +
+	"\rsync_override\x18\x04 \x01(\bR\fsyncOverride\x12\x1b\n" +
+	"\tstream_id\x18\x05 \x01(\x04R\bstreamId\x12\x16\n" +
+	"\x06access\x18\x06 \x01(\bR\x06access\x12\x1c\n" +
+	"\tstatahead\x18\a \x01(\bR\tstatahead\x12\x16\n" +
 	"\x06leased\x18\b \x01(\bR\x06leased\x12\x16\n" +
 	"\x06filter\x18\t \x01(\x06R\x06filter\x12\x14\n" +
-	"\x05inode\x18\x1e \x01(\x04R\x05inode\"6\n" +
-	"\bForetold\x12\x16\n" +
+	"\x05inode\x18\n" +
+	" \x01(\x04R\x05inode\"6\n" +
+	"\bNameHint\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd7\x01\n" +
 	"\n" +
@@ -3719,21 +3744,21 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\"\f\n" +
 	"\n" +
-	"ListMounts\"A\n" +
-	"\vListWorkers\x12\x14\n" +
-	"\x05known\x18\x01 \x01(\x04R\x05known\x12\x1c\n" +
+	"ListMounts\"P\n" +
+	"\vListWorkers\x12#\n" +
+	"\rknown_version\x18\x01 \x01(\x04R\fknownVersion\x12\x1c\n" +
 	"\tplacement\x18\x02 \x01(\bR\tplacement\"?\n" +
 	"\tPlacement\x122\n" +
-	"\aworkers\x18\x01 \x03(\v2\x18.forebay.v1.PlacedWorkerR\aworkers\"y\n" +
+	"\aworkers\x18\x01 \x03(\v2\x18.forebay.v1.PlacedWorkerR\aworkers\"\x89\x01\n" +
 	"\fPlacedWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
-	"\x0ecapacity_bytes\x18\x03 \x01(\x03R\rcapacityBytes\x12\x18\n" +
-	"\aleaving\x18\x04 \x01(\bR\aleaving\";\n" +
+	"\x0ecapacity_bytes\x18\x03 \x01(\x03R\rcapacityBytes\x12(\n" +
+	"\x0fdecommissioning\x18\x04 \x01(\bR\x0fdecommissioning\";\n" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
-	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\r\n" +
-	"\vKeepSession\"\x87\x04\n" +
+	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +
+	"\tKeepAlive\"\xb5\x04\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -3741,39 +3766,40 @@ const file_metadata_proto_rawDesc = "" +
 	"block_size\x18\x02 \x01(\x03R\tblockSize\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12\x1c\n" +
 	"\toverwrite\x18\x04 \x01(\bR\toverwrite\x12\x1c\n" +
-	"\trecursive\x18\x05 \x01(\bR\trecursive\x12\x1d\n" +
+	"\trecursive\x18\x05 \x01(\bR\trecursive\x124\n" +
 	"\n" +
-	"write_type\x18\x06 \x01(\rR\twriteType\x12'\n" +
+	"write_type\x18\x06 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12'\n" +
 	"\x0freplication_min\x18\a \x01(\x05R\x0ereplicationMin\x12'\n" +
 	"\x0freplication_max\x18\b \x01(\x05R\x0ereplicationMax\x12/\n" +
 	"\x13replication_durable\x18\t \x01(\x05R\x12replicationDurable\x12\x10\n" +
 	"\x03ttl\x18\n" +
-	" \x01(\x03R\x03ttl\x12\x1d\n" +
+	" \x01(\x03R\x03ttl\x124\n" +
 	"\n" +
-	"ttl_action\x18\v \x01(\rR\tttlAction\x12\x18\n" +
+	"ttl_action\x18\v \x01(\x0e2\x15.forebay.v1.TTLActionR\tttlAction\x12\x18\n" +
 	"\asymlink\x18\f \x01(\tR\asymlink\x12\x18\n" +
 	"\aspecial\x18\r \x01(\tR\aspecial\x12\x14\n" +
 	"\x05empty\x18\x0e \x01(\bR\x05empty\x12\x19\n" +
-	"\bif_inode\x18\x1e \x01(\x04R\aifInode\x12\x1d\n" +
+	"\bif_inode\x18\x0f \x01(\x04R\aifInode\x12\x1d\n" +
 	"\n" +
-	"if_version\x18\x1f \x01(\rR\tifVersion\x12\x1f\n" +
-	"\vno_takeover\x18  \x01(\bR\n" +
-	"noTakeover\"\xb4\x03\n" +
+	"if_version\x18\x10 \x01(\rR\tifVersion\x12\x1f\n" +
+	"\vno_takeover\x18\x11 \x01(\bR\n" +
+	"noTakeover\"\xcb\x03\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12 \n" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x122\n" +
-	"\x06blocks\x18\x05 \x03(\v2\x1a.forebay.v1.BlockLocationsR\x06blocks\x12\x1d\n" +
+	"\x06blocks\x18\x05 \x03(\v2\x1a.forebay.v1.BlockLocationsR\x06blocks\x124\n" +
 	"\n" +
-	"write_type\x18\x06 \x01(\rR\twriteType\x12\x12\n" +
+	"write_type\x18\x06 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x12\n" +
 	"\x04path\x18\a \x01(\tR\x04path\x12\x1e\n" +
 	"\bmod_time\x18\b \x01(\x03H\x00R\amodTime\x88\x01\x01\x12\x16\n" +
-	"\x06staged\x18\x1e \x01(\x06R\x06staged\x12 \n" +
-	"\vconditional\x18\x1f \x01(\bR\vconditional\x12\"\n" +
-	"\rbase_mod_time\x18  \x01(\x03R\vbaseModTime\x12!\n" +
-	"\fwritten_time\x18! \x01(\x03R\vwrittenTime\x12%\n" +
-	"\x0ecreate_session\x18\" \x01(\x04R\rcreateSessionB\v\n" +
+	"\x06staged\x18\t \x01(\x06R\x06staged\x12 \n" +
+	"\vconditional\x18\n" +
+	" \x01(\bR\vconditional\x12\"\n" +
+	"\rbase_mod_time\x18\v \x01(\x03R\vbaseModTime\x12!\n" +
+	"\fwritten_time\x18\f \x01(\x03R\vwrittenTime\x12%\n" +
+	"\x0ecreate_session\x18\r \x01(\x04R\rcreateSessionB\v\n" +
 	"\t_mod_time\"=\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
@@ -3803,7 +3829,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x04file\x18\x05 \x01(\bR\x04file\x12\x14\n" +
 	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\a \x01(\rR\aversion\x12\x14\n" +
-	"\x05force\x18\b \x01(\bR\x05force\"\xf2\x03\n" +
+	"\x05force\x18\b \x01(\bR\x05force\"\x89\x04\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +
@@ -3812,13 +3838,13 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05group\x18\x05 \x01(\tH\x02R\x05group\x88\x01\x01\x12\x1e\n" +
 	"\bmod_time\x18\x06 \x01(\x03H\x03R\amodTime\x88\x01\x01\x12\x1b\n" +
 	"\x06pinned\x18\a \x01(\bH\x04R\x06pinned\x88\x01\x01\x12\x15\n" +
-	"\x03ttl\x18\b \x01(\x03H\x05R\x03ttl\x88\x01\x01\x12\"\n" +
+	"\x03ttl\x18\b \x01(\x03H\x05R\x03ttl\x88\x01\x01\x129\n" +
 	"\n" +
-	"ttl_action\x18\t \x01(\rH\x06R\tttlAction\x88\x01\x01\x12,\n" +
+	"ttl_action\x18\t \x01(\x0e2\x15.forebay.v1.TTLActionH\x06R\tttlAction\x88\x01\x01\x12,\n" +
 	"\x0freplication_min\x18\n" +
 	" \x01(\x05H\aR\x0ereplicationMin\x88\x01\x01\x12,\n" +
 	"\x0freplication_max\x18\v \x01(\x05H\bR\x0ereplicationMax\x88\x01\x01\x12\x19\n" +
-	"\bif_inode\x18\x1e \x01(\x04R\aifInodeB\a\n" +
+	"\bif_inode\x18\f \x01(\x04R\aifInodeB\a\n" +
 	"\x05_modeB\b\n" +
 	"\x06_ownerB\b\n" +
 	"\x06_groupB\v\n" +
@@ -3878,13 +3904,13 @@ const file_metadata_proto_rawDesc = "" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\"8\n" +
 	"\x04Load\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
-	"\trecursive\x18\x02 \x01(\bR\trecursive\"\x8c\x01\n" +
+	"\trecursive\x18\x02 \x01(\bR\trecursive\"\x94\x01\n" +
 	"\bLockFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12*\n" +
-	"\x05locks\x18\x03 \x03(\v2\x14.forebay.v1.FileLockR\x05locks\x12\x14\n" +
-	"\x05alone\x18\x04 \x01(\bR\x05alone\x12\x14\n" +
-	"\x05waits\x18\x05 \x01(\bR\x05waits\"\x8e\x01\n" +
+	"\x05locks\x18\x03 \x03(\v2\x14.forebay.v1.FileLockR\x05locks\x12\x1a\n" +
+	"\bdelegate\x18\x04 \x01(\bR\bdelegate\x12\x16\n" +
+	"\x06notify\x18\x05 \x01(\bR\x06notify\"\x8e\x01\n" +
 	"\bFileLock\x12\x14\n" +
 	"\x05flock\x18\x01 \x01(\bR\x05flock\x12\x1c\n" +
 	"\texclusive\x18\x02 \x01(\bR\texclusive\x12\x14\n" +
@@ -3906,10 +3932,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
 	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
 	"\tFollowers\x12H\n" +
-	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse2\x91\x01\n" +
-	"\aWatches\x12@\n" +
-	"\x05Watch\x12\x18.forebay.v1.WatchRequest\x1a\x19.forebay.v1.WatchResponse(\x010\x01\x12D\n" +
-	"\tWatchMany\x12\x18.forebay.v1.WatchRequest\x1a\x19.forebay.v1.WatchResponse(\x010\x01B)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse2\x9d\x01\n" +
+	"\tCallbacks\x12E\n" +
+	"\x04Open\x12\x1b.forebay.v1.CallbackRequest\x1a\x1c.forebay.v1.CallbackResponse(\x010\x01\x12I\n" +
+	"\bOpenMany\x12\x1b.forebay.v1.CallbackRequest\x1a\x1c.forebay.v1.CallbackResponse(\x010\x01B)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_metadata_proto_rawDescOnce sync.Once
@@ -3929,15 +3955,15 @@ var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(*ReadIndexRequest)(nil),  // 1: forebay.v1.ReadIndexRequest
 	(*ReadIndexResponse)(nil), // 2: forebay.v1.ReadIndexResponse
-	(*WatchRequest)(nil),      // 3: forebay.v1.WatchRequest
-	(*WatchResponse)(nil),     // 4: forebay.v1.WatchResponse
+	(*CallbackRequest)(nil),   // 3: forebay.v1.CallbackRequest
+	(*CallbackResponse)(nil),  // 4: forebay.v1.CallbackResponse
 	(*OperationBatch)(nil),    // 5: forebay.v1.OperationBatch
 	(*ResultBatch)(nil),       // 6: forebay.v1.ResultBatch
 	(*Operation)(nil),         // 7: forebay.v1.Operation
 	(*Result)(nil),            // 8: forebay.v1.Result
 	(*DirectoryTime)(nil),     // 9: forebay.v1.DirectoryTime
 	(*GetStatus)(nil),         // 10: forebay.v1.GetStatus
-	(*Foretold)(nil),          // 11: forebay.v1.Foretold
+	(*NameHint)(nil),          // 11: forebay.v1.NameHint
 	(*ListStatus)(nil),        // 12: forebay.v1.ListStatus
 	(*NoteAccess)(nil),        // 13: forebay.v1.NoteAccess
 	(*LocateBlocks)(nil),      // 14: forebay.v1.LocateBlocks
@@ -3947,7 +3973,7 @@ var file_metadata_proto_goTypes = []any{
 	(*Placement)(nil),         // 18: forebay.v1.Placement
 	(*PlacedWorker)(nil),      // 19: forebay.v1.PlacedWorker
 	(*OpenSession)(nil),       // 20: forebay.v1.OpenSession
-	(*KeepSession)(nil),       // 21: forebay.v1.KeepSession
+	(*KeepAlive)(nil),         // 21: forebay.v1.KeepAlive
 	(*CreateFile)(nil),        // 22: forebay.v1.CreateFile
 	(*CompleteFile)(nil),      // 23: forebay.v1.CompleteFile
 	(*AbandonFile)(nil),       // 24: forebay.v1.AbandonFile
@@ -3978,9 +4004,11 @@ var file_metadata_proto_goTypes = []any{
 	(*WorkerInfo)(nil),        // 49: forebay.v1.WorkerInfo
 	(*Unmappable)(nil),        // 50: forebay.v1.Unmappable
 	(*FileAccess)(nil),        // 51: forebay.v1.FileAccess
+	(WriteType)(0),            // 52: forebay.v1.WriteType
+	(TTLAction)(0),            // 53: forebay.v1.TTLAction
 }
 var file_metadata_proto_depIdxs = []int32{
-	44, // 0: forebay.v1.WatchResponse.end:type_name -> forebay.v1.Error
+	44, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
 	45, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	7,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
@@ -3988,7 +4016,7 @@ var file_metadata_proto_depIdxs = []int32{
 	8,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
 	44, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
 	46, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	11, // 8: forebay.v1.Operation.foretold:type_name -> forebay.v1.Foretold
+	11, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
 	10, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
 	12, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
 	14, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
@@ -3997,7 +4025,7 @@ var file_metadata_proto_depIdxs = []int32{
 	40, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
 	13, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
 	20, // 16: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	21, // 17: forebay.v1.Operation.keep_session:type_name -> forebay.v1.KeepSession
+	21, // 17: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
 	22, // 18: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
 	23, // 19: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
 	25, // 20: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
@@ -4021,31 +4049,35 @@ var file_metadata_proto_depIdxs = []int32{
 	48, // 38: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
 	49, // 39: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
 	41, // 40: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	50, // 41: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	9,  // 42: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	9,  // 41: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	50, // 42: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
 	51, // 43: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
 	19, // 44: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	15, // 45: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	42, // 46: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	34, // 47: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	43, // 48: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	39, // 49: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	39, // 50: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	5,  // 51: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	5,  // 52: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 53: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,  // 54: forebay.v1.Watches.Watch:input_type -> forebay.v1.WatchRequest
-	3,  // 55: forebay.v1.Watches.WatchMany:input_type -> forebay.v1.WatchRequest
-	6,  // 56: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	6,  // 57: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 58: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,  // 59: forebay.v1.Watches.Watch:output_type -> forebay.v1.WatchResponse
-	4,  // 60: forebay.v1.Watches.WatchMany:output_type -> forebay.v1.WatchResponse
-	56, // [56:61] is the sub-list for method output_type
-	51, // [51:56] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	52, // 45: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	53, // 46: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	15, // 47: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	52, // 48: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	53, // 49: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	42, // 50: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	34, // 51: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	43, // 52: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	39, // 53: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	39, // 54: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	5,  // 55: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	5,  // 56: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	1,  // 57: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,  // 58: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	3,  // 59: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	6,  // 60: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	6,  // 61: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	2,  // 62: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,  // 63: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	4,  // 64: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	60, // [60:65] is the sub-list for method output_type
+	55, // [55:60] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -4063,7 +4095,7 @@ func file_metadata_proto_init() {
 		(*Operation_ListLocks)(nil),
 		(*Operation_NoteAccess)(nil),
 		(*Operation_OpenSession)(nil),
-		(*Operation_KeepSession)(nil),
+		(*Operation_KeepAlive)(nil),
 		(*Operation_CreateFile)(nil),
 		(*Operation_CompleteFile)(nil),
 		(*Operation_MakeDirectory)(nil),

@@ -27,11 +27,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Metadata is what clients ask of the master. One operation or many travel in a batch; results come in the order of
-// the operations. Concurrent callers of a process share one Stream (package rpc coalesces them).
+// Metadata is the master's service for clients. Operations travel in batches, and results are in
+// the order of the operations.
 type MetadataClient interface {
 	Execute(ctx context.Context, in *OperationBatch, opts ...grpc.CallOption) (*ResultBatch, error)
-	// Batches of a stream are answered in any order; batch_id pairs them.
+	// Stream is shared by the concurrent callers of a process. Replies arrive in any order and are
+	// matched by batch_id.
 	Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[OperationBatch, ResultBatch], error)
 }
 
@@ -70,11 +71,12 @@ type Metadata_StreamClient = grpc.BidiStreamingClient[OperationBatch, ResultBatc
 // All implementations must embed UnimplementedMetadataServer
 // for forward compatibility.
 //
-// Metadata is what clients ask of the master. One operation or many travel in a batch; results come in the order of
-// the operations. Concurrent callers of a process share one Stream (package rpc coalesces them).
+// Metadata is the master's service for clients. Operations travel in batches, and results are in
+// the order of the operations.
 type MetadataServer interface {
 	Execute(context.Context, *OperationBatch) (*ResultBatch, error)
-	// Batches of a stream are answered in any order; batch_id pairs them.
+	// Stream is shared by the concurrent callers of a process. Replies arrive in any order and are
+	// matched by batch_id.
 	Stream(grpc.BidiStreamingServer[OperationBatch, ResultBatch]) error
 	mustEmbedUnimplementedMetadataServer()
 }
@@ -169,10 +171,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Followers is what other masters ask of the leader.
+// Followers is the leader's service for the other masters.
 type FollowersClient interface {
-	// ReadIndex proves leadership, and gives an index that has all that was committed before the call, and of whose changes every client
-	// that keeps statuses has heard.
+	// ReadIndex confirms leadership and returns an index that covers every entry committed before
+	// the call. All cache invalidations up to that index have been acknowledged.
 	ReadIndex(ctx context.Context, in *ReadIndexRequest, opts ...grpc.CallOption) (*ReadIndexResponse, error)
 }
 
@@ -198,10 +200,10 @@ func (c *followersClient) ReadIndex(ctx context.Context, in *ReadIndexRequest, o
 // All implementations must embed UnimplementedFollowersServer
 // for forward compatibility.
 //
-// Followers is what other masters ask of the leader.
+// Followers is the leader's service for the other masters.
 type FollowersServer interface {
-	// ReadIndex proves leadership, and gives an index that has all that was committed before the call, and of whose changes every client
-	// that keeps statuses has heard.
+	// ReadIndex confirms leadership and returns an index that covers every entry committed before
+	// the call. All cache invalidations up to that index have been acknowledged.
 	ReadIndex(context.Context, *ReadIndexRequest) (*ReadIndexResponse, error)
 	mustEmbedUnimplementedFollowersServer()
 }
@@ -272,136 +274,140 @@ var Followers_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	Watches_Watch_FullMethodName     = "/forebay.v1.Watches/Watch"
-	Watches_WatchMany_FullMethodName = "/forebay.v1.Watches/WatchMany"
+	Callbacks_Open_FullMethodName     = "/forebay.v1.Callbacks/Open"
+	Callbacks_OpenMany_FullMethodName = "/forebay.v1.Callbacks/OpenMany"
 )
 
-// WatchesClient is the client API for Watches service.
+// CallbacksClient is the client API for Callbacks service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Watches tell clients that keep statuses when those change. A status is asked for with a promise (GetStatus.watch), and the answer says
-// for how long that is given. It is good while the client has a lease, which pings extend.
-type WatchesClient interface {
-	// The first request names the session, the first response the watch. One for a client; when it ends, all its promises have ended.
-	Watch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error)
-	// WatchMany carries the watches of several clients. Each has a channel, which goes as a stream of Watch does.
-	WatchMany(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error)
+// Callbacks sends invalidations to clients that cache metadata. A client requests a cache lease on
+// a status by setting GetStatus.stream_id. It may use the cached status only while the lease of its
+// callback stream is valid, which it renews with pings.
+type CallbacksClient interface {
+	// Open opens one client's callback stream. The first request carries the session, and the first
+	// response the stream ID. All of the client's cache leases end with the stream.
+	Open(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CallbackRequest, CallbackResponse], error)
+	// OpenMany multiplexes the callback streams of several clients, one per channel.
+	OpenMany(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CallbackRequest, CallbackResponse], error)
 }
 
-type watchesClient struct {
+type callbacksClient struct {
 	cc grpc.ClientConnInterface
 }
 
-func NewWatchesClient(cc grpc.ClientConnInterface) WatchesClient {
-	return &watchesClient{cc}
+func NewCallbacksClient(cc grpc.ClientConnInterface) CallbacksClient {
+	return &callbacksClient{cc}
 }
 
-func (c *watchesClient) Watch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error) {
+func (c *callbacksClient) Open(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CallbackRequest, CallbackResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Watches_ServiceDesc.Streams[0], Watches_Watch_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Callbacks_ServiceDesc.Streams[0], Callbacks_Open_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[WatchRequest, WatchResponse]{ClientStream: stream}
+	x := &grpc.GenericClientStream[CallbackRequest, CallbackResponse]{ClientStream: stream}
 	return x, nil
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Watches_WatchClient = grpc.BidiStreamingClient[WatchRequest, WatchResponse]
+type Callbacks_OpenClient = grpc.BidiStreamingClient[CallbackRequest, CallbackResponse]
 
-func (c *watchesClient) WatchMany(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error) {
+func (c *callbacksClient) OpenMany(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CallbackRequest, CallbackResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Watches_ServiceDesc.Streams[1], Watches_WatchMany_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Callbacks_ServiceDesc.Streams[1], Callbacks_OpenMany_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[WatchRequest, WatchResponse]{ClientStream: stream}
+	x := &grpc.GenericClientStream[CallbackRequest, CallbackResponse]{ClientStream: stream}
 	return x, nil
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Watches_WatchManyClient = grpc.BidiStreamingClient[WatchRequest, WatchResponse]
+type Callbacks_OpenManyClient = grpc.BidiStreamingClient[CallbackRequest, CallbackResponse]
 
-// WatchesServer is the server API for Watches service.
-// All implementations must embed UnimplementedWatchesServer
+// CallbacksServer is the server API for Callbacks service.
+// All implementations must embed UnimplementedCallbacksServer
 // for forward compatibility.
 //
-// Watches tell clients that keep statuses when those change. A status is asked for with a promise (GetStatus.watch), and the answer says
-// for how long that is given. It is good while the client has a lease, which pings extend.
-type WatchesServer interface {
-	// The first request names the session, the first response the watch. One for a client; when it ends, all its promises have ended.
-	Watch(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error
-	// WatchMany carries the watches of several clients. Each has a channel, which goes as a stream of Watch does.
-	WatchMany(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error
-	mustEmbedUnimplementedWatchesServer()
+// Callbacks sends invalidations to clients that cache metadata. A client requests a cache lease on
+// a status by setting GetStatus.stream_id. It may use the cached status only while the lease of its
+// callback stream is valid, which it renews with pings.
+type CallbacksServer interface {
+	// Open opens one client's callback stream. The first request carries the session, and the first
+	// response the stream ID. All of the client's cache leases end with the stream.
+	Open(grpc.BidiStreamingServer[CallbackRequest, CallbackResponse]) error
+	// OpenMany multiplexes the callback streams of several clients, one per channel.
+	OpenMany(grpc.BidiStreamingServer[CallbackRequest, CallbackResponse]) error
+	mustEmbedUnimplementedCallbacksServer()
 }
 
-// UnimplementedWatchesServer must be embedded to have
+// UnimplementedCallbacksServer must be embedded to have
 // forward compatible implementations.
 //
 // NOTE: this should be embedded by value instead of pointer to avoid a nil
 // pointer dereference when methods are called.
-type UnimplementedWatchesServer struct{}
+type UnimplementedCallbacksServer struct{}
 
-func (UnimplementedWatchesServer) Watch(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error {
-	return status.Error(codes.Unimplemented, "method Watch not implemented")
+func (UnimplementedCallbacksServer) Open(grpc.BidiStreamingServer[CallbackRequest, CallbackResponse]) error {
+	return status.Error(codes.Unimplemented, "method Open not implemented")
 }
-func (UnimplementedWatchesServer) WatchMany(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error {
-	return status.Error(codes.Unimplemented, "method WatchMany not implemented")
+func (UnimplementedCallbacksServer) OpenMany(grpc.BidiStreamingServer[CallbackRequest, CallbackResponse]) error {
+	return status.Error(codes.Unimplemented, "method OpenMany not implemented")
 }
-func (UnimplementedWatchesServer) mustEmbedUnimplementedWatchesServer() {}
-func (UnimplementedWatchesServer) testEmbeddedByValue()                 {}
+func (UnimplementedCallbacksServer) mustEmbedUnimplementedCallbacksServer() {}
+func (UnimplementedCallbacksServer) testEmbeddedByValue()                   {}
 
-// UnsafeWatchesServer may be embedded to opt out of forward compatibility for this service.
-// Use of this interface is not recommended, as added methods to WatchesServer will
+// UnsafeCallbacksServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to CallbacksServer will
 // result in compilation errors.
-type UnsafeWatchesServer interface {
-	mustEmbedUnimplementedWatchesServer()
+type UnsafeCallbacksServer interface {
+	mustEmbedUnimplementedCallbacksServer()
 }
 
-func RegisterWatchesServer(s grpc.ServiceRegistrar, srv WatchesServer) {
-	// If the following call panics, it indicates UnimplementedWatchesServer was
+func RegisterCallbacksServer(s grpc.ServiceRegistrar, srv CallbacksServer) {
+	// If the following call panics, it indicates UnimplementedCallbacksServer was
 	// embedded by pointer and is nil.  This will cause panics if an
 	// unimplemented method is ever invoked, so we test this at initialization
 	// time to prevent it from happening at runtime later due to I/O.
 	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
 		t.testEmbeddedByValue()
 	}
-	s.RegisterService(&Watches_ServiceDesc, srv)
+	s.RegisterService(&Callbacks_ServiceDesc, srv)
 }
 
-func _Watches_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(WatchesServer).Watch(&grpc.GenericServerStream[WatchRequest, WatchResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Watches_WatchServer = grpc.BidiStreamingServer[WatchRequest, WatchResponse]
-
-func _Watches_WatchMany_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(WatchesServer).WatchMany(&grpc.GenericServerStream[WatchRequest, WatchResponse]{ServerStream: stream})
+func _Callbacks_Open_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(CallbacksServer).Open(&grpc.GenericServerStream[CallbackRequest, CallbackResponse]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Watches_WatchManyServer = grpc.BidiStreamingServer[WatchRequest, WatchResponse]
+type Callbacks_OpenServer = grpc.BidiStreamingServer[CallbackRequest, CallbackResponse]
 
-// Watches_ServiceDesc is the grpc.ServiceDesc for Watches service.
+func _Callbacks_OpenMany_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(CallbacksServer).OpenMany(&grpc.GenericServerStream[CallbackRequest, CallbackResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Callbacks_OpenManyServer = grpc.BidiStreamingServer[CallbackRequest, CallbackResponse]
+
+// Callbacks_ServiceDesc is the grpc.ServiceDesc for Callbacks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
-var Watches_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "forebay.v1.Watches",
-	HandlerType: (*WatchesServer)(nil),
+var Callbacks_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "forebay.v1.Callbacks",
+	HandlerType: (*CallbacksServer)(nil),
 	Methods:     []grpc.MethodDesc{},
 	Streams: []grpc.StreamDesc{
 		{
-			StreamName:    "Watch",
-			Handler:       _Watches_Watch_Handler,
+			StreamName:    "Open",
+			Handler:       _Callbacks_Open_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},
 		{
-			StreamName:    "WatchMany",
-			Handler:       _Watches_WatchMany_Handler,
+			StreamName:    "OpenMany",
+			Handler:       _Callbacks_OpenMany_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

@@ -92,7 +92,7 @@ func (m *ReadIndexResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *WatchRequest) MarshalVT() (dAtA []byte, err error) {
+func (m *CallbackRequest) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -105,12 +105,12 @@ func (m *WatchRequest) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *WatchRequest) MarshalToVT(dAtA []byte) (int, error) {
+func (m *CallbackRequest) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *WatchRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *CallbackRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -122,9 +122,9 @@ func (m *WatchRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Leave {
+	if m.Close {
 		i--
-		if m.Leave {
+		if m.Close {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -155,7 +155,7 @@ func (m *WatchRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *WatchResponse) MarshalVT() (dAtA []byte, err error) {
+func (m *CallbackResponse) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -168,12 +168,12 @@ func (m *WatchResponse) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *WatchResponse) MarshalToVT(dAtA []byte) (int, error) {
+func (m *CallbackResponse) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *WatchResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *CallbackResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -262,8 +262,8 @@ func (m *WatchResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x10
 	}
-	if m.Watch != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Watch))
+	if m.StreamId != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StreamId))
 		i--
 		dAtA[i] = 0x8
 	}
@@ -308,7 +308,7 @@ func (m *OperationBatch) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= size
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
 		i--
-		dAtA[i] = 0x72
+		dAtA[i] = 0x4a
 	}
 	if m.AnyMaster {
 		i--
@@ -408,7 +408,7 @@ func (m *ResultBatch) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= size
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
 		i--
-		dAtA[i] = 0x72
+		dAtA[i] = 0x2a
 	}
 	if m.WorkersVersion != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.WorkersVersion))
@@ -484,8 +484,8 @@ func (m *Operation) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i -= size
 	}
-	if m.Foretold != nil {
-		size, err := m.Foretold.MarshalToSizedBufferVT(dAtA[:i])
+	if m.NameHint != nil {
+		size, err := m.NameHint.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
 			return 0, err
 		}
@@ -694,15 +694,15 @@ func (m *Operation_OpenSession) MarshalToSizedBufferVT(dAtA []byte) (int, error)
 	}
 	return len(dAtA) - i, nil
 }
-func (m *Operation_KeepSession) MarshalToVT(dAtA []byte) (int, error) {
+func (m *Operation_KeepAlive) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *Operation_KeepSession) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *Operation_KeepAlive) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	i := len(dAtA)
-	if m.KeepSession != nil {
-		size, err := m.KeepSession.MarshalToSizedBufferVT(dAtA[:i])
+	if m.KeepAlive != nil {
+		size, err := m.KeepAlive.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
 			return 0, err
 		}
@@ -1193,7 +1193,7 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x1
 		i--
-		dAtA[i] = 0xfa
+		dAtA[i] = 0x92
 	}
 	if len(m.DirectoryTimes) > 0 {
 		for iNdEx := len(m.DirectoryTimes) - 1; iNdEx >= 0; iNdEx-- {
@@ -1206,7 +1206,7 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			i--
 			dAtA[i] = 0x1
 			i--
-			dAtA[i] = 0xf2
+			dAtA[i] = 0x8a
 		}
 	}
 	if len(m.Names) > 0 {
@@ -1235,8 +1235,8 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0x72
 		}
 	}
-	if m.PromisedNs != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PromisedNs))
+	if m.LeaseNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LeaseNs))
 		i--
 		dAtA[i] = 0x68
 	}
@@ -1426,9 +1426,7 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.Inode != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Inode))
 		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xf0
+		dAtA[i] = 0x50
 	}
 	if m.Filter != 0 {
 		i -= 8
@@ -1446,9 +1444,9 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x40
 	}
-	if m.Ahead {
+	if m.Statahead {
 		i--
-		if m.Ahead {
+		if m.Statahead {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -1466,8 +1464,8 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x30
 	}
-	if m.Watch != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Watch))
+	if m.StreamId != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StreamId))
 		i--
 		dAtA[i] = 0x28
 	}
@@ -1506,7 +1504,7 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *Foretold) MarshalVT() (dAtA []byte, err error) {
+func (m *NameHint) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -1519,12 +1517,12 @@ func (m *Foretold) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *Foretold) MarshalToVT(dAtA []byte) (int, error) {
+func (m *NameHint) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *Foretold) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *NameHint) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -1883,8 +1881,8 @@ func (m *ListWorkers) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x10
 	}
-	if m.Known != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Known))
+	if m.KnownVersion != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.KnownVersion))
 		i--
 		dAtA[i] = 0x8
 	}
@@ -1966,9 +1964,9 @@ func (m *PlacedWorker) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		i--
-		if m.Leaving {
+		if m.Decommissioning {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -2044,7 +2042,7 @@ func (m *OpenSession) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *KeepSession) MarshalVT() (dAtA []byte, err error) {
+func (m *KeepAlive) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -2057,12 +2055,12 @@ func (m *KeepSession) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *KeepSession) MarshalToVT(dAtA []byte) (int, error) {
+func (m *KeepAlive) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *KeepSession) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *KeepAlive) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -2115,23 +2113,21 @@ func (m *CreateFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0
 		}
 		i--
-		dAtA[i] = 0x2
+		dAtA[i] = 0x1
 		i--
-		dAtA[i] = 0x80
+		dAtA[i] = 0x88
 	}
 	if m.IfVersion != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.IfVersion))
 		i--
 		dAtA[i] = 0x1
 		i--
-		dAtA[i] = 0xf8
+		dAtA[i] = 0x80
 	}
 	if m.IfInode != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.IfInode))
 		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xf0
+		dAtA[i] = 0x78
 	}
 	if m.Empty {
 		i--
@@ -2260,23 +2256,17 @@ func (m *CompleteFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.CreateSession != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CreateSession))
 		i--
-		dAtA[i] = 0x2
-		i--
-		dAtA[i] = 0x90
+		dAtA[i] = 0x68
 	}
 	if m.WrittenTime != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.WrittenTime))
 		i--
-		dAtA[i] = 0x2
-		i--
-		dAtA[i] = 0x88
+		dAtA[i] = 0x60
 	}
 	if m.BaseModTime != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.BaseModTime))
 		i--
-		dAtA[i] = 0x2
-		i--
-		dAtA[i] = 0x80
+		dAtA[i] = 0x58
 	}
 	if m.Conditional {
 		i--
@@ -2286,17 +2276,13 @@ func (m *CompleteFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0
 		}
 		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xf8
+		dAtA[i] = 0x50
 	}
 	if m.Staged != 0 {
 		i -= 8
 		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Staged))
 		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xf1
+		dAtA[i] = 0x49
 	}
 	if m.ModTime != nil {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ModTime))
@@ -2707,9 +2693,7 @@ func (m *SetAttribute) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.IfInode != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.IfInode))
 		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xf0
+		dAtA[i] = 0x60
 	}
 	if m.ReplicationMax != nil {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ReplicationMax))
@@ -3363,9 +3347,9 @@ func (m *LockFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Waits {
+	if m.Notify {
 		i--
-		if m.Waits {
+		if m.Notify {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -3373,9 +3357,9 @@ func (m *LockFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x28
 	}
-	if m.Alone {
+	if m.Delegate {
 		i--
-		if m.Alone {
+		if m.Delegate {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -3601,7 +3585,7 @@ func (m *ReadIndexResponse) SizeVT() (n int) {
 	return n
 }
 
-func (m *WatchRequest) SizeVT() (n int) {
+func (m *CallbackRequest) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -3619,21 +3603,21 @@ func (m *WatchRequest) SizeVT() (n int) {
 	if m.Channel != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Channel))
 	}
-	if m.Leave {
+	if m.Close {
 		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
 }
 
-func (m *WatchResponse) SizeVT() (n int) {
+func (m *CallbackResponse) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
 	var l int
 	_ = l
-	if m.Watch != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Watch))
+	if m.StreamId != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.StreamId))
 	}
 	if m.LeaseNs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.LeaseNs))
@@ -3758,8 +3742,8 @@ func (m *Operation) SizeVT() (n int) {
 	if m.Sequence != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Sequence))
 	}
-	if m.Foretold != nil {
-		l = m.Foretold.SizeVT()
+	if m.NameHint != nil {
+		l = m.NameHint.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if vtmsg, ok := m.Kind.(interface{ SizeVT() int }); ok {
@@ -3881,14 +3865,14 @@ func (m *Operation_OpenSession) SizeVT() (n int) {
 	}
 	return n
 }
-func (m *Operation_KeepSession) SizeVT() (n int) {
+func (m *Operation_KeepAlive) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
 	var l int
 	_ = l
-	if m.KeepSession != nil {
-		l = m.KeepSession.SizeVT()
+	if m.KeepAlive != nil {
+		l = m.KeepAlive.SizeVT()
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	} else {
 		n += 3
@@ -4177,8 +4161,8 @@ func (m *Result) SizeVT() (n int) {
 	if m.WorkersPartial {
 		n += 2
 	}
-	if m.PromisedNs != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.PromisedNs))
+	if m.LeaseNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.LeaseNs))
 	}
 	if len(m.Locks) > 0 {
 		for _, e := range m.Locks {
@@ -4242,13 +4226,13 @@ func (m *GetStatus) SizeVT() (n int) {
 	if m.SyncOverride {
 		n += 2
 	}
-	if m.Watch != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Watch))
+	if m.StreamId != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.StreamId))
 	}
 	if m.Access {
 		n += 2
 	}
-	if m.Ahead {
+	if m.Statahead {
 		n += 2
 	}
 	if m.Leased {
@@ -4258,13 +4242,13 @@ func (m *GetStatus) SizeVT() (n int) {
 		n += 9
 	}
 	if m.Inode != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.Inode))
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Inode))
 	}
 	n += len(m.unknownFields)
 	return n
 }
 
-func (m *Foretold) SizeVT() (n int) {
+func (m *NameHint) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -4397,8 +4381,8 @@ func (m *ListWorkers) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.Known != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Known))
+	if m.KnownVersion != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.KnownVersion))
 	}
 	if m.Placement {
 		n += 2
@@ -4440,7 +4424,7 @@ func (m *PlacedWorker) SizeVT() (n int) {
 	if m.CapacityBytes != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.CapacityBytes))
 	}
-	if m.Leaving {
+	if m.Decommissioning {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -4464,7 +4448,7 @@ func (m *OpenSession) SizeVT() (n int) {
 	return n
 }
 
-func (m *KeepSession) SizeVT() (n int) {
+func (m *KeepAlive) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -4526,7 +4510,7 @@ func (m *CreateFile) SizeVT() (n int) {
 		n += 2
 	}
 	if m.IfInode != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.IfInode))
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.IfInode))
 	}
 	if m.IfVersion != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.IfVersion))
@@ -4574,19 +4558,19 @@ func (m *CompleteFile) SizeVT() (n int) {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.ModTime))
 	}
 	if m.Staged != 0 {
-		n += 10
+		n += 9
 	}
 	if m.Conditional {
-		n += 3
+		n += 2
 	}
 	if m.BaseModTime != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.BaseModTime))
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.BaseModTime))
 	}
 	if m.WrittenTime != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.WrittenTime))
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.WrittenTime))
 	}
 	if m.CreateSession != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.CreateSession))
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.CreateSession))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4754,7 +4738,7 @@ func (m *SetAttribute) SizeVT() (n int) {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.ReplicationMax))
 	}
 	if m.IfInode != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.IfInode))
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.IfInode))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4977,10 +4961,10 @@ func (m *LockFile) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.Alone {
+	if m.Delegate {
 		n += 2
 	}
-	if m.Waits {
+	if m.Notify {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -5171,7 +5155,7 @@ func (m *ReadIndexResponse) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *WatchRequest) UnmarshalVT(dAtA []byte) error {
+func (m *CallbackRequest) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -5194,10 +5178,10 @@ func (m *WatchRequest) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: WatchRequest: wiretype end group for non-group")
+			return fmt.Errorf("proto: CallbackRequest: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: WatchRequest: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: CallbackRequest: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -5278,7 +5262,7 @@ func (m *WatchRequest) UnmarshalVT(dAtA []byte) error {
 			}
 		case 5:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Leave", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Close", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -5295,7 +5279,7 @@ func (m *WatchRequest) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Leave = bool(v != 0)
+			m.Close = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -5318,7 +5302,7 @@ func (m *WatchRequest) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *WatchResponse) UnmarshalVT(dAtA []byte) error {
+func (m *CallbackResponse) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -5341,17 +5325,17 @@ func (m *WatchResponse) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: WatchResponse: wiretype end group for non-group")
+			return fmt.Errorf("proto: CallbackResponse: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: WatchResponse: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: CallbackResponse: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Watch", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field StreamId", wireType)
 			}
-			m.Watch = 0
+			m.StreamId = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -5361,7 +5345,7 @@ func (m *WatchResponse) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Watch |= uint64(b&0x7F) << shift
+				m.StreamId |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -5912,7 +5896,7 @@ func (m *OperationBatch) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AnyMaster = bool(v != 0)
-		case 14:
+		case 9:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Cluster", wireType)
 			}
@@ -6107,7 +6091,7 @@ func (m *ResultBatch) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 14:
+		case 5:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Cluster", wireType)
 			}
@@ -6215,7 +6199,7 @@ func (m *Operation) UnmarshalVT(dAtA []byte) error {
 			}
 		case 2:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Foretold", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NameHint", wireType)
 			}
 			var msglen int
 			for shift := uint(0); ; shift += 7 {
@@ -6242,10 +6226,10 @@ func (m *Operation) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			if m.Foretold == nil {
-				m.Foretold = &Foretold{}
+			if m.NameHint == nil {
+				m.NameHint = &NameHint{}
 			}
-			if err := m.Foretold.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+			if err := m.NameHint.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex
@@ -6579,7 +6563,7 @@ func (m *Operation) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 21:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field KeepSession", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field KeepAlive", wireType)
 			}
 			var msglen int
 			for shift := uint(0); ; shift += 7 {
@@ -6606,16 +6590,16 @@ func (m *Operation) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			if oneof, ok := m.Kind.(*Operation_KeepSession); ok {
-				if err := oneof.KeepSession.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+			if oneof, ok := m.Kind.(*Operation_KeepAlive); ok {
+				if err := oneof.KeepAlive.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 					return err
 				}
 			} else {
-				v := &KeepSession{}
+				v := &KeepAlive{}
 				if err := v.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 					return err
 				}
-				m.Kind = &Operation_KeepSession{KeepSession: v}
+				m.Kind = &Operation_KeepAlive{KeepAlive: v}
 			}
 			iNdEx = postIndex
 		case 30:
@@ -7681,9 +7665,9 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 			m.WorkersPartial = bool(v != 0)
 		case 13:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field PromisedNs", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field LeaseNs", wireType)
 			}
-			m.PromisedNs = 0
+			m.LeaseNs = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -7693,7 +7677,7 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.PromisedNs |= int64(b&0x7F) << shift
+				m.LeaseNs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -7785,7 +7769,7 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 				m.Names = []byte{}
 			}
 			iNdEx = postIndex
-		case 30:
+		case 17:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field DirectoryTimes", wireType)
 			}
@@ -7819,7 +7803,7 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
-		case 31:
+		case 18:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Unmappable", wireType)
 			}
@@ -8091,9 +8075,9 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 			m.SyncOverride = bool(v != 0)
 		case 5:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Watch", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field StreamId", wireType)
 			}
-			m.Watch = 0
+			m.StreamId = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -8103,7 +8087,7 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Watch |= uint64(b&0x7F) << shift
+				m.StreamId |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -8130,7 +8114,7 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 			m.Access = bool(v != 0)
 		case 7:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Ahead", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Statahead", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -8147,7 +8131,7 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Ahead = bool(v != 0)
+			m.Statahead = bool(v != 0)
 		case 8:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Leased", wireType)
@@ -8178,7 +8162,7 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Filter = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 			iNdEx += 8
-		case 30:
+		case 10:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Inode", wireType)
 			}
@@ -8219,7 +8203,7 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *Foretold) UnmarshalVT(dAtA []byte) error {
+func (m *NameHint) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -8242,10 +8226,10 @@ func (m *Foretold) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: Foretold: wiretype end group for non-group")
+			return fmt.Errorf("proto: NameHint: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: Foretold: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: NameHint: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -9019,9 +9003,9 @@ func (m *ListWorkers) UnmarshalVT(dAtA []byte) error {
 		switch fieldNum {
 		case 1:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Known", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field KnownVersion", wireType)
 			}
-			m.Known = 0
+			m.KnownVersion = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -9031,7 +9015,7 @@ func (m *ListWorkers) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Known |= uint64(b&0x7F) << shift
+				m.KnownVersion |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -9283,7 +9267,7 @@ func (m *PlacedWorker) UnmarshalVT(dAtA []byte) error {
 			}
 		case 4:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Leaving", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Decommissioning", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -9300,7 +9284,7 @@ func (m *PlacedWorker) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Leaving = bool(v != 0)
+			m.Decommissioning = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -9419,7 +9403,7 @@ func (m *OpenSession) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *KeepSession) UnmarshalVT(dAtA []byte) error {
+func (m *KeepAlive) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -9442,10 +9426,10 @@ func (m *KeepSession) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: KeepSession: wiretype end group for non-group")
+			return fmt.Errorf("proto: KeepAlive: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: KeepSession: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: KeepAlive: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		default:
@@ -9626,7 +9610,7 @@ func (m *CreateFile) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.WriteType |= uint32(b&0x7F) << shift
+				m.WriteType |= WriteType(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -9721,7 +9705,7 @@ func (m *CreateFile) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.TtlAction |= uint32(b&0x7F) << shift
+				m.TtlAction |= TTLAction(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -9816,7 +9800,7 @@ func (m *CreateFile) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Empty = bool(v != 0)
-		case 30:
+		case 15:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field IfInode", wireType)
 			}
@@ -9835,7 +9819,7 @@ func (m *CreateFile) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 31:
+		case 16:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field IfVersion", wireType)
 			}
@@ -9854,7 +9838,7 @@ func (m *CreateFile) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 32:
+		case 17:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field NoTakeover", wireType)
 			}
@@ -10065,7 +10049,7 @@ func (m *CompleteFile) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.WriteType |= uint32(b&0x7F) << shift
+				m.WriteType |= WriteType(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -10125,7 +10109,7 @@ func (m *CompleteFile) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.ModTime = &v
-		case 30:
+		case 9:
 			if wireType != 1 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Staged", wireType)
 			}
@@ -10135,7 +10119,7 @@ func (m *CompleteFile) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Staged = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 			iNdEx += 8
-		case 31:
+		case 10:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Conditional", wireType)
 			}
@@ -10155,7 +10139,7 @@ func (m *CompleteFile) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Conditional = bool(v != 0)
-		case 32:
+		case 11:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field BaseModTime", wireType)
 			}
@@ -10174,7 +10158,7 @@ func (m *CompleteFile) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 33:
+		case 12:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field WrittenTime", wireType)
 			}
@@ -10193,7 +10177,7 @@ func (m *CompleteFile) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 34:
+		case 13:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field CreateSession", wireType)
 			}
@@ -11233,7 +11217,7 @@ func (m *SetAttribute) UnmarshalVT(dAtA []byte) error {
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field TtlAction", wireType)
 			}
-			var v uint32
+			var v TTLAction
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -11243,7 +11227,7 @@ func (m *SetAttribute) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				v |= uint32(b&0x7F) << shift
+				v |= TTLAction(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -11289,7 +11273,7 @@ func (m *SetAttribute) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.ReplicationMax = &v
-		case 30:
+		case 12:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field IfInode", wireType)
 			}
@@ -12899,7 +12883,7 @@ func (m *LockFile) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 4:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Alone", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Delegate", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -12916,10 +12900,10 @@ func (m *LockFile) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Alone = bool(v != 0)
+			m.Delegate = bool(v != 0)
 		case 5:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Waits", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Notify", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -12936,7 +12920,7 @@ func (m *LockFile) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Waits = bool(v != 0)
+			m.Notify = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

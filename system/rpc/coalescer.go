@@ -83,7 +83,7 @@ type Caller struct {
 // leader knows.
 func ForAnyMaster(op *pb.Operation) bool {
 	if status := op.GetGetStatus(); status != nil {
-		return !status.Locations && status.Watch == 0
+		return !status.Locations && status.StreamId == 0
 	}
 	list := op.GetListStatus()
 	return list != nil && !list.Locations

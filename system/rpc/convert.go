@@ -13,14 +13,14 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		return nil
 	}
 	return &pb.FileStatus{
-		Id: uint64(s.ID), Path: string(s.Path), Type: uint32(s.Type), Length: s.Length, BlockSize: s.BlockSize,
+		Id: uint64(s.ID), Path: string(s.Path), Type: pb.FileType(s.Type), Length: s.Length, BlockSize: s.BlockSize,
 		Version: s.Version, Completed: s.Completed, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
-		ModTime: timeToNanos(s.ModTime), Persist: uint32(s.Persist), MountId: uint64(s.MountID),
+		ModTime: timeToNanos(s.ModTime), Persist: pb.PersistState(s.Persist), MountId: uint64(s.MountID),
 		MountPoint: s.MountPoint, UfsPath: s.UfsPath, Pinned: s.Pinned, ReplicationMin: s.ReplicationMin,
 		ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable, Ttl: int64(s.TTL),
-		TtlAction: uint32(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		Unpublished: s.Unpublished, Unreadable: s.Unreadable, HotCopies: s.HotCopies, AccessTime: timeToNanos(s.AccessTime),
-		ChangeTime: timeToNanos(s.ChangeTime),
+		TtlAction: pb.TTLAction(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
+		Unpublished: s.Unpublished, Unreadable: s.Unreadable, HotReplicas: s.HotCopies, AccessTime: timeToNanos(s.AccessTime),
+		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target),
 	}
 }
 
@@ -41,7 +41,8 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		MountPoint: m.MountPoint, UfsPath: m.UfsPath, Pinned: m.Pinned, ReplicationMin: m.ReplicationMin,
 		ReplicationMax: m.ReplicationMax, ReplicationDurable: m.ReplicationDurable, TTL: time.Duration(m.Ttl),
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
-		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotCopies: m.HotCopies, Links: max(int(m.Links), 1),
+		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotCopies: m.HotReplicas, Links: max(int(m.Links), 1),
+		Target: string(m.Target),
 	}
 	if m.ChangeTime != 0 {
 		s.ChangeTime = time.Unix(0, m.ChangeTime).UTC()

@@ -135,10 +135,10 @@ func ErrorToProto(err error) *pb.Error {
 	}
 	var e *dfs.Error
 	if !errors.As(err, &e) {
-		return &pb.Error{Kind: uint32(dfs.KindOf(err)), Detail: valid(err.Error())}
+		return &pb.Error{Kind: pb.ErrorKind(dfs.KindOf(err)), Detail: valid(err.Error())}
 	}
 	return &pb.Error{
-		Kind: uint32(e.Kind), Op: valid(e.Op), Path: valid(e.Path), Detail: valid(e.Detail), Leader: valid(e.Leader),
+		Kind: pb.ErrorKind(e.Kind), Op: valid(e.Op), Path: valid(e.Path), Detail: valid(e.Detail), Leader: valid(e.Leader),
 	}
 }
 

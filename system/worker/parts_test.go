@@ -261,9 +261,9 @@ func TestClosedMountCache(t *testing.T) {
 
 // TestCut: messages are cut between files, with at most so many blocks, and one file at least.
 func TestCut(t *testing.T) {
-	files := func(blocks ...int) (all []*proto.HeldFile) {
+	files := func(blocks ...int) (all []*proto.CachedFile) {
 		for _, n := range blocks {
-			all = append(all, &proto.HeldFile{Blocks: make([]uint32, n)})
+			all = append(all, &proto.CachedFile{Blocks: make([]uint32, n)})
 		}
 		return all
 	}
@@ -375,7 +375,7 @@ func TestCopyRemote(t *testing.T) {
 // TestUntilNext: a worker heeds the master's patience, within a bound, but not while it has something to tell.
 func TestUntilNext(t *testing.T) {
 	w := &Worker{c: Config{HeartbeatInterval: time.Second}}
-	news := []*proto.HeldFile{{}}
+	news := []*proto.CachedFile{{}}
 	for _, test := range []struct {
 		unsent pending
 		want   time.Duration

@@ -40,7 +40,7 @@ type Inventory interface {
 // INV-1 of the package: added and removed are replaced only once a heartbeat that carried them was acknowledged, in
 // parts when they are more than a message holds; results likewise.
 type pending struct {
-	added, removed []*proto.HeldFile
+	added, removed []*proto.CachedFile
 	results        []*proto.PersistResult
 	patience       time.Duration // that the master asked for
 	heard          uint64        // the last answer in this lease whose commands were taken
@@ -155,7 +155,7 @@ func (w *Worker) say(ctx context.Context, stream proto.Blocks_RegisterClient, me
 	}
 	response, err := stream.Recv()
 	if err == nil {
-		w.data.SetLeaving(response.Leaving)
+		w.data.SetLeaving(response.Decommissioning)
 		w.obey(ctx, response.Commands)
 	}
 	return response, err
@@ -177,14 +177,14 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 	if len(unsent.results) == 0 {
 		unsent.results = w.persist.takeResults(maxResults)
 	}
-	request := &proto.HeartbeatRequest{Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results, Heard: unsent.heard,
-		KnowsAccess: true, Heat: w.data.Heat()} // lost with a call that fails: it is a guess
+	request := &proto.HeartbeatRequest{Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results, AckedSequence: unsent.heard,
+		HotFiles: w.data.Heat()} // lost with a call that fails: it is a guess
 	request.Started = w.started.UnixNano()
 	request.Accessed, request.AccessesLost = w.data.Accessed().Next(maxAccessed)
-	var restAdded, restRemoved []*proto.HeldFile
+	var restAdded, restRemoved []*proto.CachedFile
 	request.Removed, restRemoved = cut(unsent.removed, pathSmallReport.Bound(w.h, batchBlocks, 1))
 	request.Added, restAdded = cut(unsent.added, pathSmallReport.Bound(w.h, batchBlocks, 1))
-	request.Closed = unsent.closed && len(restAdded) == 0
+	request.WritesStopped = unsent.closed && len(restAdded) == 0
 	var response *proto.HeartbeatResponse
 	err := w.masters.call(w.ctx, func(ctx context.Context, stub proto.BlocksClient) (err error) {
 		ctx, cancel := w.h.WithTimeout(ctx, callTimeout)
@@ -199,9 +199,9 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 		stateRegisterAnew.Reached(w.h)
 		return 0, nil
 	}
-	w.data.SetLeaving(response.Leaving)
+	w.data.SetLeaving(response.Decommissioning)
 	w.notePosition(response.Position)
-	*unsent = pending{added: restAdded, removed: restRemoved, patience: time.Duration(response.NextNs), heard: response.Answer, closed: unsent.closed}
+	*unsent = pending{added: restAdded, removed: restRemoved, patience: time.Duration(response.NextNs), heard: response.Sequence, closed: unsent.closed}
 	// A leader that took none of them has more than it can do: it need not hear of them sooner.
 	unsent.more = w.data.Accessed().Taken(int(response.AccessesTaken), request.AccessesLost) && response.AccessesTaken > 0
 	unsent.hurry = len(response.Commands) >= manyCommands
@@ -210,7 +210,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 }
 
 // cut takes files from the front, at most about most blocks of them.
-func cut(files []*proto.HeldFile, most int) (front, rest []*proto.HeldFile) {
+func cut(files []*proto.CachedFile, most int) (front, rest []*proto.CachedFile) {
 	blocks := 0
 	for i, f := range files {
 		if blocks += len(f.Blocks); blocks > most && i > 0 {
@@ -222,12 +222,12 @@ func cut(files []*proto.HeldFile, most int) (front, rest []*proto.HeldFile) {
 
 // heldFiles makes messages of what the store lists, none of more than batchBlocks blocks: a file with more is in
 // several.
-func heldFiles(held []blockstore.Held) []*proto.HeldFile {
-	var files []*proto.HeldFile
+func heldFiles(held []blockstore.Held) []*proto.CachedFile {
+	var files []*proto.CachedFile
 	for _, f := range held {
 		for blocks := f.Blocks; len(blocks) > 0; {
 			n := min(len(blocks), batchBlocks)
-			files = append(files, &proto.HeldFile{Inode: uint64(f.File.Inode), Version: f.File.Version, Blocks: blocks[:n], Unpersisted: f.Unpersisted,
+			files = append(files, &proto.CachedFile{Inode: uint64(f.File.Inode), Version: f.File.Version, Blocks: blocks[:n], Unpersisted: f.Unpersisted,
 				Pinned: f.Pinned})
 			blocks = blocks[n:]
 		}

@@ -104,7 +104,7 @@ func (m *master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	}
 }
 
-func (m *master) note(files []*proto.HeldFile, added bool) {
+func (m *master) note(files []*proto.CachedFile, added bool) {
 	for _, f := range files {
 		for _, index := range f.Blocks {
 			id := dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, Index: index}
@@ -128,18 +128,18 @@ func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*pro
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
 	m.beats++
-	m.closed = q.Closed
+	m.closed = q.WritesStopped
 	taken := min(m.room, len(q.Accessed))
 	m.room -= taken
 	m.accessed = append(m.accessed, q.Accessed[:taken]...)
 	m.note(q.Removed, false)
 	m.note(q.Added, true)
 	m.results = append(m.results, q.Persisted...)
-	if q.Heard == m.answer {
+	if q.AckedSequence == m.answer {
 		m.commands, m.told = m.commands[m.told:], 0
 	}
 	m.answer, m.told = m.answer+1, len(m.commands)
-	return &proto.HeartbeatResponse{Commands: m.commands, Answer: m.answer, Leaving: m.leaving, AccessesTaken: int32(taken)}, nil
+	return &proto.HeartbeatResponse{Commands: m.commands, Sequence: m.answer, Decommissioning: m.leaving, AccessesTaken: int32(taken)}, nil
 }
 
 func (m *master) Mounts(ctx context.Context, q *proto.MountsRequest) (*proto.MountsResponse, error) {
@@ -277,7 +277,7 @@ func ref(inode uint64, length int64) *proto.FileRef {
 
 func (f *fixture) write(r *proto.FileRef, from, to int64) {
 	f.Helper()
-	header := &proto.WriteHeader{File: r, WriteType: uint32(dfs.WriteAsyncThrough)}
+	header := &proto.WriteHeader{File: r, WriteType: proto.WriteType(dfs.WriteAsyncThrough)}
 	if _, err := f.client.Upload(header, from, content(r.Inode, r.Length)[from:to], mib, true, nil); err != nil {
 		f.Fatal(err)
 	}

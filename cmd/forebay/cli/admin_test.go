@@ -21,8 +21,8 @@ type fakeMaster struct {
 	pb.UnimplementedAdminServer
 	address    string
 	report     func(context.Context) (*pb.ReportResponse, error)
-	quorum     func() (*pb.QuorumResponse, error)
-	change     func(*pb.ChangeQuorumRequest) (*pb.QuorumResponse, error)
+	quorum     func() (*pb.MembershipResponse, error)
+	change     func(*pb.ChangeMembershipRequest) (*pb.MembershipResponse, error)
 	checkpoint func() (*pb.CheckpointResponse, error)
 	backup     func(*pb.BackupRequest, pb.Admin_BackupServer) error
 
@@ -51,14 +51,14 @@ func (f *fakeMaster) Report(ctx context.Context, _ *pb.ReportRequest) (*pb.Repor
 }
 
 // Quorum implements pb.AdminServer.
-func (f *fakeMaster) Quorum(context.Context, *pb.QuorumRequest) (*pb.QuorumResponse, error) {
+func (f *fakeMaster) Membership(context.Context, *pb.MembershipRequest) (*pb.MembershipResponse, error) {
 	f.count()
 	r, err := f.quorum()
 	return r, rpc.ToStatus(err)
 }
 
 // ChangeQuorum implements pb.AdminServer.
-func (f *fakeMaster) ChangeQuorum(_ context.Context, r *pb.ChangeQuorumRequest) (*pb.QuorumResponse, error) {
+func (f *fakeMaster) ChangeMembership(_ context.Context, r *pb.ChangeMembershipRequest) (*pb.MembershipResponse, error) {
 	f.count()
 	answer, err := f.change(r)
 	return answer, rpc.ToStatus(err)
@@ -232,13 +232,13 @@ func notLeader(leader string) error {
 // TestQuorumFindsTheLeader checks that followers and unavailable masters are skipped, and that the
 // search stops at the leader.
 func TestQuorumFindsTheLeader(t *testing.T) {
-	follower := &fakeMaster{quorum: func() (*pb.QuorumResponse, error) { return nil, notLeader("x:1") }}
-	away := &fakeMaster{quorum: func() (*pb.QuorumResponse, error) {
+	follower := &fakeMaster{quorum: func() (*pb.MembershipResponse, error) { return nil, notLeader("x:1") }}
+	away := &fakeMaster{quorum: func() (*pb.MembershipResponse, error) {
 		return nil, dfs.Errorf(dfs.Unavailable, "quorum", "", "starting")
 	}}
-	leads := func() (*pb.QuorumResponse, error) {
-		return &pb.QuorumResponse{
-			Term: 7, Leader: "x:1", Members: []*pb.QuorumMember{
+	leads := func() (*pb.MembershipResponse, error) {
+		return &pb.MembershipResponse{
+			Term: 7, Leader: "x:1", Members: []*pb.Member{
 				{Id: "m1", Address: "x:2", Voter: true, Leader: true}, {Id: "m2", Address: "y:2"},
 			},
 		}, nil
@@ -264,11 +264,11 @@ func TestQuorumFindsTheLeader(t *testing.T) {
 // TestQuorumChanges checks the request of each subcommand, and that a refused change is not retried
 // on another master.
 func TestQuorumChanges(t *testing.T) {
-	var got *pb.ChangeQuorumRequest
+	var got *pb.ChangeMembershipRequest
 	refusal := error(nil)
-	leader := &fakeMaster{change: func(r *pb.ChangeQuorumRequest) (*pb.QuorumResponse, error) {
+	leader := &fakeMaster{change: func(r *pb.ChangeMembershipRequest) (*pb.MembershipResponse, error) {
 		got = r
-		return &pb.QuorumResponse{Term: 1}, refusal
+		return &pb.MembershipResponse{Term: 1}, refusal
 	}}
 	next := &fakeMaster{change: leader.change}
 	environ := masters(t, leader, next)

@@ -54,7 +54,7 @@ func TestForms(t *testing.T) {
 	for want, w := range map[string]*pb.WorkerInfo{
 		"lost": {Registered: true}, "registering": {Live: true}, "live": {Live: true, Registered: true},
 	} {
-		if got := string(admin.StateOf(w.Live, w.Registered, w.Leaving)); got != want {
+		if got := string(admin.StateOf(w.Live, w.Registered, w.Decommissioning)); got != want {
 			t.Errorf("%v: %s", w, got)
 		}
 	}

@@ -111,35 +111,35 @@ type Member struct {
 // Membership returns the leader's view of the Raft configuration.
 func (m *Masters) Membership(ctx context.Context) (*Membership, error) {
 	return membershipFrom(callLeader(ctx, m, "list the quorum",
-		func(ctx context.Context, conn host.Conn) (*pb.QuorumResponse, error) {
-			return pb.NewAdminClient(conn).Quorum(ctx, &pb.QuorumRequest{})
+		func(ctx context.Context, conn host.Conn) (*pb.MembershipResponse, error) {
+			return pb.NewAdminClient(conn).Membership(ctx, &pb.MembershipRequest{})
 		}))
 }
 
 // AddMember adds a voting master and returns the new configuration.
 func (m *Masters) AddMember(ctx context.Context, id, journalAddress string) (*Membership, error) {
-	member := &pb.QuorumMember{Id: id, Address: journalAddress, Voter: true}
-	return m.changeMembership(ctx, &pb.ChangeQuorumRequest{Change: &pb.ChangeQuorumRequest_Add{Add: member}})
+	member := &pb.Member{Id: id, Address: journalAddress, Voter: true}
+	return m.changeMembership(ctx, &pb.ChangeMembershipRequest{Change: &pb.ChangeMembershipRequest_Add{Add: member}})
 }
 
 // RemoveMember removes a master and returns the new configuration.
 func (m *Masters) RemoveMember(ctx context.Context, id string) (*Membership, error) {
-	return m.changeMembership(ctx, &pb.ChangeQuorumRequest{Change: &pb.ChangeQuorumRequest_Remove{Remove: id}})
+	return m.changeMembership(ctx, &pb.ChangeMembershipRequest{Change: &pb.ChangeMembershipRequest_Remove{Remove: id}})
 }
 
 // TransferLeadership makes the master id the leader. The ID "any" lets the leader choose.
 func (m *Masters) TransferLeadership(ctx context.Context, id string) (*Membership, error) {
-	return m.changeMembership(ctx, &pb.ChangeQuorumRequest{Change: &pb.ChangeQuorumRequest_Transfer{Transfer: id}})
+	return m.changeMembership(ctx, &pb.ChangeMembershipRequest{Change: &pb.ChangeMembershipRequest_Transfer{Transfer: id}})
 }
 
-func (m *Masters) changeMembership(ctx context.Context, request *pb.ChangeQuorumRequest) (*Membership, error) {
+func (m *Masters) changeMembership(ctx context.Context, request *pb.ChangeMembershipRequest) (*Membership, error) {
 	return membershipFrom(callLeader(ctx, m, "change the quorum",
-		func(ctx context.Context, conn host.Conn) (*pb.QuorumResponse, error) {
-			return pb.NewAdminClient(conn).ChangeQuorum(ctx, request)
+		func(ctx context.Context, conn host.Conn) (*pb.MembershipResponse, error) {
+			return pb.NewAdminClient(conn).ChangeMembership(ctx, request)
 		}))
 }
 
-func membershipFrom(response *pb.QuorumResponse, err error) (*Membership, error) {
+func membershipFrom(response *pb.MembershipResponse, err error) (*Membership, error) {
 	if err != nil {
 		return nil, err
 	}

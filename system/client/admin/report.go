@@ -115,7 +115,7 @@ func (m *Masters) Report(ctx context.Context) (*Report, error) {
 	}
 	for _, w := range r.Workers {
 		worker := WorkerReport{
-			ID: w.Id, Address: w.Address, State: StateOf(w.Live, w.Registered, w.Leaving), Blocks: w.Blocks,
+			ID: w.Id, Address: w.Address, State: StateOf(w.Live, w.Registered, w.Decommissioning), Blocks: w.Blocks,
 		}
 		if w.LastHeartbeat != 0 {
 			worker.LastHeartbeat = time.Unix(0, w.LastHeartbeat).UTC()

@@ -97,7 +97,7 @@ func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path
 	file, _ := have.ArchivedFor()
 	own := file == s.ID
 	timely := have.ModTime.Equal(s.ModTime) || have.ModTime.Unix() >= time.Unix(0, t.job.Created).Unix()
-	if len(have.Xattr) == 0 && !have.IsDir() && have.Links <= 1 && have.Persist == dfs.Persisted && timely {
+	if len(have.Xattr) == 0 && have.Type == dfs.TypeFile && have.Links <= 1 && have.Persist == dfs.Persisted && timely {
 		own, err = t.sameBytes(ctx, s, p)
 	}
 	if err == nil && !own {

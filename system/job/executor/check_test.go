@@ -20,7 +20,7 @@ func TestDiffers(t *testing.T) {
 		return s
 	}
 	dir := &dfs.FileStatus{MountID: 1, Type: dfs.TypeDirectory, Persist: dfs.Persisted}
-	link := file(func(s *dfs.FileStatus) { s.Xattr = map[string][]byte{dfs.SymlinkXattr: []byte("x")} })
+	link := file(func(s *dfs.FileStatus) { s.Type, s.Target = dfs.TypeSymlink, "x" })
 	there := func(size int64, fingerprint string) *proto.StoreEntry {
 		return &proto.StoreEntry{Name: "f", Size: size, Fingerprint: fingerprint}
 	}

@@ -168,8 +168,16 @@ func (n *Inode) decode(parent dfs.InodeID, name string, record []byte) error {
 // calls defines the format, so a new field must go at the end.
 func (d *decoder) fields(n *Inode) {
 	kind := dfs.TypeFile
-	if d.mask&hasDirectory != 0 {
+	switch d.mask & (hasDirectory | hasSymlink | hasSpecial) {
+	case 0:
+	case hasDirectory:
 		kind = dfs.TypeDirectory
+	case hasSymlink:
+		kind = dfs.TypeSymlink
+	case hasSpecial:
+		kind = dfs.TypeSpecial
+	default:
+		d.fail("more than one file type")
 	}
 	*n = defaults(kind)
 	n.ID = dfs.InodeID(d.varint())
@@ -202,6 +210,9 @@ func (d *decoder) fields(n *Inode) {
 	n.Unpublished = d.mask&hasUnpublished != 0
 	n.StoredAttributes = d.principal(hasStoredAttributes, "")
 	n.Replaces = d.principal(hasReplaces, "")
+	if d.mask&hasTarget != 0 {
+		n.Target = string(d.bytes())
+	}
 }
 
 // internLimit is the maximum number of interned strings.

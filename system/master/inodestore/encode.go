@@ -44,6 +44,9 @@ const (
 	hasUnpublished                  // flag only
 	hasStoredAttributes             // string
 	hasReplaces                     // string
+	hasSymlink                      // flag only
+	hasSpecial                      // flag only
+	hasTarget                       // string
 	knownBits           = 1<<iota - 1
 )
 
@@ -87,6 +90,9 @@ func maskOf(n *Inode) uint64 {
 		}
 	}
 	set(hasDirectory, n.Type == dfs.TypeDirectory)
+	set(hasSymlink, n.Type == dfs.TypeSymlink)
+	set(hasSpecial, n.Type == dfs.TypeSpecial)
+	set(hasTarget, n.Target != "")
 	set(hasLength, n.Length != 0)
 	set(hasNegativeLength, n.Length < 0)
 	set(hasModTime, !n.ModTime.IsZero())
@@ -180,6 +186,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.time(hasChangeTime, hasChangeNanos, n.ChangeTime)
 	e.string(hasStoredAttributes, n.StoredAttributes)
 	e.string(hasReplaces, n.Replaces)
+	e.string(hasTarget, n.Target)
 	return e.buf
 }
 

@@ -47,7 +47,7 @@ func fill(rng *rand.Rand, n *Inode) {
 		}
 		fillField(rng, v.Field(i))
 	}
-	n.Type %= 2
+	n.Type %= dfs.TypeSpecial + 1
 }
 
 func fillField(rng *rand.Rand, f reflect.Value) {

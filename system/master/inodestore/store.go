@@ -45,13 +45,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Inode is a file or directory. A stored *Inode is immutable; modify a copy.
+// Inode is an entry of the namespace. A stored *Inode is immutable; modify a copy.
 type Inode struct {
 	ID     dfs.InodeID
 	Parent dfs.InodeID
 	Name   string
 
 	Type      dfs.FileType
+	Target    string // of a symbolic link, or the description of a special file
 	Mode      uint32
 	Owner     string
 	Group     string

@@ -127,7 +127,7 @@ func (r *rig) peek(p dfs.Path) *inodestore.Inode {
 
 func (r *rig) create(p dfs.Path, w dfs.WriteType) {
 	r.t.Helper()
-	out, err := r.e.Create(ctx, root, p, &proto.CreateFile{WriteType: uint32(w), Recursive: true})
+	out, err := r.e.Create(ctx, root, p, &proto.CreateFile{WriteType: proto.WriteType(w), Recursive: true})
 	r.must(err)
 	id, version, _ := out.Ticket.Answer()
 	out, err = r.e.Complete(ctx, root, &proto.CompleteFile{Inode: uint64(id), Version: version}, nil)

@@ -21,9 +21,6 @@ func (e *Evaluator) setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, 
 		putACL(n, op.Name, nil)
 		return nil
 	}
-	if err := e.m.DemandVersion(Version3, what, p); err != nil { // an older leader would let in whom the list shuts out
-		return err
-	}
 	if len(op.Value) > maxXattrBytes {
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%d bytes, the limit is %d", len(op.Value), maxXattrBytes)
 	}
@@ -62,7 +59,7 @@ func chmod(n *inodestore.Inode, mode uint32) {
 // inherit gives what is being made its directory's default list, less what its own mode denies. Symbolic links have no rights.
 func inherit(n, parent *inodestore.Inode) {
 	a := dfs.ACLIn(parent.Xattr, dfs.DefaultACLXattr)
-	if a == nil || n.Xattr[dfs.SymlinkXattr] != nil {
+	if a == nil || n.Type == dfs.TypeSymlink {
 		return
 	}
 	n.Mode = a.Limit(n.Mode)
@@ -76,7 +73,7 @@ func inherit(n, parent *inodestore.Inode) {
 func PublicXattrs(all map[string][]byte) map[string][]byte {
 	public := maps.Clone(all)
 	maps.DeleteFunc(public, func(name string, _ []byte) bool {
-		return name != dfs.SpecialXattr && name != dfs.ACLXattr && name != dfs.DefaultACLXattr
+		return name != dfs.ACLXattr && name != dfs.DefaultACLXattr
 	})
 	return public
 }

@@ -93,9 +93,6 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 	var out Outcome
 	var err error
 	out.Ticket, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
-		if err := e.m.DemandVersion(Version2, what, to); err != nil {
-			return err
-		}
 		file, parent, err := e.planLink(&r, from, to)
 		if err != nil {
 			return err

@@ -19,11 +19,6 @@ func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op 
 		if err := demandChange(&r, n, op, p); err != nil {
 			return err
 		}
-		if op.GetReplicationMax() > 0 {
-			if err := e.m.DemandVersion(Version2, what, p); err != nil {
-				return err
-			}
-		}
 		mode := ModeAfter(&r, n, op)
 		if err := setAttributes(n, op, p); err != nil {
 			return err
@@ -116,7 +111,7 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 		n.Pinned = *op.Pinned
 	}
 	if op.TtlAction != nil {
-		if *op.TtlAction > uint32(dfs.TTLFree) {
+		if uint32(*op.TtlAction) > uint32(dfs.TTLFree) {
 			return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "TTL action %d: this master knows 0 to %d", *op.TtlAction, dfs.TTLFree)
 		}
 		n.TTLAction = dfs.TTLAction(*op.TtlAction)

@@ -17,9 +17,9 @@ const (
 func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 	const what = "create"
 	switch {
-	case op.WriteType > uint32(dfs.WriteAsyncThrough):
+	case uint32(op.WriteType) > uint32(dfs.WriteAsyncThrough):
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "write type %d: this master knows 0 to %d", op.WriteType, dfs.WriteAsyncThrough)
-	case op.TtlAction > uint32(dfs.TTLFree):
+	case uint32(op.TtlAction) > uint32(dfs.TTLFree):
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "TTL action %d: this master knows 0 to %d", op.TtlAction, dfs.TTLFree)
 	case op.Ttl < 0:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "TTL %d: want 0 (none) or more", op.Ttl)
@@ -29,7 +29,7 @@ func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a special file is described in at most %d bytes, and is no link", maxSpecialBytes)
 	case op.Symlink+op.Special != "" && op.Overwrite:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link or special file cannot replace anything")
-	case op.WriteType != uint32(dfs.WriteMustCache) && (op.Special != "" || op.Symlink != "" && !op.Empty):
+	case op.WriteType != proto.WriteType(dfs.WriteMustCache) && (op.Special != "" || op.Symlink != "" && !op.Empty):
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link has no content, and a special file exists only in the namespace (MUST_CACHE)")
 	case op.Empty && op.Overwrite:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "an empty file that is complete at once replaces nothing: truncate the one that is there")

@@ -11,21 +11,21 @@ import (
 
 // TestCreateBounds: each number and text at its bound and one beyond, and the combinations that mean nothing.
 func TestCreateBounds(t *testing.T) {
-	cache := uint32(dfs.WriteMustCache)
+	cache := proto.WriteType(dfs.WriteMustCache)
 	for name, c := range map[string]struct {
 		op   *proto.CreateFile
 		want dfs.Kind // 0: it is fine
 	}{
 		"nothing":                      {&proto.CreateFile{}, 0},
-		"the last write type":          {&proto.CreateFile{WriteType: uint32(dfs.WriteAsyncThrough)}, 0},
-		"one write type more":          {&proto.CreateFile{WriteType: uint32(dfs.WriteAsyncThrough) + 1}, dfs.InvalidArgument},
-		"the last TTL action":          {&proto.CreateFile{TtlAction: uint32(dfs.TTLFree)}, 0},
-		"one TTL action more":          {&proto.CreateFile{TtlAction: uint32(dfs.TTLFree) + 1}, dfs.InvalidArgument},
+		"the last write type":          {&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteAsyncThrough)}, 0},
+		"one write type more":          {&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteAsyncThrough) + 1}, dfs.InvalidArgument},
+		"the last TTL action":          {&proto.CreateFile{TtlAction: proto.TTLAction(dfs.TTLFree)}, 0},
+		"one TTL action more":          {&proto.CreateFile{TtlAction: proto.TTLAction(dfs.TTLFree) + 1}, dfs.InvalidArgument},
 		"the longest TTL":              {&proto.CreateFile{Ttl: math.MaxInt64}, 0},
 		"the longest link":             {&proto.CreateFile{WriteType: cache, Symlink: strings.Repeat("l", dfs.MaxLinkBytes-1)}, 0},
 		"a link too long":              {&proto.CreateFile{WriteType: cache, Symlink: strings.Repeat("l", dfs.MaxLinkBytes)}, dfs.NameTooLong},
 		"a link that replaces":         {&proto.CreateFile{WriteType: cache, Symlink: "l", Overwrite: true}, dfs.InvalidArgument},
-		"a link in a store":            {&proto.CreateFile{WriteType: uint32(dfs.WriteThrough), Symlink: "l"}, dfs.InvalidArgument},
+		"a link in a store":            {&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteThrough), Symlink: "l"}, dfs.InvalidArgument},
 		"a special file":               {&proto.CreateFile{WriteType: cache, Special: strings.Repeat("s", maxSpecialBytes)}, 0},
 		"a special file too long":      {&proto.CreateFile{WriteType: cache, Special: strings.Repeat("s", maxSpecialBytes+1)}, dfs.InvalidArgument},
 		"a special file and a link":    {&proto.CreateFile{WriteType: cache, Special: "s", Symlink: "l"}, dfs.InvalidArgument},
@@ -79,8 +79,6 @@ func TestXattrFlags(t *testing.T) {
 		{"create and replace what is there", &proto.SetXattr{Name: "user.there", Create: true, Replace: true}, dfs.AlreadyExists},
 		{"create and replace what is not", &proto.SetXattr{Name: "user.new", Create: true, Replace: true}, dfs.NotFound},
 		{"no name", &proto.SetXattr{Value: []byte("x")}, dfs.InvalidArgument},
-		{"make it a link", &proto.SetXattr{Name: dfs.SymlinkXattr, Value: []byte("/x")}, dfs.InvalidArgument},
-		{"make it a device", &proto.SetXattr{Name: dfs.SpecialXattr, Value: []byte("x")}, dfs.InvalidArgument},
 	} {
 		if _, err := l.e.SetXattr(background, asRoot, "/f", c.op); !dfs.IsKind(err, c.want) {
 			t.Errorf("%s: %v", c.what, err)

@@ -63,7 +63,7 @@ func TestChecksAgree(t *testing.T) {
 				_, check = l.e.CheckSetAttribute(r, p, op)
 				_, verdict = l.e.SetAttribute(background, r, p, op, nil)
 			case 4:
-				_, _ = l.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, Recursive: yes, WriteType: uint32(dfs.WriteMustCache)})
+				_, _ = l.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, Recursive: yes, WriteType: proto.WriteType(dfs.WriteMustCache)})
 			}
 			if dfs.KindOf(check) != dfs.KindOf(verdict) || (check == nil) != (verdict == nil) {
 				t.Fatalf("seed %d, step %d, %s by %s: the check says %v, the mutation %v", seed, step, what, r.Identity.User, check, verdict)

@@ -44,11 +44,6 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 	if err := checkCreate(op, p); err != nil {
 		return Outcome{}, err
 	}
-	if op.ReplicationMax > 0 {
-		if err := e.m.DemandVersion(Version2, what, p); err != nil {
-			return Outcome{}, err
-		}
-	}
 	var out Outcome
 	var err error
 	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
@@ -151,9 +146,9 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 	}
 	switch {
 	case op.Symlink != "":
-		n.Xattr = map[string][]byte{dfs.SymlinkXattr: []byte(op.Symlink)}
+		n.Type, n.Target = dfs.TypeSymlink, op.Symlink
 	case op.Special != "":
-		n.Xattr = map[string][]byte{dfs.SpecialXattr: []byte(op.Special)}
+		n.Type, n.Target = dfs.TypeSpecial, op.Special
 	}
 	inherit(n, parent)
 	n.Unpublished = !op.Overwrite
@@ -166,7 +161,7 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 	if r.Stored != nil { // a symbolic link that the caller has made in the under store
 		n.Persist, n.Unpublished = dfs.Persisted, false
 		recordStored(n, r.Stored)
-	} else if op.WriteType != uint32(dfs.WriteMustCache) && !isLink(n) {
+	} else if op.WriteType != proto.WriteType(dfs.WriteMustCache) && !isLink(n) {
 		n.Persist = dfs.ToBePersisted
 	}
 	t.putInode(n)
@@ -179,7 +174,7 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 // It is an attribute and no type of its own, so that under stores, workers and older clients need to know nothing of
 // links.
 func isLink(n *inodestore.Inode) bool {
-	return len(n.Xattr) > 0 && len(n.Xattr[dfs.SymlinkXattr])+len(n.Xattr[dfs.SpecialXattr])+len(n.Xattr[aliasXattr]) > 0
+	return n.Type == dfs.TypeSymlink || n.Type == dfs.TypeSpecial || aliasOf(n) != 0
 }
 
 // putOpenWrite says who writes a version of a file, in place of whoever did before: a file has at most one open write,
@@ -208,10 +203,10 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "ask for overwrite to replace it")
 	case aliasOf(f.inode) != 0:
 		return nil, ErrElsewhere
-	case len(f.inode.Xattr[dfs.SpecialXattr]) > 0:
-		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a special file (%s) has this name: remove it first", f.inode.Xattr[dfs.SpecialXattr])
+	case f.inode.Type == dfs.TypeSpecial:
+		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a special file (%s) has this name: remove it first", f.inode.Target)
 	case isLink(f.inode):
-		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a symbolic link has this name: write to %q, where it leads, or remove it first", f.inode.Xattr[dfs.SymlinkXattr])
+		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a symbolic link has this name: write to %q, where it leads, or remove it first", f.inode.Target)
 	}
 	// A FUSE mount writes for descriptors that were opened earlier, which a chmod does not revoke.
 	flush := op.IfInode != 0 && r.opened(f.inode)

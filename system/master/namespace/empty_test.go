@@ -14,7 +14,7 @@ func TestCreateEmpty(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	for p, w := range map[dfs.Path]dfs.WriteType{"/m/kept": dfs.WriteCacheThrough, "/m/later": dfs.WriteAsyncThrough, "/m/here": dfs.WriteMustCache} {
-		out, err := l.e.Create(background, asRoot, p, &proto.CreateFile{Mode: 0o640, WriteType: uint32(w), Empty: true, Ttl: int64(time.Hour)})
+		out, err := l.e.Create(background, asRoot, p, &proto.CreateFile{Mode: 0o640, WriteType: proto.WriteType(w), Empty: true, Ttl: int64(time.Hour)})
 		done(t, out, err)
 		n := l.peek(t, p)
 		if !n.Completed() || n.Writing || n.Length != 0 || n.Version != 1 || n.Mode != 0o640 {

@@ -34,7 +34,7 @@ func linkBed(t *testing.T) *leader {
 		"/open/my-symlink": {"ann", &proto.CreateFile{Mode: 0o777, Symlink: "x"}}, "/open/fifo": {"bob", &proto.CreateFile{Mode: 0o666, Special: "fifo"}},
 		"/shut/f": {"root", &proto.CreateFile{Mode: 0o666}}, "/m/f": {"ann", &proto.CreateFile{Mode: 0o600}},
 	} {
-		f.op.WriteType = uint32(dfs.WriteMustCache)
+		f.op.WriteType = proto.WriteType(dfs.WriteMustCache)
 		r := as(f.owner)
 		out, err := l.e.Create(background, r, p, f.op)
 		l.end(t, r, done(t, out, err))
@@ -161,7 +161,7 @@ func TestAsManyNamesAsMayBe(t *testing.T) {
 // TestNamesOfNothing: between a file's end and that of its names these are as good as gone, for whatever is asked.
 func TestNamesOfNothing(t *testing.T) {
 	plain := func(p dfs.Path) *proto.CreateFile {
-		return &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache), Overwrite: p != ""}
+		return &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: p != ""}
 	}
 	for name, c := range map[string]struct {
 		do   func(l *leader) (Outcome, error)
@@ -187,7 +187,7 @@ func TestNamesOfNothing(t *testing.T) {
 		}, dfs.Stale},
 		"link": {func(l *leader) (Outcome, error) { return l.e.Link(background, asRoot, "/d/g", "/x") }, dfs.NotFound},
 		"lock": {func(l *leader) (Outcome, error) {
-			out, err := l.e.Lock(background, l.sessionOn(t, 1, "root"), &proto.LockFile{Path: "/d/g", Inode: 4, Alone: true})
+			out, err := l.e.Lock(background, l.sessionOn(t, 1, "root"), &proto.LockFile{Path: "/d/g", Inode: 4, Delegate: true})
 			return Outcome{Ticket: out.Ticket}, err
 		}, dfs.Stale},
 	} {
@@ -269,7 +269,7 @@ func (l *leader) changeTree(t *testing.T, rng *rand.Rand) (out Outcome, err erro
 	case 3:
 		return l.e.Remove(background, asRoot, p, &proto.Remove{Recursive: true}, nil)
 	case 4:
-		return l.e.Create(background, asRoot, p, &proto.CreateFile{Recursive: true, Empty: true, WriteType: uint32(dfs.WriteMustCache)})
+		return l.e.Create(background, asRoot, p, &proto.CreateFile{Recursive: true, Empty: true, WriteType: proto.WriteType(dfs.WriteMustCache)})
 	case 5:
 		return l.e.ChangeMount(background, asRoot, "/m", false, "/n")
 	case 6:

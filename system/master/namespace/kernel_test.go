@@ -126,7 +126,7 @@ func (c *rights) operation(user string) (what string, here, there error) {
 		there = c.k.as(user, func() error { return syscall.Mkdir(c.k.at(p), mode) })
 	case 2:
 		what = "create"
-		out, here = c.l.e.Create(background, r, p, &proto.CreateFile{Mode: mode, WriteType: uint32(dfs.WriteMustCache)})
+		out, here = c.l.e.Create(background, r, p, &proto.CreateFile{Mode: mode, WriteType: proto.WriteType(dfs.WriteMustCache)})
 		there = c.k.as(user, func() error {
 			fd, err := syscall.Open(c.k.at(p), syscall.O_CREAT|syscall.O_EXCL|syscall.O_WRONLY, mode)
 			if err == nil {
@@ -159,7 +159,7 @@ func (c *rights) operation(user string) (what string, here, there error) {
 		if n, _, _, _ := c.l.tee.Peek(p); n == nil || n.IsDir() { // another mistake for each, which says nothing of rights
 			return "", nil, nil
 		}
-		out, here = c.l.e.Create(background, r, p, &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache), Overwrite: true})
+		out, here = c.l.e.Create(background, r, p, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: true})
 		there = c.k.as(user, func() error {
 			fd, err := syscall.Open(c.k.at(p), syscall.O_WRONLY, 0)
 			if err != nil {

@@ -190,7 +190,7 @@ func TestNamesOnABrokenDisk(t *testing.T) {
 			return err
 		},
 		"lock": func() error {
-			_, err := l.e.Lock(background, session, &proto.LockFile{Path: "/g", Inode: uint64(f.ID), Alone: true})
+			_, err := l.e.Lock(background, session, &proto.LockFile{Path: "/g", Inode: uint64(f.ID), Delegate: true})
 			return err
 		},
 		"path": func() error { _, _, err := l.tee.PathOf(f.ID); return err },

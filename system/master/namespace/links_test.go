@@ -11,7 +11,7 @@ import (
 // symlink makes one, as a client does: a file of no bytes.
 func (l *leader) symlink(t *testing.T, to string, p dfs.Path) *inodestore.Inode {
 	t.Helper()
-	out, err := l.e.Create(background, asRoot, p, &proto.CreateFile{Mode: 0o777, WriteType: uint32(dfs.WriteMustCache), Symlink: to})
+	out, err := l.e.Create(background, asRoot, p, &proto.CreateFile{Mode: 0o777, WriteType: proto.WriteType(dfs.WriteMustCache), Symlink: to})
 	return l.end(t, asRoot, done(t, out, err))
 }
 
@@ -22,18 +22,11 @@ func TestLinksStayLinks(t *testing.T) {
 	l.mount(t, "/m", false)
 	l.symlink(t, "../there", "/m/link")
 	l.end(t, asRoot, l.begin(t, asRoot, "/m/file", dfs.WriteMustCache))
-	link := func(p dfs.Path) string { return string(l.peek(t, p).Xattr[dfs.SymlinkXattr]) }
+	link := func(p dfs.Path) string { return l.peek(t, p).Target }
 
-	_, err := l.e.Create(background, asRoot, "/m/link", &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache), Overwrite: true})
+	_, err := l.e.Create(background, asRoot, "/m/link", &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: true})
 	if !dfs.IsKind(err, dfs.AlreadyExists) || l.peek(t, "/m/link").Writing {
 		t.Errorf("written over: %v", err)
-	}
-	for p, op := range map[dfs.Path]*proto.SetXattr{
-		"/m/file": {Name: dfs.SymlinkXattr, Value: []byte("/etc")}, "/m/link": {Name: dfs.SymlinkXattr, Remove: true},
-	} {
-		if _, err := l.e.SetXattr(background, asRoot, p, op); !dfs.IsKind(err, dfs.InvalidArgument) {
-			t.Errorf("%s: %v", p, err)
-		}
 	}
 	for _, p := range []dfs.Path{"/m/link", "/m/file"} {
 		out, err := l.e.RequestPersist(background, asRoot, p)
@@ -57,7 +50,7 @@ func TestLinksStayLinks(t *testing.T) {
 // TestLinksThatCannotBe: targets of a whole path's length or more, and requests that want a file as well.
 func TestLinksThatCannotBe(t *testing.T) {
 	l := newLeader(t)
-	must, through := uint32(dfs.WriteMustCache), uint32(dfs.WriteCacheThrough)
+	must, through := proto.WriteType(dfs.WriteMustCache), proto.WriteType(dfs.WriteCacheThrough)
 	for name, c := range map[string]struct {
 		op   *proto.CreateFile
 		want dfs.Kind
@@ -81,16 +74,13 @@ func TestLinksThatCannotBe(t *testing.T) {
 // TestSpecialFiles: a pipe stays one, and never gets content.
 func TestSpecialFiles(t *testing.T) {
 	l := newLeader(t)
-	must := uint32(dfs.WriteMustCache)
+	must := proto.WriteType(dfs.WriteMustCache)
 	out, err := l.e.Create(background, asRoot, "/p", &proto.CreateFile{WriteType: must, Special: "fifo"})
 	l.end(t, asRoot, done(t, out, err))
 	if _, err := l.e.Create(background, asRoot, "/p", &proto.CreateFile{WriteType: must, Overwrite: true}); !dfs.IsKind(err, dfs.AlreadyExists) {
 		t.Errorf("written over: %v", err)
 	}
-	if _, err := l.e.SetXattr(background, asRoot, "/p", &proto.SetXattr{Name: dfs.SpecialXattr, Remove: true}); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("made a file: %v", err)
-	}
-	if got := string(l.peek(t, "/p").Xattr[dfs.SpecialXattr]); got != "fifo" {
+	if got := l.peek(t, "/p").Target; got != "fifo" {
 		t.Errorf("it is %q", got)
 	}
 }

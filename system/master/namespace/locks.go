@@ -161,7 +161,7 @@ func (e *Evaluator) Lock(ctx context.Context, r Request, op *proto.LockFile) (ou
 		out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error { t.unlockAll(r.Session); return nil })
 		return out, err
 	}
-	wanted := share{session: r.Session, alone: op.Alone}
+	wanted := share{session: r.Session, alone: op.Delegate}
 	for _, l := range op.Locks {
 		wanted.locks = append(wanted.locks, rpc.LockFromProto(l))
 	}

@@ -49,7 +49,7 @@ func TestSharesOfLocks(t *testing.T) {
 	f := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
 	a, b := l.sessionOn(t, 1, "root"), l.sessionOn(t, 2, "root")
 	op := func(alone bool, locks ...*proto.FileLock) *proto.LockFile {
-		return &proto.LockFile{Path: "/f", Inode: uint64(f.ID), Alone: alone, Locks: locks}
+		return &proto.LockFile{Path: "/f", Inode: uint64(f.ID), Delegate: alone, Locks: locks}
 	}
 	for i, step := range []struct {
 		who   Request
@@ -73,8 +73,8 @@ func TestSharesOfLocks(t *testing.T) {
 		{a, op(false, aLock(false, 0, 20)), false, dfs.Unknown},
 		{a, &proto.LockFile{}, false, dfs.Unknown}, // everything, of all files
 		{b, op(true, aLock(true, 0, 9)), true, dfs.Unknown},
-		{a, &proto.LockFile{Path: "/", Inode: uint64(f.ID), Alone: true}, false, dfs.Stale},
-		{a, &proto.LockFile{Path: "/none", Inode: uint64(f.ID), Alone: true}, false, dfs.NotFound},
+		{a, &proto.LockFile{Path: "/", Inode: uint64(f.ID), Delegate: true}, false, dfs.Stale},
+		{a, &proto.LockFile{Path: "/none", Inode: uint64(f.ID), Delegate: true}, false, dfs.NotFound},
 	} {
 		alone, err := l.lock(step.who, step.op)
 		if alone != step.alone || (err == nil) != (step.kind == dfs.Unknown) || err != nil && !dfs.IsKind(err, step.kind) {
@@ -135,7 +135,7 @@ func TestLocksOfRandomSessions(t *testing.T) {
 				}
 				who[i] = l.sessionOn(t, uint64(1000+step), "root")
 			default:
-				op := &proto.LockFile{Path: string(p), Inode: uint64(n.ID), Alone: rng.IntN(2) == 0}
+				op := &proto.LockFile{Path: string(p), Inode: uint64(n.ID), Delegate: rng.IntN(2) == 0}
 				for range rng.IntN(3) {
 					start := uint64(rng.IntN(10))
 					op.Locks = append(op.Locks, aLock(rng.IntN(3) == 0, start, start+uint64(rng.IntN(3))))

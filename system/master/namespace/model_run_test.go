@@ -434,7 +434,7 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 	}
 	tr.mutate("create "+string(p), user, session, want, func(r Request) (Outcome, error) {
 		return itself(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
-			return tr.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, Overwrite: overwrite, Recursive: recursive, WriteType: uint32(w),
+			return tr.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, Overwrite: overwrite, Recursive: recursive, WriteType: proto.WriteType(w),
 				ReplicationMin: int32(w) % 2})
 		})
 	}, learn)

@@ -8,7 +8,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
-	"github.com/forebay/forebay/system/ufs"
 )
 
 // Mount adds an entry to the mount table, at an existing empty directory or at a path whose parent exists. The mount
@@ -25,11 +24,6 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 	out.Ticket, err = e.do(ctx, r, []dfs.Path{m.Path}, func(t *txn) error {
 		if !r.super() {
 			return dfs.Errorf(dfs.PermissionDenied, what, string(m.Path), "only the superuser may mount")
-		}
-		if m.Options[ufs.OptionMaxRequests]+m.Options[ufs.OptionMaxRate] != "" { // older builds could not open the store
-			if err := e.m.DemandVersion(Version2, what, m.Path); err != nil {
-				return err
-			}
 		}
 		if other := e.m.Mounts().At(m.Path); other != nil {
 			return dfs.Errorf(dfs.AlreadyExists, what, string(m.Path), "%s is mounted here: unmount it first", other.URI)

@@ -43,7 +43,7 @@ func newNamedBed(t *testing.T, mode uint32, s fileState, late bool) *namedBed {
 	}
 	op := s.create
 	if op == nil {
-		op = &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache)}
+		op = &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}
 	}
 	op.Mode = 0o644
 	out, err = b.e.Create(background, as("eve"), threeNames[0], op)
@@ -89,13 +89,13 @@ var fileStates = []fileState{
 			b.t.Error(err)
 		}
 	}},
-	{name: "to be persisted", create: &proto.CreateFile{WriteType: uint32(dfs.WriteAsyncThrough)}},
+	{name: "to be persisted", create: &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteAsyncThrough)}},
 	{name: "persisted", after: func(b *namedBed, p dfs.Path, id uint64) {
 		if err := b.e.SetPersisted(background, nil, p, dfs.InodeID(id), 1, ufs.Entry{Fingerprint: "print"}); err != nil {
 			b.t.Error(err)
 		}
 	}},
-	{name: "a symbolic link", create: &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache), Symlink: "there"}},
+	{name: "a symbolic link", create: &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Symlink: "there"}},
 }
 
 // tells is all that the last name tells of the file, and what the leader's lists have of it.
@@ -192,7 +192,7 @@ func linking(paths func(p dfs.Path) (from, to dfs.Path)) func(*namedBed, Request
 }
 
 func overwriting(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
-	return b.e.Create(background, r, p, &proto.CreateFile{Overwrite: true, WriteType: uint32(dfs.WriteMustCache)})
+	return b.e.Create(background, r, p, &proto.CreateFile{Overwrite: true, WriteType: proto.WriteType(dfs.WriteMustCache)})
 }
 
 var nameOps = []nameOp{
@@ -205,7 +205,7 @@ var nameOps = []nameOp{
 		return b.e.Complete(background, r, &proto.CompleteFile{Inode: uint64(out.Inode.ID), Version: out.Inode.LastVersion, Length: 7, Path: string(p)}, nil)
 	}), annAlone},
 	{"create", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
-		return b.e.Create(background, r, p, &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache)})
+		return b.e.Create(background, r, p, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
 	}, always(exists)},
 	{"change its mode", setting(&proto.SetAttribute{Mode: new(uint32(0o604))}), annAlone},
 	{"give it away", setting(&proto.SetAttribute{Owner: new("eve")}), nobody},

@@ -30,7 +30,7 @@ func done(t *testing.T, out Outcome, err error) *inodestore.Inode {
 
 func (l *leader) begin(t *testing.T, r Request, p dfs.Path, w dfs.WriteType) *inodestore.Inode {
 	t.Helper()
-	out, err := l.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, WriteType: uint32(w), Overwrite: true})
+	out, err := l.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, WriteType: proto.WriteType(w), Overwrite: true})
 	return done(t, out, err)
 }
 
@@ -223,7 +223,7 @@ func TestCloseSessionTakesPendingWrites(t *testing.T) {
 		r.Session, r.Sequence = l.session(t, uint64(round+10)), 0
 		for i := range 5 {
 			r.Sequence++
-			if _, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/f%d-%d", round, i)), &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache)}); err != nil {
+			if _, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/f%d-%d", round, i)), &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -231,7 +231,7 @@ func TestCloseSessionTakesPendingWrites(t *testing.T) {
 		go func() { closed <- l.e.CloseSession(background, r.Session) }()
 		for { // until it is refused
 			r.Sequence++
-			_, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/late%d-%d", round, r.Sequence)), &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache)})
+			_, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/late%d-%d", round, r.Sequence)), &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
 			if dfs.IsKind(err, dfs.SessionExpired) {
 				break
 			}
@@ -273,7 +273,7 @@ func TestWritesBelongToTheirSession(t *testing.T) {
 	}
 	unknown := ann
 	unknown.Session, unknown.Sequence = 4711, 0
-	if _, err := l.e.Create(background, unknown, "/g", &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache)}); !dfs.IsKind(err, dfs.SessionExpired) {
+	if _, err := l.e.Create(background, unknown, "/g", &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}); !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("a write in a session that does not exist: %v", err)
 	}
 	ann.Sequence = 2
@@ -309,7 +309,7 @@ func TestHostileNumbers(t *testing.T) {
 		}
 	}
 	l.end(t, asRoot, n)
-	action, ttl, low, mode := uint32(256), int64(-5), int32(-1), uint32(0o10000)
+	action, ttl, low, mode := proto.TTLAction(256), int64(-5), int32(-1), uint32(0o10000)
 	for name, op := range map[string]*proto.SetAttribute{"action": {TtlAction: &action}, "ttl": {Ttl: &ttl}, "min": {ReplicationMin: &low}, "mode": {Mode: &mode}} {
 		if _, err := l.e.SetAttribute(background, asRoot, "/m/f", op, nil); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: %v", name, err)

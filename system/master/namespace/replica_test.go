@@ -121,7 +121,7 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		out, err = l.e.MakeDirectory(ctx, r, path(), &proto.MakeDirectory{Mode: 0o755, Recursive: rng.IntN(2) == 0}, false)
 	case 2, 3:
 		p, own := path(), Request{Identity: r.Identity}
-		out, err = l.e.Create(ctx, r, p, &proto.CreateFile{Mode: 0o644, Overwrite: rng.IntN(2) == 0, WriteType: uint32(dfs.WriteMustCache)})
+		out, err = l.e.Create(ctx, r, p, &proto.CreateFile{Mode: 0o644, Overwrite: rng.IntN(2) == 0, WriteType: proto.WriteType(dfs.WriteMustCache)})
 		if err != nil {
 			break
 		}
@@ -315,14 +315,14 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 	}
 	must(l.e.MakeDirectory(ctx, r, "/d", &proto.MakeDirectory{}, false))
 	for i := range 50 {
-		must(l.e.Create(ctx, r, dfs.Path(fmt.Sprintf("/d/%d", i)), &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache)}))
+		must(l.e.Create(ctx, r, dfs.Path(fmt.Sprintf("/d/%d", i)), &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}))
 	}
 	l.e.mu.Lock()
 	*l.e.view.absent = *newAbsence() // as after a failover: nothing is known of the directory
 	l.e.mu.Unlock()
 	for i := range 300 {
 		name := dfs.Path(fmt.Sprintf("/d/%d", i%100))
-		_, err := l.e.Create(ctx, r, name, &proto.CreateFile{WriteType: uint32(dfs.WriteMustCache)})
+		_, err := l.e.Create(ctx, r, name, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
 		exists := i%100 < 50 || i >= 100
 		if exists != dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Fatalf("step %d, %s: exists %v, create says %v", i, name, exists, err)

@@ -232,7 +232,7 @@ func (s *script) createOp(args []string, opts map[string]string) *proto.CreateFi
 	if opts["type"] == "" {
 		w = dfs.WriteMustCache
 	}
-	return &proto.CreateFile{Mode: 0o644, Overwrite: flag(args, "-f"), Recursive: flag(args, "-p"), WriteType: uint32(w),
+	return &proto.CreateFile{Mode: 0o644, Overwrite: flag(args, "-f"), Recursive: flag(args, "-p"), WriteType: proto.WriteType(w),
 		BlockSize: number(opts, "block"), Ttl: number(opts, "ttl")}
 }
 

@@ -18,7 +18,7 @@ const (
 
 // listBytes is about what n takes in an answer.
 func listBytes(n *inodestore.Inode) int {
-	size := 128 + 2*len(n.Name) + len(n.Fingerprint)
+	size := 128 + 2*len(n.Name) + len(n.Fingerprint) + len(n.Target)
 	for name, value := range n.Xattr {
 		size += len(name) + len(value)
 	}
@@ -111,13 +111,16 @@ func (m *Machine) List(r inodestore.Reader, req *Request, p dfs.Path, after stri
 // file, and under which path.
 func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.FileStatus {
 	s := &proto.FileStatus{
-		Id: uint64(n.ID), Path: string(p), Type: uint32(n.Type), Length: n.Length, BlockSize: n.BlockSize,
+		Id: uint64(n.ID), Path: string(p), Type: proto.FileType(n.Type), Length: n.Length, BlockSize: n.BlockSize,
 		Version: n.Version, Completed: n.Completed(), Mode: n.Mode, Owner: n.Owner, Group: n.Group,
-		ModTime: unixNanos(n.ModTime), Persist: uint32(n.Persist), MountPoint: n.MountID != 0, Pinned: n.Pinned,
+		ModTime: unixNanos(n.ModTime), Persist: proto.PersistState(n.Persist), MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
-		Ttl: int64(n.TTL), TtlAction: uint32(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
+		Ttl: int64(n.TTL), TtlAction: proto.TTLAction(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
 		ChangeTime:  unixNanos(n.ChangeTime),
 		Unpublished: n.Unpublished,
+	}
+	if n.Target != "" {
+		s.Target = []byte(n.Target)
 	}
 	if everLinked(n) {
 		s.Links, s.Xattr = uint32(1+aliases(n)), withoutAliases(n.Xattr)

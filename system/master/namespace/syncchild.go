@@ -30,7 +30,7 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 	case n.IsDir() && !entry.Dir:
 		return t.syncGoneDirectory(parent, n, entry, dir)
 	}
-	if entry.Gone || n.IsDir() != entry.Dir || string(n.Xattr[dfs.SymlinkXattr]) != entry.Symlink || replacedInStore(n, entry.Entry) {
+	if entry.Gone || n.IsDir() != entry.Dir || n.Target != entry.Symlink || replacedInStore(n, entry.Entry) {
 		t.drop(n)
 		if !n.IsDir() && onRemoved != nil {
 			t.then(func() { onRemoved(n) })
@@ -125,7 +125,7 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 		n.Mode = 0o644
 	}
 	if entry.Symlink != "" {
-		n.Xattr = map[string][]byte{dfs.SymlinkXattr: []byte(entry.Symlink)}
+		n.Type, n.Target = dfs.TypeSymlink, entry.Symlink
 	}
 	n.Length, n.Fingerprint, n.BlockSize = max(entry.Size, 0), entry.Fingerprint, dfs.DefaultBlockSizeBytes
 	for n.BlockSize < maxBlockSizeBytes && n.Length/n.BlockSize >= MaxFileBlocks {

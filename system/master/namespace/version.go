@@ -15,11 +15,8 @@ type Version uint32
 
 // The versions. Persistent: append only.
 const (
-	Version1 Version = 1 // also of a state that names none
-	Version2 Version = 2 // files with several names, or with a most number of copies; limits of mounts; balance jobs
-	Version3 Version = 3 // intents with plans; access control lists
-
-	LatestVersion = Version3 // of this build
+	Version1      Version = 1        // also of a state that names none
+	LatestVersion         = Version1 // of this build
 )
 
 // versionOf reads the record metaClusterVersion.

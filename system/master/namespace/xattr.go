@@ -34,8 +34,6 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "attribute name of %d bytes: want 1 to %d", len(op.Name), dfs.MaxNameBytes)
 		case op.Name == aliasXattr || op.Name == aliasesXattr:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%q is the master's own", op.Name)
-		case op.Name == dfs.SymlinkXattr || op.Name == dfs.SpecialXattr: // on a file with content it would hide that from all who follow links
-			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%q is what makes a symbolic link or special file, when it is made", op.Name)
 		case !mayMark(&r, n, op):
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "%q is for policies to set: jobs of the superuser go by it", op.Name)
 		case len(op.Value) > maxXattrBytes:

@@ -41,7 +41,7 @@ func (t *Table) change(names ...string) {
 }
 
 // next is what is to be sent now; Canceled: nothing.
-func (w *Watch) next() (*proto.WatchResponse, error) {
+func (w *Watch) next() (*proto.CallbackResponse, error) {
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
 	return w.Next(now)
@@ -51,7 +51,7 @@ func (w *Watch) next() (*proto.WatchResponse, error) {
 type keeper struct {
 	w       *Watch
 	known   map[string]int // versions
-	arrived []*proto.WatchResponse
+	arrived []*proto.CallbackResponse
 	pinged  time.Time
 	ping    uint64
 	lease   time.Time // its end

@@ -30,7 +30,7 @@ type Watch struct {
 	refused int    // promises, for want of room, since the last flush
 	flush   uint64 // when this response is acknowledged the client has nothing; 0: none such is under way
 	number  uint64 // of the last response that broke something
-	out     *proto.WatchResponse
+	out     *proto.CallbackResponse
 	open    *recall    // of out
 	recalls []*recall  // not acknowledged, in order
 	wake    host.Event // set when there is something to send
@@ -45,7 +45,7 @@ func (t *Table) Open(session dfs.SessionID) *Watch {
 	defer t.mu.Unlock()
 	w := &Watch{
 		ID: t.h.Rand().Uint64() | 1, Session: session, t: t, opened: t.opened, gone: t.h.NewEvent(), held: map[Place]*promise{},
-		out: &proto.WatchResponse{}, wake: t.h.NewEvent(), closed: t.ended,
+		out: &proto.CallbackResponse{}, wake: t.h.NewEvent(), closed: t.ended,
 	}
 	t.opened++
 	t.watches[w.ID] = w
@@ -53,7 +53,7 @@ func (t *Table) Open(session dfs.SessionID) *Watch {
 		before.closeLocked()
 	}
 	t.sessions[session] = append(t.sessions[session], w)
-	w.out.Watch, w.out.LeaseNs = w.ID, int64(t.lease)
+	w.out.StreamId, w.out.LeaseNs = w.ID, int64(t.lease)
 	w.wakeLocked()
 	return w
 }
@@ -76,7 +76,7 @@ func (t *Table) Leased(watch uint64) bool {
 // Next is the next response to send, once there is one. NotLeader: the leadership is over; DeadlineExceeded: the watch is, since the client did not
 // acknowledge in time, or has closed it.
 // Everything that came up since the last response goes into one, so that a slow client has one to read and not thousands.
-func (w *Watch) Next(ctx context.Context) (*proto.WatchResponse, error) {
+func (w *Watch) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 	for {
 		w.t.mu.Lock()
 		wake := w.wake
@@ -89,7 +89,7 @@ func (w *Watch) Next(ctx context.Context) (*proto.WatchResponse, error) {
 		}
 		if wake.IsSet() {
 			out := w.out
-			w.out, w.open, w.wake = &proto.WatchResponse{}, nil, w.t.h.NewEvent()
+			w.out, w.open, w.wake = &proto.CallbackResponse{}, nil, w.t.h.NewEvent()
 			w.t.mu.Unlock()
 			return out, nil
 		}

@@ -38,7 +38,7 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	}
 	w.heard(now)
 	leaving := r.leaving[dfs.WorkerID(req.Worker)]
-	w.closed = leaving && req.Closed
+	w.closed = leaving && req.WritesStopped
 	if len(req.Tiers) > 0 {
 		changed := capacity(w.info) != capacity(&proto.WorkerInfo{Tiers: req.Tiers})
 		w.info.Tiers = req.Tiers
@@ -46,12 +46,12 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 			r.place(w)
 		}
 	}
-	if req.Heard == w.answer {
+	if req.AckedSequence == w.answer {
 		w.commands, w.told = w.commands[w.told:], 0
 	}
 	w.told = min(len(w.commands), commandsPerHeartbeat)
 	w.answer++
-	return &proto.HeartbeatResponse{Commands: w.commands[:w.told:w.told], Answer: w.answer, Leaving: leaving}, true
+	return &proto.HeartbeatResponse{Commands: w.commands[:w.told:w.told], Sequence: w.answer, Decommissioning: leaving}, true
 }
 
 // Tell queues a command for a live worker. A worker that is not live is told nothing: it registers before anything

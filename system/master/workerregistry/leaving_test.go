@@ -30,8 +30,8 @@ func TestLeavingWorkers(t *testing.T) {
 		moves = m
 	}
 	say := func(id string, lease uint64, closed bool) bool {
-		answer, ok := r.Heartbeat(&proto.HeartbeatRequest{Worker: id, Lease: lease, Closed: closed}, now)
-		return ok && answer.Leaving
+		answer, ok := r.Heartbeat(&proto.HeartbeatRequest{Worker: id, Lease: lease, WritesStopped: closed}, now)
+		return ok && answer.Decommissioning
 	}
 	look("nobody leaves", true)
 	if say("a", a, true) {
@@ -46,7 +46,7 @@ func TestLeavingWorkers(t *testing.T) {
 	look("it has closed", false, Leaving{"a", true})
 	var p proto.Placement
 	version, encoded := r.Placement()
-	if err := gproto.Unmarshal(encoded, &p); err != nil || version == before || !p.Workers[0].Leaving || p.Workers[0].CapacityBytes != 0 || p.Workers[1].Leaving {
+	if err := gproto.Unmarshal(encoded, &p); err != nil || version == before || !p.Workers[0].Decommissioning || p.Workers[0].CapacityBytes != 0 || p.Workers[1].Decommissioning {
 		t.Errorf("the placement is %v, %v", &p, err)
 	}
 	a = join("a")

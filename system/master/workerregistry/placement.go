@@ -97,7 +97,7 @@ func (r *Registry) encode() []byte {
 		if w.live {
 			one := &proto.PlacedWorker{Id: w.info.Id, Address: w.info.Address, CapacityBytes: capacity(w.info)}
 			if r.leaving[dfs.WorkerID(w.info.Id)] {
-				one.Leaving, one.CapacityBytes = true, 0
+				one.Decommissioning, one.CapacityBytes = true, 0
 			}
 			m.Workers = append(m.Workers, one)
 		}

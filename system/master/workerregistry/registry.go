@@ -208,7 +208,7 @@ func (r *Registry) List() []*proto.WorkerInfo {
 	for _, w := range r.workers {
 		out = append(out, &proto.WorkerInfo{
 			Id: w.info.Id, Address: w.info.Address, Tiers: w.info.Tiers, Live: w.live, Registered: w.complete,
-			LastHeartbeat: w.lastSeen.UnixNano(), Started: w.info.Started, Version: w.info.Version, Leaving: r.leaving[dfs.WorkerID(w.info.Id)],
+			LastHeartbeat: w.lastSeen.UnixNano(), Started: w.info.Started, Version: w.info.Version, Decommissioning: r.leaving[dfs.WorkerID(w.info.Id)],
 		})
 	}
 	sort.Slice(out, func(i, j int) bool { return out[i].Id < out[j].Id })

@@ -75,7 +75,7 @@ func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 	first, _ := r.Heartbeat(beat("w", lease), start)
 	again, _ := r.Heartbeat(beat("w", lease), start) // the first answer was lost
 	heard := beat("w", lease)
-	heard.Heard = again.Answer
+	heard.AckedSequence = again.Sequence
 	got, rest := again.Commands, told(r.Heartbeat(heard, start))
 	if len(first.Commands) != commandsPerHeartbeat || len(got) != commandsPerHeartbeat || len(rest) != 5 || got[1].Inode != 1 || rest[0].Inode != commandsPerHeartbeat {
 		t.Fatalf("%d, %d again, then %d commands", len(first.Commands), len(got), len(rest))
@@ -256,16 +256,16 @@ func TestRegistryAgainstModel(t *testing.T) {
 			case 3:
 				req := beat(id, lease)
 				if given != nil && rng.IntN(2) == 0 {
-					req.Heard = given.answer
+					req.AckedSequence = given.answer
 				}
 				response, ok := r.Heartbeat(req, now)
 				got, want = fmt.Sprint(ok, len(response.GetCommands())), "false 0"
 				if valid {
-					if req.Heard == given.answer {
+					if req.AckedSequence == given.answer {
 						given.queued, given.told = given.queued-given.told, 0
 					}
 					want = fmt.Sprint(true, given.queued)
-					given.seen, given.told, given.answer, given.waiting = now, given.queued, response.GetAnswer(), false
+					given.seen, given.told, given.answer, given.waiting = now, given.queued, response.GetSequence(), false
 				}
 			case 4:
 				r.Broken(w, lease, now)

@@ -253,7 +253,7 @@ func (c *Cluster) Term(ctx context.Context, n *Node) uint64 {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	r, err := proto.NewAdminClient(conn).Quorum(ctx, &proto.QuorumRequest{})
+	r, err := proto.NewAdminClient(conn).Membership(ctx, &proto.MembershipRequest{})
 	if err != nil {
 		return 0
 	}

@@ -57,7 +57,7 @@ type Server struct {
 
 // Heat tells which files clients have read most since it was last asked.
 // It forgets what it tells, so it has one caller: the heartbeat to the master.
-func (s *Server) Heat() []*proto.FileHeat { return s.heat.Take() }
+func (s *Server) Heat() []*proto.FileReads { return s.heat.Take() }
 
 // Accessed are the notes of files that clients read, by streams or past this worker. They have one reader: the heartbeat to the master.
 func (s *Server) Accessed() *access.Notes { return &s.notes }

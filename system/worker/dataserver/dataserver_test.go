@@ -90,7 +90,7 @@ func TestWriteRead(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			ref := file(uint64(i+1), int64(len(content)))
-			header := &proto.WriteHeader{File: ref, ToUfs: test.toUfs, WriteType: uint32(test.writeType), Mode: 0o640}
+			header := &proto.WriteHeader{File: ref, ToUfs: test.toUfs, WriteType: proto.WriteType(test.writeType), Mode: 0o640}
 			response, err := c.upload(header, content, 700_000, true, func(m *proto.WriteRequest) { m.Cache = test.cache })
 			if err != nil || response.Length != int64(len(content)) || (len(response.Blocks) == 3) != test.cache || (response.Fingerprint != "") != header.ToUfs {
 				t.Fatalf("response %v, %v", response, err)
@@ -151,10 +151,10 @@ func TestFullCache(t *testing.T) {
 	c := start(t, 2*mib)
 	over := file(1, 0)
 	over.Persisted = true // the version before it: what is written here is in no other place, and stays
-	if _, err := c.upload(&proto.WriteHeader{File: over, WriteType: uint32(dfs.WriteMustCache)}, random(2*mib), mib, true, nil); err != nil {
+	if _, err := c.upload(&proto.WriteHeader{File: over, WriteType: proto.WriteType(dfs.WriteMustCache)}, random(2*mib), mib, true, nil); err != nil {
 		t.Fatal(err)
 	}
-	_, err := c.upload(&proto.WriteHeader{File: file(2, 0), WriteType: uint32(dfs.WriteMustCache)}, random(2*mib), mib, true, nil)
+	_, err := c.upload(&proto.WriteHeader{File: file(2, 0), WriteType: proto.WriteType(dfs.WriteMustCache)}, random(2*mib), mib, true, nil)
 	if !dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "dir/2") {
 		t.Errorf("a full cache: %v", err)
 	}

@@ -59,7 +59,7 @@ func TestHostileReads(t *testing.T) {
 		}, 0, 0},
 		{"negative prefetch", func(q *proto.ReadRequest) { q.Length, q.Prefetch = 5, math.MinInt64 }, 0, 5},
 		{"endless prefetch", func(q *proto.ReadRequest) { q.Length, q.Prefetch = 5, math.MaxInt64 }, 0, 5},
-		{"unknown read type", func(q *proto.ReadRequest) { q.Length, q.ReadType = 5, math.MaxUint32 }, 0, 5},
+		{"unknown read type", func(q *proto.ReadRequest) { q.Length, q.ReadType = 5, math.MaxInt32 }, 0, 5},
 		{"a further range that is broken", func(q *proto.ReadRequest) { q.Length, q.More = 5, []*proto.Range{{Offset: -5, Length: 1}} }, dfs.InvalidArgument, 5},
 		{"further ranges of nothing", func(q *proto.ReadRequest) { q.Length, q.More = 5, make([]*proto.Range, 0, 1) }, 0, 5},
 		{"too many ranges", func(q *proto.ReadRequest) {
@@ -177,7 +177,7 @@ func TestCutAtEveryMessage(t *testing.T) {
 // TestSilentLoss refuses writes of which an answer would acknowledge what nobody keeps.
 func TestSilentLoss(t *testing.T) {
 	c := start(t, 20*mib)
-	header := &proto.WriteHeader{File: file(1, 0), WriteType: uint32(dfs.WriteMustCache)}
+	header := &proto.WriteHeader{File: file(1, 0), WriteType: proto.WriteType(dfs.WriteMustCache)}
 	if _, err := c.upload(header, random(mib), mib, true, func(m *proto.WriteRequest) { m.Cache = false }); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a chunk for nobody: %v", err)
 	}

@@ -15,7 +15,7 @@ func TestLocalTogether(t *testing.T) {
 	c := start(t, 100*mib)
 	request := func(inode uint64, length int64) *proto.LocalRequest {
 		ref := file(inode, length)
-		if _, err := c.upload(&proto.WriteHeader{File: ref, WriteType: uint32(dfs.WriteMustCache)}, random(length), 1<<20, true, func(m *proto.WriteRequest) { m.Cache = true }); err != nil {
+		if _, err := c.upload(&proto.WriteHeader{File: ref, WriteType: proto.WriteType(dfs.WriteMustCache)}, random(length), 1<<20, true, func(m *proto.WriteRequest) { m.Cache = true }); err != nil {
 			t.Fatal(err)
 		}
 		return &proto.LocalRequest{File: ref}

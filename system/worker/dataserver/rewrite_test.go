@@ -16,7 +16,7 @@ import (
 
 // nextVersion is the header of version 2 of a file of two pages.
 func nextVersion() *proto.WriteHeader {
-	h := &proto.WriteHeader{File: file(1, 2*mib), WriteType: uint32(dfs.WriteMustCache), FormerVersion: 1, FormerLength: 2 * mib}
+	h := &proto.WriteHeader{File: file(1, 2*mib), WriteType: proto.WriteType(dfs.WriteMustCache), FormerVersion: 1, FormerLength: 2 * mib}
 	h.File.Version = 2
 	return h
 }
@@ -26,7 +26,7 @@ func leaveOut(m *proto.WriteRequest) { m.Data, m.Unchanged = nil, true }
 // TestUnchangedPages: whatever is wrong with one, nothing of the version is kept; a right one outlives the version that it came from.
 func TestUnchangedPages(t *testing.T) {
 	c, content := start(t, 100*mib), random(2*mib)
-	if _, err := c.upload(&proto.WriteHeader{File: file(1, 0), WriteType: uint32(dfs.WriteMustCache)}, content, mib, true, nil); err != nil {
+	if _, err := c.upload(&proto.WriteHeader{File: file(1, 0), WriteType: proto.WriteType(dfs.WriteMustCache)}, content, mib, true, nil); err != nil {
 		t.Fatal(err)
 	}
 	read := &proto.ReadRequest{File: nextVersion().File, Length: 2 * mib}

@@ -61,18 +61,18 @@ func (s *Sketch) Add(file *proto.FileRef) {
 // Take tells the files that were surely read most, the first one most, and begins anew.
 //
 // What is taken and does not reach the master is lost: heat is a hint, and the next interval has its own.
-func (s *Sketch) Take() []*proto.FileHeat {
+func (s *Sketch) Take() []*proto.FileReads {
 	s.mu.Lock()
 	counts := s.counts
 	s.counts = nil
 	s.mu.Unlock()
-	var out []*proto.FileHeat
+	var out []*proto.FileReads
 	for _, c := range counts {
 		if n := c.count - c.over; n >= MinReads {
-			out = append(out, &proto.FileHeat{Inode: c.file.Inode, MountId: c.file.MountId, UfsPath: c.file.UfsPath, Reads: n})
+			out = append(out, &proto.FileReads{Inode: c.file.Inode, MountId: c.file.MountId, UfsPath: c.file.UfsPath, Reads: n})
 		}
 	}
-	slices.SortFunc(out, func(a, b *proto.FileHeat) int {
+	slices.SortFunc(out, func(a, b *proto.FileReads) int {
 		return cmp.Or(cmp.Compare(b.Reads, a.Reads), cmp.Compare(a.Inode, b.Inode))
 	})
 	return out[:min(len(out), Told)]

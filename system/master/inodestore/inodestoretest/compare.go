@@ -234,6 +234,7 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 			set()
 		}
 	}
+	sometimes(func() { n.Type, n.Target = dfs.TypeSymlink, "../target" })
 	sometimes(func() { n.Type, n.Mode, n.BlockSize, n.Version = dfs.TypeDirectory, 0o755, 0, 0 })
 	sometimes(func() { n.Mode = r.Uint32() & 0o7777 })
 	sometimes(func() { n.Owner, n.Group = "", "root" })
