@@ -95,7 +95,7 @@ func TestCheckJob(t *testing.T) {
 	}
 	b.runCheckJob(&proto.JobSpec{Data: true}, proto.JobState_JOB_FAILED, all-3, 5, 0,
 		lost+": the under store does not have it", gone+": the under store does not",
-		"new: the namespace does not know it", changed+": the under store has another content",
+		"new: the namespace does not know it", changed+": the under store has different content",
 		"newdir: the namespace does not")
 	b.runCheckJob(&proto.JobSpec{Paths: []string{"/" + lost}}, proto.JobState_JOB_FAILED, 0, 1, 0, lost)
 	b.runCheckJob(&proto.JobSpec{Paths: []string{"/data/*/f00000[3-5]"}}, proto.JobState_JOB_FAILED,

@@ -77,7 +77,7 @@ func TestPersistStatus(t *testing.T) {
 	b.advance(40 * time.Second)
 	b.wantPersistStatus("without the worker", b.client, "/", [3]int{0, 0, open + closed})
 	b.wantPersistStatus("one file", b.client, "/closed/in/f1", [3]int{0, 0, 1})
-	b.wantPersistStatus("as somebody", b.client.As(dfs.Identity{User: "ann"}), "/", [3]int{0, 0, open})
+	b.wantPersistStatus("as another user", b.client.As(dfs.Identity{User: "ann"}), "/", [3]int{0, 0, open})
 	b.setStoreFaults(store.Faults{})
 	b.restart(-1, 0)
 	b.advance(90 * time.Second)

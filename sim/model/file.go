@@ -84,16 +84,16 @@ func (m *Model) Check() error {
 	if m.Cores < 1 || m.Cores > maxCores {
 		c.fail("cores", float64(m.Cores), fmt.Sprintf("1 to %d", maxCores))
 	}
-	c.ns("latency_wait_ns", m.LatencyNs)
-	c.ns("turn_ns", m.WakeupNs)
-	c.ns("start_wait_ns", m.StartNs)
-	c.share("start_queue_share", m.StartShare)
-	c.ns("idle_ns", m.IdleNs)
-	c.ns("sleep_ns", m.SleepNs)
+	c.ns("latencyWaitNs", m.LatencyNs)
+	c.ns("wakeupNs", m.WakeupNs)
+	c.ns("startWaitNs", m.StartNs)
+	c.share("startQueueShare", m.StartShare)
+	c.ns("idleNs", m.IdleNs)
+	c.ns("sleepNs", m.SleepNs)
 	c.share("slack", m.Slack)
-	c.share("spin_share", m.SpinShare)
-	c.spread("queue_spread", m.QueueSpread)
-	c.spread("message_spread", m.MessageSpread)
+	c.share("spinShare", m.SpinShare)
+	c.spread("queueSpread", m.QueueSpread)
+	c.spread("messageSpread", m.MessageSpread)
 	for _, name := range slices.Sorted(maps.Keys(m.Methods)) {
 		x := m.Methods[name]
 		for _, e := range []struct {
@@ -101,38 +101,38 @@ func (m *Model) Check() error {
 			End
 		}{{"client", x.Client}, {"server", x.Server}} {
 			at := fmt.Sprintf("methods[%q].%s.", name, e.name)
-			c.ns(at+"call_ns", e.CallNs)
-			c.ns(at+"message_ns", e.MessageNs)
-			c.ns(at+"kib_ns", e.KiBNs)
+			c.ns(at+"callNs", e.CallNs)
+			c.ns(at+"messageNs", e.MessageNs)
+			c.ns(at+"kibNs", e.KiBNs)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Operations)) {
 		x := m.Operations[name]
 		at := fmt.Sprintf("operations[%q].", name)
-		c.ns(at+"client_ns", x.ClientNs)
-		c.ns(at+"server_ns", x.ServerNs)
-		c.ns(at+"client_entry_ns", x.ClientEntryNs)
-		c.ns(at+"server_entry_ns", x.ServerEntryNs)
+		c.ns(at+"clientNs", x.ClientNs)
+		c.ns(at+"serverNs", x.ServerNs)
+		c.ns(at+"clientEntryNs", x.ClientEntryNs)
+		c.ns(at+"serverEntryNs", x.ServerEntryNs)
 	}
 	c.tableKeys("methods", slices.Sorted(maps.Keys(m.Methods)), nil)
 	c.tableKeys("operations", slices.Sorted(maps.Keys(m.Operations)),
 		[]string{Status, List, Create, Complete, Mkdir, Other})
-	c.ns("journal.entry_ns", m.Journal.EntryNs)
-	c.ns("journal.sync_wait_ns", m.Journal.SyncNs)
-	c.ns("disk.create_ns", m.Disk.CreateNs)
-	c.ns("disk.write_kib_ns", m.Disk.WriteKiBNs)
-	c.ns("disk.sync_ns", m.Disk.SyncCPUNs)
-	c.ns("disk.sync_wait_ns", m.Disk.SyncNs)
-	c.spread("disk.sync_spread", m.Disk.SyncSpread)
+	c.ns("journal.entryNs", m.Journal.EntryNs)
+	c.ns("journal.syncWaitNs", m.Journal.SyncNs)
+	c.ns("disk.createNs", m.Disk.CreateNs)
+	c.ns("disk.writeKiBNs", m.Disk.WriteKiBNs)
+	c.ns("disk.syncNs", m.Disk.SyncCPUNs)
+	c.ns("disk.syncWaitNs", m.Disk.SyncNs)
+	c.spread("disk.syncSpread", m.Disk.SyncSpread)
 	if r := m.Disk.BytesPerSecond; !(r >= 1 && r <= maxRate) {
-		c.fail("disk.write_bytes_per_second", r, fmt.Sprintf("1 to %g", maxRate))
+		c.fail("disk.writeBytesPerSecond", r, fmt.Sprintf("1 to %g", maxRate))
 	}
-	c.ns("store.open_ns", m.Store.OpenNs)
-	c.ns("store.read_kib_ns", m.Store.ReadKiBNs)
-	c.ns("store.write_ns", m.Store.WriteNs)
-	c.ns("store.write_kib_ns", m.Store.WriteKiBNs)
-	c.ns("store.commit_wait_ns", m.Store.CommitNs)
-	c.ns("store.flush_kib_wait_ns", m.Store.FlushKiBNs)
+	c.ns("store.openNs", m.Store.OpenNs)
+	c.ns("store.readKiBNs", m.Store.ReadKiBNs)
+	c.ns("store.writeNs", m.Store.WriteNs)
+	c.ns("store.writeKiBNs", m.Store.WriteKiBNs)
+	c.ns("store.commitWaitNs", m.Store.CommitNs)
+	c.ns("store.flushKiBWaitNs", m.Store.FlushKiBNs)
 	return c.err
 }
 

@@ -29,29 +29,29 @@ import (
 )
 
 // Version is the format version of model files. Other versions are rejected.
-const Version = 2
+const Version = 3
 
 // Model is the content of a model file. Times are in nanoseconds. They are CPU time unless the JSON
-// key contains "wait".
+// key contains "Wait".
 type Model struct {
 	Version int       `json:"version"`
 	Commit  string    `json:"commit"` // the commit that was measured
 	Time    time.Time `json:"time"`
 	Machine Machine   `json:"machine"`
 
-	Cores       int     `json:"cores"`        // per machine
-	Slack       float64 `json:"slack"`        // see world.Machine
-	QueueSpread float64 `json:"queue_spread"` // see world.Machine
-	SpinShare   float64 `json:"spin_share"`   // see world.Costs
-	LatencyNs   float64 `json:"latency_wait_ns"`
-	WakeupNs    float64 `json:"turn_ns"`       // cost of waking a goroutine
-	StartNs     float64 `json:"start_wait_ns"` // delay before a new goroutine runs
+	Cores       int     `json:"cores"`       // per machine
+	Slack       float64 `json:"slack"`       // see world.Machine
+	QueueSpread float64 `json:"queueSpread"` // see world.Machine
+	SpinShare   float64 `json:"spinShare"`   // see world.Costs
+	LatencyNs   float64 `json:"latencyWaitNs"`
+	WakeupNs    float64 `json:"wakeupNs"`    // cost of waking a goroutine
+	StartNs     float64 `json:"startWaitNs"` // delay before a new goroutine runs
 	// Fraction of the run-queue wait that is added to StartNs.
-	StartShare float64 `json:"start_queue_share"`
-	IdleNs     float64 `json:"idle_ns"`  // cost of receiving a message while idle
-	SleepNs    float64 `json:"sleep_ns"` // added to IdleNs after a long idle period
+	StartShare float64 `json:"startQueueShare"`
+	IdleNs     float64 `json:"idleNs"`  // cost of receiving a message while idle
+	SleepNs    float64 `json:"sleepNs"` // added to IdleNs after a long idle period
 	// Standard deviation of the logarithm of message costs.
-	MessageSpread float64              `json:"message_spread"`
+	MessageSpread float64              `json:"messageSpread"`
 	Methods       map[string]Method    `json:"methods"` // keyed by full method name; "other" is the default
 	Operations    map[string]Operation `json:"operations"`
 	Journal       Journal              `json:"journal"`
@@ -75,46 +75,46 @@ type Method struct {
 
 // End is the cost of an RPC at one endpoint.
 type End struct {
-	CallNs    float64 `json:"call_ns"`    // per stream opened
-	MessageNs float64 `json:"message_ns"` // per message sent or received
-	KiBNs     float64 `json:"kib_ns"`     // per KiB of message
+	CallNs    float64 `json:"callNs"`    // per stream opened
+	MessageNs float64 `json:"messageNs"` // per message sent or received
+	KiBNs     float64 `json:"kibNs"`     // per KiB of message
 }
 
 // Operation is the cost of one namespace operation, in addition to the cost of its message. The
 // entry costs apply to each listing entry in the response.
 type Operation struct {
-	ClientNs      float64 `json:"client_ns"`
-	ServerNs      float64 `json:"server_ns"`
-	ClientEntryNs float64 `json:"client_entry_ns"`
-	ServerEntryNs float64 `json:"server_entry_ns"`
+	ClientNs      float64 `json:"clientNs"`
+	ServerNs      float64 `json:"serverNs"`
+	ClientEntryNs float64 `json:"clientEntryNs"`
+	ServerEntryNs float64 `json:"serverEntryNs"`
 }
 
 // Journal holds the costs of the masters' journal.
 type Journal struct {
-	EntryNs float64 `json:"entry_ns"`
-	SyncNs  float64 `json:"sync_wait_ns"`
+	EntryNs float64 `json:"entryNs"`
+	SyncNs  float64 `json:"syncWaitNs"`
 }
 
 // Disk holds the costs of a disk. Reads are assumed to hit the page cache and are included in the
 // method costs.
 type Disk struct {
-	CreateNs   float64 `json:"create_ns"`
-	WriteKiBNs float64 `json:"write_kib_ns"`
-	SyncCPUNs  float64 `json:"sync_ns"`
-	SyncNs     float64 `json:"sync_wait_ns"` // the median
+	CreateNs   float64 `json:"createNs"`
+	WriteKiBNs float64 `json:"writeKiBNs"`
+	SyncCPUNs  float64 `json:"syncNs"`
+	SyncNs     float64 `json:"syncWaitNs"` // the median
 	// Standard deviation of the logarithm of sync times, also for the journal and the under store.
-	SyncSpread     float64 `json:"sync_spread"`
-	BytesPerSecond float64 `json:"write_bytes_per_second"`
+	SyncSpread     float64 `json:"syncSpread"`
+	BytesPerSecond float64 `json:"writeBytesPerSecond"`
 }
 
 // Store holds the costs of an under store on the machine's local file system.
 type Store struct {
-	OpenNs     float64 `json:"open_ns"`
-	ReadKiBNs  float64 `json:"read_kib_ns"`
-	WriteNs    float64 `json:"write_ns"` // per file created and committed
-	WriteKiBNs float64 `json:"write_kib_ns"`
-	CommitNs   float64 `json:"commit_wait_ns"`    // fixed time per commit
-	FlushKiBNs float64 `json:"flush_kib_wait_ns"` // disk time per KiB committed
+	OpenNs     float64 `json:"openNs"`
+	ReadKiBNs  float64 `json:"readKiBNs"`
+	WriteNs    float64 `json:"writeNs"` // per file created and committed
+	WriteKiBNs float64 `json:"writeKiBNs"`
+	CommitNs   float64 `json:"commitWaitNs"`   // fixed time per commit
+	FlushKiBNs float64 `json:"flushKiBWaitNs"` // disk time per KiB committed
 }
 
 // Other is the key of the default entry in Methods and Operations.

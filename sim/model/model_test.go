@@ -99,7 +99,7 @@ func TestParseErrors(t *testing.T) {
 		{"another version", modifiedSample(t, func(m map[string]any) {
 			m["version"] = 1
 			m["new"] = 1
-		}), []string{"version is not 2"}},
+		}), []string{"version is not 3"}},
 		{"unknown key", modifiedSample(t, func(m map[string]any) { m["corse"] = 1 }), []string{"corse"}},
 		{"unknown key inside", modifiedSample(t, func(m map[string]any) {
 			part(m, "disk")["sync"] = 1
@@ -108,20 +108,20 @@ func TestParseErrors(t *testing.T) {
 		{"two values", append(text, text...), []string{"after top-level value"}},
 		{"too large", bytes.Repeat([]byte(" "), maxFileBytes+1), []string{"bytes"}},
 		{"all wrong at once", modifiedSample(t, func(m map[string]any) {
-			m["cores"], m["turn_ns"], m["latency_wait_ns"], m["start_wait_ns"] = 0, -1, 2e9, -3
-			m["idle_ns"], m["message_spread"], m["start_queue_share"] = -1, -1, 2
-			part(m, "disk")["write_bytes_per_second"] = 0
-			part(m, "disk")["sync_spread"] = 4
-			part(m, "disk")["sync_wait_ns"] = -1
-			part(m, "store")["open_ns"] = -1
-			part(m, "journal")["entry_ns"] = -1
-			part(part(part(m, "methods"), "/s/m"), "server")["kib_ns"] = -1
-			part(part(m, "operations"), "list")["client_entry_ns"] = -1
+			m["cores"], m["wakeupNs"], m["latencyWaitNs"], m["startWaitNs"] = 0, -1, 2e9, -3
+			m["idleNs"], m["messageSpread"], m["startQueueShare"] = -1, -1, 2
+			part(m, "disk")["writeBytesPerSecond"] = 0
+			part(m, "disk")["syncSpread"] = 4
+			part(m, "disk")["syncWaitNs"] = -1
+			part(m, "store")["openNs"] = -1
+			part(m, "journal")["entryNs"] = -1
+			part(part(part(m, "methods"), "/s/m"), "server")["kibNs"] = -1
+			part(part(m, "operations"), "list")["clientEntryNs"] = -1
 		}), []string{
-			"cores: 0", "turn_ns: -1", "latency_wait_ns", "start_wait_ns", "idle_ns", "start_queue_share: 2",
-			"message_spread: -1", "write_bytes_per_second", "sync_spread", "disk.sync_wait_ns",
-			"store.open_ns", "journal.entry_ns", `methods["/s/m"].server.kib_ns`,
-			`operations["list"].client_entry_ns`,
+			"cores: 0", "wakeupNs: -1", "latencyWaitNs", "startWaitNs", "idleNs", "startQueueShare: 2",
+			"messageSpread: -1", "writeBytesPerSecond", "syncSpread", "disk.syncWaitNs",
+			"store.openNs", "journal.entryNs", `methods["/s/m"].server.kibNs`,
+			`operations["list"].clientEntryNs`,
 		}},
 		{"no others", modifiedSample(t, func(m map[string]any) {
 			delete(part(m, "methods"), Other)
@@ -198,9 +198,9 @@ func FuzzParse(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(text)
-	f.Add([]byte(`{"version":2}`))
-	f.Add(modifiedSample(f, func(m map[string]any) { m["turn_ns"] = 1e300 }))
-	f.Add([]byte(`{"version":2,"version":1}`))
+	f.Add([]byte(`{"version":3}`))
+	f.Add(modifiedSample(f, func(m map[string]any) { m["wakeupNs"] = 1e300 }))
+	f.Add([]byte(`{"version":3,"version":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		m, err := Parse(text)
 		if err != nil {

@@ -34,11 +34,12 @@ func (o *ExclusiveCreates) End(p dfs.Path, client int, err error) {
 	r := o.races[p]
 	switch {
 	case err == nil && r.winner != 0:
-		o.log.Report("races", "client %d: created %s, but the create by client %d also succeeded", client, p, r.winner)
+		o.log.Report("exclusive-create", "client %d: created %s, but the create by client %d also succeeded",
+			client, p, r.winner)
 	case err == nil:
 		r.winner = client
 	case dfs.IsKind(err, dfs.AlreadyExists) && r.begun < 2:
-		o.log.Report("races", "client %d: %s was created twice by its only writer: %v", client, p, err)
+		o.log.Report("exclusive-create", "client %d: %s was created twice by its only writer: %v", client, p, err)
 	}
 }
 
@@ -54,7 +55,7 @@ func (o *ExclusiveCreates) Winner(p dfs.Path) int {
 // was known when the read started, it must be that writer.
 func (o *ExclusiveCreates) CheckRead(client int, p dfs.Path, winner, found int) {
 	if found == 0 || winner != 0 && found != winner {
-		o.log.Report("races", "client %d: %s has the content of client %d, but client %d created it",
+		o.log.Report("exclusive-create", "client %d: %s has the content of client %d, but client %d created it",
 			client, p, found, winner)
 	}
 }

@@ -100,7 +100,7 @@ func TestExactlyOnce(t *testing.T) {
 		dfs.NotFound, dfs.AlreadyExists, dfs.Stale, dfs.NotEmpty, dfs.IsDirectory, dfs.NotDirectory,
 	} {
 		ExactlyOnce{b}.Check(1, "rename", "/f", failed(k))
-		expect(t, b, k.String(), "once: client 1: rename of /f")
+		expect(t, b, k.String(), "exactly-once: client 1: rename of /f")
 	}
 	for _, err := range []error{
 		nil, failed(dfs.DeadlineExceeded), failed(dfs.Unavailable), failed(dfs.SessionExpired), failed(dfs.NoSpace),
@@ -138,7 +138,7 @@ func TestRegisters(t *testing.T) {
 	o = NewRegisters(b, 2)
 	write(nil)
 	o.EndRead(o.BeginRead(0, 9), []byte("one"))
-	expect(t, b, "no number", `shows "one"`)
+	expect(t, b, "no number", `contains "one"`)
 	o.EndReadNotFound(o.BeginRead(0, 9), failed(dfs.NotFound))
 	expect(t, b, "gone", "register 0 is missing")
 	open := write(failed(dfs.DeadlineExceeded))
@@ -146,7 +146,7 @@ func TestRegisters(t *testing.T) {
 	o.EndRead(o.BeginRead(0, 9), fmt.Append(nil, open)) // the failed write took effect late
 	expect(t, b, "value of a failed write")
 	o.EndRead(o.BeginRead(0, 9), []byte("1"))
-	expect(t, b, "older than the failed write", "shows 1")
+	expect(t, b, "older than the failed write", "returned 1")
 	if n, _ := o.BeginWrite(0); n != 4 {
 		t.Fatal("want value 4")
 	}
@@ -206,7 +206,7 @@ func TestExclusiveCreates(t *testing.T) {
 	o.CheckRead(3, p, o.Winner(p), 1)
 	expect(t, b, "another's content", "has the content of client 1")
 	o.CheckRead(3, p, 0, 0)
-	expect(t, b, "nobody's content", "has the content of client 0")
+	expect(t, b, "unknown content", "has the content of client 0")
 	o.End(p, 1, nil)
 	expect(t, b, "a second winner", "by client 2 also succeeded")
 }

@@ -63,7 +63,7 @@ func (o *Pins) Check(
 		h := &w.held[i]
 		for _, at := range h.pages {
 			if h.process == process && !slices.Contains(pages, at) && !damaged(ref.File, at) {
-				o.log.Report("kept", "worker %s: the page at %d of %s was evicted although it is pinned",
+				o.log.Report("pins", "worker %s: the page at %d of %s was evicted although it is pinned",
 					worker, at, w.status.Path)
 			}
 		}

@@ -54,7 +54,7 @@ func TestPins(t *testing.T) {
 	expect(t, b, "pages added, and another worker has none")
 	s.Free(status.ID, 0)
 	o.Check("w1", 1, s, intact)
-	expect(t, b, "evicted", "kept: worker w1: the page at 0 of /pinned", "the page at 2097152")
+	expect(t, b, "evicted", "pins: worker w1: the page at 0 of /pinned", "the page at 2097152")
 	o.Check("w1", 1, s, intact)
 	expect(t, b, "already reported")
 	for when, tt := range map[string]struct {

@@ -90,12 +90,12 @@ func (o *Registers) EndRead(l RegisterRead, text []byte) {
 	number, err := strconv.ParseUint(string(text), 10, 64)
 	switch {
 	case err != nil:
-		o.log.Report("boards", "client %d: register %d contains %q", l.client, l.i, text)
+		o.log.Report("registers", "client %d: register %d contains %q", l.client, l.i, text)
 	case number > b.started:
-		o.log.Report("boards", "client %d: register %d contains %d, but the last value written is %d",
+		o.log.Report("registers", "client %d: register %d contains %d, but the last value written is %d",
 			l.client, l.i, number, b.started)
 	case number < l.minValue && !slices.Contains(b.indeterminate, number):
-		o.log.Report("boards", "client %d: register %d returned %d to a read that started at %v, but %s (value %d)",
+		o.log.Report("registers", "client %d: register %d returned %d to a read that started at %v, but %s (value %d)",
 			l.client, l.i, number, l.began, l.by, l.minValue)
 	}
 	if err == nil {
@@ -107,7 +107,7 @@ func (o *Registers) EndRead(l RegisterRead, text []byte) {
 // observed.
 func (o *Registers) EndReadNotFound(l RegisterRead, err error) {
 	if l.minValue > 0 {
-		o.log.Report("boards", "client %d: register %d is missing (%v), but %s (value %d)",
+		o.log.Report("registers", "client %d: register %d is missing (%v), but %s (value %d)",
 			l.client, l.i, err, l.by, l.minValue)
 	}
 }

@@ -11,7 +11,7 @@ type Replicas struct{ Log *Log }
 // CheckAcknowledged checks the replica count of one block of a file that was just acknowledged.
 func (o Replicas) CheckAcknowledged(client int, p dfs.Path, block uint32, replicas, want int) {
 	if replicas < want {
-		o.Log.Report("copies", "client %d: %s was acknowledged with %d replicas, but %d workers hold block %d",
+		o.Log.Report("replicas", "client %d: %s was acknowledged with %d replicas, but %d workers hold block %d",
 			client, p, want, replicas, block)
 	}
 }

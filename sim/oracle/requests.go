@@ -17,7 +17,7 @@ func (o ExactlyOnce) Check(client int, what string, p dfs.Path, err error) {
 	case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.AlreadyExists), dfs.IsKind(err, dfs.Stale),
 		dfs.IsKind(err, dfs.NotEmpty),
 		dfs.IsKind(err, dfs.NotDirectory), dfs.IsKind(err, dfs.IsDirectory):
-		o.Log.Report("once", "client %d: %s of %s was applied twice or undone: %v", client, what, p, err)
+		o.Log.Report("exactly-once", "client %d: %s of %s was applied twice or undone: %v", client, what, p, err)
 	}
 }
 

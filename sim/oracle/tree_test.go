@@ -73,7 +73,7 @@ func TestIndeterminate(t *testing.T) {
 		"/d/f": true, "/d/to": true, "/d": true, "/d/other": false, "/e": false, "/d/f/x": false,
 	} {
 		if tree.IsIndeterminate(p) != want {
-			t.Errorf("%s is doubtful: %v", p, !want)
+			t.Errorf("%s is indeterminate: %v", p, !want)
 		}
 	}
 	tree.RecordIndeterminateSubtree("remove", "/e")

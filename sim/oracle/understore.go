@@ -61,12 +61,12 @@ type StoreConsistency struct{ Log *Log }
 func (o StoreConsistency) Check(known, stored map[dfs.Path]bool) {
 	for _, p := range slices.Sorted(maps.Keys(known)) {
 		if !stored[p] {
-			o.Log.Report("same", "%s is in the namespace, persisted, and not in the under store", p)
+			o.Log.Report("store-consistency", "%s is in the namespace, persisted, and not in the under store", p)
 		}
 	}
 	for _, p := range slices.Sorted(maps.Keys(stored)) {
 		if !known[p] {
-			o.Log.Report("same", "%s is in the under store and not in the namespace", p)
+			o.Log.Report("store-consistency", "%s is in the under store and not in the namespace", p)
 		}
 	}
 }

@@ -36,7 +36,7 @@ type Run struct {
 	Seed    uint64 `yaml:"seed" json:"seed"`
 	History string `yaml:"history,omitempty" json:"history,omitempty"` // empty if the run was interrupted
 	// Failure kind: the oracle's name, or how the run ended.
-	Kind string `yaml:"sort,omitempty" json:"sort,omitempty"`
+	Kind string `yaml:"kind,omitempty" json:"kind,omitempty"`
 	// Failure message; empty if the run passed.
 	Failure string `yaml:"failure,omitempty" json:"failure,omitempty"`
 	Note    string `yaml:"note,omitempty" json:"note,omitempty"`

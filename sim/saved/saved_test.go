@@ -78,7 +78,8 @@ func TestLoadErrors(t *testing.T) {
 		"# a comment\nmasters: 3\n": "sim run --scenario",
 		`{"traceEvents": []}`:       "not a saved run",
 		`{"forebay": 3}`:            `key "forebay"`,
-		`{"forebay": {"format": 2, "version": "abc"}}`:                                       "has format 2, but this forebay-lab reads 1: use the version that wrote it (abc)",
+		`{"forebay": {"format": 2, "version": "abc"}}`: "has format 2, but this forebay-lab reads 1: " +
+			"use the version that wrote it (abc)",
 		"# forebay-lab run, format 9\n# other: keys\n\nx":                                    "has format 9",
 		"# forebay-lab run, format one\n\nx":                                                 "want a format number",
 		"# forebay-lab run, format 1\n# seed: -1\n\nx":                                       "header: ",

@@ -101,7 +101,7 @@ func (r *run) settle(ctx context.Context) error {
 		}
 	}
 	if r.working > 0 {
-		r.violations.Report("load", "%d clients have operations that outlived their deadlines", r.working)
+		r.violations.Report("workload", "%d clients have operations that outlived their deadlines", r.working)
 	}
 	if err := r.checkJobs(ctx); err != nil {
 		return err
@@ -111,7 +111,7 @@ func (r *run) settle(ctx context.Context) error {
 	j.node.Go("judge", func() { j.checkAll(); done = true })
 	for began := r.w.Sched.Elapsed(); !done; {
 		if r.w.Sched.Elapsed()-began > finalCheckTimeout {
-			r.violations.Report("load", "the final check did not finish within %v, although no fault is active",
+			r.violations.Report("workload", "the final check did not finish within %v, although no fault is active",
 				finalCheckTimeout)
 			return nil
 		}
@@ -208,7 +208,7 @@ func (j *checker) requestWithin(limit time.Duration, do func(ctx context.Context
 	ctx, cancel := j.node.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if err := do(ctx); err != nil && !dfs.IsKind(err, dfs.NotFound) {
-		j.r.violations.Report("load", "a request failed although no fault is active: %v", err)
+		j.r.violations.Report("workload", "a request failed although no fault is active: %v", err)
 	}
 }
 
@@ -455,7 +455,8 @@ func (r *run) checkBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 // leaveCachedBlocks lists the operations after which blocks of a removed file may stay cached until
 // they are evicted.
 var leaveCachedBlocks = []string{
-	"overwrite", "jostle", "patch", "mount", "job", "link", "mirror", "collide", "symlink", "resync",
+	"overwrite", "contended-rename", "patch", "mount", "job", "link", "mirror", "external-create", "external-symlink",
+	"external-change",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and

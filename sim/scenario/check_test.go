@@ -20,7 +20,7 @@ import (
 func runWithFinalCheck(t *testing.T, do func(ctx context.Context, u *user)) *Report {
 	t.Helper()
 	s := &Scenario{
-		Name: "judged", Masters: 1, Workers: 2, Clients: 1, Duration: 20 * time.Second, Settle: 5 * time.Second,
+		Name: "final-check", Masters: 1, Workers: 2, Clients: 1, Duration: 20 * time.Second, Settle: 5 * time.Second,
 		Rate: 1, FileSize: 5000,
 		Mix: map[string]int{"stat": 1}, Faults: []Fault{{At: 5 * time.Second, Kind: "test"}},
 	}
@@ -69,8 +69,8 @@ func TestFinalCheck(t *testing.T) {
 			return u.c.Remove(ctx, first(u), client.RemoveOptions{})
 		}, []string{"and is lost", "lacks"}},
 		{"an extra entry", func(ctx context.Context, u *user) error {
-			return u.c.Mkdir(ctx, u.home().Join("nobodys"))
-		}, []string{"nobodys"}},
+			return u.c.Mkdir(ctx, u.home().Join("unexpected"))
+		}, []string{"unexpected"}},
 		{"a file outlives its TTL briefly", func(_ context.Context, u *user) error {
 			u.ttls = append(u.ttls, expiringFile{first(u), 0})
 			return nil
@@ -82,13 +82,13 @@ func TestFinalCheck(t *testing.T) {
 			return u.createExclusive(ctx, p, f.Bytes(), client.WithWriteType(dfs.WriteMustCache))
 		}, []string{"after everything has settled", "the under store has"}},
 		{"neither the old nor the new state", func(ctx context.Context, u *user) error {
-			p := u.home().Join("doubted")
+			p := u.home().Join("indeterminate")
 			was, is := u.newFile(p, 10), u.newFile(p, 20)
 			u.tree.RecordIndeterminate("write", oracle.State{p: was}, oracle.State{p: is})
 			return u.createExclusive(ctx, p, make([]byte, 15))
-		}, []string{"/own/99/doubted"}},
+		}, []string{"/own/99/indeterminate"}},
 		{"as after", func(ctx context.Context, u *user) error {
-			p := u.home().Join("doubted")
+			p := u.home().Join("indeterminate")
 			is := u.newFile(p, 20)
 			u.tree.RecordIndeterminate("write", oracle.State{p: nil}, oracle.State{p: is})
 			return u.createExclusive(ctx, p, is.Bytes())
@@ -97,7 +97,7 @@ func TestFinalCheck(t *testing.T) {
 			number, _ := u.r.registers.BeginWrite(0)
 			u.r.registers.EndWrite(0, u.id, number, nil)
 			return nil
-		}, []string{"board"}},
+		}, []string{"register"}},
 		{"a client that does not finish", func(_ context.Context, u *user) error {
 			u.r.working++
 			return nil

@@ -98,9 +98,9 @@ func TestSetFaults(t *testing.T) {
 // overlaps itself.
 func TestNetworkAndClockFaults(t *testing.T) {
 	for kind, lasts := range map[string]func(r *run) bool{
-		"lossy-network": func(r *run) bool { return r.w.Net.Loss > 0 },
-		"deaf-leader":   func(r *run) bool { return r.w.Net.IsCut("m2", "m1") && !r.w.Net.IsCut("m1", "m2") },
-		"clock-jump":    func(r *run) bool { return r.cluster.Masters[0].Skew() != 0 },
+		"lossy-network":       func(r *run) bool { return r.w.Net.Loss > 0 },
+		"deny-leader-inbound": func(r *run) bool { return r.w.Net.IsCut("m2", "m1") && !r.w.Net.IsCut("m1", "m2") },
+		"clock-jump":          func(r *run) bool { return r.cluster.Masters[0].Skew() != 0 },
 	} {
 		w := world.New(1)
 		r := newRun(small(t), w, Options{})

@@ -30,7 +30,7 @@ func keysOf(t reflect.Type) (keys []string) {
 // TestEverythingIsDocumented checks that the simulator guide mentions all keys, operations and
 // faults.
 func TestEverythingIsDocumented(t *testing.T) {
-	text, err := os.ReadFile("../../docs/simulator.md")
+	text, err := os.ReadFile("../../docs/guide/simulator.md")
 	if err != nil {
 		t.Fatal(err)
 	}

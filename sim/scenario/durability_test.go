@@ -24,7 +24,7 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 		"its disk is wiped": {harm: func(r *run, holder int, _ dfs.FileVersion) { fault(r, "wipe-worker", holder) }},
 		"dropped, and its disk rots for 1 ms": {want: "has dropped", harm: func(r *run, holder int, f dfs.FileVersion) {
 			drop(r, holder, f)
-			fault(r, "rotten-disk", holder)
+			fault(r, "silent-corruption", holder)
 		}},
 		"dropped, and another disk is wiped": {want: "has dropped", harm: func(r *run, holder int, f dfs.FileVersion) {
 			drop(r, holder, f)

@@ -13,17 +13,17 @@ import (
 // n counts the repetitions of one entry of Scenario.Faults from 0, and is used to rotate through
 // the nodes. The functions run in timer callbacks and must not block.
 var faultKinds = map[string]func(r *run, f Fault, n int) (end func()){
-	"restart-worker": restartWorker,
-	kindCutZone:      cutZone,
-	"lossy-network":  loseMessages,
-	"deaf-leader":    denyLeaderInbound,
-	kindBrownout:     injectStoreFault,
-	kindOutage:       injectStoreFault,
-	kindLostReplies:  injectStoreFault,
-	"isolate-client": isolateClient,
-	"cut-client":     cutClient,
-	kindKillLeader:   killLeader,
-	kindCutLeader:    cutLeader,
+	"restart-worker":      restartWorker,
+	kindCutZone:           cutZone,
+	"lossy-network":       loseMessages,
+	"deny-leader-inbound": denyLeaderInbound,
+	kindBrownout:          injectStoreFault,
+	kindOutage:            injectStoreFault,
+	kindLostReplies:       injectStoreFault,
+	"isolate-client":      isolateClient,
+	"cut-client":          cutClient,
+	kindKillLeader:        killLeader,
+	kindCutLeader:         cutLeader,
 }
 
 const (

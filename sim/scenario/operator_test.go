@@ -19,7 +19,7 @@ policies:
   - {pattern: /elsewhere, hotReplicas: 5, hotReads: 1}
   - {pattern: /shared, hotReplicas: 3, hotReads: 5}
 groups:
-  - {name: everybody, weight: 1, rate: 0.1, mix: {read: 1}}
+  - {name: background, weight: 1, rate: 0.1, mix: {read: 1}}
   - {name: crowd, weight: 5, rate: 1, from: 10s, until: 25s, hot: {files: 1, share: 1}, mix: {read: 1}}
 `))
 	ok(t, err)

@@ -16,9 +16,9 @@ import (
 // needsJobs reports whether workers must run job executors. Idle executors still generate events,
 // which slows down large clusters.
 func (s *Scenario) needsJobs() bool {
-	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"] + s.Mix["mirror"] + s.Mix["symlink"]
+	n := len(s.Policies) + len(s.Jobs) + s.Mix["job"] + s.Mix["drain"] + s.Mix["mirror"] + s.Mix["external-symlink"]
 	for _, g := range s.Groups {
-		n += g.Mix["job"] + g.Mix["drain"] + g.Mix["mirror"] + g.Mix["symlink"]
+		n += g.Mix["job"] + g.Mix["drain"] + g.Mix["mirror"] + g.Mix["external-symlink"]
 	}
 	return n > 0 || slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == kindRetireWorker })
 }

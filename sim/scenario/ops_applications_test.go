@@ -42,7 +42,7 @@ func TestReadersDetectWrongContent(t *testing.T) {
 		ok(t, u.write(ctx))
 		p, _ := u.pickOwn()
 		ok(t, u.c.WriteFile(ctx, p, oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
-		for _, name := range []string{"browse", "walk"} {
+		for _, name := range []string{"read-ranges", "walk"} {
 			for range 10 {
 				before := u.r.violations.Count
 				if ok(t, operations[name](u, ctx)); u.r.violations.Count == before {

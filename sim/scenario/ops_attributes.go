@@ -241,7 +241,7 @@ func (u *user) pin(ctx context.Context) error {
 		return err
 	}
 	if !s.Pinned {
-		u.r.violations.Report("kept", "client %d: %s was pinned, but its status is unpinned", u.id, c.Name)
+		u.r.violations.Report("pins", "client %d: %s was pinned, but its status is unpinned", u.id, c.Name)
 	}
 	err = u.readAndCheck(ctx, c.Name,
 		&oracle.File{Content: c, WriteType: dfs.WriteThrough, Layout: oracle.Layout{File: s.File()}})

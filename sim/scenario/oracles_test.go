@@ -146,12 +146,13 @@ func TestModelTracksOperations(t *testing.T) {
 			t.Fatalf("after a write: %v", u.tree.Files())
 		}
 		for _, name := range operationNames() {
-			if name == "job" || name == "mirror" || name == "symlink" {
+			if name == "job" || name == "mirror" || name == "external-symlink" {
 				// This cluster has no executors; see TestLongOperationsFinish.
 				continue
 			}
 			for range 6 {
-				if err := operations[name](u, ctx); err != nil && name != "race" && name != "look" && name != "ttl" {
+				if err := operations[name](u, ctx); err != nil && name != "contended-create" &&
+					name != "register-read" && name != "ttl" {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
@@ -176,7 +177,8 @@ func TestModelTracksOperations(t *testing.T) {
 // indeterminate and removes them from the model.
 func TestFailuresAreIndeterminate(t *testing.T) {
 	for _, name := range []string{
-		"write", "large", "overwrite", "rename", "replace", "remove", "mkdir", "movedir", "rmtree", "chmod", "xattr",
+		"write", "write-large", "overwrite", "rename", "replace", "remove", "mkdir", "movedir",
+		"rmtree", "chmod", "xattr",
 	} {
 		r := inCluster(t, 1, func(ctx context.Context, u *user) {
 			for range 3 {

@@ -25,7 +25,7 @@ func TestCovered(t *testing.T) {
 		},
 	}
 	want := map[string]bool{
-		"operation read": true, someFailure: true, "fault early": true, "state s": true, "path p": true,
+		"operation read": true, someFailure: true, "fault early": true, "probe s": true, "buggify p": true,
 	}
 	if got := o.covered(); !reflect.DeepEqual(got, want) {
 		t.Errorf("%v, want %v", got, want)
@@ -158,7 +158,7 @@ func TestPrint(t *testing.T) {
 // TestExpandWeights checks that keys are repeated by weight in a deterministic order.
 func TestExpandWeights(t *testing.T) {
 	for range 20 {
-		if got := expandWeights(map[string]int{"write": 1, "list": 0, "read": 3}); !slices.Equal(got,
+		if got := expandWeights(operationNames(), map[string]int{"write": 1, "list": 0, "read": 3}); !slices.Equal(got,
 			[]string{"read", "read", "read", "write"}) {
 			t.Fatalf("%v", got)
 		}

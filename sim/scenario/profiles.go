@@ -26,7 +26,7 @@ type profile struct {
 
 var general = profile{name: "general"}
 
-var leaderFaults = []string{kindKillLeader, kindCutLeader, "pause-leader", "deaf-leader"}
+var leaderFaults = []string{kindKillLeader, kindCutLeader, "pause-leader", "deny-leader-inbound"}
 
 // profiles is indexed by the seed modulo its length, so that even a short sweep runs each of them.
 var profiles = []profile{
@@ -34,7 +34,7 @@ var profiles = []profile{
 	{
 		name:           "cache-pressure",
 		operations:     []string{"write", "overwrite", "read", "remove"},
-		moreOperations: []string{"pin", "free", "persist", "replace", "rename", "browse", "large"},
+		moreOperations: []string{"pin", "free", "persist", "replace", "rename", "read-ranges", "write-large"},
 		moreFaults: []string{
 			"restart-worker", "slow-disk", "full-disk", "cut-worker", kindOutage, kindKillLeader, "pause-leader",
 		},
@@ -47,8 +47,8 @@ var profiles = []profile{
 	},
 	{
 		name:           "locks",
-		operations:     []string{"lock", "post", "look"},
-		moreOperations: []string{"race", "stat"},
+		operations:     []string{"lock", "register-write", "register-read"},
+		moreOperations: []string{"contended-create", "stat"},
 		oneOf:          []string{kindKillLeader, "isolate-client"}, // each new leader restarts the leases
 		moreFaults:     append([]string{"cut-client", "isolate-client", "lossy-network", kindCutZone}, leaderFaults...),
 		configure: func(s *Scenario, rng *rand.Rand) {
@@ -62,7 +62,8 @@ var profiles = []profile{
 		name:       "store-errors",
 		operations: []string{"write", "overwrite", "rename", "remove", "read", "mkdir"},
 		moreOperations: []string{
-			"replace", "movedir", "rmtree", "list", "jostle", "persist", "link", "job", "mirror", "race",
+			"replace", "movedir", "rmtree", "list", "contended-rename", "persist", "link", "job", "mirror",
+			"contended-create",
 			"chmod", "append",
 		},
 		faults:     []string{kindLostReplies},
@@ -76,9 +77,11 @@ var profiles = []profile{
 	{
 		name:           "decommission",
 		operations:     []string{"write", "overwrite", "read"},
-		moreOperations: []string{"rename", "replace", "remove", "large", "mkdir", "movedir", "persist"},
+		moreOperations: []string{"rename", "replace", "remove", "write-large", "mkdir", "movedir", "persist"},
 		faults:         []string{kindRetireWorker},
-		moreFaults:     []string{kindKillLeader, "restart-worker", "cut-worker", "slow-card", "cut-client", kindOutage},
+		moreFaults: []string{
+			kindKillLeader, "restart-worker", "cut-worker", "slow-connection", "cut-client", kindOutage,
+		},
 		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Clients, s.Replicas = 3+rng.IntN(2), 2+rng.IntN(3), 1+rng.IntN(2)
 			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough)
@@ -89,17 +92,17 @@ var profiles = []profile{
 	{
 		name:           "disks",
 		operations:     []string{"write", "overwrite", "read"},
-		moreOperations: []string{"large", "patch", "persist", "pin", "remove", "browse"},
+		moreOperations: []string{"write-large", "patch", "persist", "pin", "remove", "read-ranges"},
 		faults:         []string{"lossy-fsync"},
 		moreFaults: []string{
-			"kill-all", "restart-worker", "failing-disk", "rotten-disk", "wipe-worker", kindOutage,
+			"kill-all", "restart-worker", "failing-disk", "silent-corruption", "wipe-worker", kindOutage,
 		},
 		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(2)
 			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteCacheThrough)
 			if rng.IntN(2) == 0 { // files of several blocks
 				s.BlockSize, s.LargeSize = dfs.PageSizeBytes, 3*dfs.PageSizeBytes
-				s.Mix["large"], s.Rate = 1, s.Rate/3
+				s.Mix["write-large"], s.Rate = 1, s.Rate/3
 			}
 			s.Mix["patch"] = min(s.Mix["patch"], 1)
 		},
@@ -108,8 +111,9 @@ var profiles = []profile{
 		name:       "failover",
 		operations: []string{"write", "rename", "remove", "stat", "mkdir"},
 		moreOperations: []string{
-			"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "jostle", "post", "look",
-			"race", "link", "ttl",
+			"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "contended-rename",
+			"register-write", "register-read",
+			"contended-create", "link", "ttl",
 			"append", "dirtimes",
 		},
 		faults:     []string{kindKillLeader},
@@ -117,20 +121,21 @@ var profiles = []profile{
 		configure:  func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
 	},
 	{
-		name:           "other-writer",
-		operations:     []string{"collide"},
-		moreOperations: []string{"resync", "symlink"},
+		name:           "external-writer",
+		operations:     []string{"external-create"},
+		moreOperations: []string{"external-change", "external-symlink"},
 		moreFaults:     []string{kindLostReplies, kindBrownout, kindKillLeader, "restart-worker", "cut-client"},
 		configure: func(s *Scenario, _ *rand.Rand) {
-			s.Mix["resync"]++
+			s.Mix["external-change"]++
 			s.Rate /= 2
 		},
 	},
 	{
-		name:       "programs",
+		name:       "multi-step",
 		operations: []string{"write", "job", "link"},
 		moreOperations: []string{
-			"mirror", "mount", "walk", "browse", "pending", "drain", "patch", "mkdir", "intrude", "load",
+			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "patch", "mkdir",
+			"denied-access", "load-metadata",
 		},
 		moreFaults: []string{kindKillLeader, "restart-worker", kindBrownout, "cut-worker", "pause-worker"},
 		configure: func(s *Scenario, rng *rand.Rand) {
@@ -139,9 +144,9 @@ var profiles = []profile{
 		},
 	},
 	{
-		name:           "operator",
+		name:           "operator-errors",
 		operations:     []string{"write", "overwrite", "read", "stat"},
-		moreOperations: []string{"rename", "remove", "post", "look", "list", "pin"},
+		moreOperations: []string{"rename", "remove", "register-write", "register-read", "list", "pin"},
 		oneOf: []string{
 			"wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
 			"swap-tiers", "clone-worker",

@@ -30,15 +30,15 @@ type Report struct {
 	PeakMemory     uint64                     `json:"peakMemoryBytes"`
 	Faults         int                        `json:"faults"`
 	Kinds          map[string]*OperationStats `json:"operations"`
-	Probes         map[string]int             `json:"states,omitempty"` // hit count of each probe (see host.NewProbe)
-	Buggify        map[string]int             `json:"paths,omitempty"`  // hit count of each buggify point
+	Probes         map[string]int             `json:"probes,omitempty"`  // hit count of each probe (see host.NewProbe)
+	Buggify        map[string]int             `json:"buggify,omitempty"` // hit count of each buggify point
 	Violations     []string                   `json:"violations"`
 	ViolationCount int                        `json:"violationCount"`
 	Settled        bool                       `json:"settled"`          // the scenario includes the final check
 	Oracle         string                     `json:"oracle,omitempty"` // the oracle that reported the first violation
 	History        string                     `json:"history"`          // hash of all events; equal for identical runs
 	Totals         Totals                     `json:"totals"`
-	Impacts        []*FaultImpact             `json:"faultTrials"` // in chronological order
+	Impacts        []*FaultImpact             `json:"faultImpacts"` // in chronological order
 	Jobs           []JobOutcome               `json:"jobs,omitempty"`
 	Series         Series                     `json:"series"`
 

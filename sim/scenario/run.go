@@ -157,17 +157,17 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r.sampler = newSampler(r)
 	r.store = r.cluster.Store
 	r.watchDisks()
-	for _, name := range expandWeights(s.WriteTypes) {
+	for _, name := range expandWeights(slices.Sorted(maps.Keys(s.WriteTypes)), s.WriteTypes) {
 		t, _ := dfs.ParseWriteType(name) // validated by Check
 		r.writeTypes = append(r.writeTypes, t)
 	}
 	return r
 }
 
-// expandWeights returns the sorted keys, each repeated according to its weight, so that a weighted
-// choice takes one random index.
-func expandWeights(weights map[string]int) (all []string) {
-	for _, name := range slices.Sorted(maps.Keys(weights)) {
+// expandWeights returns names, each repeated according to its weight, so that a weighted choice
+// takes one random index.
+func expandWeights(names []string, weights map[string]int) (all []string) {
+	for _, name := range names {
 		all = append(all, slices.Repeat([]string{name}, weights[name])...)
 	}
 	return all

@@ -25,7 +25,7 @@
 //
 // # Adding an operation
 //
-// Write a method of user and add it to the table of operations; mixes, swarms and reports pick it
+// Write a method of user and add it to operationTable; mixes, swarms and reports pick it
 // up from there. It must work on paths that an oracle models and return the cluster's error
 // unchanged. After an error the outcome is unknown, so record it with user.checkExactlyOnce and
 // Tree.RecordIndeterminate.
@@ -84,25 +84,26 @@ type Scenario struct {
 	LargeSize   Size           `yaml:"largeSize,omitempty"` // size limit for large writes; 0 means 4 MiB
 	BlockSize   Size           `yaml:"blockSize,omitempty"` // for written files; 0 selects the cluster's default
 	WorkerCache Size           `yaml:"workerCache,omitempty"`
-	Replicas    int            `yaml:"replicas,omitempty"` // workers that acknowledge an ASYNC_THROUGH write; 0 means 1
-	Registers   int            `yaml:"boards,omitempty"`   // number of linearizable registers; 0 means 1
-	WriteTypes  map[string]int `yaml:"writeTypes,omitempty"`
-	Tables      Tables         `yaml:"tables,omitempty"` // read by the scan operation
-	Policies    []Policy       `yaml:"policies,omitempty"`
-	Jobs        []Job          `yaml:"jobs,omitempty"`
+	// Workers that acknowledge an ASYNC_THROUGH write; 0 means 1.
+	Replicas   int            `yaml:"replicas,omitempty"`
+	Registers  int            `yaml:"registers,omitempty"` // number of linearizable registers; 0 means 1
+	WriteTypes map[string]int `yaml:"writeTypes,omitempty"`
+	Tables     Tables         `yaml:"tables,omitempty"` // read by the scan operation
+	Policies   []Policy       `yaml:"policies,omitempty"`
+	Jobs       []Job          `yaml:"jobs,omitempty"`
 	// Total synthetic blocks that workers report without holding them.
 	Blocks int        `yaml:"blocks,omitempty"`
 	Store  UnderStore `yaml:"store,omitempty"`
 	Faults []Fault    `yaml:"faults,omitempty"`
 
-	MetadataCache bool `yaml:"keepStatuses,omitempty"`  // enable the clients' metadata cache, as FUSE mounts do
+	MetadataCache bool `yaml:"metadataCache,omitempty"` // enable the clients' metadata cache, as FUSE mounts do
 	FollowerReads bool `yaml:"followerReads,omitempty"` // every second client reads from followers
 
 	// Metadata sync interval of the root mount; 0 disables sync.
 	SyncInterval time.Duration `yaml:"syncInterval,omitempty"`
 	InodeStore   string        `yaml:"inodeStore,omitempty"` // heap (default) or pebble
 
-	Buggify []string `yaml:"paths,omitempty"` // buggify points to enable (see host.NewBuggify)
+	Buggify []string `yaml:"buggify,omitempty"` // buggify points to enable (see host.NewBuggify)
 
 	// Model is the output of `forebay-lab calibrate`, or empty for the rough costs of
 	// world.DefaultCPU. It holds the text instead of a path so that the scenario is self-contained.
@@ -210,7 +211,7 @@ func (s *Scenario) Check() error {
 		checkRange("replicas", s.Replicas, 0, s.Workers),
 		checkRange("snapshotEntries", s.SnapshotEntries, 0, 1_000_000),
 		checkTimeout("sessionTimeout", s.SessionTimeout), checkTimeout("workerLostAfter", s.WorkerLostAfter),
-		checkRange("boards", s.Registers, 0, maxRegisters), checkRange("fileSize", int(s.FileSize), 0, maxFileSize),
+		checkRange("registers", s.Registers, 0, maxRegisters), checkRange("fileSize", int(s.FileSize), 0, maxFileSize),
 		checkRange("largeSize", int(s.LargeSize), 0, maxFileSize))
 	if s.Masters%2 == 0 {
 		err = errors.Join(err,
@@ -308,7 +309,7 @@ func (s *Scenario) checkWriteTypes() (err error) {
 func (s *Scenario) checkBuggify() (err error) {
 	for _, p := range s.Buggify {
 		if !slices.Contains(host.BuggifyPoints(), p) {
-			err = errors.Join(err, fmt.Errorf("paths has %q: want %q", p, host.BuggifyPoints()))
+			err = errors.Join(err, fmt.Errorf("buggify has %q: want %q", p, host.BuggifyPoints()))
 		}
 	}
 	return err
@@ -339,10 +340,8 @@ func (s *Scenario) checkFaults() (err error) {
 	return err
 }
 
-// operationNames and faultNames return the names in a fixed order, which determines the scenario
-// that Swarm draws for a seed.
-func operationNames() []string { return slices.Sorted(maps.Keys(operations)) }
-
+// faultNames returns the sorted fault kinds. Seeds draw from them in this order, so a rename that
+// changes the order also changes what every seed does.
 func faultNames() []string { return slices.Sorted(maps.Keys(faultKinds)) }
 
 // MarshalYAML implements yaml.Marshaler. It uses the largest unit that represents the size exactly.

@@ -138,7 +138,7 @@ func TestBadScenarios(t *testing.T) {
 		good + "replicas: 2\n":                                         "replicas is 2",
 		good + "settle: -1s\n":                                         "settle",
 		good + "blockSize: 5\n":                                        "blockSize is 5",
-		good + "boards: 9999\n":                                        "boards is 9999",
+		good + "registers: 9999\n":                                     "registers is 9999",
 		good + "largeSize: 2TiB\n":                                     "largeSize",
 		good + "writeTypes: {SLOWLY: 1}\n":                             "SLOWLY",
 		good + "writeTypes: {MUST_CACHE: -1}\n":                        "writeTypes.MUST_CACHE is -1",
@@ -261,8 +261,8 @@ func TestSweep(t *testing.T) {
 			t.Errorf("no %s ever succeeded", name)
 		}
 	}
-	if slices.Contains(missed, "state a time to live ends") ||
-		!slices.Contains(SweepOptions{}.coverageTargets(), "path an answer of the master is lost") {
+	if slices.Contains(missed, "probe a time to live ends") ||
+		!slices.Contains(SweepOptions{}.coverageTargets(), "buggify an answer of the master is lost") {
 		t.Errorf("missed %q", missed)
 	}
 	alone, err := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3}, nil)

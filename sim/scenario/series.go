@@ -26,12 +26,12 @@ type Sample struct {
 	StoreReadBytes  uint64        `json:"storeReadBytes"` // bytes read from the under store
 	StoreWriteBytes uint64        `json:"storeWriteBytes"`
 	StoreRequests   uint64        `json:"storeRequests"`
-	StoreFailed     uint64        `json:"storeRefused"` // throttled or failed requests
-	Leader          int           `json:"leader"`       // index of the leader, or -1
-	Registered      int           `json:"registered"`   // workers that have completed their block report
-	Blocks          int64         `json:"blocks"`       // blocks in the block map
-	BlockReplicas   int64         `json:"blockCopies"`  // replicas of those blocks
-	HotFileReplicas int           `json:"copies"`       // replicas of the first shared file
+	StoreFailed     uint64        `json:"storeFailed"`     // throttled or failed requests
+	Leader          int           `json:"leader"`          // index of the leader, or -1
+	Registered      int           `json:"registered"`      // workers that have completed their block report
+	Blocks          int64         `json:"blocks"`          // blocks in the block map
+	BlockReplicas   int64         `json:"blockReplicas"`   // replicas of those blocks
+	HotFileReplicas int           `json:"hotFileReplicas"` // replicas of the first shared file
 
 	Moved int `json:"moved,omitempty"` // tables moved by policies so far
 }
@@ -153,7 +153,7 @@ type Totals struct {
 	StoreRead     uint64        `json:"storeReadBytes"`
 	StoreWritten  uint64        `json:"storeWrittenBytes"`
 	StoreRequests uint64        `json:"storeRequests"`
-	StoreFailed   uint64        `json:"storeRefused"`
+	StoreFailed   uint64        `json:"storeFailed"`
 }
 
 // totals aggregates the samples. The operation rate excludes the warm-up, when clients are idle;

@@ -36,7 +36,7 @@ mix: {stat: 4, write: 1}
 faults: [{at: 8s, kind: kill-leader, for: 5s}]
 `), 5)
 	if len(r.Impacts) != 1 || r.ViolationCount > 0 {
-		t.Fatalf("%d trials, violations %q", len(r.Impacts), r.Violations)
+		t.Fatalf("%d impacts, violations %q", len(r.Impacts), r.Violations)
 	}
 	f := r.Impacts[0]
 	if f.Kind != kindKillLeader || f.At != 8*time.Second || f.Blocks < 20_000 {

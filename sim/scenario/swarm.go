@@ -110,8 +110,9 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 // longOperations lists the multi-step operations. Only some seeds enable them, because they would
 // crowd out the others.
 var longOperations = []string{
-	"append", "browse", "collide", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount", "patch", "pending",
-	"resync", "symlink", "walk",
+	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
+	"patch", "persist-status",
+	"external-change", "external-symlink", "walk",
 }
 
 // swarmLongOperations enables a random subset of longOperations and, in half of the cases, the

@@ -17,8 +17,8 @@ type Sweep struct {
 	Operations int            `json:"operations"`
 	Faults     int            `json:"faults"`
 	Simulated  time.Duration  `json:"simulatedNs"`
-	Wall       time.Duration  `json:"wallNs"`    // real time of the whole sweep
-	Coverage   map[string]int `json:"sometimes"` // number of seeds that reached each coverage target
+	Wall       time.Duration  `json:"wallNs"`   // real time of the whole sweep
+	Coverage   map[string]int `json:"coverage"` // number of seeds that reached each coverage target
 	Failed     []uint64       `json:"failedSeeds"`
 	// Hash over all seeds; a difference between equal sweeps indicates nondeterminism.
 	History string `json:"history"`
@@ -121,10 +121,10 @@ func (o Outcome) covered() map[string]bool {
 		all["fault "+f.Kind] = f.At < o.Scenario.Duration
 	}
 	for state := range o.Report.Probes {
-		all["state "+state] = true
+		all["probe "+state] = true
 	}
 	for path := range o.Report.Buggify {
-		all["path "+path] = true
+		all["buggify "+path] = true
 	}
 	for name, yes := range all {
 		if !yes {
@@ -146,8 +146,8 @@ func (o SweepOptions) coverageTargets() []string {
 	}
 	add("operation", swarmOperations())
 	add("fault", o.faults())
-	add("state", host.Probes())
-	add("path", host.BuggifyPoints())
+	add("probe", host.Probes())
+	add("buggify", host.BuggifyPoints())
 	return all
 }
 

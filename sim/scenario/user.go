@@ -16,50 +16,74 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// operations maps the names allowed in a mix to their implementations. Each works on files that an
-// oracle models: the read-only shared files, the user's own files, or files that all users modify.
-var operations = map[string]func(u *user, ctx context.Context) error{
-	"stat":      (*user).stat,
-	"read":      (*user).read,
-	"list":      (*user).list,
-	"write":     (*user).write,
-	"overwrite": (*user).overwrite,
-	"rename":    (*user).rename,
-	"replace":   (*user).replace,
-	"remove":    (*user).remove,
-	"large":     (*user).writeLarge,
-	"mkdir":     (*user).mkdir,
-	"movedir":   (*user).moveDir,
-	"rmtree":    (*user).removeTree,
-	"chmod":     (*user).chmod,
-	"xattr":     (*user).xattr,
-	"free":      (*user).free,
-	"ttl":       (*user).expire,
-	"pin":       (*user).pin,
-	"intrude":   (*user).deniedAccess,
-	"jostle":    (*user).contendedRename,
-	"post":      (*user).writeRegister,
-	"look":      (*user).readRegister,
-	"race":      (*user).contendedCreate,
-	"persist":   (*user).persist,
-	"load":      (*user).loadMetadata,
-	"locate":    (*user).locate,
-	"scan":      (*user).scan,
-	"lock":      (*user).lock,
-	"link":      (*user).link,
-	"patch":     (*user).patch,
-	"browse":    (*user).readRanges,
-	"walk":      (*user).walk,
-	"mount":     (*user).mount,
-	"job":       (*user).job,
-	"mirror":    (*user).mirror,
-	"collide":   (*user).externalCreate,
-	"symlink":   (*user).externalSymlink,
-	"resync":    (*user).externalChange,
-	"drain":     (*user).drain,
-	"pending":   (*user).persistStatus,
-	"append":    (*user).appendRecord,
-	"dirtimes":  (*user).directoryTimes,
+// operation performs one operation of a mix. It works on files that an oracle models: the read-only
+// shared files, the user's own files, or files that all users modify.
+type operation func(u *user, ctx context.Context) error
+
+// operationTable lists the operations that a mix may name. Seeds draw from them in this order, so
+// reordering the table changes what every seed and every saved regression does.
+var operationTable = []struct {
+	name string
+	run  operation
+}{
+	{"append", (*user).appendRecord},
+	{"read-ranges", (*user).readRanges},
+	{"chmod", (*user).chmod},
+	{"external-create", (*user).externalCreate},
+	{"dirtimes", (*user).directoryTimes},
+	{"drain", (*user).drain},
+	{"free", (*user).free},
+	{"denied-access", (*user).deniedAccess},
+	{"job", (*user).job},
+	{"contended-rename", (*user).contendedRename},
+	{"write-large", (*user).writeLarge},
+	{"link", (*user).link},
+	{"list", (*user).list},
+	{"load-metadata", (*user).loadMetadata},
+	{"locate", (*user).locate},
+	{"lock", (*user).lock},
+	{"register-read", (*user).readRegister},
+	{"mirror", (*user).mirror},
+	{"mkdir", (*user).mkdir},
+	{"mount", (*user).mount},
+	{"movedir", (*user).moveDir},
+	{"overwrite", (*user).overwrite},
+	{"patch", (*user).patch},
+	{"persist-status", (*user).persistStatus},
+	{"persist", (*user).persist},
+	{"pin", (*user).pin},
+	{"register-write", (*user).writeRegister},
+	{"contended-create", (*user).contendedCreate},
+	{"read", (*user).read},
+	{"remove", (*user).remove},
+	{"rename", (*user).rename},
+	{"replace", (*user).replace},
+	{"external-change", (*user).externalChange},
+	{"rmtree", (*user).removeTree},
+	{"scan", (*user).scan},
+	{"stat", (*user).stat},
+	{"external-symlink", (*user).externalSymlink},
+	{"ttl", (*user).expire},
+	{"walk", (*user).walk},
+	{"write", (*user).write},
+	{"xattr", (*user).xattr},
+}
+
+// operations indexes operationTable by name.
+var operations = func() map[string]operation {
+	byName := map[string]operation{}
+	for _, op := range operationTable {
+		byName[op.name] = op.run
+	}
+	return byName
+}()
+
+// operationNames returns the names of all operations, in the order of operationTable.
+func operationNames() (names []string) {
+	for _, op := range operationTable {
+		names = append(names, op.name)
+	}
+	return names
 }
 
 // filesPerDirectory is the number of shared files in each directory.
@@ -158,7 +182,7 @@ func (u *user) connect() bool {
 		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses, cfg.Carrier = true, u.c })
 	}
 	if err != nil {
-		u.r.violations.Report("load", "cannot create client %d: %v", u.id, err)
+		u.r.violations.Report("workload", "cannot create client %d: %v", u.id, err)
 	} else if u.r.s.FollowerReads && u.id%2 == 1 {
 		u.c = u.c.Reading(client.Followers)
 	}
@@ -183,9 +207,10 @@ func (u *user) runOperation(ctx context.Context, name string) {
 	u.r.w.Sched.MixText(name)
 	u.r.w.Sched.Mix(uint64(dfs.KindOf(err)))
 	// Operations check NotFound themselves, and a register is Incomplete during its first write.
-	expected := err == nil || dfs.IsKind(err, dfs.NotFound) || name == "look" && dfs.IsKind(err, dfs.Incomplete)
+	expected := err == nil || dfs.IsKind(err, dfs.NotFound) ||
+		name == "register-read" && dfs.IsKind(err, dfs.Incomplete)
 	if !expected && u.r.mustSucceed() {
-		u.r.violations.Report("load", "client %d: %s failed in a run without faults: %v", u.id, name, err)
+		u.r.violations.Report("workload", "client %d: %s failed in a run without faults: %v", u.id, name, err)
 	}
 	if u.r.s.Settle > 0 && u.r.w.Sched.Elapsed()-u.audited >= auditInterval {
 		u.auditReplicas()

@@ -113,7 +113,7 @@ type group struct {
 // rounding errors carry over so that the sizes add up to Clients.
 func (s *Scenario) groups() []*group {
 	if len(s.Groups) == 0 {
-		return []*group{{Workload: s.workload(), mix: expandWeights(s.Mix), clients: s.Clients}}
+		return []*group{{Workload: s.workload(), mix: expandWeights(operationNames(), s.Mix), clients: s.Clients}}
 	}
 	weights, clients := 0, s.Clients
 	for _, g := range s.Groups {
@@ -123,7 +123,7 @@ func (s *Scenario) groups() []*group {
 	for i, g := range s.Groups {
 		n := (clients*g.Weight + weights/2) / weights
 		n = max(1, min(n, clients-(len(s.Groups)-i-1)))
-		all = append(all, &group{Workload: g.Workload, mix: expandWeights(g.Mix), clients: n})
+		all = append(all, &group{Workload: g.Workload, mix: expandWeights(operationNames(), g.Mix), clients: n})
 		clients, weights = clients-n, weights-g.Weight
 	}
 	return all

@@ -1,4 +1,4 @@
-description: The under store gets slow and fails requests for a while, then is down altogether; what is cached stays readable.
+description: The under store slows down and returns errors, and later has an outage. Cached data stays readable.
 workers: 12
 clients: 120
 racks: 6

@@ -1,4 +1,4 @@
-description: Everything starts at once with empty caches, and all clients want the same files from a slow under store.
+description: The cluster starts with empty caches, and all clients read the same files from a slow under store.
 workers: 40
 clients: 400
 racks: 12

@@ -1,4 +1,4 @@
-description: An operator loads, copies, syncs, moves, checks and frees, and policies work, while leaders and workers die.
+description: Load, copy, sync, move, check and free jobs run alongside policies while leaders and workers crash.
 workers: 6
 clients: 12
 racks: 3
@@ -24,8 +24,8 @@ jobs:
 replicas: 2
 writeTypes: {ASYNC_THROUGH: 1}
 groups:
-  - {name: everybody, weight: 1, rate: 1, mix: {read: 4, write: 1}}
-  - {name: crowd, weight: 1, rate: 4, from: 20s, until: 50s, hot: {files: 1, share: 1}, mix: {read: 1}}
+  - {name: background, weight: 1, rate: 1, mix: {read: 4, write: 1}}
+  - {name: burst, weight: 1, rate: 4, from: 20s, until: 50s, hot: {files: 1, share: 1}, mix: {read: 1}}
 faults:
   - {at: 27s, every: 45s, kind: kill-leader, for: 5s}
   - {at: 74s, kind: wipe-worker, for: 10s}

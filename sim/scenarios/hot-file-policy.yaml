@@ -1,4 +1,4 @@
-description: One small file out of thousands is read by everybody for a while. A policy has up to three workers serve it, and takes that back when it has cooled. Another moves old tables, which nobody reads, to an archive.
+description: One small file becomes hot for a while. A policy replicates it to up to three workers and drops the replicas afterwards. Another policy archives old, unread tables.
 workers: 3000
 clients: 3000
 racks: 30
@@ -11,5 +11,5 @@ policies:
   - {pattern: /shared, hotReplicas: 3, hotReads: 100}
   - {pattern: /tables, olderThan: 1h, moveTo: /archive}
 groups:
-  - {name: everybody, weight: 9, rate: 0.2, mix: {read: 1}}
-  - {name: crowd, weight: 1, rate: 1, from: 20s, until: 60s, hot: {files: 1, share: 1}, mix: {read: 1}}
+  - {name: background, weight: 9, rate: 0.2, mix: {read: 1}}
+  - {name: burst, weight: 1, rate: 1, from: 20s, until: 60s, hot: {files: 1, share: 1}, mix: {read: 1}}

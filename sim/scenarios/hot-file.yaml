@@ -1,4 +1,4 @@
-description: Nine of ten reads fall on two small files out of thousands, as on a shared configuration or a popular table.
+description: 90% of reads go to two small files out of thousands, such as a shared configuration or a popular table.
 workers: 20
 clients: 400
 racks: 6

@@ -1,4 +1,4 @@
-description: As imagenet-epochs, by 30,000 clients on 3,000 workers, over a tenth as many files as ImageNet has, and smaller ones.
+description: Like imagenet-epochs, with 30,000 clients, 3,000 workers, and smaller files, a tenth as many as in ImageNet.
 workers: 3000
 clients: 30000
 racks: 60

@@ -1,4 +1,4 @@
-description: Data loaders read batches of small images, every file once an epoch, in an order that changes with each epoch.
+description: Data loaders read batches of small images, each file once per epoch, reshuffled every epoch.
 workers: 30
 clients: 256
 racks: 12

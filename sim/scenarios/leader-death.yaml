@@ -1,4 +1,4 @@
-description: The leading master dies again and again under a load of reads and changes, and comes back as a follower.
+description: The leader repeatedly crashes and rejoins as a follower under a mix of reads and mutations.
 workers: 4
 clients: 40
 racks: 3

@@ -1,4 +1,4 @@
-description: As load-job, with one and a half million very small files.
+description: Like load-job, with 1.5 million very small files.
 workers: 3000
 clients: 30
 racks: 30

@@ -1,4 +1,4 @@
-description: Clients write, read, rename and remove files of their own beside a set that all share.
+description: Clients write, read, rename and remove their own files, and read a shared data set.
 workers: 5
 clients: 40
 racks: 3

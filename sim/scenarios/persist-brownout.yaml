@@ -1,4 +1,4 @@
-description: ASYNC_THROUGH writers go on while the under store is slow and fails, and a worker's disk is lost. In the end the store has every acknowledged byte.
+description: Clients write with ASYNC_THROUGH during an under-store brownout and the loss of a worker's disk. Every acknowledged byte must be persisted.
 workers: 12
 clients: 60
 racks: 6

@@ -1,4 +1,4 @@
-description: The leader dies when it knows millions of blocks of 3,000 workers, and all of them register with the next one.
+description: The leader crashes, and 3,000 workers report millions of blocks to its successor.
 workers: 3000
 clients: 300
 racks: 60

@@ -1,4 +1,4 @@
-description: Every worker crashes and comes back, one after the other, under a mixed load.
+description: Each worker in turn crashes and restarts under a mixed workload.
 workers: 6
 clients: 40
 racks: 3

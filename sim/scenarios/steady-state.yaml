@@ -1,4 +1,4 @@
-description: Clients read a set that all workers together hold, look at it, and write a little, without any fault.
+description: Clients read and stat a data set that fits in the cache, and write a little. There are no faults.
 workers: 20
 clients: 150
 racks: 6

@@ -1,4 +1,4 @@
-description: A third of the workers is cut off for a while. Reads go on from others and from the under store.
+description: A third of the workers is partitioned for a while. Reads continue from other workers and the under store.
 workers: 9
 clients: 60
 racks: 9

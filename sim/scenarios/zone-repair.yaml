@@ -1,4 +1,4 @@
-description: A policy keeps two copies of every file. A zone with a third of the workers goes away, and jobs that nobody submits make the missing copies.
+description: A policy keeps two replicas of every file. A zone with a third of the workers is lost, and system jobs re-replicate its blocks.
 workers: 300
 clients: 100
 racks: 30

@@ -383,7 +383,7 @@ func TestEventDropsStaleWaiters(t *testing.T) {
 		e := s.NewEvent()
 		woken := 0
 		for range 3 {
-			g.Go("patient", func() {
+			g.Go("waiter", func() {
 				if e.Wait(background) == nil {
 					woken++
 				}

@@ -18,7 +18,7 @@ func (x *search) rounds() bool {
 		x.groups()
 		x.keys("operations", func(s *scenario.Scenario) *map[string]int { return &s.Mix })
 		x.keys("write types", func(s *scenario.Scenario) *map[string]int { return &s.WriteTypes })
-		x.list("paths", len(x.best.Scenario.Buggify), func(s *scenario.Scenario, from, to int) {
+		x.list("buggify points", len(x.best.Scenario.Buggify), func(s *scenario.Scenario, from, to int) {
 			s.Buggify = slices.Delete(s.Buggify, from, to)
 		})
 		x.list("jobs", len(x.best.Scenario.Jobs), func(s *scenario.Scenario, from, to int) {
@@ -152,7 +152,9 @@ func (x *search) sizes() {
 	x.number("files", 0, 1, func(s *scenario.Scenario) int { return s.Files }, func(s *scenario.Scenario, n int) {
 		s.Files = n
 	})
-	x.number("boards", 0, 1, func(s *scenario.Scenario) int { return s.Registers }, func(s *scenario.Scenario, n int) {
+	x.number("registers", 0, 1, func(s *scenario.Scenario) int {
+		return s.Registers
+	}, func(s *scenario.Scenario, n int) {
 		s.Registers = n
 	})
 	x.number("fileSize", 0, 100, func(s *scenario.Scenario) int {

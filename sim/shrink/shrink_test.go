@@ -80,7 +80,7 @@ func TestMinimum(t *testing.T) {
 		WriteTypes: map[string]int{"MUST_CACHE": 1}, Faults: s.Faults,
 	}
 	if !reflect.DeepEqual(s, want) {
-		t.Errorf("left is\n%+v\nwant\n%+v", s, want)
+		t.Errorf("got\n%+v\nwant\n%+v", s, want)
 	}
 	f := s.Faults
 	if len(f) != 2 || f[0].Kind != "cut-leader" || f[1].Kind != "cut-zone" || f[0].Every+f[1].Every != 0 ||
@@ -117,7 +117,7 @@ largeSize: 2MiB
 blockSize: 1MiB
 workerCache: 9MiB
 replicas: 2
-boards: 3
+registers: 3
 writeTypes: {THROUGH: 1}
 tables: {count: 3, size: 1MiB}
 blocks: 100
@@ -125,7 +125,7 @@ store: {model: object}
 sessionTimeout: 9s
 workerLostAfter: 9s
 snapshotEntries: 900
-paths: [a worker refuses to persist a file, an entry of the journal is closed early]
+buggify: [a worker refuses to persist a file, an entry of the journal is closed early]
 groups:
   - {name: one, weight: 1, rate: 1, mix: {read: 2, scan: 1}}
   - {name: two, weight: 1, rate: 2, batch: 3, hot: {files: 2, share: 0.5}, mix: {write: 4, stat: 1}}
@@ -157,13 +157,13 @@ faults:
 	const want = "masters: 1\nworkers: 1\nclients: 1\nduration: 1s\ngroups:\n    - name: two\n      weight: 1\n     " +
 		" rate: 2\n      mix:\n        write: 1\n"
 	if got != want {
-		t.Errorf("left is\n%s\nwant\n%s", got, want)
+		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	if again := left(func(s *scenario.Scenario) bool {
 		return s.Store.Model == "object" && s.Tables.Count == 3 && s.Blocks == 100
 	}); !strings.Contains(again, "model: object") || !strings.Contains(again, "count: 3") ||
 		!strings.Contains(again, "blocks: 100") {
-		t.Errorf("left is\n%s", again)
+		t.Errorf("got\n%s", again)
 	}
 }
 
@@ -282,7 +282,7 @@ func TestRealRuns(t *testing.T) {
 	got := r.Last.Scenario
 	if len(got.Faults) != 1 || got.Faults[0].Kind != "kill-leader" || len(got.Mix) != 1 || got.Mix["write"] != 1 ||
 		got.Clients != 1 || got.Workers != 1 || got.Masters != 1 || got.Settle != 0 || got.Files != 0 {
-		t.Errorf("left is %+v", got)
+		t.Errorf("got %+v", got)
 	}
 	if again := planted(t.Context(), got, r.Last.Seed); again.Failure.Kind != "planted" ||
 		again.Report.History != r.Last.Report.History {

@@ -15,7 +15,7 @@ import (
 // TestStoreModel compares a store with a plain list of entries under random appends, syncs,
 // snapshots, trims, truncations and crashes.
 func TestStoreModel(t *testing.T) {
-	initial := []journal.Member{{ID: "founder"}}
+	initial := []journal.Member{{ID: "initial"}}
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		s := &store{}

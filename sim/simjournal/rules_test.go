@@ -484,10 +484,10 @@ func TestMembershipRules(t *testing.T) {
 		}
 	})
 	f.runOn(l, func() {
-		if err := m.Remove(background, "nobody"); !dfs.IsKind(err, dfs.InvalidArgument) {
+		if err := m.Remove(background, "unknown"); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("removing an unknown member: %v", err)
 		}
-		if err := m.Transfer(background, "nobody"); !dfs.IsKind(err, dfs.InvalidArgument) {
+		if err := m.Transfer(background, "unknown"); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("transferring to an unknown member: %v", err)
 		}
 		if err := m.Transfer(background, m.id); err != nil || m.role != leader {

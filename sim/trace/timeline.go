@@ -48,7 +48,8 @@ func Timeline(w io.Writer, r Record) error {
 	}
 	b := bufio.NewWriter(w)
 	if r.Dropped > 0 {
-		fmt.Fprintf(b, "# %d earlier events were dropped: narrow the filter or raise --keep to see them\n", r.Dropped)
+		fmt.Fprintf(b, "# %d earlier events were dropped: narrow the filter or raise --max-events to see them\n",
+			r.Dropped)
 	}
 	fmt.Fprintf(b, "%14s  %-*s  %9s  what\n", "seconds", width, "node", "took")
 	serverSpans := served(r.Events)

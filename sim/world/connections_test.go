@@ -26,7 +26,7 @@ func TestDialing(t *testing.T) {
 		took   time.Duration // lower bound; the upper bound is 10 ms more
 	}{
 		{"served", func(*pair) {}, "server:1", codes.OK, "", 2 * time.Millisecond},
-		{"no such host", func(*pair) {}, "nobody:1", codes.Unavailable, "no such host", 0},
+		{"no such host", func(*pair) {}, "unknown:1", codes.Unavailable, "no such host", 0},
 		{"no such port", func(*pair) {}, "server:2", codes.Unavailable, "refused", 2 * time.Millisecond},
 		{"dead", func(p *pair) { p.server.Crash() }, "server:1", codes.Unavailable, "refused", 2 * time.Millisecond},
 		{"restarted without a server", func(p *pair) {

@@ -266,7 +266,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 				err = firstError(err, writeJSON(out, w))
 			} else {
 				for _, name := range slices.Sorted(maps.Keys(w.Coverage)) {
-					fmt.Fprintf(out, "sometimes %-70s %d seeds\n", name, w.Coverage[name])
+					fmt.Fprintf(out, "coverage %-70s %d seeds\n", name, w.Coverage[name])
 				}
 				fmt.Fprintf(out, "seeds %d, operations %d, faults %d, history %s\nsimulated %.0f s in %.1f s: %.1f "+
 					"times real time\nfailed seeds %d\n", w.Seeds,

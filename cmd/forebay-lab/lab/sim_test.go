@@ -190,7 +190,7 @@ func TestSimSweep(t *testing.T) {
 	}
 	out, _, err = runSplit(t.Context(), "sim", "sweep", "--seeds", "0")
 	if err == nil || !strings.Contains(out, "seeds 0, operations 0") ||
-		!strings.Contains(out, "sometimes operation read ") {
+		!strings.Contains(out, "coverage operation read ") {
 		t.Errorf("no seed: %v\n%s", err, out)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

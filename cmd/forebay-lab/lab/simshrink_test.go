@@ -52,7 +52,7 @@ func TestSimShrinkTargets(t *testing.T) {
 		{[]string{path, "--runs", "0"}, "--runs 0"},
 		{[]string{file}, "not a saved run"},
 		{[]string{path, path}, "at most 1 arg"},
-		{[]string{path, "--quiet"}, "does not fail"},
+		{[]string{path, "--quiet"}, "the run does not fail"},
 	} {
 		out, _, err := runSplit(t.Context(), append([]string{"sim", "shrink"}, tt.args...)...)
 		if err == nil || !strings.Contains(err.Error(), tt.want) || out != "" {
@@ -91,7 +91,7 @@ func TestWriteShrunk(t *testing.T) {
 	}
 	text, _ := os.ReadFile(file)
 	for _, want := range []string{
-		"# note: kept 2 of 9 clients", "# seed: 4", "# failure: some words", "# sort: a-sort",
+		"# note: kept 2 of 9 clients", "# seed: 4", "# failure: some words", "# kind: a-sort",
 	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the file lacks %q:\n%s", want, text)

@@ -1,4 +1,4 @@
-description: As load-job, with ten million files of 1 KiB. It takes an hour and 19 GB (docs/simulator.md).
+description: Like load-job, with ten million 1 KiB files. It needs an hour and 19 GB (see docs/guide/simulator.md).
 workers: 3000
 clients: 30
 racks: 30

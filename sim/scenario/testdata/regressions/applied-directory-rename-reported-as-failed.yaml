@@ -20,7 +20,7 @@ mix:
     mkdir: 24
     movedir: 4
     overwrite: 20
-    race: 7
+    contended-create: 7
     read: 24
     remove: 11
     rename: 27
@@ -29,7 +29,7 @@ mix:
 files: 12
 fileSize: 5655B
 largeSize: 100KiB
-boards: 4
+registers: 4
 writeTypes:
     ASYNC_THROUGH: 3
     CACHE_THROUGH: 3

@@ -9,7 +9,7 @@ clients: 16
 duration: 8s
 settle: 45s
 rate: 40
-mix: {resync: 1}
+mix: {external-change: 1}
 syncInterval: 40ms
 faults:
     - {at: 1s, every: 2s, for: 1s, kind: cut-leader}

@@ -3,7 +3,7 @@
 # seed: 3
 # note: 'A hard link, and a rename of an unpersisted overwrite, each led Forebay to replace an object of another program.'
 
-description: profile other-writer
+description: profile external-writer
 masters: 3
 workers: 4
 clients: 3
@@ -12,18 +12,18 @@ duration: 20s
 settle: 45s
 rate: 16.79880979792461
 mix:
-    collide: 19
-    resync: 1
-    symlink: 9
+    external-create: 19
+    external-change: 1
+    external-symlink: 9
 files: 38
 fileSize: 4190B
 largeSize: 100KiB
 blockSize: 3MiB
 replicas: 2
-boards: 3
+registers: 3
 writeTypes:
     ASYNC_THROUGH: 2
     CACHE_THROUGH: 1
     MUST_CACHE: 1
     THROUGH: 2
-keepStatuses: true
+metadataCache: true

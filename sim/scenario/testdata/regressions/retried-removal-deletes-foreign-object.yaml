@@ -3,7 +3,7 @@
 # seed: 4030
 # note: 'A removal whose reply was lost was retried, and deleted the file that another program had created meanwhile.'
 
-description: profile other-writer
+description: profile external-writer
 masters: 1
 workers: 3
 clients: 5
@@ -12,13 +12,13 @@ duration: 20s
 settle: 45s
 rate: 13.235811285246342
 mix:
-    collide: 16
-    resync: 2
+    external-create: 16
+    external-change: 2
 files: 54
 fileSize: 2838B
 largeSize: 100KiB
 replicas: 1
-boards: 6
+registers: 6
 writeTypes:
     CACHE_THROUGH: 1
     MUST_CACHE: 1
@@ -27,8 +27,8 @@ faults:
       every: 7.092857043s
       for: 2.822216158s
       kind: lost-replies
-keepStatuses: true
-paths:
+metadataCache: true
+buggify:
     - a call is given up before its entry is applied
     - a fetch fails
     - a page of times to live has one

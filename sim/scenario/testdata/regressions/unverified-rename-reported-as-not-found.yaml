@@ -13,13 +13,13 @@ settle: 45s
 rate: 35.30066583877577
 mix:
     job: 6
-    jostle: 1
+    contended-rename: 1
     link: 2
     mkdir: 16
     movedir: 6
     overwrite: 24
     persist: 6
-    race: 4
+    contended-create: 4
     read: 13
     remove: 15
     rename: 26
@@ -31,7 +31,7 @@ fileSize: 2734B
 largeSize: 100KiB
 blockSize: 3MiB
 replicas: 1
-boards: 5
+registers: 5
 writeTypes:
     ASYNC_THROUGH: 3
     MUST_CACHE: 3
