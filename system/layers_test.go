@@ -17,7 +17,7 @@ const module = "github.com/forebay/forebay/"
 var layers = [][]string{
 	{"system/dfs", "system/host"},
 	{"system/config", "system/metrics", "system/proto"},
-	{"system/rpc", "system/access"},
+	{"system/rpc", "system/placement", "system/access"},
 	{"system/journal", "system/ufs", "system/master/inodestore", "system/master/mounttable", "system/master/blockmap",
 		"system/master/workerregistry", "system/master/promise", "system/worker/eviction",
 		"system/worker/heat", "system/job"},

@@ -118,7 +118,7 @@ func (t *content) cacheBlock(ctx context.Context, index uint32, copies int, hold
 	if err != nil {
 		return 0, err
 	}
-	ranked := workers.preferred(staying(live.rank(t.block(index), copies+workers.suspectedCount())))
+	ranked := workers.preferred(staying(live.Rank(t.block(index), copies+workers.suspectedCount())))
 	if len(ranked) < copies {
 		return 0, dfs.Errorf(dfs.ResourceExhausted, "cache", string(t.status.Path), "%d copies are wanted, and %d workers live: start more", copies, len(ranked))
 	}

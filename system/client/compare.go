@@ -64,7 +64,7 @@ func (c *Client) look(ctx context.Context, s *dfs.FileStatus, q *pb.LookRequest)
 	if err != nil {
 		return nil, err
 	}
-	ranked := c.core.workers.preferred(live.rank(dfs.BlockID{File: s.File()}, maxCandidates+c.core.workers.suspectedCount()))
+	ranked := c.core.workers.preferred(live.Rank(dfs.BlockID{File: s.File()}, maxCandidates+c.core.workers.suspectedCount()))
 	err = dfs.Errorf(dfs.Unavailable, op, string(s.Path), "the cluster has no live worker: start one")
 	for _, w := range ranked {
 		var stub pb.DataClient
@@ -133,7 +133,7 @@ func (c *Client) CompareCached(ctx context.Context, s *dfs.FileStatus, drop bool
 	if err != nil {
 		return 0, nil, err
 	}
-	for _, w := range live.rankOnly(dfs.BlockID{File: s.File()}, holders) {
+	for _, w := range live.RankOnly(dfs.BlockID{File: s.File()}, holders) {
 		stub, err := c.core.data(w.Address)
 		if err != nil {
 			return compared, wrong, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/placement"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -144,7 +145,7 @@ func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, erro
 	if err != nil {
 		return nil, err
 	}
-	found := t.c.core.workers.preferred(live.rankOnly(t.block(index), holders))
+	found := t.c.core.workers.preferred(live.RankOnly(t.block(index), holders))
 	switch {
 	case len(found) > 0:
 		return found, nil
@@ -166,10 +167,10 @@ func (t *content) holderAway(index uint32, holders []dfs.WorkerID) error {
 
 // fillers are the workers that may fetch a block from the under store: enough are ranked that the suspected among them can
 // stand back.
-func (t *content) fillers(live *ring, index uint32) ([]*Worker, error) {
+func (t *content) fillers(live *placement.Ring, index uint32) ([]*Worker, error) {
 	workers := t.c.core.workers
 	hot := int(t.status.HotCopies)
-	ranked := workers.preferred(live.rank(t.block(index), max(maxCandidates, hot)+workers.suspectedCount()))
+	ranked := workers.preferred(live.Rank(t.block(index), max(maxCandidates, hot)+workers.suspectedCount()))
 	if len(ranked) == 0 {
 		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
 			"the cluster has no live worker: start one, or look at `forebay admin report`")
@@ -181,38 +182,12 @@ func (t *content) fillers(live *ring, index uint32) ([]*Worker, error) {
 	return ranked[:min(len(ranked), maxCandidates)], nil
 }
 
-// FirstFor tells which n workers of a placement readers ask first for a block, unless the file is hot.
-func FirstFor(version uint64, placement []byte, b dfs.BlockID, n int) ([]dfs.WorkerID, error) {
-	r, err := rings.get(version, placement)
-	if err != nil {
-		return nil, err
-	}
-	var ids []dfs.WorkerID
-	for _, w := range r.rank(b, n) {
-		ids = append(ids, w.ID)
-	}
-	return ids, nil
-}
-
-// InOrderFor puts workers in the order in which readers ask them for a block. Those that the placement has not are left out.
-func InOrderFor(version uint64, placement []byte, b dfs.BlockID, workers []dfs.WorkerID) ([]dfs.WorkerID, error) {
-	r, err := rings.get(version, placement)
-	if err != nil {
-		return nil, err
-	}
-	var ids []dfs.WorkerID
-	for _, w := range r.rankOnly(b, workers) {
-		ids = append(ids, w.ID)
-	}
-	return ids, nil
-}
-
 // withoutHolder decides what it means that no live worker is known to hold a block that was not persisted when the file
 // was opened: it has been persisted meanwhile, the version is gone, its holders are still registering, or it is lost.
 //
 // The order of these questions keeps a read from calling data lost that is not: DataLost comes only when the version is
 // still the current one, is in no under store, and every live worker has registered what it holds.
-func (t *content) withoutHolder(ctx context.Context, index uint32, live *ring) ([]*Worker, error) {
+func (t *content) withoutHolder(ctx context.Context, index uint32, live *placement.Ring) ([]*Worker, error) {
 	t.forget(index)
 	path := t.status.Path
 	now, err := t.c.Stat(ctx, path)

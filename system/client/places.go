@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/placement"
 )
 
 // places hands out distinct workers for the copies of one block, in rank order. The uploads of the copies share it; like
@@ -16,7 +17,7 @@ type places struct {
 	c     *core
 	block dfs.BlockID
 
-	live   *ring
+	live   *placement.Ring
 	ranked []*Worker             // the first of live; all, once those were not enough
 	inUse  map[dfs.WorkerID]bool // by a copy
 	failed map[dfs.WorkerID]bool // since the last refresh
@@ -46,21 +47,21 @@ const firstPlaces = 8
 
 // rank lists the first n, with those under suspicion last. It draws anew for all workers, which is why take asks for all only
 // when the first few are used up.
-func (p *places) rank(n int) { p.ranked = p.c.workers.preferred(p.live.rank(p.block, n)) }
+func (p *places) rank(n int) { p.ranked = p.c.workers.preferred(p.live.Rank(p.block, n)) }
 
 // take returns the best worker that no copy uses and that has not failed; nil when there is none.
 func (p *places) take() *Worker {
 	for {
 		for _, w := range p.ranked {
-			if !p.inUse[w.ID] && !p.failed[w.ID] && !w.Leaving {
+			if !p.inUse[w.ID] && !p.failed[w.ID] && !w.Decommissioning {
 				p.inUse[w.ID] = true
 				return w
 			}
 		}
-		if len(p.ranked) == len(p.live.workers) {
+		if len(p.ranked) == len(p.live.Workers()) {
 			return nil
 		}
-		p.rank(len(p.live.workers))
+		p.rank(len(p.live.Workers()))
 	}
 }
 

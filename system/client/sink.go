@@ -182,7 +182,7 @@ func (s *throughSink) owner(index uint32) *Worker {
 	if err != nil {
 		return nil
 	}
-	return live.first(s.w.block(index))
+	return live.First(s.w.block(index))
 }
 
 // cacheElsewhere sends a chunk to its block's owner. A copy that failed is not begun again in the middle of its block: it

@@ -11,7 +11,7 @@ import (
 
 // staying is the beginning of a rank without the workers that leave, which are its last.
 func staying(ranked []*Worker) []*Worker {
-	if i := slices.IndexFunc(ranked, func(w *Worker) bool { return w.Leaving }); i >= 0 {
+	if i := slices.IndexFunc(ranked, func(w *Worker) bool { return w.Decommissioning }); i >= 0 {
 		return ranked[:i]
 	}
 	return ranked
@@ -56,9 +56,9 @@ func (t *content) spreadBlock(ctx context.Context, index uint32, holders []dfs.W
 		return 0, err
 	}
 	have, others := 0, 0
-	for i := range p.live.workers {
-		switch w := &p.live.workers[i]; {
-		case w.Leaving:
+	for i := range p.live.Workers() {
+		switch w := &p.live.Workers()[i]; {
+		case w.Decommissioning:
 		case slices.Contains(holders, w.ID):
 			have++
 			p.inUse[w.ID] = true

@@ -7,8 +7,15 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/placement"
 	pb "github.com/forebay/forebay/system/proto"
 )
+
+// Worker describes a worker of the cluster.
+type Worker = placement.Worker
+
+// Tier describes one storage tier of a worker.
+type Tier = placement.Tier
 
 // suspicion is how long a worker that failed is asked last. It is not left out: it may be the only one that has the data.
 // It is as long as the master may take to notice its death.
@@ -32,8 +39,8 @@ type workerList struct {
 	loading *host.Mutex // held by the one task that refreshes the list
 
 	mu       sync.Mutex
-	live     *ring  // nil: none was loaded yet
-	version  uint64 // of live; 0: none, or it is no master's list as it was
+	live     *placement.Ring // nil: none was loaded yet
+	version  uint64          // of live; 0: none, or it is no master's list as it was
 	loaded   time.Time
 	patient  time.Time            // until then the list serves as it is: no master gave a newer one
 	stale    bool                 // a failure was seen since, or another version was told of
@@ -66,7 +73,7 @@ func (w *workerList) observe(version uint64) {
 // future, after the clock was set back, is not.
 // A list that failures have put in doubt, or that has nobody to ask, still serves for minListAge: a worker that dies under a
 // thousand readers costs the master five questions a second, not a thousand.
-func (w *workerList) known() (live *ring, recent bool) {
+func (w *workerList) known() (live *placement.Ring, recent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.c.h.Now()
@@ -75,7 +82,7 @@ func (w *workerList) known() (live *ring, recent bool) {
 	}
 	age := now.Sub(w.loaded)
 	limit := w.c.cfg.WorkerListAge
-	if w.stale || w.live == nil || len(w.live.workers) == 0 {
+	if w.stale || w.live == nil || len(w.live.Workers()) == 0 {
 		limit = min(limit, minListAge)
 	}
 	return w.live, w.live != nil && age >= 0 && age < limit
@@ -85,7 +92,7 @@ func (w *workerList) known() (live *ring, recent bool) {
 // master does.
 //
 // With a list at hand nobody waits for somebody else's question; without one all wait, each within its own time.
-func (w *workerList) get(ctx context.Context) (*ring, error) {
+func (w *workerList) get(ctx context.Context) (*placement.Ring, error) {
 	live, recent := w.known()
 	if recent {
 		return live, nil
@@ -109,7 +116,7 @@ func (w *workerList) get(ctx context.Context) (*ring, error) {
 }
 
 // refresh loads the list. An old one serves when that fails or takes long. The caller holds loading.
-func (w *workerList) refresh(ctx context.Context, old *ring) (*ring, error) {
+func (w *workerList) refresh(ctx context.Context, old *placement.Ring) (*placement.Ring, error) {
 	inner := ctx
 	if old != nil {
 		bounded, cancel := w.c.h.WithTimeout(ctx, refreshPatience)
@@ -134,7 +141,7 @@ func (w *workerList) refresh(ctx context.Context, old *ring) (*ring, error) {
 //
 // It is executed with the client's own identity, whichever view asks: the list is shared by all. The first list is large and
 // goes alone; a question whether there is another goes with other operations.
-func (w *workerList) load(ctx context.Context) (*ring, error) {
+func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 	w.mu.Lock()
 	live, known := w.live, w.version
 	w.mu.Unlock()
@@ -150,11 +157,11 @@ func (w *workerList) load(ctx context.Context) (*ring, error) {
 	version := result.WorkersVersion
 	if known == 0 || version != known {
 		old := live
-		if live, err = rings.get(version, result.Placement); err != nil {
+		if live, err = placement.Decode(version, result.Placement); err != nil {
 			return nil, err
 		}
 		if result.WorkersPartial {
-			live, version = live.joined(old), 0 // no master's list: the next question is for all of it
+			live, version = live.Union(old), 0 // no master's list: the next question is for all of it
 		}
 	}
 	w.mu.Lock()
@@ -264,7 +271,7 @@ func workerFromProto(info *pb.WorkerInfo) Worker {
 	w := Worker{
 		ID: dfs.WorkerID(info.Id), Address: info.Address, Live: info.Live, Registered: info.Registered,
 		LastHeartbeat: time.Unix(0, info.LastHeartbeat), Started: time.Unix(0, info.Started), Version: info.Version,
-		Blocks: info.Blocks, Leaving: info.Decommissioning,
+		Blocks: info.Blocks, Decommissioning: info.Decommissioning,
 	}
 	for _, t := range info.Tiers {
 		w.Tiers = append(w.Tiers, Tier{

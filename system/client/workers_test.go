@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/placement"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -86,8 +87,8 @@ func TestWorkerListAge(t *testing.T) {
 			t.Fatal(err)
 		}
 		all, err := c.Workers(ctx)
-		if err != nil || names(all) != "ABc" || names(live.workers) != "AB" {
-			t.Errorf("all %s, live %s, %v", names(all), names(live.workers), err)
+		if err != nil || names(all) != "ABc" || names(live.Workers()) != "AB" {
+			t.Errorf("all %s, live %s, %v", names(all), names(live.Workers()), err)
 		}
 		if a := all[0]; a.CapacityBytes() != 100 || a.UsedBytes() != 10 || a.Address != "A:1" || !a.Registered {
 			t.Errorf("a worker is read as %+v", a)
@@ -126,7 +127,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 		for range 10 {
 			_ = g.Go(ctx, "reader", func() error {
 				spent := took(v, func() {
-					if live, err := w.get(ctx); err != nil || names(live.workers) != "AB" {
+					if live, err := w.get(ctx); err != nil || names(live.Workers()) != "AB" {
 						t.Errorf("got %v", err)
 					}
 				})
@@ -234,20 +235,20 @@ func TestSuspects(t *testing.T) {
 func TestRingGrows(t *testing.T) {
 	for _, capacities := range [][]int64{{1, 1, 1, 1, 1}, {5, 9, 2, 7, 3}} {
 		workers := testWorkers(capacities...)
-		before, after := newRing(workers[:4]), newRing(workers)
+		before, after := placement.NewRing(workers[:4]), placement.NewRing(workers)
 		taken := 0
 		for i := range 5000 {
 			b := testBlock(i)
 			var others []dfs.WorkerID
-			for _, w := range after.rank(b, 9) {
+			for _, w := range after.Rank(b, 9) {
 				if w.ID != workers[4].ID {
 					others = append(others, w.ID)
 				}
 			}
-			if after.first(b).ID == workers[4].ID {
+			if after.First(b).ID == workers[4].ID {
 				taken++
 			}
-			for k, w := range before.rank(b, 9) {
+			for k, w := range before.Rank(b, 9) {
 				if w.ID != others[k] {
 					t.Fatalf("%v: rank %d was %s and is %s, though it did not change", b, k, w.ID, others[k])
 				}
@@ -261,26 +262,26 @@ func TestRingGrows(t *testing.T) {
 
 // TestRingEdges: no workers, one, workers without capacity, and workers that draw alike.
 func TestRingEdges(t *testing.T) {
-	if w := newRing(nil).first(testBlock(1)); w != nil || len(newRing(nil).rank(testBlock(1), 3)) != 0 {
+	if w := placement.NewRing(nil).First(testBlock(1)); w != nil || len(placement.NewRing(nil).Rank(testBlock(1), 3)) != 0 {
 		t.Errorf("an empty ring gives %v", w)
 	}
 	for _, workers := range [][]Worker{testWorkers(7), testWorkers(0, 0, 0), testWorkers(0, 1<<50)} {
-		r := newRing(workers)
+		r := placement.NewRing(workers)
 		for i := range 200 {
-			if got := r.rank(testBlock(i), len(workers)); len(got) != len(workers) || r.first(testBlock(i)).ID != got[0].ID {
+			if got := r.Rank(testBlock(i), len(workers)); len(got) != len(workers) || r.First(testBlock(i)).ID != got[0].ID {
 				t.Fatalf("%d workers: ranked %d", len(workers), len(got))
 			}
 		}
 	}
 	twin := Worker{ID: "twin", Tiers: []Tier{{CapacityBytes: 1}}}
-	if got := newRing([]Worker{twin, twin}).rank(testBlock(1), 5); len(got) != 2 {
+	if got := placement.NewRing([]Worker{twin, twin}).Rank(testBlock(1), 5); len(got) != 2 {
 		t.Errorf("two of one name: ranked %d", len(got))
 	}
 }
 
 // TestBlocksSpread: neighbouring blocks, versions and inodes have unrelated workers: each of the three alone spreads evenly.
 func TestBlocksSpread(t *testing.T) {
-	r := newRing(testWorkers(1, 1, 1, 1))
+	r := placement.NewRing(testWorkers(1, 1, 1, 1))
 	for name, block := range map[string]func(i int) dfs.BlockID{
 		"index": func(i int) dfs.BlockID {
 			return dfs.BlockID{File: dfs.FileVersion{Inode: 7, Version: 1}, Index: uint32(i)}
@@ -290,8 +291,8 @@ func TestBlocksSpread(t *testing.T) {
 	} {
 		got, same := map[dfs.WorkerID]int{}, 0
 		for i := range 8000 {
-			got[r.first(block(i)).ID]++
-			if r.first(block(i)).ID == r.first(block(i+1)).ID {
+			got[r.First(block(i)).ID]++
+			if r.First(block(i)).ID == r.First(block(i+1)).ID {
 				same++
 			}
 		}
@@ -390,8 +391,8 @@ func TestWorkersVersionTold(t *testing.T) {
 		changed, _ := workersAnswer(list)
 		told = changed.Results[0].WorkersVersion
 		asks("another is told", 6)
-		if live, _ := w.get(ctx); names(live.workers) != "ABC" {
-			t.Errorf("live %s", names(live.workers))
+		if live, _ := w.get(ctx); names(live.Workers()) != "ABC" {
+			t.Errorf("live %s", names(live.Workers()))
 		}
 	})
 }
@@ -420,8 +421,8 @@ func TestPartialPlacement(t *testing.T) {
 			list, partial = step.list, step.partial
 			_ = h.Sleep(ctx, 2*time.Second)
 			live, err := w.get(ctx)
-			if err != nil || names(live.workers) != step.want {
-				t.Fatalf("step %d: %s, %v, want %s", i, names(live.workers), err, step.want)
+			if err != nil || names(live.Workers()) != step.want {
+				t.Fatalf("step %d: %s, %v, want %s", i, names(live.Workers()), err, step.want)
 			}
 		}
 	})
@@ -430,9 +431,9 @@ func TestPartialPlacement(t *testing.T) {
 // TestReplacedWorker: a worker that is known no more, and whose address is another's by now, is not kept beside it.
 func TestReplacedWorker(t *testing.T) {
 	at := func(id, address string) Worker { return Worker{ID: dfs.WorkerID(id), Address: address, Live: true} }
-	old := newRing([]Worker{at("A", "a:1"), at("B", "b:1")})
-	now := newRing([]Worker{at("A2", "a:1")})
-	if all := now.joined(old); len(all.workers) != 2 || all.byID["A"] != 0 || all.workers[0].ID != "A2" || all.workers[1].ID != "B" {
-		t.Errorf("joined to %+v", all.workers)
+	old := placement.NewRing([]Worker{at("A", "a:1"), at("B", "b:1")})
+	now := placement.NewRing([]Worker{at("A2", "a:1")})
+	if all := now.Union(old); len(all.Workers()) != 2 || all.Workers()[0].ID != "A2" || all.Workers()[1].ID != "B" {
+		t.Errorf("joined to %+v", all.Workers())
 	}
 }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"slices"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -47,14 +47,14 @@ func (s *jobsServer) DropMisplaced(ctx context.Context, r *proto.DropMisplacedRe
 // does not load. Settled says that this look found nothing to do; after drops it takes another one.
 func (l *leadership) shed(n *inodestore.Inode, copies int32) (*proto.DropMisplacedResponse, error) {
 	answer, d := &proto.DropMisplacedResponse{Replicas: copies}, drops{}
-	version, placement := l.m.workers.Placement()
+	version, encoded := l.m.workers.Placement()
 	for index := uint32(0); index < blocksOf(n) && len(answer.Missing) < maxLocateBlocks; index++ {
 		b := dfs.BlockID{File: fileOf(n, n.Version), Index: index}
 		holders := l.m.blocks.Locate(b)
 		if len(holders) == 0 {
 			continue
 		}
-		first, err := client.FirstFor(version, placement, b, int(copies))
+		first, err := placement.FirstFor(version, encoded, b, int(copies))
 		if err != nil {
 			return nil, err
 		}

@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -138,11 +138,11 @@ func (h *heat) find(f *proto.FileReads) (*inodestore.Inode, dfs.Path) {
 // eviction, as everything is that is read no more.
 // The command is an advice: a worker that misses it keeps a copy that is as right as before, and takes room until it is evicted.
 func (h *heat) trim(n *inodestore.Inode, copies int) {
-	version, placement := h.l.m.workers.Placement()
+	version, encoded := h.l.m.workers.Placement()
 	wanted := map[dfs.WorkerID]bool{}
 	for index := range blocksOf(n) {
 		b := dfs.BlockID{File: fileOf(n, n.Version), Index: index}
-		first, err := client.FirstFor(version, placement, b, copies)
+		first, err := placement.FirstFor(version, encoded, b, copies)
 		if err != nil {
 			return
 		}

@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -49,8 +49,8 @@ func (l *leadership) dropSurplus(n *inodestore.Inode) {
 		if len(holders) <= most {
 			continue
 		}
-		version, placement := l.m.workers.Placement()
-		if ranked, err := client.InOrderFor(version, placement, b, holders); err == nil && len(ranked) > most {
+		version, encoded := l.m.workers.Placement()
+		if ranked, err := placement.InOrderFor(version, encoded, b, holders); err == nil && len(ranked) > most {
 			d.add(index, ranked[most:])
 		}
 	}

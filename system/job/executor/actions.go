@@ -76,7 +76,7 @@ func (t *attempt) inServiceWorkers(ctx context.Context) (int32, error) {
 	}
 	inService = 0
 	for _, w := range workers {
-		if w.Live && !w.Leaving {
+		if w.Live && !w.Decommissioning {
 			inService++
 		}
 	}

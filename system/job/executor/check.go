@@ -319,7 +319,7 @@ func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *
 	}
 	workers, err := t.c.Workers(ctx)
 	for _, w := range workers {
-		if !w.Live && !w.Leaving {
+		if !w.Live && !w.Decommissioning {
 			return fmt.Sprintf("%s, which is lost, may have the last copy: start it again, or remove the file",
 				w.Address), nil
 		}

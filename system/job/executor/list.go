@@ -147,7 +147,7 @@ func (t *attempt) warnIfTooLarge(ctx context.Context, found []*proto.JobTask) {
 	workers, err := t.c.Workers(ctx)
 	for _, w := range workers {
 		for _, tier := range w.Tiers {
-			if w.Live && !w.Leaving && !tier.Failed {
+			if w.Live && !w.Decommissioning && !tier.Failed {
 				capacity += tier.CapacityBytes
 			}
 		}

@@ -1,4 +1,4 @@
-package client
+package placement
 
 import (
 	"fmt"
@@ -16,7 +16,8 @@ func encodedPlacement(t *testing.T, n int) []byte {
 	t.Helper()
 	p := &pb.Placement{}
 	for i := range n {
-		p.Workers = append(p.Workers, &pb.PlacedWorker{Id: fmt.Sprint("w", i), Address: fmt.Sprint("a:", i), CapacityBytes: int64(i)})
+		p.Workers = append(p.Workers,
+			&pb.PlacedWorker{Id: fmt.Sprint("w", i), Address: fmt.Sprint("a:", i), CapacityBytes: int64(i)})
 	}
 	data, err := proto.Marshal(p)
 	if err != nil {
@@ -25,11 +26,11 @@ func encodedPlacement(t *testing.T, n int) []byte {
 	return data
 }
 
-// TestRingsAreShared: equal placements give one ring, others another, and what nobody has any more is not remembered; the cache
-// stays within its bound, and what is no placement is an error.
+// TestRingsAreShared checks that equal placements share a ring, that unused rings are freed, that
+// the cache is bounded, and that a malformed placement is rejected.
 func TestRingsAreShared(t *testing.T) {
-	c := ringCache{known: make(map[uint64]weak.Pointer[sharedRing])}
-	get := func(version uint64, data []byte) *ring {
+	c := ringCache{byVersion: make(map[uint64]weak.Pointer[sharedRing])}
+	get := func(version uint64, data []byte) *Ring {
 		t.Helper()
 		r, err := c.get(version, data)
 		if err != nil {
@@ -39,7 +40,8 @@ func TestRingsAreShared(t *testing.T) {
 	}
 	data := encodedPlacement(t, 3)
 	a := get(7, data)
-	if w := a.workers[2]; len(a.workers) != 3 || w.ID != "w2" || w.Address != "a:2" || w.CapacityBytes() != 2 || !w.Live {
+	if w := a.workers[2]; len(a.workers) != 3 || w.ID != "w2" || w.Address != "a:2" ||
+		w.CapacityBytes() != 2 || !w.Live {
 		t.Errorf("%+v", a.workers)
 	}
 	if get(7, encodedPlacement(t, 3)) != a {
@@ -51,19 +53,19 @@ func TestRingsAreShared(t *testing.T) {
 	if _, err := c.get(8, []byte{0xff}); !dfs.IsKind(err, dfs.Unknown) {
 		t.Errorf("no placement: %v", err)
 	}
-	var kept []*ring
+	var kept []*Ring
 	for i := range 3 * maxRings {
 		kept = append(kept, get(uint64(10+i), encodedPlacement(t, 10+i)))
 	}
-	if len(c.known) != maxRings {
-		t.Errorf("%d rings are remembered, the bound is %d", len(c.known), maxRings)
+	if len(c.byVersion) != maxRings {
+		t.Errorf("%d rings are remembered, the bound is %d", len(c.byVersion), maxRings)
 	}
 	runtime.KeepAlive(kept)
 	kept = nil
 	runtime.GC()
 	get(5, encodedPlacement(t, 5))
-	if len(c.known) > 3 {
-		t.Errorf("%d rings are remembered that nobody has", len(c.known))
+	if len(c.byVersion) > 3 {
+		t.Errorf("%d unused rings are still cached", len(c.byVersion))
 	}
 	runtime.KeepAlive(a)
 }

@@ -1,4 +1,4 @@
-package client
+package placement
 
 import (
 	"cmp"
@@ -9,8 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestRankIsASort: the few that are picked out of thousands are those that sorting all of them would put first, for every number
-// asked for; a choice of some keeps the order of all, and names that are not in the ring are passed over.
+// TestRankIsASort compares Rank, First and RankOnly with a full sort of the workers.
 func TestRankIsASort(t *testing.T) {
 	for seed := range uint64(30) {
 		r := rand.New(rand.NewPCG(seed, 3))
@@ -18,7 +17,7 @@ func TestRankIsASort(t *testing.T) {
 		for i := range capacities {
 			capacities[i] = []int64{0, 1, 100, 100, 1 << 40}[r.IntN(5)]
 		}
-		live := newRing(testWorkers(capacities...))
+		live := NewRing(testWorkers(capacities...))
 		for i := range 20 {
 			b := testBlock(i)
 			all := make([]int, len(live.workers))
@@ -26,21 +25,23 @@ func TestRankIsASort(t *testing.T) {
 				all[at] = at
 			}
 			slices.SortFunc(all, func(x, y int) int {
-				return cmp.Or(cmp.Compare(live.score(y, blockSeed(b)), live.score(x, blockSeed(b))), cmp.Compare(live.workers[x].ID, live.workers[y].ID))
+				return cmp.Or(cmp.Compare(live.score(y, blockSeed(b)), live.score(x, blockSeed(b))),
+					cmp.Compare(live.workers[x].ID, live.workers[y].ID))
 			})
 			for n := range len(all) + 2 {
-				got := live.rank(b, n)
+				got := live.Rank(b, n)
 				if len(got) != min(n, len(all)) {
 					t.Fatalf("seed %d: %d workers of %d, %d were asked for", seed, len(got), len(all), n)
 				}
-				for place, w := range got {
-					if w != &live.workers[all[place]] {
-						t.Fatalf("seed %d, %v: place %d of %d has %s, sorting says %s", seed, b, place, n, w.ID, live.workers[all[place]].ID)
+				for slot, w := range got {
+					if w != &live.workers[all[slot]] {
+						t.Fatalf("seed %d, %v: place %d of %d has %s, sorting says %s",
+							seed, b, slot, n, w.ID, live.workers[all[slot]].ID)
 					}
 				}
 			}
-			if live.first(b) != &live.workers[all[0]] {
-				t.Fatalf("seed %d, %v: first is %s", seed, b, live.first(b).ID)
+			if live.First(b) != &live.workers[all[0]] {
+				t.Fatalf("seed %d, %v: first is %s", seed, b, live.First(b).ID)
 			}
 			ids, want := []dfs.WorkerID{"stranger"}, []dfs.WorkerID{}
 			for _, at := range all {
@@ -51,7 +52,7 @@ func TestRankIsASort(t *testing.T) {
 			ids = append(ids, want...)
 			r.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 			got := []dfs.WorkerID{}
-			for _, w := range live.rankOnly(b, ids) {
+			for _, w := range live.RankOnly(b, ids) {
 				got = append(got, w.ID)
 			}
 			if !slices.Equal(got, want) {
