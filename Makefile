@@ -36,7 +36,6 @@ test: lint proto-check build $(VERSITYGW) $(BIN)/gotestsum
 test-posix:
 	@mkdir -p $(BIN)
 	@$(GO) test -count=1 -v -run '^TestPosix' ./fuse >$(BIN)/posix.txt 2>&1; code=$$?; \
-	  for way in all small; do FOREBAY_TEST_PASSTHROUGH=$$way $(GO) test -count=1 -v -run '^TestPosix' ./fuse >>$(BIN)/posix.txt 2>&1 || code=$$?; done; \
 	  grep -E '^ +[a-z]+_test\.go|^ *--- (SKIP|FAIL)|^(ok|FAIL|panic)' $(BIN)/posix.txt; \
 	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; all of them are in $(BIN)/posix.txt"; exit $$code
 

@@ -51,12 +51,8 @@ type content struct {
 	distrusted, doubted bool
 	losses              int           // how often this mount had lost its locks when the copy was made dirty
 	copies              atomic.Uint64 // that were sent or set aside
-	loan                *loan         // what the kernel reads by itself; nil: it asks
-	compared            atomic.Pointer[compared]
-
-	pages pages // of a data set's file
-
-	digests *client.Digests // of the version that the copy was made from, or sent as; nil: all of it is sent
+	loan                *loan
+	listed              atomic.Bool
 }
 
 // open notes a handle that the kernel will read through. keep says whether the pages that it has are right; else it drops them while it makes the
@@ -213,7 +209,7 @@ func (c *content) read(ctx context.Context, f *fileSystem, node *node, p []byte,
 // readVersion is read of what is readable now, and tells which version that was.
 func (c *content) readVersion(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, dfs.FileVersion, error) {
 	c.mu.RLock()
-	if c.local == nil && c.remote == nil && c.handles > 0 && c.status.Length < f.o.minLent && offset == 0 && f.c.ReadNearby(ctx, c.status, p, c.checks(f)) {
+	if c.local == nil && c.remote == nil && c.handles > 0 && c.status.Length < f.o.minLent && offset == 0 && f.c.ReadNearby(ctx, c.status, p, nil) {
 		defer c.mu.RUnlock()
 		c.given.Store(true)
 		return int(c.status.Length), c.status.File(), nil
@@ -290,16 +286,8 @@ func (c *content) openRemote(ctx context.Context, f *fileSystem) error {
 		return dfs.Errorf(dfs.Stale, "read", "", "the file is not open")
 	}
 	var err error
-	c.remote, err = f.c.OpenStatus(context.WithoutCancel(ctx), c.status, client.WithThisVersion(), client.WithChecks(c.checks(f)))
+	c.remote, err = f.c.OpenStatus(context.WithoutCancel(ctx), c.status, client.WithThisVersion(), client.WithChecks(f.checksOf(c.status)))
 	return err
-}
-
-// checks notes what of the readable version is compared; nil: it is not to be lent. mu is held, for reading at least.
-func (c *content) checks(f *fileSystem) *client.Checks {
-	if known := f.comparedOf(c, c.status); known != nil {
-		return &known.checks
-	}
-	return f.checksOf(c.status)
 }
 
 // stage makes the local copy, of the first keep bytes, if there is none. mu is held.
@@ -328,7 +316,6 @@ func (c *content) stage(ctx context.Context, f *fileSystem, keep int64) error {
 		_ = f.staging.resize(keep, 0)
 		return err
 	}
-	c.digests = f.c.DigestsOf(c.status, io.NewSectionReader(local, 0, keep))
 	// A status may be in others' hands, and resized changes its own in place.
 	s := *c.status
 	s.Length = keep
@@ -476,9 +463,6 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 	if err := c.noteMapped(f); err != nil {
 		return err
 	}
-	if c.loan != nil && c.loan.direct && c.loan.spoiled && c.writers > 0 {
-		return unix.EIO // the kernel goes on writing to what is no copy any more
-	}
 	if !c.dirty {
 		return nil
 	}
@@ -518,13 +502,6 @@ func (c *content) releaseWriter(ctx context.Context, f *fileSystem, n *node) {
 // Nobody can be told of an error here, as close(2) has returned; the log has it.
 func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 	c.mu.Lock()
-	if c.bare() { // there is nothing to send, and nothing new to write down
-		if c.handles--; c.handles == 0 {
-			c.loan.rest()
-		}
-		c.mu.RWMutex.Unlock()
-		return
-	}
 	defer c.mu.Unlock()
 	if c.writers == 0 {
 		if err := c.sendLocked(ctx, f, n); err != nil {
@@ -537,7 +514,7 @@ func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 	}
 	c.closeRemote()
 	f.discardImage(c.superseded)
-	c.digests, c.superseded, c.movedTo = nil, image{}, ""
+	c.superseded, c.movedTo = image{}, ""
 	if c.loan != nil {
 		c.loan.rest()
 	}
@@ -549,19 +526,11 @@ func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 		return
 	}
 	if c.loan != nil && c.loan.taken { // somebody may have it mapped
-		if c.loan.direct {
-			f.recall(n)
-		}
 		return
 	}
 	f.staging.discard(c.local)
 	_ = f.staging.resize(c.status.Length, 0)
 	c.local = nil
-}
-
-// bare tells whether the file is lent as a small one, and nothing else is going on. mu is held.
-func (c *content) bare() bool {
-	return c.loan != nil && c.loan.bare && c.local == nil && c.remote == nil
 }
 
 // preserve makes a file that is open independent of the cluster, which is about to forget it.

@@ -67,8 +67,10 @@ func (f *fileSystem) readFixed(input *fuse.ReadIn, buf []byte) (fuse.ReadResult,
 	if n == nil {
 		return nil, fuse.EBADF
 	}
-	if got, ok := f.pusher.readHere(n, buf, int64(input.Offset)); ok {
-		return fuse.ReadResultData(buf[:got]), fuse.OK
+	if s := n.content.fixed(Dataset); s != nil && input.Offset == 0 &&
+		f.c.ReadNearby(context.Background(), s, buf, func() []*dfs.FileStatus { return f.upcoming(n) }) {
+		n.content.given.Store(true)
+		return fuse.ReadResultData(buf[:s.Length]), fuse.OK
 	}
 	got, err := n.content.readFixed(context.Background(), f.c, buf, int64(input.Offset))
 	if dfs.IsKind(err, dfs.Stale) && f.tree.hangs(n) {
@@ -120,4 +122,24 @@ func (c *content) keep(from *client.File) *client.File {
 		c.remote = from
 	}
 	return c.remote
+}
+
+// upcoming returns the files that were listed after n and have been read as often as n.
+func (f *fileSystem) upcoming(n *node) (files []*dfs.FileStatus) {
+	if !n.content.listed.Load() {
+		return nil
+	}
+	var nodes []*node
+	f.tree.after(n.id, 2*client.MaxLocalFiles, func(next *node) bool {
+		if next.content.given.Load() == n.content.given.Load() {
+			nodes = append(nodes, next)
+		}
+		return true
+	})
+	for _, next := range nodes {
+		if s := next.content.fixed(Dataset); s != nil {
+			files = append(files, s)
+		}
+	}
+	return files
 }

@@ -171,7 +171,7 @@ func (f *fileSystem) Open(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.OpenO
 	}
 	defer f.releaseUntold(&input.InHeader)
 	status := f.open(&input.InHeader, n, nil, input.Flags, out)
-	if status == fuse.OK && out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 && !n.content.unchanged() {
+	if status == fuse.OK && out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
 		f.forgetAttributes(input.NodeId)
 	}
 	if input.Flags&(syscall.O_ACCMODE|syscall.O_TRUNC) == syscall.O_RDONLY && n.lockedAs() == nil {
@@ -215,12 +215,6 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 	}
 	if !s.Completed && s.Version == 0 {
 		return fuse.EBUSY // another client is writing its first version
-	}
-	if !writing(flags) && n.content.openBare(s, out) {
-		f.c.NoteAccess(s)
-		f.remind(&n.content, s)
-		out.Fh = f.handles.add(&handle{opening: openingOf(header, n), node: n})
-		return fuse.OK
 	}
 	f.collectMapped(n, s)
 	n.content.mu.Lock()
@@ -294,9 +288,6 @@ func (f *fileSystem) Read(_ <-chan struct{}, input *fuse.ReadIn, buf []byte) (fu
 	n, err := h.use().read(context.Background(), f, h.node, buf, int64(input.Offset))
 	if err != nil {
 		return nil, f.statusOf(err)
-	}
-	if input.Offset == 0 && !h.writes && input.Flags&syscall.O_DIRECT == 0 {
-		f.paged(&h.node.content, h.opened == dfs.FileVersion{})
 	}
 	return fuse.ReadResultData(buf[:n]), fuse.OK
 }
@@ -376,9 +367,6 @@ func (f *fileSystem) send(id uint64) fuse.Status {
 // Nobody waits for it, and nobody hears of an error: close(2) has returned after Flush. What Flush could not send is
 // tried once more here.
 func (f *fileSystem) Release(_ <-chan struct{}, input *fuse.ReleaseIn) {
-	if h := f.handles.file(input.Fh); h != nil {
-		h.node.content.mu.refresh() // while it can be told whose writes they may be
-	}
 	if h, ok := f.handles.take(input.Fh).(*handle); ok {
 		_ = f.checkLocks(h) // what it has written is not sent then
 		if h.writes {

@@ -33,9 +33,7 @@ type fileSystem struct {
 	loans   loans
 	trust   trust
 	server  *fuse.Server  // from Init on, before the first request
-	lonely  sync.Once     // locks that reach no other mount were told of
 	lost    atomic.Int64  // the times of lost locks that were told of
-	pusher  *pusher       // nil: nothing is pushed
 	gone    chan struct{} // closed when the kernel has ended the connection
 
 	ledger    *ledger             // nil: nobody will go on after this process
@@ -79,7 +77,7 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 			return false
 		}
 		if listed {
-			n.content.pages.listed.Store(true)
+			n.content.listed.Store(true)
 		} else if n.content.given.Load() {
 			f.c.NoteAccess(s) // who looks up what was read before may open it again, and the kernel does not say so
 		}
@@ -138,13 +136,10 @@ func (f *fileSystem) Forget(id, lookups uint64) {
 		f.forgetContent(n)
 		if f.o.Profile == Dataset {
 			n.content.unfix()
-			f.pusher.forgotten(n)
 		} else if f.loans.has(n) {
 			// What was written through maps is sent first, which may take long, and go-fuse starts nobody else to answer the kernel while it
 			// handles this. The end of the mount waits for the loan (endLoans).
 			go f.endLoan(n)
-		} else {
-			f.forgotten(n)
 		}
 	}
 }
@@ -257,12 +252,6 @@ func (f *fileSystem) SetAttr(_ <-chan struct{}, input *fuse.SetAttrIn, out *fuse
 			err = f.lendLess(input.Caller, n)
 		}
 		if err != nil {
-			return f.statusOf(err)
-		}
-	}
-	// A request to change nothing is all that is heard before the kernel writes, for somebody without privileges, to a file that lends rights.
-	if input.Valid == 0 && n.content.mu.direct.Load() != nil {
-		if err := f.lendLess(input.Caller, n); err != nil {
 			return f.statusOf(err)
 		}
 	}

@@ -59,9 +59,6 @@ func (c *content) publishCopy(ctx context.Context, f *fileSystem, n *node) error
 				"another client changed the file, and the changes cannot be merged: these are kept in the staging folder")
 		case err == nil || round == maxFlushRounds:
 			return err
-		case w.NeedsAll():
-			f.o.Log.Debug("unchanged pages could not be left out: the whole file is sent", "file", path, "error", err)
-			c.digests = nil
 		case dfs.IsKind(err, dfs.Stale):
 			// Wait longer than an upload takes, or two mounts could take over from each other forever.
 			fl.patience = writerPatience + 2*time.Since(began)
@@ -119,10 +116,7 @@ func (c *content) create(ctx context.Context, f *fileSystem, path dfs.Path, fl *
 	if fl.behind {
 		base.Version = 0
 	}
-	o := []client.Option{client.WithIfVersion(base), client.WithFormer(c.digests.Of(c.status.File()))}
-	if fl.behind {
-		o[1] = client.WithFormer(nil)
-	}
+	o := []client.Option{client.WithIfVersion(base)}
 	if waits {
 		o = append(o, client.WithoutTakeover())
 	}
@@ -150,12 +144,12 @@ func (c *content) finishWrite(ctx context.Context, f *fileSystem, n *node, w *cl
 	}
 	unsent := err != nil
 	if err := w.CloseWithError(err); err != nil {
-		if unsent || w.NeedsAll() || dfs.IsKind(err, dfs.Stale) {
+		if unsent || dfs.IsKind(err, dfs.Stale) {
 			c.changes.attempt = earlier
 		}
 		return err
 	}
-	c.digests, c.changes = w.Digests(), changes{}
+	c.changes = changes{}
 	c.dirty, c.doubted = false, false
 	c.copies.Add(1)
 	// The kernel has applied the same writes to its page cache as to the copy. If that cache held
@@ -264,9 +258,6 @@ func (c *content) mergeInPlace(f *fileSystem, s *dfs.FileStatus, merged image, a
 	if err == nil {
 		err = c.local.Truncate(merged.length)
 	}
-	if err == nil && c.loan.direct {
-		err = undate(c.local)
-	}
 	if err != nil {
 		c.setAside(f)
 		return noSpace(err)
@@ -285,7 +276,7 @@ func (c *content) rebase(s *dfs.FileStatus, length int64) {
 	if !c.changes.timeSet { // it must differ from the time of s, or programs would miss the change
 		own.ModTime = time.Now()
 	}
-	c.status, c.digests = own, nil
+	c.status = own
 	c.changes.baseLength, c.changes.baseModTime = s.Length, s.ModTime
 }
 

@@ -87,14 +87,6 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if o.Log == nil {
 		o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
-	switch way := os.Getenv("FOREBAY_TEST_PASSTHROUGH"); { // `make test-posix` runs the tables in all ways
-	case o.prepare != nil:
-	case way == "all":
-		o.PassWrites = true
-		o = lendAll(o)
-	case way == "small":
-		o = lendSmall(o)
-	}
 	made := o.made
 	o.made = func(f *fileSystem) { // so that every test is one of what is written down
 		f.keepIn(ledgerIn(make([]byte, 8<<20)))

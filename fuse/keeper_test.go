@@ -29,8 +29,6 @@ type keptPlan struct {
 	Root           dfs.Path
 	Profile        Profile
 	Lends          bool
-	Small          bool // what it lends is bare
-	PassWrites     bool
 	Brief          bool // the kernel believes nothing without a promise
 	Timeout        time.Duration
 }
@@ -79,20 +77,18 @@ func (p keptPlan) serve(kept *Kept) error {
 	if err != nil {
 		return err
 	}
-	o := Options{Kept: kept, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default(), PassWrites: p.PassWrites}
+	o := Options{Kept: kept, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
 	if p.Brief {
 		o.valid = time.Nanosecond
 	}
-	if p.Small {
-		o = lendSmall(o)
-	} else if p.Lends {
+	if p.Lends {
 		o = lendAll(o)
 	}
 	m, err := Mount(c, p.Point, o)
 	if err != nil {
 		return err
 	}
-	if m.server.KernelSettings().Flags64()&fuse.CAP_HAS_RESEND == 0 || p.Lends && m.asks != nil || p.Small && findable(p.Staging) != nil {
+	if m.server.KernelSettings().Flags64()&fuse.CAP_HAS_RESEND == 0 || p.Lends && m.asks != nil {
 		fmt.Println(0)
 	} else {
 		fmt.Println(os.Getpid())
@@ -109,13 +105,10 @@ func (p keptPlan) serve(kept *Kept) error {
 func obey(f *fileSystem, order string) int {
 	switch order {
 	case "loans":
-		if bare := f.loans.removals.nodes(); len(bare) > 0 {
-			return len(bare)
-		}
 		f.loans.mu.Lock()
 		defer f.loans.mu.Unlock()
 		clear(f.loans.refused)
-		return len(f.loans.lent) + len(f.loans.ending)
+		return len(f.loans.lent)
 	case "statuses":
 		return int(f.c.Stats().StatusesAsked + f.c.Stats().StatusesKept)
 	case "void":

@@ -54,7 +54,7 @@ type cellHead struct {
 }
 
 const (
-	ledgerFormat   = 5       // of cells and records: the program may have been replaced by another release since it was started
+	ledgerFormat   = 6       // of cells and records: the program may have been replaced by another release since it was started
 	maxLedgerBytes = 1 << 30 // of addresses; memory is taken as it is used
 	minCellLog     = 6
 	cellHeadBytes  = int(unsafe.Sizeof(cellHead{}))

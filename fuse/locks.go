@@ -92,8 +92,7 @@ func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse
 	h.locker.CompareAndSwap(nil, &client.Locker{})
 	r.By = h.locker.Load()
 	h.node.lockAs(r.File)
-	asked, err := f.c.Lock(ctx, r)
-	if err != nil {
+	if _, err := f.c.Lock(ctx, r); err != nil {
 		return f.lockStatus(err)
 	}
 	if h.failed.Load() { // what it wrote before is not there any more
@@ -101,11 +100,6 @@ func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse
 		return fuse.EIO
 	}
 	f.noteLocks(h, lockOwner{r.Owner, r.Flock}, true)
-	if asked && !f.c.LocksReachAll() {
-		f.lonely.Do(func() {
-			f.o.Log.Warn("the masters are of a release that knows no locks: those of this mount hold among its own programs only, until they are upgraded")
-		})
-	}
 	return fuse.OK
 }
 

@@ -43,8 +43,6 @@ type Options struct {
 	// NoPassthrough has all reads come to this process. Without it the kernel reads files of workers on this machine by itself, where it can and
 	// lets this process say so: large ones, and small ones whose pages it has dropped.
 	NoPassthrough bool
-	// PassWrites has the kernel write new files by itself, too. StagingBytes cannot refuse those writes: only the folder's disk does.
-	PassWrites bool
 
 	// MetadataTTL is for how long the kernel of a Dataset mount believes names and attributes; 0: a minute. After it each file is looked up again.
 	MetadataTTL time.Duration
@@ -52,13 +50,12 @@ type Options struct {
 	// Kept has the mount outlive this process, or go on after one that had the same options; see Keeper.
 	Kept *Kept
 
-	minLent  int64                                     // bytes of the shortest file that the kernel reads by itself when it has read it once
-	minSmall int64                                     // and when it has dropped its pages
-	prepare  func(*fileSystem, *node, *dfs.FileStatus) // of tests, before it is decided whether a file is lent
-	made     func(*fileSystem)
-	valid    time.Duration
-	told     uint64 // entries of a listing that come with attributes
-	views    *views
+	minLent int64                                     // bytes of the shortest file that the kernel reads by itself when it has read it once
+	prepare func(*fileSystem, *node, *dfs.FileStatus) // of tests, before it is decided whether a file is lent
+	made    func(*fileSystem)
+	valid   time.Duration
+	told    uint64 // entries of a listing that come with attributes
+	views   *views
 }
 
 // DefaultStagingBytes bounds what files that are being written take of the staging folder.
@@ -106,9 +103,6 @@ func (o Options) withDefaults() (Options, error) {
 	if o.minLent == 0 {
 		o.minLent = minLentBytes
 	}
-	if o.minSmall == 0 {
-		o.minSmall = minSmallBytes
-	}
 	if o.valid == 0 { // tests set it
 		o.valid = cmp.Or(o.MetadataTTL, validFor(o.Profile))
 	}
@@ -151,7 +145,6 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 		return m, nil
 	}
 	o.Log.Debug("the kernel reads large files by itself that a worker on this machine holds")
-	go m.f.tendSmall(m.ended)
 	m.f.loans.on.Store(true)
 	go m.f.recallLoans(m.ended)
 	return m, nil
@@ -162,15 +155,11 @@ func newFileSystem(c *client.Client, o Options) *fileSystem {
 		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: c.AsGateway(), o: o, tree: newTree(o.Root), ids: newIDs(), gone: make(chan struct{}),
 		staging: staging{dir: o.StagingDir, limit: o.StagingBytes},
 		loans: loans{
-			checks: make(map[dfs.FileVersion]*client.Checks), refused: make(map[dfs.FileVersion]time.Time), lent: make(map[*node]bool), ending: make(map[*node]bool),
-			ends: make(chan struct{}, 1), reminders: make(chan *dfs.FileStatus, maxReminders),
+			checks: make(map[dfs.FileVersion]*client.Checks), refused: make(map[dfs.FileVersion]time.Time), lent: make(map[*node]bool),
 		},
 	}
 	if o.made != nil {
 		o.made(f)
-	}
-	if o.Profile == Dataset {
-		f.pusher = newPusher(f)
 	}
 	if o.Kept != nil {
 		f.keepIn(o.Kept.ledger)
@@ -245,7 +234,6 @@ func (m *Mounted) serve() error {
 		f.OnUnmount()
 	}()
 	go f.noteOpen(m.ended)
-	f.pusher.start(m.ended)
 	return nil
 }
 

@@ -38,19 +38,12 @@ import (
 // A version that another mount has written is another node, which the kernel finds when it looks the name up again, with the same inode number. Who has the
 // old one open keeps it. Only where programs write or lock the file is the new version written over the old one, for all to see (replace).
 type loans struct {
-	on        atomic.Bool
-	drops     atomic.Uint64 // small files whose pages the kernel has dropped in the era in which it got them
-	scarce    atomic.Int64  // until when memory counts as that, in nanoseconds since 1970
-	failed    atomic.Int64  // until when no file is compared to be lent: the last one could not be
-	removals  removals      // has the bare loans
-	reminders chan *dfs.FileStatus
-	ends      chan struct{} // tells that ending has more
+	on atomic.Bool
 
 	mu      sync.Mutex
 	checks  map[dfs.FileVersion]*client.Checks
 	refused map[dfs.FileVersion]time.Time // until when not to ask again
 	lent    map[*node]bool                // with a descriptor
-	ending  map[*node]bool                // bare ones that are to end
 }
 
 // Bounds of what is lent.
@@ -73,13 +66,7 @@ type loan struct {
 	file     *os.File // locked: for as long as this or the kernel has it open
 	id       int32    // the kernel's name for it
 	checks   *client.Checks
-	origin   *origin   // of a small file; else nil
-	bare     bool      // neither this process nor the keeper has the file open (small.go)
-	ending   bool      // a bare one that is to end, however often it is opened
-	apart    bool      // the kernel has another descriptor than file, and that has the lock
 	taken    bool      // it is the content's copy, and the worker's no more
-	direct   bool      // the kernel writes it, too (direct.go)
-	losses   int       // of this mount's locks, when such writes were looked for last
 	spoiled  bool      // it is of no version: nobody may open it any more
 	torn     bool      // another version is being written over it
 	mapped   bool      // somebody may write to it through a map
@@ -91,11 +78,8 @@ type loan struct {
 
 // rest notes that nobody has the file open any more. Somebody may have it mapped.
 func (l *loan) rest() {
-	if l.ending && l.bare {
-		return
-	}
 	l.pause, l.recall = 0, time.Now().Add(idleLoan)
-	if l.mapped || l.direct {
+	if l.mapped {
 		l.recall = time.Now().Add(idleMapped)
 	}
 }
@@ -154,7 +138,7 @@ func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 	}
 	checks := f.checksOf(s)
 	if checks == nil {
-		return f.lendSmall(n, s)
+		return nil
 	}
 	path, stamp, whole := checks.Whole()
 	if !whole || !f.loans.add(n, s.File()) {
@@ -178,9 +162,8 @@ func (f *fileSystem) register(l *loan, fd int) bool {
 		f.o.Log.Debug("the kernel does not take a file for passthrough", "error", no)
 		return false
 	}
-	if l.id = id; !l.bare {
-		_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
-	}
+	l.id = id
+	_ = f.o.Kept.hold(l.id, l.file) // else nobody goes on after this process, and the log says so
 	return true
 }
 
@@ -198,9 +181,7 @@ func (f *fileSystem) beginLoan(n *node, s *dfs.FileStatus, flags uint32) {
 		s = c.status
 	}
 	// Who writes and reads is mostly a database, which must hear of lost locks at once.
-	if flags&syscall.O_ACCMODE == syscall.O_WRONLY && writesDirectly(flags) {
-		f.lendCopy(n, s)
-	} else if !writing(flags) {
+	if !writing(flags) {
 		if c.loan = f.lend(n, s); c.loan != nil {
 			c.status = s
 		}
@@ -260,7 +241,6 @@ func (l *loans) remove(n *node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.lent, n)
-	delete(l.ending, n)
 }
 
 // nodes are those with a loan that is not bare. It is a copy, since each is looked at under its content's lock, which comes before this one.
@@ -289,11 +269,7 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 	if c.loan.spoiled {
 		return false, dfs.Errorf(dfs.Stale, "open", n.name, "what was written to it could not be sent")
 	}
-	if c.takeAttributes(s); writes {
-		if err := f.clothe(n); err != nil {
-			return false, err
-		}
-	}
+	c.takeAttributes(s)
 	if _, err := c.catchUp(f, s); err != nil {
 		return false, err
 	}
@@ -308,7 +284,7 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 			return false, err
 		}
 	}
-	if writes && !(c.loan.direct && writesDirectly(flags)) {
+	if writes {
 		out.OpenFlags |= fuse.FOPEN_DIRECT_IO // of reads and writes; maps are of the file all the same
 	}
 	c.handles++
@@ -366,20 +342,10 @@ func (f *fileSystem) lookAgain(caller fuse.Caller, n *node) error {
 // The kernel grants a lease for writing only to who is alone with a file. The worker may be the other one, and is asked to close it.
 func (c *content) unmapped(f *fileSystem) bool {
 	l := c.loan
-	if l.bare {
-		var err error
-		if l.file, err = l.origin.open(unix.O_RDWR); err != nil {
-			return false
-		}
-		defer func() { _, l.file = l.file.Close(), nil }()
-	}
-	if l.apart && !f.join(c) {
-		return false
-	}
 	if l.unshared() {
 		return true
 	}
-	if l.taken || l.direct {
+	if l.taken {
 		return false
 	}
 	f.c.CloseHere(context.Background(), c.status, l.checks)
@@ -433,17 +399,10 @@ func (f *fileSystem) giveBack(n *node) {
 		c.local = nil
 	}
 	l := c.loan
-	if c.loan = nil; l.bare { // first: a successor that has the record, or the file, counts on the kernel's name for it
-		c.mu.note()
-	} else {
-		f.o.Kept.drop(l.id)
-	}
+	c.loan = nil
+	f.o.Kept.drop(l.id)
 	f.server.UnregisterBackingFd(l.id)
 	_ = l.file.Close()
-	if l.origin != nil {
-		f.loans.removals.remove(l.origin.path, n)
-	}
-	c.mu.direct.Store(nil)
 	f.loans.remove(n)
 }
 

@@ -27,18 +27,6 @@ func lendAll(o Options) Options {
 	return o
 }
 
-// lendSmall is lendAll for bare loans, as if the kernel had dropped each file's pages.
-func lendSmall(o Options) Options {
-	o.minSmall, o.minLent = 1, 64<<20
-	o.prepare = func(f *fileSystem, n *node, s *dfs.FileStatus) {
-		if known := f.comparedOf(&n.content, s); known != nil {
-			compare(f.c, s, &known.checks)
-			known.era.Store(0)
-		}
-	}
-	return o
-}
-
 // compare reads a file until all of it was compared, if it can be.
 func compare(c *client.Client, s *dfs.FileStatus, checks *client.Checks) {
 	for i := 0; i < 10 && checks != nil; i++ {
@@ -61,9 +49,6 @@ func mountLending(t testing.TB, c *client.Client, o Options) (string, *fileSyste
 	point := mount(t, c, o)
 	if !made.loans.on.Load() {
 		t.Skip("the kernel reads no file by itself here")
-	}
-	if err := findable(t.TempDir()); err != nil && o.minSmall > 0 {
-		t.Skipf("files cannot be opened by their handles here: %v", err)
 	}
 	return point, made
 }
@@ -176,11 +161,7 @@ func (l *lending) given(name string) {
 
 // TestLent: whatever happens to a file that the kernel reads by itself, programs read what they would on a local disk.
 func TestLent(t *testing.T) {
-	t.Run("large", func(t *testing.T) { testLent(t, lendAll(Options{})) })
-	t.Run("small", func(t *testing.T) { testLent(t, lendSmall(Options{})) })
-}
-
-func testLent(t *testing.T, o Options) {
+	o := lendAll(Options{})
 	c, _ := clusterOf(t, 1, 2)
 	here, f := mountLending(t, c[0], o)
 	there, _ := mountLending(t, c[1], o)
@@ -475,4 +456,40 @@ func TestLentWithoutCluster(t *testing.T) {
 	l.reads("the reader", reader, want)
 	ok(t, reader.Close())
 	l.given("f")
+}
+
+// TestPassthroughAllSizes checks that files of any size above the threshold use passthrough once
+// they have been verified, and that a cache file that changed afterwards is not used.
+func TestPassthroughAllSizes(t *testing.T) {
+	c := cluster(t)
+	here, f := mountLending(t, c, Options{minLent: 1000})
+	l := &lending{T: t, f: f, c: c, here: here}
+	for _, size := range []int{999, 1000, 100_000, 5 << 20} {
+		name, want := fmt.Sprint(size), patterned(size, 0, size)
+		path := filepath.Join(here, name)
+		ok(t, c.WriteFile(t.Context(), dfs.Root.Join(name), want, client.WithWriteType(dfs.WriteCacheThrough)))
+		read := func() bool {
+			drop(t, path)
+			l.has(path, want)
+			l.closed(name)
+			return l.lent(name)
+		}
+		if size < 1000 {
+			if time.Sleep(50 * time.Millisecond); read() || read() {
+				t.Error("a file below the threshold uses passthrough")
+			}
+			continue
+		}
+		l.until(name+" uses passthrough", read)
+		before := c.Stats().BytesRead
+		if read(); c.Stats().BytesRead != before {
+			t.Errorf("%s: the daemon read a passthrough file", name)
+		}
+		cacheFile, _, _ := f.checksOf(l.node(name).content.last()).Whole()
+		l.given(name)
+		damage(t, cacheFile)
+		if l.has(path, want); l.lent(name) {
+			t.Errorf("%s: a modified cache file is used for passthrough", name)
+		}
+	}
 }

@@ -120,29 +120,6 @@ type contentLock struct {
 	node    *node
 	changed func(*node) // nil: nothing is written down
 	cell    cell
-	direct  atomic.Pointer[fileSystem] // nil, unless the kernel writes the copy by itself
-}
-
-// Lock begins a change, with all that the kernel has written (INV-10).
-func (l *contentLock) Lock() {
-	l.RWMutex.Lock()
-	if f := l.direct.Load(); f != nil {
-		l.node.content.noteDirect(f)
-	}
-}
-
-// RLock begins a look, likewise.
-func (l *contentLock) RLock() {
-	l.refresh()
-	l.RWMutex.RLock()
-}
-
-func (l *contentLock) refresh() {
-	if l.direct.Load() != nil {
-		l.Lock()
-		l.note()
-		l.RWMutex.Unlock()
-	}
 }
 
 // Unlock ends a change.
@@ -179,17 +156,10 @@ func (r *contentRecord) layout(f *fields) {
 		integer(f, &l.id)
 		integer(f, &l.sent.at)
 		integer(f, &l.sent.sum)
-		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.torn, &l.direct, &l.bare, &l.apart)
+		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.torn)
 		holder := l.checks.Holder()
 		if f.text(&holder); f.reads {
 			l.checks = client.HeldBy(holder)
-		}
-		if present(f, &l.origin) {
-			f.text(&l.origin.path)
-			f.text(&l.origin.handle)
-			integer(f, &l.origin.kind)
-			integer(f, &l.origin.device)
-			integer(f, &l.origin.inode)
 		}
 	}
 }

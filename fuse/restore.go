@@ -166,23 +166,15 @@ func (r *restoring) loan(n *node) {
 	if l == nil {
 		return
 	}
-	if l.file = r.lent[l.id]; l.file == nil && !l.bare { // it was being given back
+	if l.file = r.lent[l.id]; l.file == nil { // it was being given back
 		r.lent[l.id], n.content.loan = nil, nil
 		return
 	}
 	delete(r.lent, l.id)
-	if l.bare = l.file == nil; l.bare {
-		r.f.loans.end(n) // what the worker has removed meanwhile is not known
-		return
-	}
 	l.learnFileSystem()
 	r.f.loans.keep(n)
 	if l.taken {
 		n.content.local = l.file
-	}
-	if l.direct {
-		l.losses = -1 // all locks have ended with the process
-		n.content.mu.direct.Store(r.f)
 	}
 }
 
@@ -201,7 +193,7 @@ func (r *restoring) local(c *content, use uint64) (err error) {
 	info, err := c.local.Stat()
 	switch {
 	case err != nil, c.loan != nil && c.loan.torn:
-	case info.Size() > c.status.Length && (c.loan == nil || !c.loan.direct):
+	case info.Size() > c.status.Length:
 		err = c.local.Truncate(c.status.Length)
 	case info.Size() != c.status.Length:
 		c.track()

@@ -51,10 +51,7 @@ func TestResumed(t *testing.T) {
 		"files": {run: filesGoOn}, "directories": {run: directoriesGoOn}, "locks": {run: locksEnd}, "stuck": {run: killedInNotify},
 		"void": {run: mountedAnew}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy}, "versions": {run: versionsStay},
 		"dataset": {keptPlan{Profile: Dataset}, versionsStay}, "loans": {keptPlan{Lends: true}, loansGoOn},
-		"direct": {keptPlan{Lends: true, PassWrites: true}, directGoesOn}, "direct storm": {keptPlan{PassWrites: true}, killedAtWork},
-		"small loans": {keptPlan{Lends: true, Small: true}, loansGoOn}, "small storm": {keptPlan{Lends: true, Small: true}, killedAtWork},
-		"idle loans":   {keptPlan{Lends: true, Small: true}, idleLoansEnd},
-		"direct locks": {keptPlan{Lends: true, PassWrites: true}, directLocksEnd},
+		"passthrough storm": {keptPlan{Lends: true}, killedAtWork},
 	} {
 		t.Run(name, func(t *testing.T) {
 			test.plan.Masters = masters
@@ -212,16 +209,6 @@ func loansGoOn(m *mortal) {
 	m.order("tear")
 	m.kill()
 	m.reads(reader, want)
-}
-
-// idleLoansEnd: a successor does not know what the worker has removed, and so ends the bare loans that it finds.
-func idleLoansEnd(m *mortal) {
-	put(m.T, m.at("f"), "lent")
-	m.until("it is lent", func() bool { return m.reader("f").Close() == nil && m.order("loans") == 1 })
-	m.kill()
-	m.until("the loan ends", func() bool { return m.order("loans") == 0 })
-	m.until("it is lent anew", func() bool { return m.reader("f").Close() == nil && m.order("loans") == 1 })
-	holds(m.T, m.at("f"), "lent")
 }
 
 // killedAtWork: programs that never rest meet no error, and nothing that they do happens twice.

@@ -19,9 +19,6 @@ import (
 
 // takeOver makes what is lent the content's copy, of its first keep bytes. mu is held.
 func (c *content) takeOver(ctx context.Context, f *fileSystem, keep int64) error {
-	if err := f.clothe(c.mu.node); err != nil {
-		return err
-	}
 	if err := f.staging.resize(0, keep); err != nil {
 		return err
 	}
@@ -62,11 +59,10 @@ func (c *content) replace(ctx context.Context, f *fileSystem, s *dfs.FileStatus)
 		defer f.staging.discard(fetched)
 		err = fetch(ctx, f.c, s, fetched, s.Length)
 	}
-	overtaken := c.overtaken() // then the copy stays, as every dirty one does
-	if err == nil && s.Length > 0 && !overtaken {
+	if err == nil && s.Length > 0 {
 		err = noSpace(unix.Fallocate(int(c.local.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, s.Length))
 	}
-	if err != nil || overtaken {
+	if err != nil {
 		_ = f.staging.resize(s.Length, before.Length)
 		c.status = before
 		return err
@@ -77,9 +73,6 @@ func (c *content) replace(ctx context.Context, f *fileSystem, s *dfs.FileStatus)
 	_, err = io.Copy(io.NewOffsetWriter(c.local, 0), io.NewSectionReader(fetched, 0, s.Length))
 	if err == nil {
 		err = c.local.Truncate(s.Length)
-	}
-	if err == nil && c.loan.direct {
-		err = undate(c.local)
 	}
 	if err == nil {
 		c.loan.sent, err = c.changed()

@@ -63,7 +63,7 @@ func (b *bench) warmBackingFiles(t Target) error {
 		return errors.Join(err, partitioned(len(paths), threads, func(i int) error {
 			buf := buffers.Get().(*[]byte)
 			defer buffers.Put(buf)
-			if _, err := host.NewReal().ReadFileAt(paths[i], *buf, 0, nil); !errors.Is(err, io.EOF) {
+			if _, err := host.NewReal().ReadFileAt(paths[i], *buf, 0); !errors.Is(err, io.EOF) {
 				return err
 			}
 			return nil

@@ -12,11 +12,8 @@ import (
 // writes measures writing a sixteenth of the large file to each target, in small pieces like a log
 // and in large pieces like a checkpoint.
 func (b *bench) writes(ctx context.Context, servers []server) error {
-	servers = append(slices.Clone(servers),
-		server{name: "general with passthrough of writes", flags: []string{"--passthrough", "all"}})
 	for run := range b.cfg.Runs + 1 {
-		// The first write is a warm-up, because a new FUSE mount needs a moment to detect
-		// passthrough support.
+		// The first write is a warm-up.
 		write := func(t Target) error {
 			return errors.Join(b.write(t, 0, 2<<20), b.write(t, run, pieceBytes), b.write(t, run, 1<<20))
 		}

@@ -455,7 +455,7 @@ func (r *run) checkBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 // leaveCachedBlocks lists the operations after which blocks of a removed file may stay cached until
 // they are evicted.
 var leaveCachedBlocks = []string{
-	"overwrite", "contended-rename", "patch", "mount", "job", "link", "mirror", "external-create", "external-symlink",
+	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
 	"external-change",
 }
 

@@ -115,38 +115,6 @@ func (u *user) link(ctx context.Context) error {
 	)
 }
 
-// patch writes a file with one wrong byte and then corrects it, so that workers reuse the other
-// pages of the previous version.
-func (u *user) patch(ctx context.Context) error {
-	dir := u.scratch()
-	p := dir.Join("patched")
-	f := u.newFile(p, 2*dfs.PageSizeBytes+u.rng.Int64N(1000))
-	f.Replicas = 1
-	data, at := f.Bytes(), u.rng.Int64N(f.Size)
-	var former *client.Digests
-	send := func() (*client.Writer, error) {
-		return u.create(ctx, p, data, client.WithFormer(former), client.WithOverwrite(),
-			client.WithWriteType(f.WriteType), client.WithBlockSize(int64(u.r.s.BlockSize)))
-	}
-	flip := func() error {
-		data[at] ^= 1
-		w, err := send()
-		if w != nil && w.NeedsAll() {
-			former = nil
-			w, err = send()
-		}
-		if err == nil {
-			former = w.Digests()
-			u.recordAcknowledged(p, f, w.Status())
-		}
-		return err
-	}
-	return u.runSteps("patch", p, flip, flip,
-		func() error { return u.readAndCheck(ctx, p, f) },
-		func() error { return u.c.Remove(ctx, dir, client.RemoveOptions{Recursive: true}) },
-	)
-}
-
 // readRanges reads pieces of one of the user's files in a pattern that may trigger readahead.
 func (u *user) readRanges(ctx context.Context) error {
 	p, ok := u.pickOwn()

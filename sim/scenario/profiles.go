@@ -92,7 +92,7 @@ var profiles = []profile{
 	{
 		name:           "disks",
 		operations:     []string{"write", "overwrite", "read"},
-		moreOperations: []string{"write-large", "patch", "persist", "pin", "remove", "read-ranges"},
+		moreOperations: []string{"write-large", "persist", "pin", "remove", "read-ranges"},
 		faults:         []string{"lossy-fsync"},
 		moreFaults: []string{
 			"kill-all", "restart-worker", "failing-disk", "silent-corruption", "wipe-worker", kindOutage,
@@ -104,7 +104,6 @@ var profiles = []profile{
 				s.BlockSize, s.LargeSize = dfs.PageSizeBytes, 3*dfs.PageSizeBytes
 				s.Mix["write-large"], s.Rate = 1, s.Rate/3
 			}
-			s.Mix["patch"] = min(s.Mix["patch"], 1)
 		},
 	},
 	{
@@ -134,12 +133,11 @@ var profiles = []profile{
 		name:       "multi-step",
 		operations: []string{"write", "job", "link"},
 		moreOperations: []string{
-			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "patch", "mkdir",
+			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "mkdir",
 			"denied-access", "load-metadata",
 		},
 		moreFaults: []string{kindKillLeader, "restart-worker", kindBrownout, "cut-worker", "pause-worker"},
 		configure: func(s *Scenario, rng *rand.Rand) {
-			s.Mix["patch"] = min(s.Mix["patch"], 1)
 			s.swarmJobs(rng)
 		},
 	},

@@ -111,7 +111,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 // crowd out the others.
 var longOperations = []string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
-	"patch", "persist-status",
+	"persist-status",
 	"external-change", "external-symlink", "walk",
 }
 

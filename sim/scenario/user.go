@@ -48,7 +48,6 @@ var operationTable = []struct {
 	{"mount", (*user).mount},
 	{"movedir", (*user).moveDir},
 	{"overwrite", (*user).overwrite},
-	{"patch", (*user).patch},
 	{"persist-status", (*user).persistStatus},
 	{"persist", (*user).persist},
 	{"pin", (*user).pin},

@@ -105,11 +105,11 @@ func TestBuffersOfWriters(t *testing.T) {
 	c := newCluster(t, 1)
 	w, err := c.client.Create(c.ctx, "/f")
 	c.ok(err)
-	_, err = w.Write(make([]byte, pageBytes))
+	_, err = w.Write(make([]byte, dfs.PageSizeBytes))
 	c.ok(err)
 	during := c.client.Stats().WriteBufferBytes
 	c.ok(w.Close())
-	if after := c.client.Stats().WriteBufferBytes; during != pageBytes || after != 0 {
+	if after := c.client.Stats().WriteBufferBytes; during != dfs.PageSizeBytes || after != 0 {
 		t.Errorf("%d bytes, then %d", during, after)
 	}
 }

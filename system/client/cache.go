@@ -158,14 +158,14 @@ func (t *content) keepPaced(ctx context.Context, w *Worker, index uint32) (fetch
 }
 
 // keepAt has one worker cache a part of a block. A worker that is away is asked last from then on, so that the next try takes another.
-// Small parts of several files travel in one call (keeps), unless the worker is of a version that takes one part in each.
+// Small parts of several files travel in one call (keeps).
 func (t *content) keepAt(ctx context.Context, w *Worker, offset, length int64) (int64, error) {
 	core := t.c.core
 	stub, err := core.data(w.Address)
 	if err != nil {
 		return 0, err
 	}
-	request := &pb.KeepRequest{File: t.fileRef(), Offset: offset, Length: length}
+	request := &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length}
 	fetched, err := int64(0), errKeepAlone
 	if length <= keptTogetherBytes {
 		fetched, err = core.keeps.keep(ctx, stub, w.Address, request)
@@ -173,9 +173,10 @@ func (t *content) keepAt(ctx context.Context, w *Worker, offset, length int64) (
 	if err == errKeepAlone {
 		bounded, cancel := core.h.WithTimeout(ctx, cacheBase+cachingTime(length))
 		defer cancel()
-		var answer *pb.KeepResponse
-		answer, err = stub.Keep(bounded, request)
-		fetched, err = answer.GetFetched(), rpc.FromStatus(err)
+		var results []*pb.PrefetchResult
+		if results, err = prefetch(bounded, stub, request); err == nil {
+			fetched, err = results[0].FetchedBytes, rpc.ErrorFromProto(results[0].Error)
+		}
 	}
 	if err == nil {
 		core.workers.cleared(w.Address)

@@ -13,10 +13,10 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Keep fills the blocks that the ranges lie in. A reference without a fingerprint fails, as one of a file that has changed would.
-func (w *memWorker) Keep(ctx context.Context, r *pb.KeepRequest) (*pb.KeepResponse, error) {
+// Prefetch fills the blocks that the ranges lie in. A reference without a fingerprint fails, as one of a file that has changed would.
+func (w *memWorker) Prefetch(ctx context.Context, r *pb.PrefetchRequest) (*pb.PrefetchResponse, error) {
 	w.mu.Lock()
-	fault, oneRange := w.fault, w.oneRange
+	fault := w.fault
 	w.keeps++
 	w.mu.Unlock()
 	if fault != nil {
@@ -24,30 +24,24 @@ func (w *memWorker) Keep(ctx context.Context, r *pb.KeepRequest) (*pb.KeepRespon
 			return nil, rpc.ToStatus(err)
 		}
 	}
-	answer, err := w.keepOne(ctx, r)
-	if err != nil && (oneRange || len(r.More) == 0) {
-		return nil, rpc.ToStatus(err)
+	response := &pb.PrefetchResponse{}
+	for _, m := range r.Ranges {
+		result, err := w.keepOne(ctx, m)
+		result.Error = rpc.ErrorToProto(err)
+		response.Results = append(response.Results, result)
 	}
-	answer.Error = rpc.ErrorToProto(err)
-	for _, m := range r.More {
-		if !oneRange {
-			one, err := w.keepOne(ctx, m)
-			one.Error = rpc.ErrorToProto(err)
-			answer.More = append(answer.More, one)
-		}
-	}
-	return answer, nil
+	return response, nil
 }
 
-func (w *memWorker) keepOne(ctx context.Context, r *pb.KeepRequest) (*pb.KeepResponse, error) {
+func (w *memWorker) keepOne(ctx context.Context, r *pb.PrefetchRange) (*pb.PrefetchResult, error) {
 	if strings.HasSuffix(r.File.UfsPath, "bad") {
-		return &pb.KeepResponse{}, dfs.Errorf(dfs.Stale, "keep", r.File.UfsPath, "as if it had changed")
+		return &pb.PrefetchResult{}, dfs.Errorf(dfs.Stale, "keep", r.File.UfsPath, "as if it had changed")
 	}
 	data, cached, err := w.block(ctx, r.File, r.Offset)
 	if err != nil || cached {
-		return &pb.KeepResponse{}, err
+		return &pb.PrefetchResult{}, err
 	}
-	return &pb.KeepResponse{Fetched: int64(len(data))}, nil
+	return &pb.PrefetchResult{FetchedBytes: int64(len(data))}, nil
 }
 
 // copies is how many workers hold each block of a file.
@@ -146,9 +140,8 @@ func TestCacheRefuses(t *testing.T) {
 func TestCacheTogether(t *testing.T) {
 	const files = 100
 	for name, tt := range map[string]struct {
-		oneRange bool
-		fails    int // calls, from the first one on
-	}{"together": {}, "old worker": {oneRange: true}, "lost call": {fails: 2}} {
+		fails int // calls, from the first one on
+	}{"together": {}, "lost call": {fails: 2}} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 1)
 			w := c.workers[0]
@@ -164,7 +157,6 @@ func TestCacheTogether(t *testing.T) {
 				all[i] = s
 			}
 			w.with(func() {
-				w.oneRange = tt.oneRange
 				w.fault = func(w *memWorker, _ string) error {
 					w.mu.Lock()
 					defer w.mu.Unlock()

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,9 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/node"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -424,10 +428,36 @@ func TestFS(t *testing.T) {
 // TestOverwriteLargeFile overwrites a file so large that its completion uses the session for slow
 // operations, which is not the session that created the version.
 func TestOverwriteLargeFile(t *testing.T) {
-	c, _ := withRealWorkers(t, 1)
+	c := withRealWorkers(t, 1)
 	through := client.WithWriteType(dfs.WriteCacheThrough)
 	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("old"), through))
 	data := content(1, 17<<20)
 	c.ok(c.client.WriteFile(c.ctx, "/f", data, through, client.WithOverwrite()))
 	c.hasBytes("/f", data)
+}
+
+// withRealWorkers is a cluster of production nodes, whose client reads by streams.
+func withRealWorkers(t *testing.T, workers int) *cluster {
+	c := &cluster{t: t, h: host.NewReal(), ctx: t.Context()}
+	port, err := hosttest.FreePorts(90)
+	c.ok(err)
+	dir := t.TempDir()
+	nodes, err := node.StartCluster(c.h, node.UpConfig{Dir: dir, Masters: 1, Workers: workers, Port: port, Capacity: "1GiB"})
+	c.ok(err)
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+		defer cancel()
+		c.ok(nodes.Stop(ctx))
+	})
+	c.ok(nodes.Ready(c.ctx))
+	c.address = nodes.Masters()[0]
+	c.client = c.newClientFor(client.Config{Host: c.h, Masters: nodes.Masters(), Identity: dfs.Identity{User: "root"}, BlockSizeBytes: blockBytes, NotLocal: true})
+	return c
+}
+
+func (c *cluster) hasBytes(path dfs.Path, want []byte) {
+	c.t.Helper()
+	if got, err := c.client.ReadFile(c.ctx, path); err != nil || !bytes.Equal(got, want) {
+		c.t.Fatalf("%s has %d bytes, which are not the %d that were written: %v", path, len(got), len(want), err)
+	}
 }

@@ -19,9 +19,9 @@ func WithoutSync() Option { return WithSyncInterval(-1) }
 // error comes last, with a nil entry. It is for those who compare the two, and asks for no right: whoever got the directory's status had it.
 // Entries come in pages, each behind the last name of the one before. What is created or removed meanwhile may be in it or not; nothing else is
 // missing or comes twice. Nothing of it is remembered, here or by the namespace.
-func (c *Client) StoreEntries(ctx context.Context, dir *dfs.FileStatus) iter.Seq2[*pb.StoreEntry, error] {
-	return func(yield func(*pb.StoreEntry, error) bool) {
-		q := &pb.LookRequest{MountId: uint64(dir.MountID), Path: dir.UfsPath, Children: true}
+func (c *Client) StoreEntries(ctx context.Context, dir *dfs.FileStatus) iter.Seq2[*pb.UnderStoreEntry, error] {
+	return func(yield func(*pb.UnderStoreEntry, error) bool) {
+		q := &pb.ListUnderStoreRequest{MountId: uint64(dir.MountID), Path: dir.UfsPath, Children: true}
 		for more := true; more; {
 			page, err := c.look(ctx, dir, q)
 			if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
@@ -35,17 +35,17 @@ func (c *Client) StoreEntries(ctx context.Context, dir *dfs.FileStatus) iter.Seq
 				if !yield(e, nil) {
 					return
 				}
-				q.After = e.Name
+				q.StartAfter = e.Name
 			}
-			more = page.More && len(page.Entries) > 0
+			more = page.Truncated && len(page.Entries) > 0
 		}
 	}
 }
 
-// StoreEntry is what an under store has at the path of s, past the namespace; nil when it has nothing.
+// UnderStoreEntry is what an under store has at the path of s, past the namespace; nil when it has nothing.
 // A status that was made up will do, as long as its mount and its path in the store are set.
-func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.StoreEntry, error) {
-	answer, err := c.look(ctx, s, &pb.LookRequest{MountId: uint64(s.MountID), Path: s.UfsPath})
+func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderStoreEntry, error) {
+	answer, err := c.look(ctx, s, &pb.ListUnderStoreRequest{MountId: uint64(s.MountID), Path: s.UfsPath})
 	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 		return nil, nil
 	}
@@ -56,9 +56,9 @@ func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.StoreEn
 }
 
 // look asks one worker after the other, since each can reach the store. What the store itself answers is the same for all.
-// Workers of former versions do not know the question (UnsupportedFeature), and the next one is asked as if they were away. The rank is that of the
+// The rank is that of the
 // path's inode: directories are spread over the workers, and one directory's pages come from one of them.
-func (c *Client) look(ctx context.Context, s *dfs.FileStatus, q *pb.LookRequest) (answer *pb.LookResponse, err error) {
+func (c *Client) look(ctx context.Context, s *dfs.FileStatus, q *pb.ListUnderStoreRequest) (answer *pb.ListUnderStoreResponse, err error) {
 	const op = "look into the under store"
 	live, err := c.core.workers.get(ctx)
 	if err != nil {
@@ -72,12 +72,12 @@ func (c *Client) look(ctx context.Context, s *dfs.FileStatus, q *pb.LookRequest)
 			continue
 		}
 		bounded, cancel := c.core.h.WithTimeout(ctx, cacheBase)
-		answer, err = stub.Look(bounded, q)
+		answer, err = stub.ListUnderStore(bounded, q)
 		cancel()
 		if err = rpc.FromStatus(err); err == nil || ctx.Err() != nil {
 			return answer, err
 		}
-		if !dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.IsKind(err, dfs.UnsupportedFeature) {
+		if !dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			break
 		}
 	}
@@ -144,8 +144,8 @@ func (c *Client) CompareCached(ctx context.Context, s *dfs.FileStatus, drop bool
 		if err != nil {
 			return compared, wrong, dfs.Wrap(atAddress(rpc.FromStatus(err), w.Address), op, string(s.Path))
 		}
-		compared += answer.Compared
-		if answer.Different > 0 {
+		compared += answer.ComparedBytes
+		if answer.DifferentPages > 0 {
 			wrong = append(wrong, w.Address)
 		}
 	}

@@ -16,24 +16,24 @@ import (
 const lookPage = 2
 
 // Look tells what the store has, a short page at a time.
-func (w *memWorker) Look(ctx context.Context, q *pb.LookRequest) (*pb.LookResponse, error) {
+func (w *memWorker) ListUnderStore(ctx context.Context, q *pb.ListUnderStoreRequest) (*pb.ListUnderStoreResponse, error) {
 	if err := w.fails("look"); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	answer := &pb.LookResponse{}
+	answer := &pb.ListUnderStoreResponse{}
 	if !q.Children {
 		e, err := w.store.Stat(ctx, q.Path)
-		answer.Entries = append(answer.Entries, &pb.StoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
+		answer.Entries = append(answer.Entries, &pb.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
 		return answer, rpc.ToStatus(err)
 	}
-	for e, err := range w.store.List(ctx, q.Path, q.After) {
+	for e, err := range w.store.List(ctx, q.Path, q.StartAfter) {
 		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}
-		if answer.More = len(answer.Entries) == lookPage; answer.More {
+		if answer.Truncated = len(answer.Entries) == lookPage; answer.Truncated {
 			break
 		}
-		answer.Entries = append(answer.Entries, &pb.StoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
+		answer.Entries = append(answer.Entries, &pb.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
 	}
 	return answer, nil
 }
@@ -43,12 +43,12 @@ func (w *memWorker) Check(_ context.Context, q *pb.CheckRequest) (*pb.CheckRespo
 	answer := &pb.CheckResponse{}
 	err := w.fails("check")
 	if differs := dfs.IsKind(err, dfs.Corrupted); differs {
-		answer.Different, err = 1, nil
+		answer.DifferentPages, err = 1, nil
 	}
 	w.with(func() {
 		for b, data := range w.blocks {
 			if b.File.Inode == dfs.InodeID(q.File.Inode) {
-				if answer.Compared += int64(len(data)); answer.Different > 0 && q.Drop {
+				if answer.ComparedBytes += int64(len(data)); answer.DifferentPages > 0 && q.Drop {
 					delete(w.blocks, b)
 				}
 			}
@@ -104,15 +104,14 @@ func TestLookPastTheNamespace(t *testing.T) {
 		fails  dfs.Kind
 		asked  int // workers, of the first page
 	}{
-		"all":                     {dir, nil, names, dfs.Unknown, 3},
-		"one is away":             {dir, []dfs.Kind{dfs.Unavailable}, names, dfs.Unknown, 4},
-		"two of a former version": {dir, []dfs.Kind{dfs.UnsupportedFeature, dfs.UnsupportedFeature}, names, dfs.Unknown, 5},
-		"one is away later":       {dir, []dfs.Kind{dfs.Unknown, dfs.Unavailable}, names, dfs.Unknown, 4},
-		"all are away":            {dir, []dfs.Kind{dfs.Unavailable, dfs.Unavailable, dfs.DeadlineExceeded}, "", dfs.DeadlineExceeded, 3},
-		"the store refuses":       {dir, []dfs.Kind{dfs.PermissionDenied}, "", dfs.PermissionDenied, 1},
-		"and later":               {dir, []dfs.Kind{dfs.Unknown, dfs.UnderStore}, names[:lookPage], dfs.UnderStore, 2},
-		"nothing there":           {gone, nil, "", dfs.Unknown, 1},
-		"removed meanwhile":       {dir, []dfs.Kind{dfs.Unknown, dfs.NotFound}, names[:lookPage], dfs.Unknown, 2},
+		"all":               {dir, nil, names, dfs.Unknown, 3},
+		"one is away":       {dir, []dfs.Kind{dfs.Unavailable}, names, dfs.Unknown, 4},
+		"one is away later": {dir, []dfs.Kind{dfs.Unknown, dfs.Unavailable}, names, dfs.Unknown, 4},
+		"all are away":      {dir, []dfs.Kind{dfs.Unavailable, dfs.Unavailable, dfs.DeadlineExceeded}, "", dfs.DeadlineExceeded, 3},
+		"the store refuses": {dir, []dfs.Kind{dfs.PermissionDenied}, "", dfs.PermissionDenied, 1},
+		"and later":         {dir, []dfs.Kind{dfs.Unknown, dfs.UnderStore}, names[:lookPage], dfs.UnderStore, 2},
+		"nothing there":     {gone, nil, "", dfs.Unknown, 1},
+		"removed meanwhile": {dir, []dfs.Kind{dfs.Unknown, dfs.NotFound}, names[:lookPage], dfs.Unknown, 2},
 	} {
 		asked := c.fail(test.faults...)
 		got, last := "", error(nil)

@@ -115,8 +115,6 @@ type options struct {
 	exact       bool
 	access      bool
 	checks      *Checks
-	former      *Digests
-	digests     bool
 	expected    dfs.FileVersion
 	noTakeover  bool
 	unmappable  func(dfs.Unmappable)

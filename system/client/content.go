@@ -22,7 +22,6 @@ type Stats struct {
 	BytesFromCache int64 // of those, what workers had cached
 	BytesLocal     int64 // of those, what was read from this machine's disks, past the worker
 	BytesWritten   int64
-	BytesUnchanged int64 // of those, what workers took from a former version, and was not sent
 	Failovers      int64 // reads and writes that went on at another worker
 	CorruptChunks  int64 // chunks whose checksum did not match; each was asked for again
 	StatusesAsked  int64 // of a client that keeps statuses: those for which a master was asked, and
@@ -40,8 +39,6 @@ type Stats struct {
 // counters are the same as they are counted: one for all views of a client, without a lock.
 type counters struct {
 	bytesRead, bytesFromCache, bytesLocal, bytesWritten, failovers, corruptChunks, statusesAsked, statusesKept, locksAsked, locksLost, accessesNoted atomic.Int64
-
-	bytesUnchanged atomic.Int64
 }
 
 // Stats returns the counts so far, of all views of this client. Each is read by itself: together they are no snapshot.
@@ -53,7 +50,7 @@ func (c *Client) Stats() Stats {
 		BytesRead: s.bytesRead.Load(), BytesFromCache: s.bytesFromCache.Load(), BytesLocal: s.bytesLocal.Load(), BytesWritten: s.bytesWritten.Load(),
 		Failovers: s.failovers.Load(), CorruptChunks: s.corruptChunks.Load(),
 		StatusesAsked: s.statusesAsked.Load(), StatusesKept: s.statusesKept.Load(), LocksAsked: s.locksAsked.Load(), LocksLost: s.locksLost.Load(),
-		AccessesNoted: s.accessesNoted.Load(), BytesUnchanged: s.bytesUnchanged.Load(),
+		AccessesNoted: s.accessesNoted.Load(),
 	}
 }
 

@@ -40,7 +40,7 @@
 //
 // A Writer's file becomes visible at Close, which returns once the data is where its write type wants it. A worker's
 // death is survived as long as the bytes that it had not yet acknowledged, at most one block of at most 64 MiB, are
-// still buffered. WithFormer leaves out the pages that the version before has (digests.go).
+// still buffered.
 //
 // # The life of an operation
 //
@@ -69,15 +69,6 @@
 // store through one worker, and copies of blocks beside it to the workers that readers will ask. Both send by upload, which
 // keeps what it sent and starts over at another worker when one fails. Close commits the last block, then completes the
 // file at the master with the places of its blocks: the file appears whole, or not at all.
-//
-// # The life of a rewrite
-//
-// A caller that has a whole copy, as a mount does, creates the next version WithFormer and writes all of it. The Writer sums each
-// page; of one that the former version has, upload sends offset and checksum by the call Rewrite, and the worker finds the bytes.
-// Sinks, places and the master's part are those of every write, and so is what an acknowledgement means.
-//
-// Nothing is kept to be sent again. The first failure of a worker abandons the version, and the caller writes another one with
-// all bytes (Writer.NeedsAll), which has the failovers. A side copy of CACHE_THROUGH that fails is left out, as always.
 //
 // # Silence
 //

@@ -33,12 +33,12 @@ func hereFile(t *testing.T, h host.Host, ctx context.Context, size, partBytes in
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.workers[0].tell(func(q *pb.LocalRequest) *pb.LocalResponse {
+	c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
 		from := int(q.Offset) / partBytes * partBytes
 		part := data[from:min(from+partBytes, size)]
-		told := &pb.LocalResponse{Path: path, Offset: int64(from), Length: int64(len(part)), ChunkBytes: hereChunk}
+		told := &pb.LocalExtent{Path: path, Offset: int64(from), Length: int64(len(part)), ChunkBytes: hereChunk}
 		for at := 0; at < len(part); at += hereChunk {
-			told.Sums = append(told.Sums, crc32.Checksum(part[at:min(at+hereChunk, len(part))], crc32.MakeTable(crc32.Castagnoli)))
+			told.Checksums = append(told.Checksums, crc32.Checksum(part[at:min(at+hereChunk, len(part))], crc32.MakeTable(crc32.Castagnoli)))
 		}
 		return told
 	})
@@ -56,7 +56,7 @@ func TestHereClosed(t *testing.T) {
 	c, cl, f, data := hereFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
 	tell := c.workers[0].here
 	var asked atomic.Int32
-	c.workers[0].tell(func(q *pb.LocalRequest) *pb.LocalResponse {
+	c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
 		if asked.Add(1) == 2 {
 			if err := f.Close(); err != nil {
 				t.Error(err)
@@ -160,21 +160,21 @@ func TestHereTogether(t *testing.T) {
 func TestHereNonsense(t *testing.T) {
 	c, cl, _, data := hereFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
 	tell := c.workers[0].here
-	for name, change := range map[string]func(*pb.LocalResponse){
-		"huge chunks":        func(r *pb.LocalResponse) { r.ChunkBytes, r.Sums = 1<<60, r.Sums[:1] },
-		"no chunks":          func(r *pb.LocalResponse) { r.ChunkBytes = 0 },
-		"too few sums":       func(r *pb.LocalResponse) { r.Sums = r.Sums[1:] },
-		"behind the offset":  func(r *pb.LocalResponse) { r.Offset += hereChunk },
-		"between chunks":     func(r *pb.LocalResponse) { r.Offset += 5 },
-		"a negative length":  func(r *pb.LocalResponse) { r.Length = -1 },
-		"an endless length":  func(r *pb.LocalResponse) { r.Length = 1<<63 - 1 },
-		"a folder":           func(r *pb.LocalResponse) { r.Path = filepath.Dir(r.Path) },
-		"a file not there":   func(r *pb.LocalResponse) { r.Path += "x" },
-		"more than there is": func(r *pb.LocalResponse) { r.Length += hereChunk; r.Sums = append(r.Sums, 1) },
+	for name, change := range map[string]func(*pb.LocalExtent){
+		"huge chunks":        func(r *pb.LocalExtent) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
+		"no chunks":          func(r *pb.LocalExtent) { r.ChunkBytes = 0 },
+		"too few sums":       func(r *pb.LocalExtent) { r.Checksums = r.Checksums[1:] },
+		"behind the offset":  func(r *pb.LocalExtent) { r.Offset += hereChunk },
+		"between chunks":     func(r *pb.LocalExtent) { r.Offset += 5 },
+		"a negative length":  func(r *pb.LocalExtent) { r.Length = -1 },
+		"an endless length":  func(r *pb.LocalExtent) { r.Length = 1<<63 - 1 },
+		"a folder":           func(r *pb.LocalExtent) { r.Path = filepath.Dir(r.Path) },
+		"a file not there":   func(r *pb.LocalExtent) { r.Path += "x" },
+		"more than there is": func(r *pb.LocalExtent) { r.Length += hereChunk; r.Checksums = append(r.Checksums, 1) },
 	} {
 		var asked atomic.Bool
-		read := func(change func(*pb.LocalResponse)) {
-			c.workers[0].tell(func(q *pb.LocalRequest) *pb.LocalResponse {
+		read := func(change func(*pb.LocalExtent)) {
+			c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
 				r := tell(q)
 				change(r)
 				asked.Store(true)
@@ -191,7 +191,7 @@ func TestHereNonsense(t *testing.T) {
 			}
 		}
 		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; { // until it is believed again
-			read(func(*pb.LocalResponse) {})
+			read(func(*pb.LocalExtent) {})
 		}
 		asked.Store(false)
 		before := cl.Stats().BytesLocal

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"sync"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -18,8 +19,7 @@ const (
 	keepCallsInFlight = 2         // to one worker
 )
 
-// errKeepAlone tells that a range has to be asked for by itself: the call that it went with failed, or the worker is of a version that
-// answers one range at a time.
+// errKeepAlone means that a range must be retried in its own call, because its batch failed.
 var errKeepAlone = errors.New("keep alone")
 
 // keeps packs what concurrent callers want one worker to cache into calls. A caller alone is not delayed: whatever comes while
@@ -39,7 +39,7 @@ type keepLine struct {
 
 // kept is one caller's range, and its answer once done is set.
 type kept struct {
-	request *pb.KeepRequest
+	request *pb.PrefetchRange
 	done    host.Event
 	fetched int64
 	err     error
@@ -51,7 +51,7 @@ func newKeeps(life context.Context, h host.Host) *keeps {
 
 // keep has the worker behind stub cache a small range. A caller whose ctx ends leaves its range in the call: it may be cached all the
 // same.
-func (k *keeps) keep(ctx context.Context, stub pb.DataClient, address string, r *pb.KeepRequest) (fetched int64, err error) {
+func (k *keeps) keep(ctx context.Context, stub pb.DataClient, address string, r *pb.PrefetchRange) (fetched int64, err error) {
 	own := &kept{request: r, done: k.h.NewEvent()}
 	k.mu.Lock()
 	l := k.lines[address]
@@ -94,31 +94,35 @@ func (k *keeps) send(stub pb.DataClient, address string, l *keepLine) {
 // ask makes one call. What it brings no answer for is for its callers to ask alone, who then see why.
 // The call has the client's life for its context and not a caller's, since one who gives up must not end it for the others.
 func (k *keeps) ask(stub pb.DataClient, together []*kept) {
-	first := together[0].request
-	if len(together) > 1 { // the caller's request stays as it is
-		first = &pb.KeepRequest{File: first.File, Offset: first.Offset, Length: first.Length}
-		for _, o := range together[1:] {
-			first.More = append(first.More, o.request)
-		}
+	ranges := make([]*pb.PrefetchRange, len(together))
+	for i, o := range together {
+		ranges[i] = o.request
 	}
 	ctx, cancel := k.h.WithTimeout(k.life, cacheBase)
-	answer, err := stub.Keep(ctx, first)
+	results, err := prefetch(ctx, stub, ranges...)
 	cancel()
 	for i, o := range together {
-		one := answer
-		if i > 0 && err == nil {
-			if one = nil; len(answer.More) == len(first.More) {
-				one = answer.More[i-1]
-			}
-		}
 		switch {
-		case err != nil && len(together) == 1:
-			o.err = rpc.FromStatus(err)
-		case err != nil || one == nil:
-			o.err = errKeepAlone
+		case err == nil:
+			o.fetched, o.err = results[i].FetchedBytes, rpc.ErrorFromProto(results[i].Error)
+		case len(together) == 1:
+			o.err = err
 		default:
-			o.fetched, o.err = one.Fetched, rpc.ErrorFromProto(one.Error)
+			o.err = errKeepAlone
 		}
 		o.done.Set()
 	}
+}
+
+// prefetch calls the Prefetch RPC. Unless the call fails, it returns one result for each range.
+func prefetch(ctx context.Context, stub pb.DataClient, ranges ...*pb.PrefetchRange) ([]*pb.PrefetchResult, error) {
+	response, err := stub.Prefetch(ctx, &pb.PrefetchRequest{Ranges: ranges})
+	if err != nil {
+		return nil, rpc.FromStatus(err)
+	}
+	if len(response.Results) != len(ranges) {
+		return nil, dfs.Errorf(dfs.Corrupted, "prefetch", "", "the worker returned %d results for %d ranges",
+			len(response.Results), len(ranges))
+	}
+	return response.Results, nil
 }

@@ -50,15 +50,10 @@ func (c *Checks) placeOf(h host.Host, address, path string, file vfs.File) place
 		return place{}
 	}
 	stamp, _ := host.StampOf(info)
-	return settledPlace(h.Now(), place{address, path, stamp, info.Size()})
-}
-
-// settledPlace is p, or none if a change after a time might leave its stamp as it is.
-func settledPlace(at time.Time, p place) place {
-	if p.stamp == (host.FileStamp{}) || at.UnixNano()-p.stamp.Changed < int64(settled) {
-		return place{}
+	if stamp == (host.FileStamp{}) || h.Now().UnixNano()-stamp.Changed < int64(settled) {
+		return place{} // a later change might leave the stamp as it is
 	}
-	return p
+	return place{address, path, stamp, info.Size()}
 }
 
 // note notes that n bytes at offset were compared, and with them all of the chunks that they lie in.
@@ -107,30 +102,32 @@ func HeldBy(address string) *Checks { return &Checks{place: place{address: addre
 // flock that lasts for as long as the kernel reads: the worker neither changes nor evicts it meanwhile.
 func (c *Client) Lend(ctx context.Context, status *dfs.FileStatus, checks *Checks) bool {
 	path, _, ok := checks.Whole()
-	told := c.askHolder(ctx, checks, &pb.LocalRequest{File: refOf(status), ReadType: pb.ReadType(c.options(nil).readType), Lend: true})
-	return ok && told.GetLent() && told.GetPath() == path && told.GetLength() == status.Length
+	r := c.updateBackingFile(ctx, status, checks, pb.BackingFileAction_BACKING_FILE_ACQUIRE)
+	return ok && r.GetAccepted() && r.GetPath() == path
 }
 
 // TakeOver tells the worker that the caller is about to change a file that it was lent: the worker forgets it and leaves its bytes. A worker that does
 // not hear of it finds other sums, as does everybody who reads there. So it is false at worst, and no reason to stop.
 func (c *Client) TakeOver(ctx context.Context, status *dfs.FileStatus, checks *Checks) bool {
-	return c.askHolder(ctx, checks, &pb.LocalRequest{File: refOf(status), Take: true}).GetLent()
+	return c.updateBackingFile(ctx, status, checks, pb.BackingFileAction_BACKING_FILE_ADOPT).GetAccepted()
 }
 
 // CloseHere has the worker close a file that the caller was lent, until the worker needs it.
 func (c *Client) CloseHere(ctx context.Context, status *dfs.FileStatus, checks *Checks) {
-	c.askHolder(ctx, checks, &pb.LocalRequest{File: refOf(status), Close: true})
+	c.updateBackingFile(ctx, status, checks, pb.BackingFileAction_BACKING_FILE_CLOSE_IDLE)
 }
 
-// askHolder is nil when there is no answer.
-func (c *Client) askHolder(ctx context.Context, checks *Checks, request *pb.LocalRequest) *pb.LocalResponse {
+// updateBackingFile sends an action to the worker that holds the file. It returns nil on failure.
+func (c *Client) updateBackingFile(
+	ctx context.Context, status *dfs.FileStatus, checks *Checks, action pb.BackingFileAction,
+) *pb.UpdateBackingFileResponse {
 	stub, err := c.core.data(checks.Holder())
 	if err != nil {
 		return nil
 	}
 	ctx, cancel := c.core.h.WithTimeout(ctx, localPatience)
 	defer cancel()
-	told, err := stub.Local(ctx, request)
+	told, err := stub.UpdateBackingFile(ctx, &pb.UpdateBackingFileRequest{File: refOf(status), Action: action})
 	if err != nil {
 		return nil
 	}

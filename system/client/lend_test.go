@@ -25,7 +25,7 @@ func TestChecks(t *testing.T) {
 	const size = 3<<20 + 5
 	clock := &lateClock{Real: host.NewReal()}
 	c, cl, _, data := hereFile(t, clock, t.Context(), size, 2<<20)
-	path := c.workers[0].here(&pb.LocalRequest{}).Path
+	path := c.workers[0].here(&pb.LocalRead{}).Path
 	checks := &client.Checks{}
 	f, err := cl.Open(t.Context(), "/f", client.WithChecks(checks))
 	if err != nil {
@@ -76,27 +76,25 @@ func TestChecks(t *testing.T) {
 	status := f.Status()
 	for _, tt := range []struct {
 		name string
-		told *pb.LocalResponse
+		told *pb.UpdateBackingFileResponse
 		want bool
 	}{
-		{"another file", &pb.LocalResponse{Path: "/other", Length: size, Lent: true}, false},
-		{"a worker that does not know of lending", &pb.LocalResponse{Path: path, Length: size}, false},
-		{"a part", &pb.LocalResponse{Path: path, Length: size - 1, Lent: true}, false},
-		{"refused", &pb.LocalResponse{}, false},
-		{"lent", &pb.LocalResponse{Path: path, Length: size, Lent: true}, true},
+		{"another file", &pb.UpdateBackingFileResponse{Path: "/other", Accepted: true}, false},
+		{"refused", &pb.UpdateBackingFileResponse{Path: path}, false},
+		{"accepted", &pb.UpdateBackingFileResponse{Path: path, Accepted: true}, true},
 	} {
 		if err := os.WriteFile(path, data, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Millisecond)
-		tell := c.workers[0].here
 		reopen()
 		read(0, size)
-		c.workers[0].tell(func(*pb.LocalRequest) *pb.LocalResponse { return tt.told })
+		c.workers[0].with(func() {
+			c.workers[0].backing = func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse { return tt.told }
+		})
 		if got := cl.Lend(t.Context(), status, checks); got != tt.want {
 			t.Errorf("%s: %v", tt.name, got)
 		}
-		c.workers[0].tell(tell)
 	}
 }
 
@@ -122,18 +120,24 @@ func TestHolderIsTold(t *testing.T) {
 			t.Fatal("it is never whole", err)
 		}
 	}
-	var asked []*pb.LocalRequest
-	answer := &pb.LocalResponse{Lent: true}
-	c.workers[0].tell(func(q *pb.LocalRequest) *pb.LocalResponse { asked = append(asked, q); return answer })
+	var asked []*pb.UpdateBackingFileRequest
+	answer := &pb.UpdateBackingFileResponse{Accepted: true}
+	c.workers[0].with(func() {
+		c.workers[0].backing = func(q *pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse {
+			asked = append(asked, q)
+			return answer
+		}
+	})
 	if !cl.TakeOver(t.Context(), status, checks) {
 		t.Error("it is not taken over")
 	}
 	cl.CloseHere(t.Context(), status, checks)
-	answer = &pb.LocalResponse{}
+	answer = &pb.UpdateBackingFileResponse{}
 	if cl.TakeOver(t.Context(), status, checks) {
 		t.Error("it is taken over from a worker that has not given it up")
 	}
-	if len(asked) != 3 || !asked[0].Take || asked[0].Close || !asked[1].Close || asked[1].Take || asked[1].Lend || !asked[2].Take {
+	const adopt, closeIdle = pb.BackingFileAction_BACKING_FILE_ADOPT, pb.BackingFileAction_BACKING_FILE_CLOSE_IDLE
+	if len(asked) != 3 || asked[0].Action != adopt || asked[1].Action != closeIdle || asked[2].Action != adopt {
 		t.Errorf("the worker was asked %v", asked)
 	}
 	for _, q := range asked {

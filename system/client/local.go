@@ -39,10 +39,11 @@ type neighbours struct {
 	stalled atomic.Pointer[time.Time] // when a ticket was last waited for in vain
 
 	mu  sync.Mutex
-	shy map[string]*shyness  // by address, of those that had nothing for us the last time
-	one map[string]time.Time // by address, of workers of former versions: until when they are asked for one file at a time
+	shy map[string]*shyness // by address, of those that had nothing for us the last time
 
 	here sync.Map // has the addresses of those whose files were opened
+
+	locations locationCache
 }
 
 func (n *neighbours) isHere(address string) bool {
@@ -62,26 +63,7 @@ func newNeighbours(h host.Host, none bool) *neighbours {
 	if none {
 		disk = nil
 	}
-	return &neighbours{disk: disk, shy: make(map[string]*shyness), one: make(map[string]time.Time)}
-}
-
-// answersMany tells whether a worker may be asked for many files in one question.
-func (n *neighbours) answersMany(now time.Time, address string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	until, known := n.one[address]
-	if known && now.After(until) {
-		delete(n.one, address)
-		known = false
-	}
-	return !known
-}
-
-// answersOne notes that a worker has answered the first question of many alone.
-func (n *neighbours) answersOne(now time.Time, address string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.one[address] = now.Add(answersOneForAll)
+	return &neighbours{disk: disk, shy: make(map[string]*shyness)}
 }
 
 // worthAsking tells whether to ask a worker now.
@@ -235,7 +217,7 @@ func (t *content) askLocal(ctx context.Context, readType dfs.ReadType, offset in
 		near.open.Add(-1)
 		return nil
 	}
-	part := t.openLocal(ctx, address, &pb.LocalRequest{File: t.fileRef(), Offset: offset, ReadType: pb.ReadType(readType)})
+	part := t.openLocal(ctx, address, readType, offset)
 	near.answered(address, part != nil)
 	if part == nil {
 		near.open.Add(-1)
@@ -247,22 +229,28 @@ func (t *content) askLocal(ctx context.Context, readType dfs.ReadType, offset in
 }
 
 // openLocal opens what a worker tells of; nil when that is nothing, or not here.
-func (t *content) openLocal(ctx context.Context, address string, request *pb.LocalRequest) *localPart {
+func (t *content) openLocal(ctx context.Context, address string, readType dfs.ReadType, offset int64) *localPart {
 	stub, err := t.c.core.data(address)
 	if err != nil {
 		return nil
 	}
 	inner, cancel := t.c.core.h.WithTimeout(ctx, localPatience)
 	defer cancel()
-	told, err := stub.Local(inner, request)
-	if err != nil || told.Path == "" || request.Offset < told.Offset || request.Offset >= told.Offset+told.Length || !plausible(told) {
+	response, err := stub.OpenLocal(inner, &pb.OpenLocalRequest{
+		Reads: []*pb.LocalRead{{File: t.fileRef(), Offset: offset}}, ReadType: pb.ReadType(readType),
+	})
+	if err != nil || len(response.Extents) != 1 {
+		return nil
+	}
+	told := response.Extents[0]
+	if told.Path == "" || offset < told.Offset || offset >= told.Offset+told.Length || !plausible(told) {
 		return nil
 	}
 	h := t.c.core.h
-	part := &localPart{until: h.Now().Add(access.Interval), address: address, from: told.Offset, to: told.Offset + told.Length, chunkBytes: told.ChunkBytes, sums: told.Sums}
+	part := &localPart{until: h.Now().Add(access.Interval), address: address, from: told.Offset, to: told.Offset + told.Length, chunkBytes: told.ChunkBytes, sums: told.Checksums}
 	if file, err := h.FS().Open(told.Path); err == nil {
 		part.file, part.place = file, t.checks.placeOf(h, address, told.Path, file)
-	} else if part.file, err = t.c.core.redeem(told.Path, told.Ticket); err != nil {
+	} else if part.file, err = t.c.core.redeem(told.Path, told.DescriptorToken); err != nil {
 		return nil
 	}
 	return part

@@ -25,14 +25,6 @@ const (
 	keptInLease    = 6                      // signs of life
 )
 
-// LocksReachAll tells whether locks exclude programs of other clients. Masters of older releases know none: then they hold within this client.
-func (c *Client) LocksReachAll() bool {
-	m := c.core.locks
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.old.IsZero()
-}
-
 // Locker is one opening of a file that takes locks. The zero value is ready.
 type Locker struct{ lost atomic.Bool }
 
@@ -82,8 +74,7 @@ type locks struct {
 	left       bool        // the master may still have shares that were lost here
 	clearing   *host.Mutex // held while they are given back
 	keeping    bool
-	watching   bool      // for the end of the lease
-	old        time.Time // until then the master is taken for one that knows no locks
+	watching   bool // for the end of the lease
 	waiting    map[uint64][]*lockWait
 }
 
@@ -145,7 +136,7 @@ func (m *locks) forgetLocked(f *lockedFile) {
 
 // decidesLocked tells whether a lock of f is this client's to give.
 func (m *locks) decidesLocked(f *lockedFile) bool {
-	return f.alone || f.nowhere || m.c.h.Now().Before(m.old)
+	return f.alone || f.nowhere
 }
 
 // wakeLocked has those look again who wait for a lock of f.

@@ -54,19 +54,6 @@ func TestOldAnswersGiveNoLock(t *testing.T) {
 	})
 }
 
-// TestMastersWithoutLocks: with a master of an older release, which finds the request empty, locks hold within the client.
-func TestMastersWithoutLocks(t *testing.T) {
-	lockers(t, func(host.Host, *pb.LockFile) (*pb.Result, error) {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "execute operation", "", "operation 0 of the batch says nothing to do")
-	}, func(_ host.Host, c *Client) {
-		_, first := c.Lock(context.Background(), exclusive(1, false))
-		_, second := c.Lock(context.Background(), exclusive(2, false))
-		if first != nil || !dfs.IsKind(second, dfs.Conflict) || c.LocksReachAll() {
-			t.Errorf("%v, then %v; they reach all: %v", first, second, c.LocksReachAll())
-		}
-	})
-}
-
 // TestGivenUpLocksAreTakenBack (INV-2 of locks): who gives up while the master is silent leaves no lock behind.
 func TestGivenUpLocksAreTakenBack(t *testing.T) {
 	held := 0
@@ -347,9 +334,7 @@ func TestRemovedWhileItIsGivenBack(t *testing.T) {
 			t.Error(err)
 		}
 		f.turn.Unlock()
-		if _ = ended.Wait(ctx); !c.LocksReachAll() {
-			t.Error("the master is taken for one that knows no locks")
-		}
+		_ = ended.Wait(ctx)
 	})
 }
 

@@ -220,16 +220,13 @@ func (m *locks) heed(f *lockedFile, w *wish, generation int, asked time.Time, re
 	defer m.mu.Unlock()
 	f.answers++
 	switch {
-	case dfs.IsKind(err, dfs.UnsupportedFeature), dfs.IsKind(err, dfs.InvalidArgument): // a master that does not know the operation finds it empty
-		m.old = m.c.h.Now().Add(oldMaster)
-		return true, errDecidedHere
 	case err != nil:
 		f.excess = true // it may have been so before, and telling too much does no harm
 		return true, err
 	case m.generation != generation:
 		return false, nil
 	}
-	m.heard, m.lease, m.old = asked, time.Duration(result.LeaseNs), time.Time{}
+	m.heard, m.lease = asked, time.Duration(result.LeaseNs)
 	if m.lapseLocked() { // it may be an answer that was given long ago, and came again
 		return false, nil
 	}
@@ -429,9 +426,6 @@ func (c *Client) LockHolder(ctx context.Context, r LockRequest) (*dfs.HeldLock, 
 			return nil, nil
 		}
 		all, err := c.Locks(ctx, r.Path)
-		if dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.InvalidArgument) {
-			return nil, nil // a master that knows no locks
-		}
 		if err != nil {
 			return nil, dfs.Wrap(err, op, string(r.Path))
 		}
@@ -482,9 +476,6 @@ func (c *Client) Locks(ctx context.Context, path dfs.Path) ([]dfs.HeldLock, erro
 // LockedByOthers tells whether another client has a lock of the file at path, or decides about them alone.
 func (c *Client) LockedByOthers(ctx context.Context, path dfs.Path) (bool, error) {
 	all, err := c.Locks(ctx, path)
-	if dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.InvalidArgument) {
-		return false, nil // a master that knows no locks
-	}
 	return slices.ContainsFunc(all, func(h dfs.HeldLock) bool { return !c.core.locks.has(h.Session) }), err
 }
 

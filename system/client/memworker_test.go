@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"io"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,26 +37,48 @@ type memWorker struct {
 	sent     int                                    // bytes
 	writes   int                                    // chunks received
 	fault    func(w *memWorker, event string) error // called with mu held: "read", "write" or "commit"
-	oneRange bool                                   // as workers were that answered one range in a call to Keep
 	keeps    int                                    // calls to Keep
 	miscount int64                                  // added to the lengths that it answers
 	damage   int                                    // so many read chunks get a wrong checksum
 	stall    func()                                 // called before each chunk that is read; may take its time
 	hold     func(event string)                     // called without mu before each "write" and "commit"; may take its time
 	// here, if set, tells where bytes lie on this machine; called without mu. Tests set it by tell.
-	here func(*pb.LocalRequest) *pb.LocalResponse
+	here func(*pb.LocalRead) *pb.LocalExtent
+	// backing, if set, handles UpdateBackingFile.
+	backing          func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse
+	speculativeCalls atomic.Int64 // to OpenLocal
 }
 
-func (w *memWorker) Local(_ context.Context, q *pb.LocalRequest) (*pb.LocalResponse, error) {
-	var here func(*pb.LocalRequest) *pb.LocalResponse
-	w.with(func() { here = w.here })
-	if here == nil {
-		return &pb.LocalResponse{}, nil
+func (w *memWorker) OpenLocal(_ context.Context, q *pb.OpenLocalRequest) (*pb.OpenLocalResponse, error) {
+	here := func(*pb.LocalRead) *pb.LocalExtent { return &pb.LocalExtent{} }
+	w.with(func() {
+		if w.here != nil {
+			here = w.here
+		}
+	})
+	if q.Speculative {
+		w.speculativeCalls.Add(1)
 	}
-	return here(q), nil
+	response := &pb.OpenLocalResponse{}
+	for _, read := range q.Reads {
+		response.Extents = append(response.Extents, here(read))
+	}
+	return response, nil
 }
 
-func (w *memWorker) tell(here func(*pb.LocalRequest) *pb.LocalResponse) {
+func (w *memWorker) UpdateBackingFile(
+	_ context.Context, q *pb.UpdateBackingFileRequest,
+) (response *pb.UpdateBackingFileResponse, _ error) {
+	response = &pb.UpdateBackingFileResponse{}
+	w.with(func() {
+		if w.backing != nil {
+			response = w.backing(q)
+		}
+	})
+	return response, nil
+}
+
+func (w *memWorker) tell(here func(*pb.LocalRead) *pb.LocalExtent) {
 	w.with(func() { w.here = here })
 }
 
@@ -247,7 +270,7 @@ func (w *memWorker) commit(stream grpc.ClientStreamingServer[pb.WriteRequest, pb
 
 func (w *memWorker) Read(r *pb.ReadRequest, stream grpc.ServerStreamingServer[pb.ReadResponse]) error {
 	w.with(func() { w.asked++ })
-	for _, one := range append([]*pb.Range{{Offset: r.Offset, Length: r.Length}}, r.More...) {
+	for _, one := range append([]*pb.Range{{Offset: r.Offset, Length: r.Length}}, r.ExtraRanges...) {
 		if err := w.readRange(r, one, stream); err != nil {
 			return err
 		}

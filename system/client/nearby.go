@@ -2,102 +2,251 @@ package client
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
 )
 
-// This file is for clients that keep statuses and read small files by the thousand. Where one lies on this machine is asked together with those whose
-// statuses came behind its own, in the same directory. The answers are kept with the statuses, and go with them or with their use.
+// This file batches the lookups for short-circuit reads of small files. One OpenLocal call costs
+// more than reading such a file, so a client that reads many also looks up those likely to follow.
 const (
-	manyReads  = 100              // in a second. Below it nothing is asked ahead: a worker evicts later what it is asked for
-	notHereFor = 10 * time.Second // for so long a file that was not found is not asked for again
+	// MaxLocalFiles is the number of files in one batch.
+	MaxLocalFiles = 64
+	// maxSmallFileBytes keeps the number of checksums in a batch small.
+	maxSmallFileBytes = 1 << 20
+	// minReadsPerSecond is the rate below which nothing is batched. Looking up a file delays its
+	// eviction, so needless lookups are not free.
+	minReadsPerSecond = 100
+	// missRetryDelay is how long a file that was not found is not looked up again.
+	missRetryDelay = 10 * time.Second
+	// maxLocations bounds the location cache, which is cleared when it is full.
+	maxLocations = 1 << 18
 )
 
-// lot is one question for where files lie. Each of them has it until it is read.
-type lot struct {
-	asked time.Time
-	told  host.Event
+// locationCache holds the results of batched lookups until they are used. It needs no invalidation,
+// because file versions are immutable and every read verifies checksums.
+type locationCache struct {
+	mu      sync.Mutex
+	entries map[dfs.FileVersion]*location
+
+	reads       int // since windowStart
+	windowStart time.Time
+	batching    bool // the previous window reached minReadsPerSecond
 }
 
-// ReadNearby reads all of a small file into p, if it fits and a worker holds it on this machine. It is false, whatever the reason, when the bytes have
-// to come by Open: always so for who reads few files, or keeps no statuses. There are no parts, since nothing would keep the version for the next one.
-// checks is as of WithChecks, or nil.
-func (c *Client) ReadNearby(ctx context.Context, file *dfs.FileStatus, p []byte, checks *Checks) bool {
-	s := c.core.statuses
-	if !mayLieHere(file) || int64(len(p)) < file.Length || c.core.stats.bytesLocal.Load() == 0 {
+// location is a pending or completed lookup of one file version.
+type location struct {
+	started time.Time
+	done    host.Event      // shared by the batch; extent is valid once it is set
+	extent  *pb.LocalExtent // nil if the file is not cached whole on this machine
+}
+
+// ReadNearby reads a whole small file into p by a short-circuit read, and reports whether it did.
+// It returns false if the file does not fit, is not cached on this machine or fails verification,
+// or if the client reads too few files for batching to pay. The caller then uses Open.
+//
+// upcoming returns files that are likely to be read next, and is called only if a lookup is needed.
+// If it is nil or returns none, the following entries of the metadata cache are used.
+func (c *Client) ReadNearby(
+	ctx context.Context, file *dfs.FileStatus, p []byte, upcoming func() []*dfs.FileStatus,
+) bool {
+	if !isSmallPersisted(file) || int64(len(p)) < file.Length || c.core.stats.bytesLocal.Load() == 0 {
 		return false
 	}
-	k, l, places, files := s.lotOf(file)
+	cache, now := &c.core.near.locations, c.core.h.Now()
+	l, batching := cache.find(file.File(), now)
 	if l == nil {
+		if !batching {
+			return false
+		}
+		var next []*dfs.FileStatus
+		if upcoming != nil {
+			next = upcoming()
+		}
+		if len(next) == 0 {
+			next = c.core.statuses.following(file.Path)
+		}
+		done := c.core.h.NewEvent()
+		var batch []pendingLocation
+		l, batch = cache.begin(append([]*dfs.FileStatus{file}, next...), now, done)
+		c.lookUpLocations(ctx, batch)
+		done.Set()
+	}
+	if l.done.Wait(ctx) != nil || l.extent == nil {
 		return false
 	}
-	if files != nil {
-		s.place(places, c.localFiles(ctx, files, true, mayLieHere))
-		l.told.Set()
-	}
-	if l.told.Wait(ctx) != nil {
-		return false
-	}
-	here := s.takePlace(k)
-	if here == nil || here.version != file.File() {
-		return false
-	}
-	if _, err := here.read(p, 0, checks); err != nil {
+	// Use each location once. The next lookup shows the worker that the file is still in use.
+	cache.remove(file.File())
+	if c.core.readExtent(l.extent, p[:file.Length]) != nil {
 		return false
 	}
 	c.NoteAccess(file)
 	return true
 }
 
-// takePlace tells where a file lies, once: by the next question the worker hears that it is still worth its room.
-func (s *statuses) takePlace(k *known) *LocalFile {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	here := k.here
-	if here != nil {
-		k.here, k.lot = nil, nil
-	}
-	return here
+func isSmallPersisted(s *dfs.FileStatus) bool {
+	return s.Length > 0 && s.Length <= maxSmallFileBytes && s.Persist == dfs.Persisted && !s.Unreadable
 }
 
-// lotOf is the question that tells where a file lies; nil: there is none. With files it is a new one, and the caller's to ask.
-func (s *statuses) lotOf(file *dfs.FileStatus) (k *known, l *lot, places []*known, files []*dfs.FileStatus) {
-	now := s.c.h.Now()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.reads++; s.reads >= manyReads {
-		s.hurried, s.reads, s.counted = now.Sub(s.counted) < time.Second, 0, now
+// find counts a read and returns the version's location, or nil if it must be looked up. batching
+// reports whether the read rate justifies a batch.
+func (c *locationCache) find(version dfs.FileVersion, now time.Time) (l *location, batching bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.reads++; c.reads >= minReadsPerSecond {
+		c.batching, c.reads, c.windowStart = now.Sub(c.windowStart) < time.Second, 0, now
 	}
-	if k = s.known[file.Path]; k == nil {
-		return nil, nil, nil, nil
+	return c.getLocked(version, now), c.batching && now.Sub(c.windowStart) <= time.Second
+}
+
+func (c *locationCache) getLocked(version dfs.FileVersion, now time.Time) *location {
+	if l := c.entries[version]; l != nil && (l.extent != nil || now.Sub(l.started) < missRetryDelay) {
+		return l
 	}
-	if k.placed(now) {
-		return k, k.lot, nil, nil
+	return nil
+}
+
+// pendingLocation is a location that the caller of begin must look up.
+type pendingLocation struct {
+	*location
+	file *dfs.FileStatus
+}
+
+// begin adds entries for up to MaxLocalFiles files that have none. It returns the entry of the
+// first file, which may belong to another batch, and the new entries.
+func (c *locationCache) begin(
+	files []*dfs.FileStatus, now time.Time, done host.Event,
+) (first *location, batch []pendingLocation) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries == nil || len(c.entries) >= maxLocations {
+		c.entries = make(map[dfs.FileVersion]*location)
 	}
-	if !s.hurried || now.Sub(s.counted) > time.Second {
-		return nil, nil, nil, nil
-	}
-	l = &lot{asked: now, told: s.c.h.NewEvent()}
-	k.lot, places, files = l, append(places, k), append(files, file)
-	for _, next := range s.drawn[k.at+1 : min(k.at+MaxLocalFiles, len(s.drawn))] {
-		if status := next.views[len(next.views)-1].status; !next.placed(now) && mayLieHere(status) && next.path.Parent() == k.path.Parent() {
-			next.lot, places, files = l, append(places, next), append(files, status)
+	for _, s := range files {
+		if len(batch) < MaxLocalFiles && isSmallPersisted(s) && c.getLocked(s.File(), now) == nil {
+			l := &location{started: now, done: done}
+			c.entries[s.File()], batch = l, append(batch, pendingLocation{l, s})
 		}
 	}
-	return k, l, places, files
+	return c.entries[files[0].File()], batch
 }
 
-// placed tells whether there is no need to ask where the file lies.
-func (k *known) placed(now time.Time) bool {
-	return k.lot != nil && (k.here != nil || now.Sub(k.lot.asked) < notHereFor)
+func (c *locationCache) complete(l *location, extent *pb.LocalExtent) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l.extent = extent
 }
 
-func (s *statuses) place(places []*known, found []*LocalFile) {
+func (c *locationCache) remove(version dfs.FileVersion) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.entries, version)
+}
+
+// following returns the entries of the same directory that were cached just after path.
+func (s *statuses) following(path dfs.Path) (files []*dfs.FileStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i, k := range places {
-		k.here = found[i]
+	k := s.known[path]
+	if k == nil {
+		return nil
+	}
+	for _, next := range s.drawn[k.at+1 : min(k.at+MaxLocalFiles, len(s.drawn))] {
+		if next.path.Parent() == path.Parent() {
+			files = append(files, next.views[len(next.views)-1].status)
+		}
+	}
+	return files
+}
+
+// lookUpLocations sends one OpenLocal call to each worker that is known to be on this machine and
+// is the first choice for files of the batch. Errors leave the locations empty.
+func (c *Client) lookUpLocations(ctx context.Context, batch []pendingLocation) {
+	byWorker := make(map[string][]pendingLocation)
+	var addresses []string
+	for _, p := range batch {
+		workers, err := newContent(c, p.file).candidates(ctx, 0)
+		if err != nil {
+			return
+		}
+		address := workers[0].Address
+		if byWorker[address] == nil {
+			addresses = append(addresses, address)
+		}
+		byWorker[address] = append(byWorker[address], p)
+	}
+	for _, address := range addresses {
+		if near := c.core.near; near.isHere(address) && near.worthAsking(address) {
+			near.answered(address, c.lookUpAt(ctx, address, byWorker[address]))
+		}
 	}
 }
+
+// lookUpAt looks files up at one worker, and reports whether it found any.
+func (c *Client) lookUpAt(ctx context.Context, address string, batch []pendingLocation) (found bool) {
+	stub, err := c.core.data(address)
+	if err != nil {
+		return false
+	}
+	request := &pb.OpenLocalRequest{ReadType: pb.ReadType(c.options(nil).readType), Speculative: true}
+	for _, p := range batch {
+		request.Reads = append(request.Reads, &pb.LocalRead{File: refOf(p.file)})
+	}
+	ctx, cancel := c.core.h.WithTimeout(ctx, localPatience)
+	defer cancel()
+	response, err := stub.OpenLocal(ctx, request)
+	if err != nil || len(response.Extents) > len(batch) {
+		return false
+	}
+	for i, e := range response.Extents {
+		if e.Path != "" && e.Offset == 0 && e.Length == batch[i].file.Length && plausible(e) {
+			c.core.near.locations.complete(batch[i].location, e)
+			found = true
+		}
+	}
+	return found
+}
+
+// plausible reports whether an extent's offset, length and checksums are consistent.
+func plausible(e *pb.LocalExtent) bool {
+	return e.ChunkBytes > 0 && e.ChunkBytes <= maxLocalChunk && e.Offset%e.ChunkBytes == 0 &&
+		int64(len(e.Checksums)) == (e.Length+e.ChunkBytes-1)/e.ChunkBytes
+}
+
+// readExtent fills p with a whole file and verifies it.
+func (c *core) readExtent(e *pb.LocalExtent, p []byte) error {
+	part := localPart{file: extentFile{c, e}, to: e.Length, chunkBytes: e.ChunkBytes, sums: e.Checksums}
+	if err := part.verified(p, 0); err != nil {
+		return err
+	}
+	c.stats.bytesRead.Add(e.Length)
+	c.stats.bytesFromCache.Add(e.Length)
+	c.stats.bytesLocal.Add(e.Length)
+	return nil
+}
+
+// extentFile is a worker's cache file that is opened for each read.
+type extentFile struct {
+	c      *core
+	extent *pb.LocalExtent
+}
+
+func (f extentFile) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := f.c.near.disk.ReadFileAt(f.extent.Path, p, offset)
+	if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
+		return n, err
+	}
+	file, err := f.c.redeem(f.extent.Path, f.extent.DescriptorToken)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	return file.ReadAt(p, offset)
+}
+
+func (extentFile) Close() error { return nil }

@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
@@ -20,7 +19,7 @@ type shelf struct {
 	reader  *client.Client
 	dir     string
 	files   []*dfs.FileStatus
-	guesses atomic.Int64 // questions
+	corrupt map[uint64]func(*pb.LocalExtent) // by inode
 }
 
 const shelfBytes = 1000
@@ -40,22 +39,22 @@ func newShelf(t *testing.T) *shelf {
 		id := uint64(s.files[i].ID)
 		s.ok(os.WriteFile(s.place(id).Path, content(id, shelfBytes), 0o600))
 	}
-	s.workers[0].tell(func(q *pb.LocalRequest) *pb.LocalResponse {
-		told := s.place(q.File.Inode)
-		for _, m := range q.More {
-			told.More = append(told.More, s.place(m.File.Inode))
+	s.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
+		extent := s.place(q.File.Inode)
+		if q.File.Version != 1 {
+			return &pb.LocalExtent{}
 		}
-		if q.Guess {
-			s.guesses.Add(1)
+		if corrupt := s.corrupt[q.File.Inode]; corrupt != nil {
+			corrupt(extent)
 		}
-		return told
+		return extent
 	})
 	return s
 }
 
-func (s *shelf) place(inode uint64) *pb.LocalResponse {
-	return &pb.LocalResponse{Path: filepath.Join(s.dir, fmt.Sprint(inode)), Length: shelfBytes, ChunkBytes: hereChunk,
-		Sums: []uint32{crc32.Checksum(content(inode, shelfBytes), crc32.MakeTable(crc32.Castagnoli))}}
+func (s *shelf) place(inode uint64) *pb.LocalExtent {
+	return &pb.LocalExtent{Path: filepath.Join(s.dir, fmt.Sprint(inode)), Length: shelfBytes, ChunkBytes: hereChunk,
+		Checksums: []uint32{crc32.Checksum(content(inode, shelfBytes), crc32.MakeTable(crc32.Castagnoli))}}
 }
 
 func (s *shelf) read(file *dfs.FileStatus, room int) bool {
@@ -80,7 +79,7 @@ func (s *shelf) hurry() int {
 // TestReadNearby: who reads many files from a worker that is known to be here asks once for all. Whatever has happened to one since, no wrong byte comes.
 func TestReadNearby(t *testing.T) {
 	s := newShelf(t)
-	if s.hurry() >= 0 || s.guesses.Load() > 0 {
+	if s.hurry() >= 0 || s.workers[0].speculativeCalls.Load() > 0 {
 		t.Fatal("a worker is asked that may be elsewhere")
 	}
 	_, err := s.reader.ReadFile(s.ctx, s.files[0].Path)
@@ -91,8 +90,7 @@ func TestReadNearby(t *testing.T) {
 	s.ok(os.Remove(s.place(uint64(s.files[3].ID)).Path))
 	s.files[4].Version++
 	s.files[5].Unreadable = true
-	s.ok(s.client.WriteFile(s.ctx, s.files[6].Path, nil, client.WithOverwrite()))
-	for i, what := range map[int]string{2: "damaged", 3: "evicted", 4: "of another version", 5: "not his to read", 6: "written over"} {
+	for i, what := range map[int]string{2: "damaged", 3: "evicted", 4: "of another version", 5: "not his to read"} {
 		if s.read(s.files[i], shelfBytes) {
 			t.Errorf("a file is read that is %s", what)
 		}
@@ -100,18 +98,49 @@ func TestReadNearby(t *testing.T) {
 	if s.read(s.files[1], shelfBytes-1) || !s.read(s.files[1], shelfBytes) || !s.read(s.files[7], 2*shelfBytes) {
 		t.Error("want whole files alone")
 	}
-	if asked, noted := s.guesses.Load(), s.reader.Stats().AccessesNoted; asked != 1 || noted != 3 {
-		t.Errorf("%d questions, and %d files count as read; want 1 and 3", asked, noted)
+	if asked, noted := s.workers[0].speculativeCalls.Load(), s.reader.Stats().AccessesNoted; asked != 2 || noted != 3 {
+		t.Errorf("%d questions, and %d files count as read; want 2 (one for the other version) and 3", asked, noted)
 	}
 }
 
-// TestNoteLocalUse: a worker whose files were read here hears of others in one question, of whatever length.
-func TestNoteLocalUse(t *testing.T) {
+// TestReadNearbyBatch checks that one call looks up the files that the caller names, and that
+// ineligible files and inconsistent extents are never read.
+func TestReadNearbyBatch(t *testing.T) {
 	s := newShelf(t)
+	s.corrupt = make(map[uint64]func(*pb.LocalExtent))
+	bad := []func(*pb.LocalExtent){
+		func(e *pb.LocalExtent) { e.Path = "" },
+		func(e *pb.LocalExtent) { e.Length-- },
+		func(e *pb.LocalExtent) { e.Checksums[0]++ },
+		func(e *pb.LocalExtent) { e.Checksums = nil },
+	}
+	for i, corrupt := range bad {
+		s.corrupt[uint64(s.files[i+1].ID)] = corrupt
+	}
 	_, err := s.reader.ReadFile(s.ctx, s.files[0].Path)
 	s.ok(err)
-	s.files[1].Length = 2 * client.MaxLocalBytes
-	if s.reader.NoteLocalUse(s.ctx, s.files[1:2]); s.guesses.Load() != 1 {
-		t.Errorf("%d questions, want 1", s.guesses.Load())
+	last, p := s.files[7], make([]byte, 2<<20) // nothing follows it in the metadata cache
+	for i := 0; !s.reader.ReadNearby(s.ctx, last, p, func() []*dfs.FileStatus { return s.files }); i++ {
+		if i == 1000 {
+			t.Fatal("batching never starts")
+		}
+	}
+	for i, file := range s.files[:7] {
+		if got, want := s.read(file, shelfBytes), i == 0 || i > len(bad); got != want {
+			t.Errorf("file %d: read %v, want %v", i, got, want)
+		}
+	}
+	for name, change := range map[string]func(*dfs.FileStatus){
+		"empty":       func(f *dfs.FileStatus) { f.Length = 0 },
+		"large":       func(f *dfs.FileStatus) { f.Length = 1<<20 + 1 },
+		"unpersisted": func(f *dfs.FileStatus) { f.Persist = dfs.ToBePersisted },
+	} {
+		file := *last
+		if change(&file); s.reader.ReadNearby(s.ctx, &file, p, nil) {
+			t.Errorf("a file that is %s was read", name)
+		}
+	}
+	if calls := s.workers[0].speculativeCalls.Load(); calls != 1 {
+		t.Errorf("%d OpenLocal calls, want 1", calls)
 	}
 }

@@ -173,7 +173,7 @@ func (p *pattern) open(ctx context.Context, t *content, readType dfs.ReadType, o
 		ranges = []*pb.Range{{Offset: offset, Length: length * int64(len(ranges))}}
 	}
 	stream, err := t.c.core.openRange(p.ctx, candidates[0], &pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
-		ReadType: pb.ReadType(readType), More: ranges[1:]})
+		ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
 	if err != nil {
 		t.c.core.ahead.give(&p.taken)
 		return false

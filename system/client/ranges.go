@@ -180,7 +180,7 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *errand) e
 		ranges = append(ranges, &pb.Range{Offset: p.offset, Length: int64(len(p.room))})
 	}
 	s, err := t.c.core.openRange(ctx, e.worker, &pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
-		ReadType: pb.ReadType(readType), More: ranges[1:]})
+		ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
 	if err != nil {
 		return err
 	}

@@ -292,7 +292,7 @@ func (r *rangeReader) open() error {
 
 // request asks for what is left (INV-1).
 func (r *rangeReader) request() *pb.ReadRequest {
-	return &pb.ReadRequest{File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType), Prefetch: r.prefetch}
+	return &pb.ReadRequest{File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType), ReadaheadBytes: r.prefetch}
 }
 
 // nextRound finds the candidates anew. It waits first unless the search has just begun, so that rounds over a cluster that

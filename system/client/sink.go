@@ -33,17 +33,13 @@ func (w *Writer) newSink() sink {
 // newUpload makes an upload that takes its workers from p, and that connects with its first chunk.
 // The header is shared by all attempts: nothing in it depends on the worker.
 func (w *Writer) newUpload(p *places, toUfs bool) *upload {
-	u := &upload{
+	return &upload{
 		c: w.c.core, ctx: w.ctx, path: w.status.Path, places: p, replayable: true,
 		header: &pb.WriteHeader{
 			File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.writeType), Mode: w.status.PlainMode(),
 			Owner: w.status.Owner, Group: w.status.Group, Exclusive: toUfs && w.status.Unpublished && w.status.Version == 1,
 		},
 	}
-	if w.former != nil { // the next worker would miss the same pages: the caller writes again (NeedsAll)
-		u.header.FormerVersion, u.header.FormerLength, u.replayable = w.former.file.Version, w.former.length, false
-	}
-	return u
 }
 
 // blockSink serves MUST_CACHE and ASYNC_THROUGH: each block goes to as many distinct workers as copies are asked for,

@@ -46,11 +46,6 @@ type statuses struct {
 	aheads   []*statahead
 	absences []*absence              // the one that was wanted last at the end
 	hearers  []*func(dfs.Path, bool) // see OnRecall
-
-	// Small files were read so often since counted; the manyReads before took less than a second (nearby.go).
-	reads   int
-	counted time.Time
-	hurried bool
 }
 
 // known is what is kept of one path.
@@ -58,8 +53,6 @@ type known struct {
 	path  dfs.Path
 	at    int // in drawn
 	views []view
-	lot   *lot       // nil: nobody has asked where it lies since it was read
-	here  *LocalFile // nil: not known, or not on this machine
 }
 
 // view is a status as one identity sees it.

@@ -347,7 +347,6 @@ func TestRefusedWatches(t *testing.T) {
 		{dfs.Unavailable, 1000, 10_000, time.Second},
 		{dfs.NotLeader, 1000, 10_000, time.Second},
 		{dfs.SessionExpired, 1000, 10_000, time.Second},
-		{dfs.UnsupportedFeature, 5, 30, 2 * time.Minute},
 	} {
 		keeping(t, nil, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
 			length("/f")

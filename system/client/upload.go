@@ -27,9 +27,6 @@ const (
 	// commitPatience is how long the commit in an under store may take, in intervals of the stall watch: two minutes with
 	// the default timeout. An object store that is asked to put a large object together answers late, and is not hung.
 	commitPatience = 8
-
-	// copiedInInterval is how many unchanged bytes earn a worker another interval: flow control does not keep it from being all of them behind.
-	copiedInInterval = 256 << 20
 )
 
 // chunk is one piece of a file, at most a page.
@@ -38,8 +35,6 @@ type chunk struct {
 	offset int64
 	page   *rpc.PageBuffer
 	crc32c uint32
-	// unchanged: the former version has the same bytes, and they are not sent.
-	unchanged bool
 }
 
 // newChunk computes the checksum, once for all copies and attempts. It takes over the caller's reference to page.
@@ -75,7 +70,6 @@ type upload struct {
 	finished   bool // the last message is sent
 	sentLast   bool // some worker may have received the last message and committed
 	length     int64
-	unchanged  int64 // of length
 
 	search   *retrier  // for a worker, since one failed; nil before the first failure
 	searches int       // begun
@@ -134,7 +128,7 @@ func (u *upload) result() (*pb.WriteResponse, error) {
 // The time that an under store may need to commit counts from here on, not for the chunks before.
 func (u *upload) answer() (response *pb.WriteResponse, err error) {
 	if u.header.ToUfs {
-		u.watch.patience.Store(commitPatience + u.unchanged/copiedInInterval)
+		u.watch.patience.Store(commitPatience)
 	}
 	err = u.watch.during(func() (err error) {
 		response, err = u.stream.CloseAndRecv()
@@ -303,11 +297,7 @@ func (u *upload) replay(w *Worker) error {
 		return err
 	}
 	inner, cancel := u.c.h.WithCancel(u.ctx)
-	write := stub.Write
-	if u.header.FormerLength > 0 {
-		write = stub.Rewrite
-	}
-	stream, err := write(inner, rpc.PageCodec())
+	stream, err := stub.Write(inner, rpc.PageCodec())
 	if err != nil {
 		cancel()
 		return rpc.FromStatus(err)
@@ -341,12 +331,6 @@ func (u *upload) replay(w *Worker) error {
 func (u *upload) transmit(piece chunk) error {
 	request := &pb.WriteRequest{
 		Offset: piece.offset, Cache: u.cache == nil || u.cache(piece), Crc32C: piece.crc32c, Data: piece.page.Bytes(),
-	}
-	if piece.unchanged {
-		u.unchanged += int64(len(request.Data))
-		u.watch.patience.Store(1 + u.unchanged/copiedInInterval)
-		request.Data, request.Unchanged = nil, true
-		return u.message(request)
 	}
 	return u.message(&rpc.WritePage{WriteRequest: request, Buffer: piece.page})
 }

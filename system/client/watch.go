@@ -20,7 +20,6 @@ const (
 	maxSilences   = 4                      // that double the patience with a leader
 	watchFloor    = 5 * time.Millisecond   // between attempts, at first
 	watchCeiling  = 200 * time.Millisecond
-	oldMaster     = time.Minute // where the master is of a release that promises nothing
 )
 
 // watching is one stream to a leader, which tells of changes and gives leases.
@@ -42,15 +41,12 @@ type watching struct {
 // It is started by the first question for a status, so that clients which keep nothing cost the leader nothing. Pauses between attempts are drawn
 // by lot: after a failover all clients come at once.
 func (s *statuses) watch() {
-	pause, carried := watchFloor, s.c.cfg.Carrier != nil
+	pause := watchFloor
 	for s.c.life.Err() == nil {
 		began := s.c.h.Now()
-		current, address, err := s.watchOnce(carried)
+		current, address, err := s.watchOnce()
 		s.forgetAll()
 		switch kind := dfs.KindOf(err); {
-		case kind == dfs.UnsupportedFeature && carried: // a master of a former release
-			carried = false
-			continue
 		case kind == dfs.SessionExpired && current != nil:
 			s.c.sessions[shared].expired(current)
 		case address != "" && (kind == dfs.NotLeader || kind == dfs.Unavailable):
@@ -63,16 +59,14 @@ func (s *statuses) watch() {
 		if s.c.h.Sleep(s.c.life, pause/2+time.Duration(s.c.h.Rand().Int64N(int64(pause)))) != nil {
 			return
 		}
-		if pause = min(2*pause, watchCeiling); dfs.IsKind(err, dfs.UnsupportedFeature) {
-			pause = oldMaster
-		}
+		pause = min(2*pause, watchCeiling)
 	}
 }
 
 // watchOnce watches until the stream ends, and tells why, and in which session and at which master that was.
 // The watch belongs to a session, by which the next leader knows whom it has to wait for. It has no retries of its own: every end is an
 // end of all promises, and watch begins anew.
-func (s *statuses) watchOnce(carried bool) (current *session, address string, err error) {
+func (s *statuses) watchOnce() (current *session, address string, err error) {
 	ctx, cancel := s.c.h.WithCancel(s.c.life)
 	defer cancel()
 	if current, err = s.c.sessions[shared].get(ctx); err != nil {
@@ -83,7 +77,7 @@ func (s *statuses) watchOnce(carried bool) (current *session, address string, er
 		return nil, "", err
 	}
 	w := s.newWatching()
-	if !carried {
+	if s.c.cfg.Carrier == nil {
 		w.stream, err = m.watches.Open(ctx)
 	} else {
 		ch := m.channel(ctx, s.c.h)

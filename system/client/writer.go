@@ -45,15 +45,11 @@ type Writer struct {
 	baseModTime, writtenTime int64  // see SetBuffered
 	err                      error  // sticky
 	done                     bool
-
-	former, digests *Digests // of the version that pages are taken from, and of this one so far; nil: none
-	unchangedBytes  int64
-	needsAll        bool
 }
 
 // Create starts a new file. Writing ends with ctx, and so does the file when it was not closed before. Options:
 // WithWriteType, WithBlockSize, WithMode, WithModTime, WithOverwrite, WithIfVersion, WithoutTakeover,
-// WithParents, WithTTL, WithReplication, WithDurableReplicas, WithFormer.
+// WithParents, WithTTL, WithReplication, WithDurableReplicas.
 //
 // Until Close the file is there for the master and not for readers. A client that dies leaves it so; what workers hold of
 // it is freed when the master clears it away.
@@ -70,7 +66,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, opts ...Option) (*Wr
 	}
 	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
 	w.ctx, w.cancel = c.core.h.WithCancel(ctx)
-	w.sink, w.former = w.newSink(), o.formerOf(status)
+	w.sink = w.newSink()
 	return w, nil
 }
 
@@ -200,15 +196,12 @@ func (w *Writer) flush() error {
 	w.page.Truncate(w.filled)
 	offset := w.length - int64(w.filled)
 	piece := newChunk(offset, w.page)
-	if piece.unchanged = w.unchanged(piece); piece.unchanged {
-		w.unchangedBytes += int64(w.filled)
-	}
 	err := w.sink.write(w.blockIndex(offset), piece)
 	w.c.core.stats.bytesWritten.Add(int64(w.filled))
 	w.page.Free()
 	w.page, w.filled = nil, 0
 	if err != nil {
-		w.err = w.sinkFailed(err)
+		w.err = dfs.Wrap(err, "write", string(w.status.Path))
 	}
 	return w.err
 }
@@ -223,9 +216,6 @@ func (w *Writer) Close() error {
 	}
 	if w.err == nil {
 		w.err = w.commit()
-	}
-	if w.err == nil {
-		w.c.core.stats.bytesUnchanged.Add(w.unchangedBytes)
 	}
 	w.end(w.err != nil)
 	return w.err
@@ -258,7 +248,7 @@ func (w *Writer) commit() error {
 		err = w.sink.commit()
 	}
 	if err != nil {
-		return w.sinkFailed(err)
+		return dfs.Wrap(err, "write", string(w.status.Path))
 	}
 	complete := &pb.CompleteFile{
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,

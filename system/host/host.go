@@ -121,8 +121,8 @@ type FileStamp struct {
 // have a disk each.
 type SharedDisk interface {
 	// ReadFileAt is ReadAt of a file that is opened for it and closed again. It is for small files, of which there are many: to open one by FS costs more
-	// than to read it. Unless stamp is nil it gets the file's, from before the read; zero where files have none.
-	ReadFileAt(path string, p []byte, offset int64, stamp *FileStamp) (int, error)
+	// than to read it.
+	ReadFileAt(path string, p []byte, offset int64) (int, error)
 	// NewTickets begins to pass descriptors to processes that cannot open a path.
 	NewTickets() (Tickets, error)
 	// Redeem has the process that made a ticket open its file. It fails at once where that is on another machine or in another network

@@ -21,11 +21,11 @@ func TestReadFileAt(t *testing.T) {
 		err    error
 	}{{0, 10, "0123456789", nil}, {3, 4, "3456", nil}, {8, 4, "89", io.EOF}, {10, 1, "", io.EOF}, {99, 1, "", io.EOF}, {5, 0, "", nil}} {
 		p := make([]byte, tt.size)
-		if n, err := NewReal().ReadFileAt(path, p, tt.offset, nil); string(p[:n]) != tt.want || !errors.Is(err, tt.err) {
+		if n, err := NewReal().ReadFileAt(path, p, tt.offset); string(p[:n]) != tt.want || !errors.Is(err, tt.err) {
 			t.Errorf("%d bytes at %d: %q, %v", tt.size, tt.offset, p[:n], err)
 		}
 	}
-	if _, err := NewReal().ReadFileAt(path+"x", make([]byte, 1), 0, nil); !errors.Is(err, os.ErrNotExist) {
+	if _, err := NewReal().ReadFileAt(path+"x", make([]byte, 1), 0); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a file that is not there: %v", err)
 	}
 }

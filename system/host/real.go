@@ -90,15 +90,12 @@ func (*Real) Rand() *rand.Rand { return rand.New(globalSource{}) }
 
 // ReadFileAt implements SharedDisk.
 // Go's own files are made for waiting and for being closed late, which takes them three times as long as these calls.
-func (*Real) ReadFileAt(path string, p []byte, offset int64, stamp *FileStamp) (n int, err error) {
+func (*Real) ReadFileAt(path string, p []byte, offset int64) (n int, err error) {
 	fd, err := again(func() (int, error) { return syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0) })
 	if err != nil {
 		return 0, &os.PathError{Op: "open", Path: path, Err: err}
 	}
 	defer syscall.Close(fd)
-	if stamp != nil {
-		*stamp, _, _ = StampAt(fd)
-	}
 	for n < len(p) {
 		got, err := again(func() (int, error) { return syscall.Pread(fd, p[n:], offset+int64(n)) })
 		if err != nil {

@@ -17,7 +17,7 @@ type contained struct{ *host.Real }
 
 func (contained) FS() vfs.FS { return vfs.NewMem() }
 
-func (contained) ReadFileAt(string, []byte, int64, *host.FileStamp) (int, error) {
+func (contained) ReadFileAt(string, []byte, int64) (int, error) {
 	return 0, fs.ErrPermission
 }
 
@@ -45,16 +45,24 @@ func TestPassedDescriptors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	here, got := cl.LocalFiles(ctx, []*dfs.FileStatus{s})[0], make([]byte, len(small))
-	if _, err := here.ReadAt(got, 0); err != nil || !bytes.Equal(got, small) {
-		t.Errorf("the small one: %v", err)
+	got := make([]byte, len(small))
+	readSmall := func() bool { // batching starts only after many reads
+		for range 500 {
+			if cl.ReadNearby(ctx, s, got, nil) {
+				return true
+			}
+		}
+		return false
+	}
+	if !readSmall() || !bytes.Equal(got, small) {
+		t.Error("the small file was not read by a short-circuit read")
 	}
 	for _, path := range backings(t, dir) {
 		if err := overwrite(path, 5); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := here.ReadAt(got, 0); err == nil {
+	if readSmall() {
 		t.Error("damage of the small one is not noticed")
 	}
 	if got, err := cl.ReadFile(ctx, "/large"); err != nil || !bytes.Equal(got, large) {

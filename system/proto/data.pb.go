@@ -21,6 +21,66 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// BackingFileAction is a step in the life of a passthrough backing file. The caller holds an
+// exclusive flock on the cache file throughout.
+type BackingFileAction int32
+
+const (
+	BackingFileAction_BACKING_FILE_UNSPECIFIED BackingFileAction = 0
+	// The caller's kernel is about to read the whole file directly. If the worker accepts, it neither
+	// modifies nor evicts the file while the flock is held.
+	BackingFileAction_BACKING_FILE_ACQUIRE BackingFileAction = 1
+	// The caller is about to modify the file. The worker drops it from the cache but leaves its bytes
+	// intact.
+	BackingFileAction_BACKING_FILE_ADOPT BackingFileAction = 2
+	// The worker closes its idle descriptors, so that the caller can test whether any process still
+	// has the file open or mapped.
+	BackingFileAction_BACKING_FILE_CLOSE_IDLE BackingFileAction = 3
+)
+
+// Enum value maps for BackingFileAction.
+var (
+	BackingFileAction_name = map[int32]string{
+		0: "BACKING_FILE_UNSPECIFIED",
+		1: "BACKING_FILE_ACQUIRE",
+		2: "BACKING_FILE_ADOPT",
+		3: "BACKING_FILE_CLOSE_IDLE",
+	}
+	BackingFileAction_value = map[string]int32{
+		"BACKING_FILE_UNSPECIFIED": 0,
+		"BACKING_FILE_ACQUIRE":     1,
+		"BACKING_FILE_ADOPT":       2,
+		"BACKING_FILE_CLOSE_IDLE":  3,
+	}
+)
+
+func (x BackingFileAction) Enum() *BackingFileAction {
+	p := new(BackingFileAction)
+	*p = x
+	return p
+}
+
+func (x BackingFileAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (BackingFileAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_data_proto_enumTypes[0].Descriptor()
+}
+
+func (BackingFileAction) Type() protoreflect.EnumType {
+	return &file_data_proto_enumTypes[0]
+}
+
+func (x BackingFileAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use BackingFileAction.Descriptor instead.
+func (BackingFileAction) EnumDescriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{0}
+}
+
 type ProbeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -61,7 +121,7 @@ type ProbeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
 	Cluster       *Cluster               `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Problems      []string               `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"` // each with its remedy
+	Problems      []string               `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"` // each includes a suggested fix
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -117,7 +177,8 @@ func (x *ProbeResponse) GetProblems() []string {
 	return nil
 }
 
-// FileRef names a content and says where the under store has it, so that a worker needs no master to fill pages.
+// FileRef identifies a file version and its location in the under store, so that a worker can fill
+// its cache without contacting a master.
 type FileRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -127,7 +188,7 @@ type FileRef struct {
 	MountId       uint64                 `protobuf:"varint,5,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath       string                 `protobuf:"bytes,6,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
 	Fingerprint   string                 `protobuf:"bytes,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	Persisted     bool                   `protobuf:"varint,8,opt,name=persisted,proto3" json:"persisted,omitempty"` // false: only workers have it, never ask the under store
+	Persisted     bool                   `protobuf:"varint,8,opt,name=persisted,proto3" json:"persisted,omitempty"` // if false, the data is only on workers and the under store must not be read
 	Pinned        bool                   `protobuf:"varint,9,opt,name=pinned,proto3" json:"pinned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -227,16 +288,16 @@ func (x *FileRef) GetPinned() bool {
 }
 
 type ReadRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	ReadType      ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	CachedOnly    bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"` // answer NotFound rather than ask the under store
-	More          []*Range               `protobuf:"bytes,6,rep,name=more,proto3" json:"more,omitempty"`                                // further ranges, answered in order after the first
-	Prefetch      int64                  `protobuf:"varint,7,opt,name=prefetch,proto3" json:"prefetch,omitempty"`                       // bytes behind the last range that will probably be read next
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	File           *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Offset         int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length         int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	ReadType       ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	CachedOnly     bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`             // fail with NotFound instead of reading the under store
+	ExtraRanges    []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"`           // sent in order after the first range
+	ReadaheadBytes int64                  `protobuf:"varint,7,opt,name=readahead_bytes,json=readaheadBytes,proto3" json:"readahead_bytes,omitempty"` // bytes after the last range that are likely to be read next
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReadRequest) Reset() {
@@ -304,16 +365,16 @@ func (x *ReadRequest) GetCachedOnly() bool {
 	return false
 }
 
-func (x *ReadRequest) GetMore() []*Range {
+func (x *ReadRequest) GetExtraRanges() []*Range {
 	if x != nil {
-		return x.More
+		return x.ExtraRanges
 	}
 	return nil
 }
 
-func (x *ReadRequest) GetPrefetch() int64 {
+func (x *ReadRequest) GetReadaheadBytes() int64 {
 	if x != nil {
-		return x.Prefetch
+		return x.ReadaheadBytes
 	}
 	return 0
 }
@@ -370,12 +431,13 @@ func (x *Range) GetLength() int64 {
 	return 0
 }
 
-// ReadResponse is one chunk. data is the last field, so that a codec can send it without copying it.
+// ReadResponse is one chunk. data must be the last field so that the codec can send it without
+// copying.
 type ReadResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Cached        bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // it came from the cache, not from the under store
-	Crc32C        uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // of data
+	Cached        bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // the chunk came from the cache, not from the under store
+	Crc32C        uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
 	Data          []byte                 `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -439,15 +501,15 @@ func (x *ReadResponse) GetData() []byte {
 	return nil
 }
 
-// WriteRequest: the first message is the header, the others are chunks in ascending offset.
+// WriteRequest is one message of a Write stream. The first carries the header, and the others carry
+// chunks in ascending order of offset.
 type WriteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Header        *WriteHeader           `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Cache         bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`         // keep this chunk in the worker's store
-	Crc32C        uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"`       // of data
-	Last          bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`           // the write is whole: commit it. A stream that ends without it is dropped.
-	Unchanged     bool                   `protobuf:"varint,6,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // in place of data: the whole page at offset of the former version, which must have crc32c
+	Cache         bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`   // store this chunk in the worker's cache
+	Crc32C        uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
+	Last          bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // commit the write; a stream that ends without this flag is discarded
 	Data          []byte                 `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -518,13 +580,6 @@ func (x *WriteRequest) GetLast() bool {
 	return false
 }
 
-func (x *WriteRequest) GetUnchanged() bool {
-	if x != nil {
-		return x.Unchanged
-	}
-	return false
-}
-
 func (x *WriteRequest) GetData() []byte {
 	if x != nil {
 		return x.Data
@@ -533,18 +588,17 @@ func (x *WriteRequest) GetData() []byte {
 }
 
 type WriteHeader struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored: the writer may not know it
-	ToUfs         bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // stream everything to the under store, visible at the commit
-	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
-	Mode          uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
-	FormerVersion uint32                 `protobuf:"varint,5,opt,name=former_version,json=formerVersion,proto3" json:"former_version,omitempty"` // of Rewrite: of the same inode, with the same block size
-	FormerLength  int64                  `protobuf:"varint,6,opt,name=former_length,json=formerLength,proto3" json:"former_length,omitempty"`
-	Staged        uint64                 `protobuf:"fixed64,30,opt,name=staged,proto3" json:"staged,omitempty"` // not 0, with to_ufs: write to ufs.StagedWrite with this nonce instead of the file's path
-	Owner         string                 `protobuf:"bytes,20,opt,name=owner,proto3" json:"owner,omitempty"`
-	Group         string                 `protobuf:"bytes,21,opt,name=group,proto3" json:"group,omitempty"`
-	Exclusive     bool                   `protobuf:"varint,22,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // with to_ufs: fail if the under store has anything at the path
-	Resent        bool                   `protobuf:"varint,23,opt,name=resent,proto3" json:"resent,omitempty"`       // with exclusive: an earlier stream may have committed the same content
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	File      *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored, because the writer may not know it yet
+	ToUfs     bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // stream all data to the under store, where it becomes visible on commit
+	WriteType WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
+	Mode      uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
+	Owner     string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
+	Group     string                 `protobuf:"bytes,6,opt,name=group,proto3" json:"group,omitempty"`
+	// The remaining fields apply only with to_ufs.
+	Staged        uint64 `protobuf:"fixed64,7,opt,name=staged,proto3" json:"staged,omitempty"`      // if nonzero, write to ufs.StagedWrite with this nonce, not to the file's path
+	Exclusive     bool   `protobuf:"varint,8,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // fail if the path exists in the under store
+	Resent        bool   `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`       // with exclusive: an earlier stream may have committed the same content
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -607,27 +661,6 @@ func (x *WriteHeader) GetMode() uint32 {
 	return 0
 }
 
-func (x *WriteHeader) GetFormerVersion() uint32 {
-	if x != nil {
-		return x.FormerVersion
-	}
-	return 0
-}
-
-func (x *WriteHeader) GetFormerLength() int64 {
-	if x != nil {
-		return x.FormerLength
-	}
-	return 0
-}
-
-func (x *WriteHeader) GetStaged() uint64 {
-	if x != nil {
-		return x.Staged
-	}
-	return 0
-}
-
 func (x *WriteHeader) GetOwner() string {
 	if x != nil {
 		return x.Owner
@@ -640,6 +673,13 @@ func (x *WriteHeader) GetGroup() string {
 		return x.Group
 	}
 	return ""
+}
+
+func (x *WriteHeader) GetStaged() uint64 {
+	if x != nil {
+		return x.Staged
+	}
+	return 0
 }
 
 func (x *WriteHeader) GetExclusive() bool {
@@ -659,8 +699,8 @@ func (x *WriteHeader) GetResent() bool {
 type WriteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`          // bytes received
-	Fingerprint   string                 `protobuf:"bytes,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // with to_ufs
-	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`   // block indexes kept
+	Fingerprint   string                 `protobuf:"bytes,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // set with to_ufs
+	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`   // indexes of the blocks that were cached
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -716,12 +756,11 @@ func (x *WriteResponse) GetBlocks() []uint32 {
 	return nil
 }
 
-// Check reads and verifies what the worker holds of a file, for tests and doctors.
 type CheckRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	Compare       bool                   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // with the under store's bytes, too; of a persisted file
-	Drop          bool                   `protobuf:"varint,3,opt,name=drop,proto3" json:"drop,omitempty"`       // the whole copy, if a byte differs
+	Compare       bool                   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // also compare a persisted file with the under store
+	Drop          bool                   `protobuf:"varint,3,opt,name=drop,proto3" json:"drop,omitempty"`       // drop the whole cached copy if the comparison finds a difference
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -778,15 +817,15 @@ func (x *CheckRequest) GetDrop() bool {
 }
 
 type CheckResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pages         int64                  `protobuf:"varint,1,opt,name=pages,proto3" json:"pages,omitempty"`
-	BadPages      int64                  `protobuf:"varint,2,opt,name=bad_pages,json=badPages,proto3" json:"bad_pages,omitempty"` // dropped, to be fetched again
-	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Tiers         []*TierInfo            `protobuf:"bytes,4,rep,name=tiers,proto3" json:"tiers,omitempty"`
-	Compared      int64                  `protobuf:"varint,5,opt,name=compared,proto3" json:"compared,omitempty"`   // bytes
-	Different     int64                  `protobuf:"varint,6,opt,name=different,proto3" json:"different,omitempty"` // pages whose bytes are not the under store's
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Pages          int64                  `protobuf:"varint,1,opt,name=pages,proto3" json:"pages,omitempty"`
+	BadPages       int64                  `protobuf:"varint,2,opt,name=bad_pages,json=badPages,proto3" json:"bad_pages,omitempty"` // pages that failed their checksum and were dropped
+	Bytes          int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Tiers          []*TierInfo            `protobuf:"bytes,4,rep,name=tiers,proto3" json:"tiers,omitempty"`
+	ComparedBytes  int64                  `protobuf:"varint,5,opt,name=compared_bytes,json=comparedBytes,proto3" json:"compared_bytes,omitempty"`
+	DifferentPages int64                  `protobuf:"varint,6,opt,name=different_pages,json=differentPages,proto3" json:"different_pages,omitempty"` // pages that differ from the under store
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CheckResponse) Reset() {
@@ -847,52 +886,45 @@ func (x *CheckResponse) GetTiers() []*TierInfo {
 	return nil
 }
 
-func (x *CheckResponse) GetCompared() int64 {
+func (x *CheckResponse) GetComparedBytes() int64 {
 	if x != nil {
-		return x.Compared
+		return x.ComparedBytes
 	}
 	return 0
 }
 
-func (x *CheckResponse) GetDifferent() int64 {
+func (x *CheckResponse) GetDifferentPages() int64 {
 	if x != nil {
-		return x.Different
+		return x.DifferentPages
 	}
 	return 0
 }
 
-type LocalRequest struct {
+type OpenLocalRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	File     *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	Offset   int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // the part around it is told, as far as it is held behind it
-	ReadType ReadType               `protobuf:"varint,3,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	// The caller holds an exclusive flock of the file, and its kernel is about to read it past everybody, for as long as the lock is held. The whole
-	// file is told of then, without sums, or nothing.
-	Lend bool `protobuf:"varint,4,opt,name=lend,proto3" json:"lend,omitempty"`
-	// The caller has the file lent, and is about to change it: the worker forgets it, and leaves its bytes as they are.
-	Take bool `protobuf:"varint,5,opt,name=take,proto3" json:"take,omitempty"`
-	// The caller has the file lent, and is about to find out whether anybody else has it open, as who has mapped it: the worker closes it until it needs it.
-	Close         bool            `protobuf:"varint,6,opt,name=close,proto3" json:"close,omitempty"`
-	More          []*LocalRequest `protobuf:"bytes,7,rep,name=more,proto3" json:"more,omitempty"`    // of other files, answered with it; theirs are empty
-	Guess         bool            `protobuf:"varint,8,opt,name=guess,proto3" json:"guess,omitempty"` // nobody may read it: its time of access stays, and a caller who does tells the master
+	Reads    []*LocalRead           `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"` // at most 256
+	ReadType ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	// The client may never read these files, so the worker does not update their access times. A
+	// client that does read one reports the access to the master.
+	Speculative   bool `protobuf:"varint,3,opt,name=speculative,proto3" json:"speculative,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *LocalRequest) Reset() {
-	*x = LocalRequest{}
+func (x *OpenLocalRequest) Reset() {
+	*x = OpenLocalRequest{}
 	mi := &file_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LocalRequest) String() string {
+func (x *OpenLocalRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LocalRequest) ProtoMessage() {}
+func (*OpenLocalRequest) ProtoMessage() {}
 
-func (x *LocalRequest) ProtoReflect() protoreflect.Message {
+func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -904,194 +936,56 @@ func (x *LocalRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LocalRequest.ProtoReflect.Descriptor instead.
-func (*LocalRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
+func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
 	return file_data_proto_rawDescGZIP(), []int{11}
 }
 
-func (x *LocalRequest) GetFile() *FileRef {
+func (x *OpenLocalRequest) GetReads() []*LocalRead {
 	if x != nil {
-		return x.File
+		return x.Reads
 	}
 	return nil
 }
 
-func (x *LocalRequest) GetOffset() int64 {
-	if x != nil {
-		return x.Offset
-	}
-	return 0
-}
-
-func (x *LocalRequest) GetReadType() ReadType {
+func (x *OpenLocalRequest) GetReadType() ReadType {
 	if x != nil {
 		return x.ReadType
 	}
 	return ReadType_READ_TYPE_CACHE
 }
 
-func (x *LocalRequest) GetLend() bool {
+func (x *OpenLocalRequest) GetSpeculative() bool {
 	if x != nil {
-		return x.Lend
+		return x.Speculative
 	}
 	return false
 }
 
-func (x *LocalRequest) GetTake() bool {
-	if x != nil {
-		return x.Take
-	}
-	return false
-}
-
-func (x *LocalRequest) GetClose() bool {
-	if x != nil {
-		return x.Close
-	}
-	return false
-}
-
-func (x *LocalRequest) GetMore() []*LocalRequest {
-	if x != nil {
-		return x.More
-	}
-	return nil
-}
-
-func (x *LocalRequest) GetGuess() bool {
-	if x != nil {
-		return x.Guess
-	}
-	return false
-}
-
-// LocalResponse promises nothing for the future: the worker may move or drop what it told at any time. So whoever reads compares every
-// chunk with its sum, and asks the worker for the bytes when one differs.
-type LocalResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`      // of a file in which the bytes lie at their own offsets; empty: the worker does not hold them
-	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // of the part, a multiple of the size of a page
-	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	ChunkBytes    int64                  `protobuf:"varint,4,opt,name=chunk_bytes,json=chunkBytes,proto3" json:"chunk_bytes,omitempty"` // of each chunk but the last
-	Sums          []uint32               `protobuf:"fixed32,5,rep,packed,name=sums,proto3" json:"sums,omitempty"`                       // CRC32C of each chunk
-	Lent          bool                   `protobuf:"varint,6,opt,name=lent,proto3" json:"lent,omitempty"`                               // the worker changes nothing of the file while its lock is held, and gives it up when it was asked to
-	More          []*LocalResponse       `protobuf:"bytes,7,rep,name=more,proto3" json:"more,omitempty"`                                // in the request's order, as many as find room; a worker that does not know of them answers none
-	Ticket        []byte                 `protobuf:"bytes,8,opt,name=ticket,proto3" json:"ticket,omitempty"`                            // for who cannot open the path: the worker passes him a descriptor (host.Tickets); empty: it passes none
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LocalResponse) Reset() {
-	*x = LocalResponse{}
-	mi := &file_data_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LocalResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LocalResponse) ProtoMessage() {}
-
-func (x *LocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LocalResponse.ProtoReflect.Descriptor instead.
-func (*LocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *LocalResponse) GetPath() string {
-	if x != nil {
-		return x.Path
-	}
-	return ""
-}
-
-func (x *LocalResponse) GetOffset() int64 {
-	if x != nil {
-		return x.Offset
-	}
-	return 0
-}
-
-func (x *LocalResponse) GetLength() int64 {
-	if x != nil {
-		return x.Length
-	}
-	return 0
-}
-
-func (x *LocalResponse) GetChunkBytes() int64 {
-	if x != nil {
-		return x.ChunkBytes
-	}
-	return 0
-}
-
-func (x *LocalResponse) GetSums() []uint32 {
-	if x != nil {
-		return x.Sums
-	}
-	return nil
-}
-
-func (x *LocalResponse) GetLent() bool {
-	if x != nil {
-		return x.Lent
-	}
-	return false
-}
-
-func (x *LocalResponse) GetMore() []*LocalResponse {
-	if x != nil {
-		return x.More
-	}
-	return nil
-}
-
-func (x *LocalResponse) GetTicket() []byte {
-	if x != nil {
-		return x.Ticket
-	}
-	return nil
-}
-
-type KeepRequest struct {
+// LocalRead selects the cached extent that contains an offset.
+type LocalRead struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
 	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	More          []*KeepRequest         `protobuf:"bytes,4,rep,name=more,proto3" json:"more,omitempty"` // small ranges that are kept beside this one, and answered with it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeepRequest) Reset() {
-	*x = KeepRequest{}
-	mi := &file_data_proto_msgTypes[13]
+func (x *LocalRead) Reset() {
+	*x = LocalRead{}
+	mi := &file_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeepRequest) String() string {
+func (x *LocalRead) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeepRequest) ProtoMessage() {}
+func (*LocalRead) ProtoMessage() {}
 
-func (x *KeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[13]
+func (x *LocalRead) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,62 +996,100 @@ func (x *KeepRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use KeepRequest.ProtoReflect.Descriptor instead.
-func (*KeepRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{13}
+// Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
+func (*LocalRead) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{12}
 }
 
-func (x *KeepRequest) GetFile() *FileRef {
+func (x *LocalRead) GetFile() *FileRef {
 	if x != nil {
 		return x.File
 	}
 	return nil
 }
 
-func (x *KeepRequest) GetOffset() int64 {
+func (x *LocalRead) GetOffset() int64 {
 	if x != nil {
 		return x.Offset
 	}
 	return 0
 }
 
-func (x *KeepRequest) GetLength() int64 {
-	if x != nil {
-		return x.Length
-	}
-	return 0
-}
-
-func (x *KeepRequest) GetMore() []*KeepRequest {
-	if x != nil {
-		return x.More
-	}
-	return nil
-}
-
-type KeepResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Fetched       int64                  `protobuf:"varint,1,opt,name=fetched,proto3" json:"fetched,omitempty"` // bytes that were not cached before
-	Error         *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`      // of an answer in more
-	More          []*KeepResponse        `protobuf:"bytes,3,rep,name=more,proto3" json:"more,omitempty"`        // in the request's order; a worker that does not know of them answers none
+type OpenLocalResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In request order. The list is cut short if it would hold more than 65,536 checksums.
+	Extents       []*LocalExtent `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeepResponse) Reset() {
-	*x = KeepResponse{}
+func (x *OpenLocalResponse) Reset() {
+	*x = OpenLocalResponse{}
+	mi := &file_data_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenLocalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenLocalResponse) ProtoMessage() {}
+
+func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
+func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
+	if x != nil {
+		return x.Extents
+	}
+	return nil
+}
+
+// LocalExtent is a contiguous cached part of a file version. The worker may move or evict it at any
+// time, so the client must verify every chunk, and fall back to Read on a mismatch.
+type LocalExtent struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Path       string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`      // cache file that holds the bytes at their file offsets; empty if not cached
+	Offset     int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // a multiple of the page size
+	Length     int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	ChunkBytes int64                  `protobuf:"varint,4,opt,name=chunk_bytes,json=chunkBytes,proto3" json:"chunk_bytes,omitempty"` // size of every chunk but the last
+	Checksums  []uint32               `protobuf:"fixed32,5,rep,packed,name=checksums,proto3" json:"checksums,omitempty"`             // CRC32C of each chunk
+	// A client that cannot open path can exchange this token for a file descriptor. It is empty if
+	// the worker does not pass descriptors.
+	DescriptorToken []byte `protobuf:"bytes,6,opt,name=descriptor_token,json=descriptorToken,proto3" json:"descriptor_token,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *LocalExtent) Reset() {
+	*x = LocalExtent{}
 	mi := &file_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeepResponse) String() string {
+func (x *LocalExtent) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeepResponse) ProtoMessage() {}
+func (*LocalExtent) ProtoMessage() {}
 
-func (x *KeepResponse) ProtoReflect() protoreflect.Message {
+func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 	mi := &file_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1169,123 +1101,448 @@ func (x *KeepResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use KeepResponse.ProtoReflect.Descriptor instead.
-func (*KeepResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
+func (*LocalExtent) Descriptor() ([]byte, []int) {
 	return file_data_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *KeepResponse) GetFetched() int64 {
-	if x != nil {
-		return x.Fetched
-	}
-	return 0
-}
-
-func (x *KeepResponse) GetError() *Error {
-	if x != nil {
-		return x.Error
-	}
-	return nil
-}
-
-func (x *KeepResponse) GetMore() []*KeepResponse {
-	if x != nil {
-		return x.More
-	}
-	return nil
-}
-
-type LookRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
-	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`          // in the under store
-	Children      bool                   `protobuf:"varint,3,opt,name=children,proto3" json:"children,omitempty"` // those of the directory, in place of the path itself
-	After         string                 `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`        // the last name of the page before
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LookRequest) Reset() {
-	*x = LookRequest{}
-	mi := &file_data_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LookRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LookRequest) ProtoMessage() {}
-
-func (x *LookRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LookRequest.ProtoReflect.Descriptor instead.
-func (*LookRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{15}
-}
-
-func (x *LookRequest) GetMountId() uint64 {
-	if x != nil {
-		return x.MountId
-	}
-	return 0
-}
-
-func (x *LookRequest) GetPath() string {
+func (x *LocalExtent) GetPath() string {
 	if x != nil {
 		return x.Path
 	}
 	return ""
 }
 
-func (x *LookRequest) GetChildren() bool {
+func (x *LocalExtent) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *LocalExtent) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *LocalExtent) GetChunkBytes() int64 {
+	if x != nil {
+		return x.ChunkBytes
+	}
+	return 0
+}
+
+func (x *LocalExtent) GetChecksums() []uint32 {
+	if x != nil {
+		return x.Checksums
+	}
+	return nil
+}
+
+func (x *LocalExtent) GetDescriptorToken() []byte {
+	if x != nil {
+		return x.DescriptorToken
+	}
+	return nil
+}
+
+type UpdateBackingFileRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Action        BackingFileAction      `protobuf:"varint,2,opt,name=action,proto3,enum=forebay.v1.BackingFileAction" json:"action,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateBackingFileRequest) Reset() {
+	*x = UpdateBackingFileRequest{}
+	mi := &file_data_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateBackingFileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateBackingFileRequest) ProtoMessage() {}
+
+func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
+func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *UpdateBackingFileRequest) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *UpdateBackingFileRequest) GetAction() BackingFileAction {
+	if x != nil {
+		return x.Action
+	}
+	return BackingFileAction_BACKING_FILE_UNSPECIFIED
+}
+
+type UpdateBackingFileResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Accepted      bool                   `protobuf:"varint,1,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // the cache file, after BACKING_FILE_ACQUIRE
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateBackingFileResponse) Reset() {
+	*x = UpdateBackingFileResponse{}
+	mi := &file_data_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateBackingFileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateBackingFileResponse) ProtoMessage() {}
+
+func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
+func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *UpdateBackingFileResponse) GetAccepted() bool {
+	if x != nil {
+		return x.Accepted
+	}
+	return false
+}
+
+func (x *UpdateBackingFileResponse) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+type PrefetchRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ranges        []*PrefetchRange       `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"` // at most 256; fetched concurrently
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrefetchRequest) Reset() {
+	*x = PrefetchRequest{}
+	mi := &file_data_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrefetchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrefetchRequest) ProtoMessage() {}
+
+func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
+func (*PrefetchRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+type PrefetchRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrefetchRange) Reset() {
+	*x = PrefetchRange{}
+	mi := &file_data_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrefetchRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrefetchRange) ProtoMessage() {}
+
+func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
+func (*PrefetchRange) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *PrefetchRange) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *PrefetchRange) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *PrefetchRange) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+type PrefetchResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Results       []*PrefetchResult      `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"` // one for each range, in request order
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrefetchResponse) Reset() {
+	*x = PrefetchResponse{}
+	mi := &file_data_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrefetchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrefetchResponse) ProtoMessage() {}
+
+func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
+func (*PrefetchResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *PrefetchResponse) GetResults() []*PrefetchResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+type PrefetchResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FetchedBytes  int64                  `protobuf:"varint,1,opt,name=fetched_bytes,json=fetchedBytes,proto3" json:"fetched_bytes,omitempty"` // bytes that were not already cached
+	Error         *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrefetchResult) Reset() {
+	*x = PrefetchResult{}
+	mi := &file_data_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrefetchResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrefetchResult) ProtoMessage() {}
+
+func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
+func (*PrefetchResult) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *PrefetchResult) GetFetchedBytes() int64 {
+	if x != nil {
+		return x.FetchedBytes
+	}
+	return 0
+}
+
+func (x *PrefetchResult) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+type ListUnderStoreRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`                               // path in the under store
+	Children      bool                   `protobuf:"varint,3,opt,name=children,proto3" json:"children,omitempty"`                      // list the directory's entries instead of the path itself
+	StartAfter    string                 `protobuf:"bytes,4,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"` // last name of the previous page
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUnderStoreRequest) Reset() {
+	*x = ListUnderStoreRequest{}
+	mi := &file_data_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUnderStoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUnderStoreRequest) ProtoMessage() {}
+
+func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
+func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ListUnderStoreRequest) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+func (x *ListUnderStoreRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ListUnderStoreRequest) GetChildren() bool {
 	if x != nil {
 		return x.Children
 	}
 	return false
 }
 
-func (x *LookRequest) GetAfter() string {
+func (x *ListUnderStoreRequest) GetStartAfter() string {
 	if x != nil {
-		return x.After
+		return x.StartAfter
 	}
 	return ""
 }
 
-type LookResponse struct {
+type ListUnderStoreResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entries       []*StoreEntry          `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"` // by name
-	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	Entries       []*UnderStoreEntry     `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`      // sorted by name
+	Truncated     bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"` // more entries follow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *LookResponse) Reset() {
-	*x = LookResponse{}
-	mi := &file_data_proto_msgTypes[16]
+func (x *ListUnderStoreResponse) Reset() {
+	*x = ListUnderStoreResponse{}
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LookResponse) String() string {
+func (x *ListUnderStoreResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LookResponse) ProtoMessage() {}
+func (*ListUnderStoreResponse) ProtoMessage() {}
 
-func (x *LookResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[16]
+func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,51 +1553,51 @@ func (x *LookResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LookResponse.ProtoReflect.Descriptor instead.
-func (*LookResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{16}
+// Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
+func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
-func (x *LookResponse) GetEntries() []*StoreEntry {
+func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
 	if x != nil {
 		return x.Entries
 	}
 	return nil
 }
 
-func (x *LookResponse) GetMore() bool {
+func (x *ListUnderStoreResponse) GetTruncated() bool {
 	if x != nil {
-		return x.More
+		return x.Truncated
 	}
 	return false
 }
 
-type StoreEntry struct {
+type UnderStoreEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Directory     bool                   `protobuf:"varint,2,opt,name=directory,proto3" json:"directory,omitempty"`
-	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"` // below 0: the store does not know
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"` // negative if the under store does not report it
 	Fingerprint   string                 `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	Symlink       []byte                 `protobuf:"bytes,5,opt,name=symlink,proto3" json:"symlink,omitempty"` // the target, if the entry is a symbolic link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *StoreEntry) Reset() {
-	*x = StoreEntry{}
-	mi := &file_data_proto_msgTypes[17]
+func (x *UnderStoreEntry) Reset() {
+	*x = UnderStoreEntry{}
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *StoreEntry) String() string {
+func (x *UnderStoreEntry) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*StoreEntry) ProtoMessage() {}
+func (*UnderStoreEntry) ProtoMessage() {}
 
-func (x *StoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[17]
+func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,40 +1608,40 @@ func (x *StoreEntry) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use StoreEntry.ProtoReflect.Descriptor instead.
-func (*StoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{17}
+// Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
+func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
-func (x *StoreEntry) GetName() string {
+func (x *UnderStoreEntry) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *StoreEntry) GetDirectory() bool {
+func (x *UnderStoreEntry) GetDirectory() bool {
 	if x != nil {
 		return x.Directory
 	}
 	return false
 }
 
-func (x *StoreEntry) GetSize() int64 {
+func (x *UnderStoreEntry) GetSize() int64 {
 	if x != nil {
 		return x.Size
 	}
 	return 0
 }
 
-func (x *StoreEntry) GetFingerprint() string {
+func (x *UnderStoreEntry) GetFingerprint() string {
 	if x != nil {
 		return x.Fingerprint
 	}
 	return ""
 }
 
-func (x *StoreEntry) GetSymlink() []byte {
+func (x *UnderStoreEntry) GetSymlink() []byte {
 	if x != nil {
 		return x.Symlink
 	}
@@ -1413,16 +1670,16 @@ const file_data_proto_rawDesc = "" +
 	"\bufs_path\x18\x06 \x01(\tR\aufsPath\x12 \n" +
 	"\vfingerprint\x18\a \x01(\tR\vfingerprint\x12\x1c\n" +
 	"\tpersisted\x18\b \x01(\bR\tpersisted\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\bR\x06pinned\"\xfd\x01\n" +
+	"\x06pinned\x18\t \x01(\bR\x06pinned\"\x99\x02\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x121\n" +
 	"\tread_type\x18\x04 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x05 \x01(\bR\n" +
-	"cachedOnly\x12%\n" +
-	"\x04more\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\x04more\x12\x1a\n" +
-	"\bprefetch\x18\a \x01(\x03R\bprefetch\"7\n" +
+	"cachedOnly\x124\n" +
+	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12'\n" +
+	"\x0freadahead_bytes\x18\a \x01(\x03R\x0ereadaheadBytes\"7\n" +
 	"\x05Range\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\"j\n" +
@@ -1430,28 +1687,25 @@ const file_data_proto_rawDesc = "" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
 	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xcb\x01\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xad\x01\n" +
 	"\fWriteRequest\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
 	"\x05cache\x18\x03 \x01(\bR\x05cache\x12\x16\n" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04last\x18\x05 \x01(\bR\x04last\x12\x1c\n" +
-	"\tunchanged\x18\x06 \x01(\bR\tunchanged\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xdd\x02\n" +
+	"\x04last\x18\x05 \x01(\bR\x04last\x12\x12\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\x91\x02\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
 	"\n" +
 	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x12\n" +
-	"\x04mode\x18\x04 \x01(\rR\x04mode\x12%\n" +
-	"\x0eformer_version\x18\x05 \x01(\rR\rformerVersion\x12#\n" +
-	"\rformer_length\x18\x06 \x01(\x03R\fformerLength\x12\x16\n" +
-	"\x06staged\x18\x1e \x01(\x06R\x06staged\x12\x14\n" +
-	"\x05owner\x18\x14 \x01(\tR\x05owner\x12\x14\n" +
-	"\x05group\x18\x15 \x01(\tR\x05group\x12\x1c\n" +
-	"\texclusive\x18\x16 \x01(\bR\texclusive\x12\x16\n" +
-	"\x06resent\x18\x17 \x01(\bR\x06resent\"a\n" +
+	"\x04mode\x18\x04 \x01(\rR\x04mode\x12\x14\n" +
+	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05group\x18\x06 \x01(\tR\x05group\x12\x16\n" +
+	"\x06staged\x18\a \x01(\x06R\x06staged\x12\x1c\n" +
+	"\texclusive\x18\b \x01(\bR\texclusive\x12\x16\n" +
+	"\x06resent\x18\t \x01(\bR\x06resent\"a\n" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\tR\vfingerprint\x12\x16\n" +
@@ -1459,65 +1713,76 @@ const file_data_proto_rawDesc = "" +
 	"\fCheckRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x12\n" +
-	"\x04drop\x18\x03 \x01(\bR\x04drop\"\xbe\x01\n" +
+	"\x04drop\x18\x03 \x01(\bR\x04drop\"\xd4\x01\n" +
 	"\rCheckResponse\x12\x14\n" +
 	"\x05pages\x18\x01 \x01(\x03R\x05pages\x12\x1b\n" +
 	"\tbad_pages\x18\x02 \x01(\x03R\bbadPages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12*\n" +
-	"\x05tiers\x18\x04 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12\x1a\n" +
-	"\bcompared\x18\x05 \x01(\x03R\bcompared\x12\x1c\n" +
-	"\tdifferent\x18\x06 \x01(\x03R\tdifferent\"\x84\x02\n" +
-	"\fLocalRequest\x12'\n" +
+	"\x05tiers\x18\x04 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12%\n" +
+	"\x0ecompared_bytes\x18\x05 \x01(\x03R\rcomparedBytes\x12'\n" +
+	"\x0fdifferent_pages\x18\x06 \x01(\x03R\x0edifferentPages\"\x94\x01\n" +
+	"\x10OpenLocalRequest\x12+\n" +
+	"\x05reads\x18\x01 \x03(\v2\x15.forebay.v1.LocalReadR\x05reads\x121\n" +
+	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12 \n" +
+	"\vspeculative\x18\x03 \x01(\bR\vspeculative\"L\n" +
+	"\tLocalRead\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x03R\x06offset\x121\n" +
-	"\tread_type\x18\x03 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x12\n" +
-	"\x04lend\x18\x04 \x01(\bR\x04lend\x12\x12\n" +
-	"\x04take\x18\x05 \x01(\bR\x04take\x12\x14\n" +
-	"\x05close\x18\x06 \x01(\bR\x05close\x12,\n" +
-	"\x04more\x18\a \x03(\v2\x18.forebay.v1.LocalRequestR\x04more\x12\x14\n" +
-	"\x05guess\x18\b \x01(\bR\x05guess\"\xe3\x01\n" +
-	"\rLocalResponse\x12\x12\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"F\n" +
+	"\x11OpenLocalResponse\x121\n" +
+	"\aextents\x18\x01 \x03(\v2\x17.forebay.v1.LocalExtentR\aextents\"\xbb\x01\n" +
+	"\vLocalExtent\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x1f\n" +
 	"\vchunk_bytes\x18\x04 \x01(\x03R\n" +
-	"chunkBytes\x12\x12\n" +
-	"\x04sums\x18\x05 \x03(\aR\x04sums\x12\x12\n" +
-	"\x04lent\x18\x06 \x01(\bR\x04lent\x12-\n" +
-	"\x04more\x18\a \x03(\v2\x19.forebay.v1.LocalResponseR\x04more\x12\x16\n" +
-	"\x06ticket\x18\b \x01(\fR\x06ticket\"\x93\x01\n" +
-	"\vKeepRequest\x12'\n" +
+	"chunkBytes\x12\x1c\n" +
+	"\tchecksums\x18\x05 \x03(\aR\tchecksums\x12)\n" +
+	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\"z\n" +
+	"\x18UpdateBackingFileRequest\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x125\n" +
+	"\x06action\x18\x02 \x01(\x0e2\x1d.forebay.v1.BackingFileActionR\x06action\"K\n" +
+	"\x19UpdateBackingFileResponse\x12\x1a\n" +
+	"\baccepted\x18\x01 \x01(\bR\baccepted\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"D\n" +
+	"\x0fPrefetchRequest\x121\n" +
+	"\x06ranges\x18\x01 \x03(\v2\x19.forebay.v1.PrefetchRangeR\x06ranges\"h\n" +
+	"\rPrefetchRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x03 \x01(\x03R\x06length\x12+\n" +
-	"\x04more\x18\x04 \x03(\v2\x17.forebay.v1.KeepRequestR\x04more\"\x7f\n" +
-	"\fKeepResponse\x12\x18\n" +
-	"\afetched\x18\x01 \x01(\x03R\afetched\x12'\n" +
-	"\x05error\x18\x02 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12,\n" +
-	"\x04more\x18\x03 \x03(\v2\x18.forebay.v1.KeepResponseR\x04more\"n\n" +
-	"\vLookRequest\x12\x19\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\"H\n" +
+	"\x10PrefetchResponse\x124\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.forebay.v1.PrefetchResultR\aresults\"^\n" +
+	"\x0ePrefetchResult\x12#\n" +
+	"\rfetched_bytes\x18\x01 \x01(\x03R\ffetchedBytes\x12'\n" +
+	"\x05error\x18\x02 \x01(\v2\x11.forebay.v1.ErrorR\x05error\"\x83\x01\n" +
+	"\x15ListUnderStoreRequest\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1a\n" +
-	"\bchildren\x18\x03 \x01(\bR\bchildren\x12\x14\n" +
-	"\x05after\x18\x04 \x01(\tR\x05after\"T\n" +
-	"\fLookResponse\x120\n" +
-	"\aentries\x18\x01 \x03(\v2\x16.forebay.v1.StoreEntryR\aentries\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\x8e\x01\n" +
-	"\n" +
-	"StoreEntry\x12\x12\n" +
+	"\bchildren\x18\x03 \x01(\bR\bchildren\x12\x1f\n" +
+	"\vstart_after\x18\x04 \x01(\tR\n" +
+	"startAfter\"m\n" +
+	"\x16ListUnderStoreResponse\x125\n" +
+	"\aentries\x18\x01 \x03(\v2\x1b.forebay.v1.UnderStoreEntryR\aentries\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\"\x93\x01\n" +
+	"\x0fUnderStoreEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\bR\tdirectory\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12 \n" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x18\n" +
-	"\asymlink\x18\x05 \x01(\fR\asymlink2\xf5\x03\n" +
+	"\asymlink\x18\x05 \x01(\fR\asymlink*\x80\x01\n" +
+	"\x11BackingFileAction\x12\x1c\n" +
+	"\x18BACKING_FILE_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14BACKING_FILE_ACQUIRE\x10\x01\x12\x16\n" +
+	"\x12BACKING_FILE_ADOPT\x10\x02\x12\x1b\n" +
+	"\x17BACKING_FILE_CLOSE_IDLE\x10\x032\xcb\x04\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12>\n" +
-	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12@\n" +
-	"\aRewrite\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12<\n" +
-	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x129\n" +
-	"\x04Look\x12\x17.forebay.v1.LookRequest\x1a\x18.forebay.v1.LookResponse\x12<\n" +
-	"\x05Local\x12\x18.forebay.v1.LocalRequest\x1a\x19.forebay.v1.LocalResponse\x129\n" +
-	"\x04Keep\x12\x17.forebay.v1.KeepRequest\x1a\x18.forebay.v1.KeepResponse\x12<\n" +
+	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12<\n" +
+	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x12W\n" +
+	"\x0eListUnderStore\x12!.forebay.v1.ListUnderStoreRequest\x1a\".forebay.v1.ListUnderStoreResponse\x12H\n" +
+	"\tOpenLocal\x12\x1c.forebay.v1.OpenLocalRequest\x1a\x1d.forebay.v1.OpenLocalResponse\x12`\n" +
+	"\x11UpdateBackingFile\x12$.forebay.v1.UpdateBackingFileRequest\x1a%.forebay.v1.UpdateBackingFileResponse\x12E\n" +
+	"\bPrefetch\x12\x1b.forebay.v1.PrefetchRequest\x1a\x1c.forebay.v1.PrefetchResponse\x12<\n" +
 	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -1532,72 +1797,82 @@ func file_data_proto_rawDescGZIP() []byte {
 	return file_data_proto_rawDescData
 }
 
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_data_proto_goTypes = []any{
-	(*ProbeRequest)(nil),  // 0: forebay.v1.ProbeRequest
-	(*ProbeResponse)(nil), // 1: forebay.v1.ProbeResponse
-	(*FileRef)(nil),       // 2: forebay.v1.FileRef
-	(*ReadRequest)(nil),   // 3: forebay.v1.ReadRequest
-	(*Range)(nil),         // 4: forebay.v1.Range
-	(*ReadResponse)(nil),  // 5: forebay.v1.ReadResponse
-	(*WriteRequest)(nil),  // 6: forebay.v1.WriteRequest
-	(*WriteHeader)(nil),   // 7: forebay.v1.WriteHeader
-	(*WriteResponse)(nil), // 8: forebay.v1.WriteResponse
-	(*CheckRequest)(nil),  // 9: forebay.v1.CheckRequest
-	(*CheckResponse)(nil), // 10: forebay.v1.CheckResponse
-	(*LocalRequest)(nil),  // 11: forebay.v1.LocalRequest
-	(*LocalResponse)(nil), // 12: forebay.v1.LocalResponse
-	(*KeepRequest)(nil),   // 13: forebay.v1.KeepRequest
-	(*KeepResponse)(nil),  // 14: forebay.v1.KeepResponse
-	(*LookRequest)(nil),   // 15: forebay.v1.LookRequest
-	(*LookResponse)(nil),  // 16: forebay.v1.LookResponse
-	(*StoreEntry)(nil),    // 17: forebay.v1.StoreEntry
-	(*Cluster)(nil),       // 18: forebay.v1.Cluster
-	(ReadType)(0),         // 19: forebay.v1.ReadType
-	(WriteType)(0),        // 20: forebay.v1.WriteType
-	(*TierInfo)(nil),      // 21: forebay.v1.TierInfo
-	(*Error)(nil),         // 22: forebay.v1.Error
+	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
+	(*ProbeRequest)(nil),              // 1: forebay.v1.ProbeRequest
+	(*ProbeResponse)(nil),             // 2: forebay.v1.ProbeResponse
+	(*FileRef)(nil),                   // 3: forebay.v1.FileRef
+	(*ReadRequest)(nil),               // 4: forebay.v1.ReadRequest
+	(*Range)(nil),                     // 5: forebay.v1.Range
+	(*ReadResponse)(nil),              // 6: forebay.v1.ReadResponse
+	(*WriteRequest)(nil),              // 7: forebay.v1.WriteRequest
+	(*WriteHeader)(nil),               // 8: forebay.v1.WriteHeader
+	(*WriteResponse)(nil),             // 9: forebay.v1.WriteResponse
+	(*CheckRequest)(nil),              // 10: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 11: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 12: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 13: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 14: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 15: forebay.v1.LocalExtent
+	(*UpdateBackingFileRequest)(nil),  // 16: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 17: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 18: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 19: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 20: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 21: forebay.v1.PrefetchResult
+	(*ListUnderStoreRequest)(nil),     // 22: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 23: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 24: forebay.v1.UnderStoreEntry
+	(*Cluster)(nil),                   // 25: forebay.v1.Cluster
+	(ReadType)(0),                     // 26: forebay.v1.ReadType
+	(WriteType)(0),                    // 27: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 28: forebay.v1.TierInfo
+	(*Error)(nil),                     // 29: forebay.v1.Error
 }
 var file_data_proto_depIdxs = []int32{
-	18, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
-	2,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	19, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
-	4,  // 3: forebay.v1.ReadRequest.more:type_name -> forebay.v1.Range
-	7,  // 4: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	2,  // 5: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	20, // 6: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	2,  // 7: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	21, // 8: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	2,  // 9: forebay.v1.LocalRequest.file:type_name -> forebay.v1.FileRef
-	19, // 10: forebay.v1.LocalRequest.read_type:type_name -> forebay.v1.ReadType
-	11, // 11: forebay.v1.LocalRequest.more:type_name -> forebay.v1.LocalRequest
-	12, // 12: forebay.v1.LocalResponse.more:type_name -> forebay.v1.LocalResponse
-	2,  // 13: forebay.v1.KeepRequest.file:type_name -> forebay.v1.FileRef
-	13, // 14: forebay.v1.KeepRequest.more:type_name -> forebay.v1.KeepRequest
-	22, // 15: forebay.v1.KeepResponse.error:type_name -> forebay.v1.Error
-	14, // 16: forebay.v1.KeepResponse.more:type_name -> forebay.v1.KeepResponse
-	17, // 17: forebay.v1.LookResponse.entries:type_name -> forebay.v1.StoreEntry
-	3,  // 18: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	6,  // 19: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	6,  // 20: forebay.v1.Data.Rewrite:input_type -> forebay.v1.WriteRequest
-	9,  // 21: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	15, // 22: forebay.v1.Data.Look:input_type -> forebay.v1.LookRequest
-	11, // 23: forebay.v1.Data.Local:input_type -> forebay.v1.LocalRequest
-	13, // 24: forebay.v1.Data.Keep:input_type -> forebay.v1.KeepRequest
-	0,  // 25: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	5,  // 26: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	8,  // 27: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	8,  // 28: forebay.v1.Data.Rewrite:output_type -> forebay.v1.WriteResponse
-	10, // 29: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	16, // 30: forebay.v1.Data.Look:output_type -> forebay.v1.LookResponse
-	12, // 31: forebay.v1.Data.Local:output_type -> forebay.v1.LocalResponse
-	14, // 32: forebay.v1.Data.Keep:output_type -> forebay.v1.KeepResponse
-	1,  // 33: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	26, // [26:34] is the sub-list for method output_type
-	18, // [18:26] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	25, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	3,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
+	26, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	5,  // 3: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
+	8,  // 4: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	3,  // 5: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	27, // 6: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	3,  // 7: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	28, // 8: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	13, // 9: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	26, // 10: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	3,  // 11: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	15, // 12: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	3,  // 13: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 14: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	19, // 15: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	3,  // 16: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	21, // 17: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	29, // 18: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	24, // 19: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	4,  // 20: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	7,  // 21: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	10, // 22: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	22, // 23: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	12, // 24: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	16, // 25: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	18, // 26: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	1,  // 27: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	6,  // 28: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	9,  // 29: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	11, // 30: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	23, // 31: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	14, // 32: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	17, // 33: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	20, // 34: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	2,  // 35: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	28, // [28:36] is the sub-list for method output_type
+	20, // [20:28] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -1611,13 +1886,14 @@ func file_data_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   18,
+			NumEnums:      1,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_data_proto_goTypes,
 		DependencyIndexes: file_data_proto_depIdxs,
+		EnumInfos:         file_data_proto_enumTypes,
 		MessageInfos:      file_data_proto_msgTypes,
 	}.Build()
 	File_data_proto = out.File

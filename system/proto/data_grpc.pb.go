@@ -19,33 +19,40 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Data_Read_FullMethodName    = "/forebay.v1.Data/Read"
-	Data_Write_FullMethodName   = "/forebay.v1.Data/Write"
-	Data_Rewrite_FullMethodName = "/forebay.v1.Data/Rewrite"
-	Data_Check_FullMethodName   = "/forebay.v1.Data/Check"
-	Data_Look_FullMethodName    = "/forebay.v1.Data/Look"
-	Data_Local_FullMethodName   = "/forebay.v1.Data/Local"
-	Data_Keep_FullMethodName    = "/forebay.v1.Data/Keep"
-	Data_Probe_FullMethodName   = "/forebay.v1.Data/Probe"
+	Data_Read_FullMethodName              = "/forebay.v1.Data/Read"
+	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
+	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
+	Data_ListUnderStore_FullMethodName    = "/forebay.v1.Data/ListUnderStore"
+	Data_OpenLocal_FullMethodName         = "/forebay.v1.Data/OpenLocal"
+	Data_UpdateBackingFile_FullMethodName = "/forebay.v1.Data/UpdateBackingFile"
+	Data_Prefetch_FullMethodName          = "/forebay.v1.Data/Prefetch"
+	Data_Probe_FullMethodName             = "/forebay.v1.Data/Probe"
 )
 
 // DataClient is the client API for Data service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Data is what clients (and other workers) ask of a worker.
+// Data is the service that a worker offers to clients and to other workers.
+//
+// No message in this file contains itself, directly or indirectly, so the depth of a request is
+// bounded.
 type DataClient interface {
+	// Read streams ranges of a file version from the cache or the under store.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error)
+	// Write stores a file version, or some of its blocks, in the cache, the under store or both.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
-	// Rewrite is Write with chunks that may be unchanged. It has a name of its own so that workers which would pass over those refuse it.
-	Rewrite(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
+	// Check verifies the cached pages of a file version.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
-	// Look tells what an under store has, past the namespace, for those who compare the two.
-	Look(ctx context.Context, in *LookRequest, opts ...grpc.CallOption) (*LookResponse, error)
-	// Local tells where a part of a file lies on the worker's machine, for clients there: they read it without the worker.
-	Local(ctx context.Context, in *LocalRequest, opts ...grpc.CallOption) (*LocalResponse, error)
-	// Keep has the worker cache a range of a file that the under store has. Nothing of it is sent; the answer comes once it is there.
-	Keep(ctx context.Context, in *KeepRequest, opts ...grpc.CallOption) (*KeepResponse, error)
+	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
+	ListUnderStore(ctx context.Context, in *ListUnderStoreRequest, opts ...grpc.CallOption) (*ListUnderStoreResponse, error)
+	// OpenLocal returns the locations of cached data on the worker's disks, so that a client on the
+	// same machine can read it directly (a short-circuit read).
+	OpenLocal(ctx context.Context, in *OpenLocalRequest, opts ...grpc.CallOption) (*OpenLocalResponse, error)
+	// UpdateBackingFile coordinates a FUSE mount's use of a cache file for passthrough.
+	UpdateBackingFile(ctx context.Context, in *UpdateBackingFileRequest, opts ...grpc.CallOption) (*UpdateBackingFileResponse, error)
+	// Prefetch loads ranges of persisted files into the cache and returns when they are there.
+	Prefetch(ctx context.Context, in *PrefetchRequest, opts ...grpc.CallOption) (*PrefetchResponse, error)
 	// Probe writes, syncs, reads and removes a small file in every tier.
 	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error)
 }
@@ -90,19 +97,6 @@ func (c *dataClient) Write(ctx context.Context, opts ...grpc.CallOption) (grpc.C
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_WriteClient = grpc.ClientStreamingClient[WriteRequest, WriteResponse]
 
-func (c *dataClient) Rewrite(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[2], Data_Rewrite_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[WriteRequest, WriteResponse]{ClientStream: stream}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Data_RewriteClient = grpc.ClientStreamingClient[WriteRequest, WriteResponse]
-
 func (c *dataClient) Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CheckResponse)
@@ -113,30 +107,40 @@ func (c *dataClient) Check(ctx context.Context, in *CheckRequest, opts ...grpc.C
 	return out, nil
 }
 
-func (c *dataClient) Look(ctx context.Context, in *LookRequest, opts ...grpc.CallOption) (*LookResponse, error) {
+func (c *dataClient) ListUnderStore(ctx context.Context, in *ListUnderStoreRequest, opts ...grpc.CallOption) (*ListUnderStoreResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(LookResponse)
-	err := c.cc.Invoke(ctx, Data_Look_FullMethodName, in, out, cOpts...)
+	out := new(ListUnderStoreResponse)
+	err := c.cc.Invoke(ctx, Data_ListUnderStore_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *dataClient) Local(ctx context.Context, in *LocalRequest, opts ...grpc.CallOption) (*LocalResponse, error) {
+func (c *dataClient) OpenLocal(ctx context.Context, in *OpenLocalRequest, opts ...grpc.CallOption) (*OpenLocalResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(LocalResponse)
-	err := c.cc.Invoke(ctx, Data_Local_FullMethodName, in, out, cOpts...)
+	out := new(OpenLocalResponse)
+	err := c.cc.Invoke(ctx, Data_OpenLocal_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *dataClient) Keep(ctx context.Context, in *KeepRequest, opts ...grpc.CallOption) (*KeepResponse, error) {
+func (c *dataClient) UpdateBackingFile(ctx context.Context, in *UpdateBackingFileRequest, opts ...grpc.CallOption) (*UpdateBackingFileResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(KeepResponse)
-	err := c.cc.Invoke(ctx, Data_Keep_FullMethodName, in, out, cOpts...)
+	out := new(UpdateBackingFileResponse)
+	err := c.cc.Invoke(ctx, Data_UpdateBackingFile_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dataClient) Prefetch(ctx context.Context, in *PrefetchRequest, opts ...grpc.CallOption) (*PrefetchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PrefetchResponse)
+	err := c.cc.Invoke(ctx, Data_Prefetch_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -157,19 +161,26 @@ func (c *dataClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.C
 // All implementations must embed UnimplementedDataServer
 // for forward compatibility.
 //
-// Data is what clients (and other workers) ask of a worker.
+// Data is the service that a worker offers to clients and to other workers.
+//
+// No message in this file contains itself, directly or indirectly, so the depth of a request is
+// bounded.
 type DataServer interface {
+	// Read streams ranges of a file version from the cache or the under store.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
+	// Write stores a file version, or some of its blocks, in the cache, the under store or both.
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
-	// Rewrite is Write with chunks that may be unchanged. It has a name of its own so that workers which would pass over those refuse it.
-	Rewrite(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
+	// Check verifies the cached pages of a file version.
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
-	// Look tells what an under store has, past the namespace, for those who compare the two.
-	Look(context.Context, *LookRequest) (*LookResponse, error)
-	// Local tells where a part of a file lies on the worker's machine, for clients there: they read it without the worker.
-	Local(context.Context, *LocalRequest) (*LocalResponse, error)
-	// Keep has the worker cache a range of a file that the under store has. Nothing of it is sent; the answer comes once it is there.
-	Keep(context.Context, *KeepRequest) (*KeepResponse, error)
+	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
+	ListUnderStore(context.Context, *ListUnderStoreRequest) (*ListUnderStoreResponse, error)
+	// OpenLocal returns the locations of cached data on the worker's disks, so that a client on the
+	// same machine can read it directly (a short-circuit read).
+	OpenLocal(context.Context, *OpenLocalRequest) (*OpenLocalResponse, error)
+	// UpdateBackingFile coordinates a FUSE mount's use of a cache file for passthrough.
+	UpdateBackingFile(context.Context, *UpdateBackingFileRequest) (*UpdateBackingFileResponse, error)
+	// Prefetch loads ranges of persisted files into the cache and returns when they are there.
+	Prefetch(context.Context, *PrefetchRequest) (*PrefetchResponse, error)
 	// Probe writes, syncs, reads and removes a small file in every tier.
 	Probe(context.Context, *ProbeRequest) (*ProbeResponse, error)
 	mustEmbedUnimplementedDataServer()
@@ -188,20 +199,20 @@ func (UnimplementedDataServer) Read(*ReadRequest, grpc.ServerStreamingServer[Rea
 func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
 	return status.Error(codes.Unimplemented, "method Write not implemented")
 }
-func (UnimplementedDataServer) Rewrite(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
-	return status.Error(codes.Unimplemented, "method Rewrite not implemented")
-}
 func (UnimplementedDataServer) Check(context.Context, *CheckRequest) (*CheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Check not implemented")
 }
-func (UnimplementedDataServer) Look(context.Context, *LookRequest) (*LookResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Look not implemented")
+func (UnimplementedDataServer) ListUnderStore(context.Context, *ListUnderStoreRequest) (*ListUnderStoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListUnderStore not implemented")
 }
-func (UnimplementedDataServer) Local(context.Context, *LocalRequest) (*LocalResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Local not implemented")
+func (UnimplementedDataServer) OpenLocal(context.Context, *OpenLocalRequest) (*OpenLocalResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method OpenLocal not implemented")
 }
-func (UnimplementedDataServer) Keep(context.Context, *KeepRequest) (*KeepResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Keep not implemented")
+func (UnimplementedDataServer) UpdateBackingFile(context.Context, *UpdateBackingFileRequest) (*UpdateBackingFileResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateBackingFile not implemented")
+}
+func (UnimplementedDataServer) Prefetch(context.Context, *PrefetchRequest) (*PrefetchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Prefetch not implemented")
 }
 func (UnimplementedDataServer) Probe(context.Context, *ProbeRequest) (*ProbeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
@@ -245,13 +256,6 @@ func _Data_Write_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_WriteServer = grpc.ClientStreamingServer[WriteRequest, WriteResponse]
 
-func _Data_Rewrite_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(DataServer).Rewrite(&grpc.GenericServerStream[WriteRequest, WriteResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Data_RewriteServer = grpc.ClientStreamingServer[WriteRequest, WriteResponse]
-
 func _Data_Check_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CheckRequest)
 	if err := dec(in); err != nil {
@@ -270,56 +274,74 @@ func _Data_Check_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Data_Look_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(LookRequest)
+func _Data_ListUnderStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListUnderStoreRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(DataServer).Look(ctx, in)
+		return srv.(DataServer).ListUnderStore(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Data_Look_FullMethodName,
+		FullMethod: Data_ListUnderStore_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(DataServer).Look(ctx, req.(*LookRequest))
+		return srv.(DataServer).ListUnderStore(ctx, req.(*ListUnderStoreRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Data_Local_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(LocalRequest)
+func _Data_OpenLocal_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenLocalRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(DataServer).Local(ctx, in)
+		return srv.(DataServer).OpenLocal(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Data_Local_FullMethodName,
+		FullMethod: Data_OpenLocal_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(DataServer).Local(ctx, req.(*LocalRequest))
+		return srv.(DataServer).OpenLocal(ctx, req.(*OpenLocalRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Data_Keep_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(KeepRequest)
+func _Data_UpdateBackingFile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateBackingFileRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(DataServer).Keep(ctx, in)
+		return srv.(DataServer).UpdateBackingFile(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Data_Keep_FullMethodName,
+		FullMethod: Data_UpdateBackingFile_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(DataServer).Keep(ctx, req.(*KeepRequest))
+		return srv.(DataServer).UpdateBackingFile(ctx, req.(*UpdateBackingFileRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_Prefetch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PrefetchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).Prefetch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_Prefetch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).Prefetch(ctx, req.(*PrefetchRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -354,16 +376,20 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Data_Check_Handler,
 		},
 		{
-			MethodName: "Look",
-			Handler:    _Data_Look_Handler,
+			MethodName: "ListUnderStore",
+			Handler:    _Data_ListUnderStore_Handler,
 		},
 		{
-			MethodName: "Local",
-			Handler:    _Data_Local_Handler,
+			MethodName: "OpenLocal",
+			Handler:    _Data_OpenLocal_Handler,
 		},
 		{
-			MethodName: "Keep",
-			Handler:    _Data_Keep_Handler,
+			MethodName: "UpdateBackingFile",
+			Handler:    _Data_UpdateBackingFile_Handler,
+		},
+		{
+			MethodName: "Prefetch",
+			Handler:    _Data_Prefetch_Handler,
 		},
 		{
 			MethodName: "Probe",
@@ -379,11 +405,6 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Write",
 			Handler:       _Data_Write_Handler,
-			ClientStreams: true,
-		},
-		{
-			StreamName:    "Rewrite",
-			Handler:       _Data_Rewrite_Handler,
 			ClientStreams: true,
 		},
 	},

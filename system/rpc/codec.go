@@ -75,7 +75,7 @@ func readHead(m *pb.ReadResponse) direct {
 
 // writeHead is the same of a chunk that is written.
 func writeHead(m *pb.WriteRequest) direct {
-	return &pb.WriteRequest{Header: m.Header, Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Last: m.Last, Unchanged: m.Unchanged}
+	return &pb.WriteRequest{Header: m.Header, Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Last: m.Last}
 }
 
 // marshalPage writes head (whole without its data), then the data field. Fields from a newer build are rare and go the

@@ -173,7 +173,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 			w.log.Warn("clients on this machine that cannot open the tiers' files will read by streams", "error", err)
 		}
 	}
-	c.Data.ReadRemote, c.Data.Tickets = c.ReadRemote, w.tickets
+	c.Data.Tickets = w.tickets
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
 	return w, nil

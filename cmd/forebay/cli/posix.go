@@ -56,8 +56,8 @@ func posixCommand(a *app) *cobra.Command {
 				}
 				o.StagingBytes = int64(limit)
 			}
-			if o.NoPassthrough, o.PassWrites = passthrough == "off", passthrough == "all"; !o.NoPassthrough && !o.PassWrites && passthrough != "auto" {
-				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--passthrough", "want auto, all or off, not %q", passthrough)
+			if o.NoPassthrough = passthrough == "off"; !o.NoPassthrough && passthrough != "auto" {
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--passthrough", "want auto or off, not %q", passthrough)
 			}
 			if background {
 				return a.mountBehind(cmd.Context(), args[0], o.StagingDir)
@@ -79,10 +79,10 @@ func posixCommand(a *app) *cobra.Command {
 	f.BoolVar(&o.LocalLocks, "local-locks", false, "have locks exclude programs of this mount alone, which is faster")
 	f.StringVar(&o.StagingDir, "staging-dir", "", "`folder` for files that are being written (default one among the temporary files)")
 	f.StringVar(&size, "staging-size", "", "`bytes` that such files may take together (default 64GiB)")
-	f.StringVar(&passthrough, "passthrough", passthrough, "auto: the kernel reads files by itself that a worker on this machine holds, large ones and those whose pages it has dropped, where it can and may; all: it writes new files by itself too, beyond --staging-size; off: neither")
+	f.StringVar(&passthrough, "passthrough", passthrough, "auto: the kernel reads files by itself that a worker on this machine holds; off: never")
 	f.BoolVar(&background, "background", false, "return once it is mounted; `mount.log` in the staging folder has what it says")
 	f.BoolVar(&restart, "restart", restart, "start the mount again when its process dies")
-	_ = cmd.RegisterFlagCompletionFunc("passthrough", cobra.FixedCompletions([]string{"auto", "all", "off"}, cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("passthrough", cobra.FixedCompletions([]string{"auto", "off"}, cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("profile", cobra.FixedCompletions([]string{string(fuse.General), string(fuse.Dataset)}, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }

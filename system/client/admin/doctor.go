@@ -170,7 +170,7 @@ func (m *Masters) probeWorker(
 	}
 	for _, mount := range mounts {
 		bounded, cancel := m.h.WithTimeout(ctx, workerProbeTimeout)
-		_, err := worker.Look(bounded, &pb.LookRequest{MountId: mount.Id})
+		_, err := worker.ListUnderStore(bounded, &pb.ListUnderStoreRequest{MountId: mount.Id})
 		cancel()
 		if err != nil {
 			problems = append(problems, fmt.Sprintf("the under store of %s (%s) fails on %s: %v",

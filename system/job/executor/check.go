@@ -90,12 +90,12 @@ func mustMatchStore(s *dfs.FileStatus) bool {
 type suspect struct {
 	path  dfs.Path
 	known *dfs.FileStatus
-	there *proto.StoreEntry
+	there *proto.UnderStoreEntry
 }
 
 // differs describes how a store entry differs from the namespace's, or returns "". If the store's
 // size is unknown (negative), only existence and type are compared.
-func differs(known *dfs.FileStatus, there *proto.StoreEntry) string {
+func differs(known *dfs.FileStatus, there *proto.UnderStoreEntry) string {
 	switch {
 	case known == nil && there == nil:
 		return ""
@@ -135,7 +135,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 	var suspects []suspect
 	var failed error
 	met := 0
-	next := func() *proto.StoreEntry {
+	next := func() *proto.UnderStoreEntry {
 		if met++; met%listPageEntries == 0 && failed == nil {
 			failed = t.limiter.take(ctx, 0, 1)
 		}
@@ -149,7 +149,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 		return e
 	}
 	e := next()
-	suspected := func(known *dfs.FileStatus, there *proto.StoreEntry) error {
+	suspected := func(known *dfs.FileStatus, there *proto.UnderStoreEntry) error {
 		if differs(known, there) == "" {
 			return nil
 		}
@@ -181,7 +181,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 		if failed != nil { // The remaining entries would appear to be missing.
 			return failed
 		}
-		var same *proto.StoreEntry
+		var same *proto.UnderStoreEntry
 		if e != nil && e.Name == s.Name {
 			same, e = e, next()
 		}
@@ -201,7 +201,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 }
 
 // storeEntry returns the under store's entry for s.
-func (t *attempt) storeEntry(ctx context.Context, s *dfs.FileStatus) (*proto.StoreEntry, error) {
+func (t *attempt) storeEntry(ctx context.Context, s *dfs.FileStatus) (*proto.UnderStoreEntry, error) {
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return nil, err
 	}
@@ -255,7 +255,7 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 // handleDifference reports a difference, or repairs it if that loses no data. A repair syncs the
 // namespace and never changes the store.
 func (t *attempt) handleDifference(
-	ctx context.Context, p dfs.Path, known *dfs.FileStatus, there *proto.StoreEntry, how string, f *findings,
+	ctx context.Context, p dfs.Path, known *dfs.FileStatus, there *proto.UnderStoreEntry, how string, f *findings,
 ) error {
 	repaired := false
 	if t.job.Spec.Repair {
@@ -296,7 +296,7 @@ func (t *attempt) handleDifference(
 // dataAtRisk describes what a sync of the path could lose, or returns "". If the store has lost a
 // file, cached replicas may be the last copy. A lost worker may hold one too, unless it was
 // decommissioned.
-func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *proto.StoreEntry) (string, error) {
+func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *proto.UnderStoreEntry) (string, error) {
 	if known == nil || there != nil && !there.Directory && !known.IsDir() {
 		return "", nil
 	}

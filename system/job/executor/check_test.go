@@ -21,12 +21,12 @@ func TestDiffers(t *testing.T) {
 	}
 	dir := &dfs.FileStatus{MountID: 1, Type: dfs.TypeDirectory, Persist: dfs.Persisted}
 	link := file(func(s *dfs.FileStatus) { s.Type, s.Target = dfs.TypeSymlink, "x" })
-	there := func(size int64, fingerprint string) *proto.StoreEntry {
-		return &proto.StoreEntry{Name: "f", Size: size, Fingerprint: fingerprint}
+	there := func(size int64, fingerprint string) *proto.UnderStoreEntry {
+		return &proto.UnderStoreEntry{Name: "f", Size: size, Fingerprint: fingerprint}
 	}
 	for name, test := range map[string]struct {
 		known *dfs.FileStatus
-		there *proto.StoreEntry
+		there *proto.UnderStoreEntry
 		want  string // "" if they agree
 	}{
 		"neither has it":           {nil, nil, ""},
@@ -37,8 +37,8 @@ func TestDiffers(t *testing.T) {
 		"another content":          {file(nil), there(5, "b"), "different content"},
 		"unknown size":             {file(nil), there(-1, "b"), ""},
 		"a file for a directory":   {dir, there(5, "a"), "has a file"},
-		"a directory for a file":   {file(nil), &proto.StoreEntry{Directory: true}, "has a directory"},
-		"two directories":          {dir, &proto.StoreEntry{Directory: true}, ""},
+		"a directory for a file":   {file(nil), &proto.UnderStoreEntry{Directory: true}, "has a directory"},
+		"two directories":          {dir, &proto.UnderStoreEntry{Directory: true}, ""},
 		"a directory that is gone": {dir, nil, "does not have it"},
 		"not persisted":            {file(func(s *dfs.FileStatus) { s.Persist = dfs.NotPersisted }), nil, ""},
 		"newer than the store's": {file(func(s *dfs.FileStatus) {

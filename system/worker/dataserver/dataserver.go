@@ -5,7 +5,6 @@ package dataserver
 
 import (
 	"context"
-	"io"
 	"log/slog"
 	"sync/atomic"
 
@@ -31,8 +30,6 @@ type Config struct {
 	Store   *blockstore.Store
 	Fetcher *fetch.Fetcher
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
-	// ReadRemote reads what other workers hold, for unchanged pages of a new version; nil: only those held here can be had.
-	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
 	// Tickets are for readers on this machine who cannot open the store's files; nil: those get streams.
 	Tickets host.Tickets
 	// MaxReads and MaxWrites bound the streams served at a time; 4096 and 512. A read holds at most a few pages of
@@ -94,8 +91,8 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	switch {
 	case q.File == nil:
 		return dfs.Errorf(dfs.InvalidArgument, "read", "", "the request names no file")
-	case len(q.More) > maxRanges:
-		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath, "%d ranges in one request, the limit is %d: send several", len(q.More), maxRanges)
+	case len(q.ExtraRanges) > maxRanges:
+		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath, "%d ranges in one request, the limit is %d: send several", len(q.ExtraRanges), maxRanges)
 	}
 	if err := s.reads.Acquire(ctx, 1); err != nil {
 		return dfs.Wrap(err, "read", q.File.UfsPath)
@@ -118,13 +115,13 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		return stream.SendMsg(page)
 	}
 	// -1 is the range that the request itself names; More are those behind it.
-	for i := -1; i < len(q.More); i++ {
+	for i := -1; i < len(q.ExtraRanges); i++ {
 		r := fetch.Request{File: q.File, Offset: q.Offset, Length: q.Length, ReadType: dfs.ReadType(q.ReadType), CachedOnly: q.CachedOnly}
 		if i >= 0 {
-			r.Offset, r.Length = q.More[i].Offset, q.More[i].Length
+			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
 		}
-		if i == len(q.More)-1 {
-			r.Prefetch = q.Prefetch
+		if i == len(q.ExtraRanges)-1 {
+			r.Prefetch = q.ReadaheadBytes
 		}
 		if err := s.c.Fetcher.Read(ctx, r, send); err != nil {
 			return err
@@ -151,7 +148,7 @@ func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.Check
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	answer.Compared, answer.Different = c.Bytes, c.Different
+	answer.ComparedBytes, answer.DifferentPages = c.Bytes, c.Different
 	if q.Drop && c.Different > 0 { // the under store has this version: Compare has just read it there
 		s.c.Store.Free(dfs.InodeID(q.File.Inode), q.File.Version)
 	}

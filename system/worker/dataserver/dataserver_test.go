@@ -3,6 +3,7 @@ package dataserver_test
 import (
 	"bytes"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -174,7 +175,7 @@ func TestRanges(t *testing.T) {
 	q := &proto.ReadRequest{File: ref, Offset: 100, Length: 50}
 	want := append([]byte{}, content[100:150]...)
 	for at := int64(8*mib + 1_000_000); at > 0; at -= 900_001 {
-		q.More = append(q.More, &proto.Range{Offset: at, Length: 60_000})
+		q.ExtraRanges = append(q.ExtraRanges, &proto.Range{Offset: at, Length: 60_000})
 		want = append(want, content[at:min(at+60_000, int64(len(content)))]...)
 	}
 	got, _, err := c.client.Download(q, true)
@@ -189,46 +190,45 @@ func TestRanges(t *testing.T) {
 	})
 }
 
-// TestKeepMany: ranges of one request are all cached, and one that fails costs the others nothing.
-func TestKeepMany(t *testing.T) {
+// TestPrefetchBatch checks that the ranges of a batch succeed or fail independently, and that
+// the batch size is bounded.
+func TestPrefetchBatch(t *testing.T) {
 	c := start(t, 100*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	request := func(inode uint64, length int64) *proto.KeepRequest {
+	request := func(inode uint64, length int64) *proto.PrefetchRange {
 		name := "dir/" + strconv.FormatUint(inode, 10)
 		ref := file(inode, length)
 		ref.UfsPath, ref.Persisted, ref.Fingerprint = name, true, ufstest.Put(ctx, t, c.ufs, name, random(length)).Fingerprint
-		return &proto.KeepRequest{File: ref, Length: length}
+		return &proto.PrefetchRange{File: ref, Length: length}
 	}
 	for _, bad := range []int{-1, 0, 5} { // which one has changed
-		all := make([]*proto.KeepRequest, 10)
+		all := make([]*proto.PrefetchRange, 10)
 		for i := range all {
 			all[i] = request(uint64(100*(bad+2)+i), int64(1000+i))
 		}
 		if bad >= 0 {
 			all[bad].File.Fingerprint = "another"
 		}
-		all[0].More = all[1:]
-		answer, err := c.client.Stub.Keep(ctx, all[0])
-		if err != nil || len(answer.More) != 9 {
+		answer, err := c.client.Stub.Prefetch(ctx, &proto.PrefetchRequest{Ranges: all})
+		if err != nil || len(answer.Results) != 10 {
 			t.Fatalf("%v, %v", answer, err)
 		}
-		for i, one := range append([]*proto.KeepResponse{answer}, answer.More...) {
+		for i, one := range answer.Results {
 			err := rpc.ErrorFromProto(one.Error)
 			if i == bad && dfs.IsKind(err, dfs.Stale) {
 				continue
 			}
-			if check, e := c.client.Stub.Check(ctx, &proto.CheckRequest{File: all[i].File}); err != nil || one.Fetched != all[i].Length || e != nil || check.Pages != 1 {
+			if check, e := c.client.Stub.Check(ctx, &proto.CheckRequest{File: all[i].File}); err != nil || one.FetchedBytes != all[i].Length || e != nil || check.Pages != 1 {
 				t.Errorf("range %d with %d bad: %v, %v, %v", i, bad, one, check, e)
 			}
 		}
 	}
-	many := request(9, 10)
-	many.More = make([]*proto.KeepRequest, 256)
-	for i := range many.More {
-		many.More[i] = &proto.KeepRequest{File: many.File}
-	}
-	if _, err := c.client.Stub.Keep(ctx, many); !dfs.IsKind(rpc.FromStatus(err), dfs.InvalidArgument) {
-		t.Errorf("too many ranges: %v", err)
+	for n, want := range map[int]bool{0: false, 256: true, 257: false} {
+		batch := &proto.PrefetchRequest{Ranges: slices.Repeat([]*proto.PrefetchRange{request(uint64(9000+n), 10)}, n)}
+		_, err := c.client.Stub.Prefetch(ctx, batch)
+		if (err == nil) != want || !want && !dfs.IsKind(rpc.FromStatus(err), dfs.InvalidArgument) {
+			t.Errorf("a batch of %d ranges: %v", n, err)
+		}
 	}
 }

@@ -53,18 +53,18 @@ func TestHostileReads(t *testing.T) {
 		{"negative offset", func(q *proto.ReadRequest) { q.Offset = -1 }, dfs.InvalidArgument, 0},
 		{"least offset", func(q *proto.ReadRequest) { q.Offset = math.MinInt64 }, dfs.InvalidArgument, 0},
 		{"negative length", func(q *proto.ReadRequest) { q.Length = -1 }, dfs.InvalidArgument, 0},
-		{"largest offset", func(q *proto.ReadRequest) { q.Offset = math.MaxInt64; q.Prefetch = 1 << 40 }, 0, 0},
+		{"largest offset", func(q *proto.ReadRequest) { q.Offset = math.MaxInt64; q.ReadaheadBytes = 1 << 40 }, 0, 0},
 		{"largest offset and length", func(q *proto.ReadRequest) {
-			q.Offset, q.Length, q.Prefetch = math.MaxInt64-1, math.MaxInt64, math.MaxInt64
+			q.Offset, q.Length, q.ReadaheadBytes = math.MaxInt64-1, math.MaxInt64, math.MaxInt64
 		}, 0, 0},
-		{"negative prefetch", func(q *proto.ReadRequest) { q.Length, q.Prefetch = 5, math.MinInt64 }, 0, 5},
-		{"endless prefetch", func(q *proto.ReadRequest) { q.Length, q.Prefetch = 5, math.MaxInt64 }, 0, 5},
+		{"negative prefetch", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MinInt64 }, 0, 5},
+		{"endless prefetch", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MaxInt64 }, 0, 5},
 		{"unknown read type", func(q *proto.ReadRequest) { q.Length, q.ReadType = 5, math.MaxInt32 }, 0, 5},
-		{"a further range that is broken", func(q *proto.ReadRequest) { q.Length, q.More = 5, []*proto.Range{{Offset: -5, Length: 1}} }, dfs.InvalidArgument, 5},
-		{"further ranges of nothing", func(q *proto.ReadRequest) { q.Length, q.More = 5, make([]*proto.Range, 0, 1) }, 0, 5},
+		{"a further range that is broken", func(q *proto.ReadRequest) { q.Length, q.ExtraRanges = 5, []*proto.Range{{Offset: -5, Length: 1}} }, dfs.InvalidArgument, 5},
+		{"further ranges of nothing", func(q *proto.ReadRequest) { q.Length, q.ExtraRanges = 5, make([]*proto.Range, 0, 1) }, 0, 5},
 		{"too many ranges", func(q *proto.ReadRequest) {
 			for range 10_001 {
-				q.More = append(q.More, &proto.Range{})
+				q.ExtraRanges = append(q.ExtraRanges, &proto.Range{})
 			}
 		}, dfs.InvalidArgument, 0},
 		{"a longer file", func(q *proto.ReadRequest) { q.Offset, q.Length, q.File.Length = 3*mib, mib, 4*mib }, dfs.Stale, 0},
@@ -123,7 +123,7 @@ func FuzzRead(f *testing.F) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		a := &answers{ctx: ctx}
-		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length, Prefetch: prefetch}, a)
+		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length, ReadaheadBytes: prefetch}, a)
 		if ctx.Err() != nil {
 			t.Error("it does not end")
 		}

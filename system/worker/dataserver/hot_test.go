@@ -32,8 +32,8 @@ func TestHotOnThisMachine(t *testing.T) {
 		}
 	}
 	lies := func(f *proto.FileRef, dir string) bool {
-		told, _ := server.Local(t.Context(), &proto.LocalRequest{File: f})
-		return strings.HasPrefix(told.GetPath(), dir)
+		r, err := server.OpenLocal(t.Context(), &proto.OpenLocalRequest{Reads: []*proto.LocalRead{{File: f}}})
+		return err == nil && strings.HasPrefix(r.Extents[0].Path, dir)
 	}
 	workertest.WaitFor(t, "the hot file to move up", func() bool { return lies(hot, "/mem") })
 	workertest.WaitFor(t, "the cold file to be below", func() bool { return lies(cold, "/ssd") })

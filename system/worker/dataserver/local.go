@@ -11,82 +11,79 @@ import (
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
 )
 
-// Bounds of one question for many files.
+// Bounds of one OpenLocal call.
 const (
-	maxTold     = 256     // files: what it takes to tell of them is less than a millisecond
-	maxToldSums = 1 << 16 // in the answer, as many as a gigabyte has; files beyond them are not told of
+	maxLocalReads     = 256     // looking up this many files takes less than a millisecond
+	maxLocalChecksums = 1 << 16 // in the response; the first extent is always returned
 )
 
-// Local implements proto.DataServer.
-// A file in More that cannot be told of has an empty answer, as one that is not held: the reader asks for its bytes, and hears why.
-func (s *Server) Local(_ context.Context, q *proto.LocalRequest) (*proto.LocalResponse, error) {
-	if len(q.More) >= maxTold {
-		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "find on this machine", q.File.GetUfsPath(), "%d files in one request: the limit is %d", len(q.More)+1, maxTold))
-	}
-	if q.Lend || q.Take || q.Close {
-		return s.lend(q)
-	}
-	answer, err := s.local(q)
-	if err != nil {
+// OpenLocal implements proto.DataServer. An invalid read gets an empty extent, like one that is not
+// cached. The client then falls back to Read, which reports the error.
+func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto.OpenLocalResponse, error) {
+	if err := checkBatchSize("open local", len(q.Reads), maxLocalReads); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	sums := len(answer.Sums)
-	for _, m := range q.More {
-		one, err := s.local(m)
-		if err != nil {
-			one = &proto.LocalResponse{}
-		}
-		if sums += len(one.Sums); sums > maxToldSums {
+	response, checksums := &proto.OpenLocalResponse{}, 0
+	for i, read := range q.Reads {
+		extent := s.localExtent(read, dfs.ReadType(q.ReadType), q.Speculative)
+		if checksums += len(extent.Checksums); i > 0 && checksums > maxLocalChecksums {
 			break
 		}
-		answer.More = append(answer.More, one)
+		response.Extents = append(response.Extents, extent)
 	}
-	return answer, nil
+	return response, nil
 }
 
-// lend is about a file that the caller's kernel reads by itself, or is about to.
-func (s *Server) lend(q *proto.LocalRequest) (*proto.LocalResponse, error) {
+// localExtent returns the cached extent that contains the read's offset, or an empty one. It omits
+// relative paths, which other processes would resolve differently, and data that the read type asks
+// to promote, because only Read promotes.
+func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, speculative bool) *proto.LocalExtent {
+	ref, err := fetch.Ref(read.File)
+	if err != nil || readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, read.Offset) > 0 {
+		return &proto.LocalExtent{}
+	}
+	part, ok := s.c.Store.Local(ref, read.Offset)
+	if !ok || !filepath.IsAbs(part.Path) {
+		return &proto.LocalExtent{}
+	}
+	// The worker cannot know how much will be read, so it counts one page. That covers a small
+	// file, and leaves a large one on a single tier, as passthrough requires.
+	s.c.Fetcher.Used(ref, readType, read.Offset, min(part.Length, dfs.PageSizeBytes))
+	if !speculative {
+		// The worker does not see short-circuit reads, so clients repeat this call periodically.
+		s.notes.Add(s.h.Now(), read.File)
+	}
+	extent := &proto.LocalExtent{
+		Path: part.Path, Offset: part.Offset, Length: part.Length,
+		ChunkBytes: blockstore.ChunkBytes, Checksums: part.Sums,
+	}
+	if s.c.Tickets != nil {
+		extent.DescriptorToken = s.c.Tickets.For(part.Path)
+	}
+	return extent
+}
+
+// UpdateBackingFile implements proto.DataServer.
+func (s *Server) UpdateBackingFile(
+	_ context.Context, q *proto.UpdateBackingFileRequest,
+) (*proto.UpdateBackingFileResponse, error) {
 	ref, err := fetch.Ref(q.File)
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	switch {
-	case q.Take:
-		return &proto.LocalResponse{Lent: s.c.Store.GiveUp(ref.File)}, nil
-	case q.Close:
+	switch q.Action {
+	case proto.BackingFileAction_BACKING_FILE_ACQUIRE:
+		path, ok := s.c.Store.Lend(ref)
+		if ok {
+			s.notes.Add(s.h.Now(), q.File)
+		}
+		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil
+	case proto.BackingFileAction_BACKING_FILE_ADOPT:
+		return &proto.UpdateBackingFileResponse{Accepted: s.c.Store.GiveUp(ref.File)}, nil
+	case proto.BackingFileAction_BACKING_FILE_CLOSE_IDLE:
 		s.c.Store.CloseFile(ref.File)
-		return &proto.LocalResponse{}, nil
+		return &proto.UpdateBackingFileResponse{Accepted: true}, nil
 	}
-	path, ok := s.c.Store.Lend(ref)
-	if ok {
-		s.notes.Add(s.h.Now(), q.File)
-	}
-	return &proto.LocalResponse{Path: path, Length: ref.Length, Lent: ok}, nil
-}
-
-// local tells of one file.
-// Paths that are relative mean something else to other processes, and are not told. Neither is what a reader wants on the fastest tier and
-// is not there: it gets there when it is read by a stream.
-func (s *Server) local(q *proto.LocalRequest) (*proto.LocalResponse, error) {
-	ref, err := fetch.Ref(q.File)
-	if err != nil {
-		return nil, err
-	}
-	if dfs.ReadType(q.ReadType) == dfs.ReadCachePromote && s.c.Store.TierOf(ref, q.Offset) > 0 {
-		return &proto.LocalResponse{}, nil
-	}
-	part, ok := s.c.Store.Local(ref, q.Offset)
-	if !ok || !filepath.IsAbs(part.Path) {
-		return &proto.LocalResponse{}, nil
-	}
-	// How much will be read is not known: a page counts, which is all of a small file. Large ones had better stay on one tier, to be lent.
-	s.c.Fetcher.Used(ref, dfs.ReadType(q.ReadType), q.Offset, min(part.Length, dfs.PageSizeBytes))
-	if !q.Guess {
-		s.notes.Add(s.h.Now(), q.File) // reads past this worker are not seen; clients ask again now and then
-	}
-	told := &proto.LocalResponse{Path: part.Path, Offset: part.Offset, Length: part.Length, ChunkBytes: blockstore.ChunkBytes, Sums: part.Sums}
-	if s.c.Tickets != nil {
-		told.Ticket = s.c.Tickets.For(part.Path)
-	}
-	return told, nil
+	return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "update backing file", q.File.UfsPath,
+		"unknown action %v", q.Action))
 }

@@ -2,43 +2,67 @@ package dataserver_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestLocalTogether: one question for several files has an answer for each, in its order; what is not held, or makes no sense, has an empty one and spoils no other. Too many are refused,
-// and an answer that would get too large ends early.
-func TestLocalTogether(t *testing.T) {
+// TestOpenLocalBatch checks that extents come in request order, that uncached or invalid reads do
+// not affect the others, and that the sizes of the request and the response are bounded.
+func TestOpenLocalBatch(t *testing.T) {
 	c := start(t, 100*mib)
-	request := func(inode uint64, length int64) *proto.LocalRequest {
+	cached := func(inode uint64, length int64) *proto.LocalRead {
 		ref := file(inode, length)
-		if _, err := c.upload(&proto.WriteHeader{File: ref, WriteType: proto.WriteType(dfs.WriteMustCache)}, random(length), 1<<20, true, func(m *proto.WriteRequest) { m.Cache = true }); err != nil {
+		header := &proto.WriteHeader{File: ref, WriteType: proto.WriteType(dfs.WriteMustCache)}
+		cache := func(m *proto.WriteRequest) { m.Cache = true }
+		if _, err := c.upload(header, random(length), 1<<20, true, cache); err != nil {
 			t.Fatal(err)
 		}
-		return &proto.LocalRequest{File: ref}
+		return &proto.LocalRead{File: ref}
 	}
-	first, last := request(1, 100_000), request(2, 200_000)
-	first.More = []*proto.LocalRequest{{File: file(9, 5)}, {}, last}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	answer, err := c.client.Stub.Local(ctx, first)
-	if err != nil || len(answer.More) != 3 || answer.Length != 100_000 || answer.More[0].Path != "" || answer.More[1].Path != "" || answer.More[2].Length != 200_000 || len(answer.More[2].Sums) != 4 {
-		t.Errorf("%v, %v", answer, err)
+	open := func(reads ...*proto.LocalRead) ([]*proto.LocalExtent, error) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		response, err := c.client.Stub.OpenLocal(ctx, &proto.OpenLocalRequest{Reads: reads})
+		return response.GetExtents(), rpc.FromStatus(err)
 	}
-	large := request(3, 32*mib) // 512 sums
-	for range 200 {
-		large.More = append(large.More, &proto.LocalRequest{File: large.File})
+	got, err := open(cached(1, 100_000), &proto.LocalRead{File: file(9, 5)}, &proto.LocalRead{}, cached(2, 200_000))
+	if err != nil || len(got) != 4 || got[0].Length != 100_000 || got[1].Path != "" || got[2].Path != "" ||
+		got[3].Length != 200_000 || len(got[3].Checksums) != 4 {
+		t.Errorf("%v, %v", got, err)
 	}
-	if answer, err := c.client.Stub.Local(ctx, large); err != nil || len(answer.More) != 127 {
-		t.Errorf("%d answers of 512 sums each, %v", len(answer.GetMore()), err)
+	large := []*proto.LocalRead{cached(3, 32*mib)} // 512 checksums
+	if got, err := open(slices.Repeat(large, 256)...); err != nil || len(got) != 128 {
+		t.Errorf("got %d extents of 512 checksums each, want 128: %v", len(got), err)
 	}
-	for range 56 {
-		large.More = append(large.More, first)
+	for _, n := range []int{0, 257} {
+		if _, err := open(slices.Repeat(large, n)...); !dfs.IsKind(err, dfs.InvalidArgument) {
+			t.Errorf("a batch of %d reads: %v, want InvalidArgument", n, err)
+		}
 	}
-	if _, err := c.client.Stub.Local(ctx, large); err == nil {
-		t.Error("257 files in one question are told of")
+}
+
+// TestMessagesAreFlat checks that no message of the Data service can contain itself. Decoding a
+// deeply nested message would overflow the worker's stack.
+func TestMessagesAreFlat(t *testing.T) {
+	var visit func(m protoreflect.MessageDescriptor, parents []protoreflect.FullName)
+	visit = func(m protoreflect.MessageDescriptor, parents []protoreflect.FullName) {
+		if slices.Contains(parents, m.FullName()) {
+			t.Fatalf("%s contains itself through %v", m.FullName(), parents)
+		}
+		for i := range m.Fields().Len() {
+			if child := m.Fields().Get(i).Message(); child != nil {
+				visit(child, append(parents, m.FullName()))
+			}
+		}
+	}
+	for i, all := 0, proto.File_data_proto.Messages(); i < all.Len(); i++ {
+		visit(all.Get(i), nil)
 	}
 }

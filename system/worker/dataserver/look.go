@@ -12,9 +12,9 @@ import (
 // lookPage bounds the entries of one answer.
 const lookPage = 1000
 
-// Look implements proto.DataServer.
+// ListUnderStore implements proto.DataServer.
 // Like a read it asks nobody whether the caller may: that was the master's part, when it showed the directory.
-func (s *Server) Look(ctx context.Context, q *proto.LookRequest) (*proto.LookResponse, error) {
+func (s *Server) ListUnderStore(ctx context.Context, q *proto.ListUnderStoreRequest) (*proto.ListUnderStoreResponse, error) {
 	const op = "look into the under store"
 	if err := s.reads.Acquire(ctx, 1); err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
@@ -24,20 +24,20 @@ func (s *Server) Look(ctx context.Context, q *proto.LookRequest) (*proto.LookRes
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
-	answer := &proto.LookResponse{}
+	answer := &proto.ListUnderStoreResponse{}
 	if !q.Children {
 		e, err := store.Stat(ctx, q.Path)
 		answer.Entries = append(answer.Entries, entryOf(e))
 		return answer, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
-	for e, err := range store.List(ctx, q.Path, q.After) {
+	for e, err := range store.List(ctx, q.Path, q.StartAfter) {
 		if err != nil {
 			return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 		}
 		if e.Unmappable != "" { // the master reports these
 			continue
 		}
-		if answer.More = len(answer.Entries) == lookPage; answer.More {
+		if answer.Truncated = len(answer.Entries) == lookPage; answer.Truncated {
 			break
 		}
 		answer.Entries = append(answer.Entries, entryOf(e))
@@ -45,6 +45,6 @@ func (s *Server) Look(ctx context.Context, q *proto.LookRequest) (*proto.LookRes
 	return answer, nil
 }
 
-func entryOf(e ufs.Entry) *proto.StoreEntry {
-	return &proto.StoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint, Symlink: []byte(e.Symlink)}
+func entryOf(e ufs.Entry) *proto.UnderStoreEntry {
+	return &proto.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint, Symlink: []byte(e.Symlink)}
 }

@@ -36,9 +36,9 @@ func TestLook(t *testing.T) {
 	for i := range files {
 		c.put(fmt.Sprintf("d/%05d", i), []byte("four"))
 	}
-	met, q := 0, &proto.LookRequest{Path: "d", Children: true}
+	met, q := 0, &proto.ListUnderStoreRequest{Path: "d", Children: true}
 	for more, pages := true, 0; more; pages++ {
-		answer, err := c.client.Stub.Look(ctx, q)
+		answer, err := c.client.Stub.ListUnderStore(ctx, q)
 		if err != nil || pages > 3 {
 			t.Fatalf("page %d: %v", pages, rpc.FromStatus(err))
 		}
@@ -46,9 +46,9 @@ func TestLook(t *testing.T) {
 			if e.Name != fmt.Sprintf("%05d", met) || e.Size != 4 || e.Directory || e.Fingerprint == "" {
 				t.Fatalf("entry %d is %v", met, e)
 			}
-			met, q.After = met+1, e.Name
+			met, q.StartAfter = met+1, e.Name
 		}
-		more = answer.More
+		more = answer.Truncated
 	}
 	if met != files {
 		t.Errorf("%d files, want %d", met, files)
@@ -57,11 +57,11 @@ func TestLook(t *testing.T) {
 		children bool
 		kind     dfs.Kind
 	}{"none": {true, dfs.NotFound}, "d/none": {false, dfs.NotFound}, "../x": {false, dfs.InvalidArgument}} {
-		if _, err := c.client.Stub.Look(ctx, &proto.LookRequest{Path: path, Children: want.children}); !dfs.IsKind(rpc.FromStatus(err), want.kind) {
+		if _, err := c.client.Stub.ListUnderStore(ctx, &proto.ListUnderStoreRequest{Path: path, Children: want.children}); !dfs.IsKind(rpc.FromStatus(err), want.kind) {
 			t.Errorf("%s: %v, want %v", path, rpc.FromStatus(err), want.kind)
 		}
 	}
-	if answer, err := c.client.Stub.Look(ctx, &proto.LookRequest{Path: "d"}); err != nil || len(answer.Entries) != 1 || !answer.Entries[0].Directory {
+	if answer, err := c.client.Stub.ListUnderStore(ctx, &proto.ListUnderStoreRequest{Path: "d"}); err != nil || len(answer.Entries) != 1 || !answer.Entries[0].Directory {
 		t.Errorf("the directory itself: %v, %v", answer, err)
 	}
 }
@@ -77,16 +77,16 @@ func TestCompare(t *testing.T) {
 	ref := file(1, length)
 	c.put(ref.UfsPath, content)
 	ref.Persisted = true
-	if _, err := c.client.Stub.Keep(ctx, &proto.KeepRequest{File: ref, Offset: 0, Length: 2 * mib}); err != nil {
-		t.Fatal(err)
+	if r, err := c.client.Stub.Prefetch(ctx, &proto.PrefetchRequest{Ranges: []*proto.PrefetchRange{{File: ref, Offset: 0, Length: 2 * mib}}}); err != nil || r.Results[0].Error != nil {
+		t.Fatal(r, err)
 	}
-	if _, err := c.client.Stub.Keep(ctx, &proto.KeepRequest{File: ref, Offset: 5 * mib, Length: mib}); err != nil {
-		t.Fatal(err)
+	if r, err := c.client.Stub.Prefetch(ctx, &proto.PrefetchRequest{Ranges: []*proto.PrefetchRange{{File: ref, Offset: 5 * mib, Length: mib}}}); err != nil || r.Results[0].Error != nil {
+		t.Fatal(r, err)
 	}
 	compare := func(what string, drop bool, compared, different int64) {
 		t.Helper()
 		r, err := c.client.Stub.Check(ctx, &proto.CheckRequest{File: ref, Compare: true, Drop: drop})
-		if err != nil || r.Compared != compared || r.Different != different || r.BadPages != 0 {
+		if err != nil || r.ComparedBytes != compared || r.DifferentPages != different || r.BadPages != 0 {
 			t.Errorf("%s: %v, %v", what, r, rpc.FromStatus(err))
 		}
 	}

@@ -55,12 +55,10 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		if err := stream.RecvMsg(page); err != nil {
 			return nil, ended(err, u.name)
 		}
-		if page.Unchanged {
-			err = u.takeFormer(ctx, page.WriteRequest)
-		} else if len(page.Data) > 0 {
-			err = u.take(ctx, page.WriteRequest)
+		if len(page.Data) == 0 {
+			continue
 		}
-		if err != nil {
+		if err := u.take(ctx, page.WriteRequest); err != nil {
 			return nil, err
 		}
 	}
@@ -90,7 +88,6 @@ type upload struct {
 	ufs      ufs.Writer         // nil without to_ufs
 	received int64
 	next     int64 // with to_ufs: the offset that must come
-	peer     peerRead
 }
 
 // begin checks the header and opens what the write goes to. With an error nothing is left open.
@@ -221,7 +218,6 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 // abort drops what was not committed.
 // It takes no context: it also cleans up after one that has ended.
 func (u *upload) abort() {
-	u.peer.close()
 	if u.cache != nil {
 		u.cache.Abort()
 	}

@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -43,63 +43,42 @@ func drop(t *testing.T, path string) {
 	ok(t, f.Close())
 }
 
-// pushed counts the files that the kernel got without asking.
-func (p *pusher) pushed() (n int) {
-	p.f.tree.after(0, 1<<20, func(o *node) bool {
-		if o.content.pages.got.Load()&states == wasPushed {
-			n++
-		}
-		return true
-	})
-	return n
-}
-
-// TestPushes: programs that read a listed directory in its order or in any other one get each file's bytes, most of them without a request. What the kernel
-// has dropped since is read and pushed again.
-func TestPushes(t *testing.T) {
+// TestDatasetEpochs checks that a listed directory is read correctly in listing order and in random
+// order, also after the kernel has dropped the pages and after the worker has evicted the files.
+func TestDatasetEpochs(t *testing.T) {
 	const files = 300
 	c := cluster(t)
 	want := manyFiles(t, c, files)
 	for _, shuffled := range []bool{false, true} {
-		m := mounted(t, c, Options{Profile: Dataset})
-		dir := filepath.Join(m.point, "set")
+		dir := filepath.Join(mount(t, c, Options{Profile: Dataset}), "set")
 		entries, err := os.ReadDir(dir)
-		ok(t, err)
-		if len(entries) != files {
-			t.Fatalf("%d files are listed", len(entries))
+		if ok(t, err); len(entries) != files {
+			t.Fatalf("listed %d files, want %d", len(entries), files)
 		}
 		order := rand.Perm(files)
 		if !shuffled {
-			order = make([]int, files)
-			for i := range order {
-				order[i] = i
-			}
+			slices.Sort(order)
 		}
-		for _, epoch := range []string{"first", "again, dropped"} {
-			before := m.f.pusher.clock.Load()
-			for _, i := range order {
+		for epoch := range 2 {
+			for k, i := range order {
+				if epoch == 1 && k == files/2 { // invalidates locations that were looked up ahead
+					_, err := c.Free(t.Context(), "/set", true, false)
+					ok(t, err)
+				}
 				path := filepath.Join(dir, entries[i].Name())
 				if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want[i]) {
-					t.Fatalf("%s, shuffled %v: %s has %d bytes of %d: %v", epoch, shuffled, path, len(got), len(want[i]), err)
+					t.Fatalf("epoch %d, shuffled %v: %s has %d bytes, want %d: %v",
+						epoch, shuffled, path, len(got), len(want[i]), err)
 				}
-				time.Sleep(50 * time.Microsecond) // as a program that does something with them
-			}
-			if n := m.f.pusher.pushed(); n < files/4 {
-				t.Errorf("%s, shuffled %v: %d files of %d were pushed", epoch, shuffled, n, files)
-			}
-			if n := m.f.pusher.clock.Load() - before; n > 2*files {
-				t.Errorf("%s, shuffled %v: the kernel got %d files to read %d", epoch, shuffled, n, files)
-			}
-			for _, e := range entries {
-				drop(t, filepath.Join(dir, e.Name()))
+				drop(t, path)
 			}
 		}
 	}
 }
 
-// TestPushesBesideWriters: while another client replaces files again and again, and the kernel forgets pages and names, each reader gets one version whole: no bytes of
+// TestDatasetWithWriters: while another client replaces files again and again, and the kernel forgets pages and names, each reader gets one version whole: no bytes of
 // another one, and not its length.
-func TestPushesBesideWriters(t *testing.T) {
+func TestDatasetWithWriters(t *testing.T) {
 	const files, versions, readers = 25, 4, 8
 	clients, _ := clusterOf(t, 1, 2)
 	size := func(file, version int) int { return 20_000 + 977*file + 4099*version }
@@ -148,11 +127,6 @@ func TestPushesBesideWriters(t *testing.T) {
 			write(i, v)
 		}
 	}
-	// A read changes a file's state again, so pushes must be observed while they happen.
-	pushed := false
-	for deadline := time.Now().Add(time.Minute); !pushed && time.Now().Before(deadline); runtime.Gosched() {
-		pushed = m.f.pusher.pushed() > 0
-	}
 	close(done)
 	all.Wait()
 	time.Sleep(10 * time.Millisecond) // what the kernel believes of names has run out
@@ -160,35 +134,6 @@ func TestPushesBesideWriters(t *testing.T) {
 		path := fmt.Sprintf("%s/%04d", m.point, i)
 		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, patterned(i, versions, size(i, versions))) {
 			t.Errorf("%s: the last version is not there: %d bytes, %v", path, len(got), err)
-		}
-	}
-	if !pushed {
-		t.Error("nothing was pushed")
-	}
-}
-
-// TestPushesOfDamagedFiles: what a worker has lost or damaged is not pushed, and read all the same.
-func TestPushesOfDamagedFiles(t *testing.T) {
-	const files = 60
-	c := cluster(t)
-	want := manyFiles(t, c, files)
-	m := mounted(t, c, Options{Profile: Dataset})
-	dir := filepath.Join(m.point, "set")
-	entries, err := os.ReadDir(dir)
-	ok(t, err)
-	for i := range files {
-		if i == files/3 { // the kernel has a part, and the mount knows where others lie
-			for k := i; k < files; k++ {
-				n := m.f.tree.at(m.f.tree.at(rootNode, "set").id, entries[k].Name())
-				if here := n.content.pages.here.Load(); here != nil {
-					damage(t, here.Path())
-				}
-			}
-			_, err := c.Free(t.Context(), "/set", true, false)
-			ok(t, err)
-		}
-		if got, err := os.ReadFile(filepath.Join(dir, entries[i].Name())); err != nil || !bytes.Equal(got, want[i]) {
-			t.Fatalf("%s has %d bytes of %d: %v", entries[i].Name(), len(got), len(want[i]), err)
 		}
 	}
 }
@@ -200,4 +145,29 @@ func damage(t *testing.T, path string) {
 	_, err = f.WriteAt([]byte{0xEE}, 0)
 	ok(t, err)
 	ok(t, f.Close())
+}
+
+// TestDatasetByIndex checks that files that were never listed are read with batched lookups too.
+func TestDatasetByIndex(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	point, files := mount(t, c[0], Options{Profile: Dataset}), 0
+	(&lending{T: t}).until("a file is read with a batched lookup", func() bool {
+		files++
+		name, want := fmt.Sprint(files), patterned(files, 0, 30_000)
+		ok(t, c[1].WriteFile(t.Context(), dfs.Root.Join(name), want, client.WithWriteType(dfs.WriteCacheThrough)))
+		for range 200 { // reach the read rate that enables batching, however slow the machine is
+			c[0].ReadNearby(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted}, make([]byte, 1), nil)
+		}
+		holds(t, filepath.Join(point, name), string(want))
+		return c[0].Stats().AccessesNoted > 0 // no other path reports a file's first read
+	})
+}
+
+// TestMetadataTTL: the kernel of a data set is told the time that was asked for.
+func TestMetadataTTL(t *testing.T) {
+	for ttl, want := range map[time.Duration]time.Duration{0: time.Minute, time.Hour: time.Hour} {
+		if o, err := (Options{Profile: Dataset, MetadataTTL: ttl}).withDefaults(); err != nil || o.valid != want {
+			t.Errorf("of %v it is told %v: %v", ttl, o.valid, err)
+		}
+	}
 }

@@ -1,0 +1,49 @@
+package dataserver
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// maxPrefetchRanges bounds the ranges of one Prefetch request. It is much lower than maxRanges
+// because each range is fetched by its own goroutine.
+const maxPrefetchRanges = 256
+
+// Prefetch implements proto.DataServer. The whole request takes one read slot; the fetcher bounds
+// the concurrent requests to the under store. Each range succeeds or fails independently.
+func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto.PrefetchResponse, error) {
+	const op = "prefetch"
+	if err := checkBatchSize(op, len(q.Ranges), maxPrefetchRanges); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	if err := s.reads.Acquire(ctx, 1); err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Ranges[0].GetFile().GetUfsPath()))
+	}
+	defer s.reads.Release(1)
+	results := make([]*proto.PrefetchResult, len(q.Ranges))
+	prefetch := func(i int) {
+		r := q.Ranges[i]
+		fetched, err := s.c.Fetcher.Keep(ctx, r.File, r.Offset, r.Length)
+		results[i] = &proto.PrefetchResult{FetchedBytes: fetched, Error: rpc.ErrorToProto(err)}
+	}
+	g := host.NewGroup(s.h, 0)
+	for i := 1; i < len(results); i++ {
+		// A group without a limit never rejects a goroutine.
+		_ = g.Go(ctx, "keep-range", func() error { prefetch(i); return nil })
+	}
+	prefetch(0)
+	_ = g.Wait(context.WithoutCancel(ctx)) // each goroutine ends with ctx
+	return &proto.PrefetchResponse{Results: results}, nil
+}
+
+// checkBatchSize returns InvalidArgument unless a batch has between 1 and limit entries.
+func checkBatchSize(op string, size, limit int) error {
+	if size == 0 || size > limit {
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "the request has %d entries: send 1 to %d", size, limit)
+	}
+	return nil
+}
