@@ -46,7 +46,7 @@ var aclTags = []uint16{0x01, 0x04, 0x10, 0x20}
 func (i *ids) encodeACL(a dfs.ACL) []byte {
 	var all []kernelEntry
 	for _, e := range a {
-		k, known := kernelEntry{aclTags[e.Class], uint16(e.Rights), math.MaxUint32}, true
+		k, known := kernelEntry{aclTags[e.Class], uint16(e.Perm), math.MaxUint32}, true
 		switch {
 		case e.Name == "":
 		case e.Class == dfs.ACLUser:
@@ -84,7 +84,7 @@ func (i *ids) decodeACL(value []byte) (dfs.ACL, error) {
 		default:
 			a[n].Class = dfs.ACLClass(class)
 		}
-		a[n].Rights = uint32(k.Rights)
+		a[n].Perm = uint32(k.Rights)
 	}
 	return dfs.ParseACL(a.String())
 }

@@ -51,7 +51,7 @@ func drawACL(rnd *rand.Rand) dfs.ACL {
 		a = append(a, dfs.ACLEntry{Class: dfs.ACLMask})
 	}
 	for i := range a {
-		a[i].Rights = rnd.Uint32N(8) | rnd.Uint32N(8)
+		a[i].Perm = rnd.Uint32N(8) | rnd.Uint32N(8)
 	}
 	return a
 }

@@ -254,7 +254,7 @@ func (c *content) renew(ctx context.Context, f *fileSystem, n *node, stale dfs.F
 	if err != nil || s.File() == stale || s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "" {
 		return false
 	}
-	if s.ID != c.status.ID && !s.SameRights(c.status) {
+	if s.ID != c.status.ID && !s.SamePermissions(c.status) {
 		return false
 	}
 	c.closeRemote()

@@ -15,7 +15,7 @@ import (
 	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // Profile is what a mount is for.
@@ -259,7 +259,7 @@ func StagingFolder(dir string) (string, error) {
 		return "", dfs.Errorf(dfs.PermissionDenied, "mount", dir,
 			"the staging folder is one where others may rename files (user %d's, with mode %v): choose another --staging-dir", owner, s.Mode())
 	}
-	if err := host.MakePrivateDir(host.NewReal().FS(), dir); err != nil {
+	if err := disk.MakePrivateDir(disk.Real, dir); err != nil {
 		return "", dfs.Errorf(dfs.Unavailable, "mount", dir, "make the staging folder private: %v", err)
 	}
 	return dir, nil

@@ -28,7 +28,6 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/rpc"
 )
 
 // Config configures a run. There are no defaults.
@@ -82,7 +81,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	r := &run{
-		cfg: cfg, dir: dir, c: c, conn: &leaderConn{c: c}, samples: newSamples(),
+		cfg: cfg, dir: dir, c: c, conn: newLeaderConn(c.Masters()), samples: newSamples(),
 		report: &Report{Operations: cfg.Operations},
 	}
 	defer r.conn.close()
@@ -194,16 +193,10 @@ func (r *run) add(ctx context.Context, fresh *testcluster.Node) error {
 			Add: &proto.Member{Id: fresh.Name, Address: fresh.Journal, Voter: true},
 		},
 	}
-	for {
-		conn, err := r.conn.leader(ctx)
-		if err != nil {
-			return err
-		}
-		_, err = proto.NewAdminClient(conn).ChangeMembership(ctx, change)
-		if err = rpc.FromStatus(err); err == nil || !r.conn.shouldRetry(ctx, err) {
-			return err
-		}
-	}
+	return r.conn.call(ctx, func(conn host.Conn) error {
+		_, err := proto.NewAdminClient(conn).ChangeMembership(ctx, change)
+		return err
+	})
 }
 
 // startClients runs the clients until ctx is done, and then sends their errors, or nil, on the

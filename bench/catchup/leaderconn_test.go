@@ -37,8 +37,7 @@ func (r failingMaster) Execute(context.Context, *proto.OperationBatch) (*proto.R
 	return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}, nil
 }
 
-// TestLeaderConnRetries checks that only NotLeader and Unavailable cause a search for a new leader,
-// and that the old connection stays open until close.
+// TestLeaderConnRetries checks that only NotLeader and Unavailable cause a search for a new leader.
 func TestLeaderConnRetries(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind           dfs.Kind
@@ -51,57 +50,30 @@ func TestLeaderConnRetries(t *testing.T) {
 		"not the leader, no reply": {dfs.NotLeader, true, true},
 		"unavailable":              {dfs.Unavailable, true, true},
 	} {
-		h, requests := host.NewReal(), new(atomic.Int64)
-		server, err := h.Listen("127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
+		var addresses []string
+		var requests [2]atomic.Int64
+		for i, kind := range []dfs.Kind{c.kind, 0} {
+			server, err := host.NewReal().Listen("127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer server.Stop(context.Background())
+			proto.RegisterMetadataServer(server, failingMaster{kind: kind, asStatus: c.instead, requests: &requests[i]})
+			server.Serve()
+			addresses = append(addresses, server.Addr())
 		}
-		proto.RegisterMetadataServer(server, failingMaster{kind: c.kind, asStatus: c.instead, requests: requests})
-		server.Serve()
-		conn, err := h.Dial(server.Addr())
-		if err != nil {
-			t.Fatal(err)
-		}
-		d := &leaderConn{c: &testcluster.Cluster{}, conn: conn} // an empty cluster, so no new leader is found
+		d := newLeaderConn(addresses)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		ended := make(chan struct{})
-		if c.moves {
-			go func() { // cancel the call once it searches for a new leader
-				defer close(ended)
-				for {
-					d.mu.Lock()
-					gone := len(d.old) > 0
-					d.mu.Unlock()
-					if gone || h.Sleep(ctx, time.Millisecond) != nil {
-						cancel()
-						return
-					}
-				}
-			}()
-		} else {
-			close(ended)
-		}
 		res, err := d.execute(ctx, &proto.OperationBatch{})
-		<-ended
-		if c.moves != (d.conn == nil) || c.moves != (len(d.old) == 1) || requests.Load() != 1 {
-			t.Errorf("%s: %d requests, %d old connections; %v", name, requests.Load(), len(d.old), err)
+		if requests[0].Load() != 1 || c.moves != (requests[1].Load() == 1) {
+			t.Errorf("%s: %d and %d requests; %v", name, requests[0].Load(), requests[1].Load(), err)
 		}
-		if answered := err == nil && res != nil; !c.moves && answered == c.instead ||
-			answered && (res.Error != nil) != (c.kind != 0) {
+		if failed := !c.moves && c.kind != 0; (err != nil) != (failed && c.instead) ||
+			(res.GetError() != nil) != (failed && !c.instead) {
 			t.Errorf("%s: the caller gets %v, %v", name, res, err)
 		}
-		other, cancelOther := context.WithTimeout(t.Context(), 20*time.Second)
-		if _, err := proto.NewMetadataClient(conn).Execute(other, &proto.OperationBatch{}); requests.Load() != 2 {
-			t.Errorf("%s: another call on the old connection failed: %v", name, err)
-		}
-		d.close()
-		if _, err := proto.NewMetadataClient(conn).Execute(other, &proto.OperationBatch{}); err == nil ||
-			requests.Load() != 2 {
-			t.Errorf("%s: the connection is still open after close", name)
-		}
-		cancelOther()
 		cancel()
-		server.Stop(context.Background())
+		d.close()
 	}
 }
 

@@ -13,8 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/record"
-	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // TestSamplesOfPhases checks that operations are attributed to phases in order while callers add
@@ -168,25 +167,13 @@ func TestDiskUsage(t *testing.T) {
 	}
 }
 
-// TestLeaderConnWithoutLeader checks that the search for a leader ends with the context, and which
-// errors are retryable.
+// TestLeaderConnWithoutLeader checks that the search for a leader ends with the context.
 func TestLeaderConnWithoutLeader(t *testing.T) {
-	d := &leaderConn{c: &testcluster.Cluster{}}
+	d := newLeaderConn([]string{"127.0.0.1:1"})
 	defer d.close()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 	defer cancel()
-	if _, err := d.execute(ctx, nil); err == nil || ctx.Err() == nil {
-		t.Errorf("without a leader: %v", err)
-	}
-	for _, tt := range []struct {
-		kind  dfs.Kind
-		again bool
-	}{{dfs.NotLeader, true}, {dfs.Unavailable, true}, {dfs.AlreadyExists, false}, {dfs.SessionExpired, false}} {
-		if got := d.shouldRetry(t.Context(), dfs.Errorf(tt.kind, "create", "/a", "")); got != tt.again {
-			t.Errorf("shouldRetry(%v) = %t", tt.kind, got)
-		}
-	}
-	if d.shouldRetry(ctx, dfs.Errorf(dfs.NotLeader, "create", "/a", "")) {
-		t.Error("shouldRetry returned true after the deadline")
+	if _, err := d.execute(ctx, &proto.OperationBatch{}); err == nil {
+		t.Error("a batch succeeded without a leader")
 	}
 }

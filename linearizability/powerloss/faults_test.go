@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // newFaultyHost returns a host, an open file on it, and a second mapping of its Faults, as the
@@ -33,7 +34,7 @@ func newFaultyHost(t *testing.T) (Host, vfs.File, *Faults) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, err := h.FS().Create(filepath.Join(dir, "log"), vfs.WriteCategoryUnspecified)
+	file, err := disk.Of(h).Create(filepath.Join(dir, "log"), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +46,7 @@ func newFaultyHost(t *testing.T) (Host, vfs.File, *Faults) {
 func TestFullDisk(t *testing.T) {
 	h, file, faults := newFaultyHost(t)
 	faults.Full.Store(true)
-	_, create := h.FS().Create(filepath.Join(t.TempDir(), "new"), vfs.WriteCategoryUnspecified)
+	_, create := disk.Of(h).Create(filepath.Join(t.TempDir(), "new"), vfs.WriteCategoryUnspecified)
 	_, write := file.Write([]byte("lost"))
 	_, writeAt := file.WriteAt([]byte("lost"), 0)
 	for name, err := range map[string]error{"create": create, "write": write, "write at": writeAt} {

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // UndoDir is the name of the directory, next to a master's journal directory, that holds its undo
@@ -45,11 +46,11 @@ func NewHost(h host.Host, dir string, faults *Faults) (Host, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return Host{}, err
 	}
-	return Host{h, &Disk{FS: h.FS(), dir: dir, faults: faults, files: map[uint64]*undoLog{}}}, nil
+	return Host{h, &Disk{FS: disk.Of(h), dir: dir, faults: faults, files: map[uint64]*undoLog{}}}, nil
 }
 
-// FS implements host.Host.
-func (h Host) FS() vfs.FS { return h.disk }
+// FileSystem implements host.Host.
+func (h Host) FileSystem() host.FileSystem { return h.disk }
 
 // Disk is a vfs.FS that keeps an undo log of unsynced writes for each file. This runs at nearly
 // full speed, whereas copying each file at every sync would write gigabytes. It relies on three

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // TestRollback checks that synced writes survive, even after a rename, and that unsynced writes are
@@ -31,7 +32,7 @@ func TestRollback(t *testing.T) {
 		t.Helper()
 		h, err := NewHost(host.NewReal(), notes, &Faults{})
 		must(err)
-		f, err := h.FS().OpenReadWrite(filepath.Join(dir, name), vfs.WriteCategoryUnspecified)
+		f, err := disk.Of(h).OpenReadWrite(filepath.Join(dir, name), vfs.WriteCategoryUnspecified)
 		must(err)
 		return f
 	}
@@ -68,7 +69,7 @@ func TestRollback(t *testing.T) {
 
 	h, err := NewHost(host.NewReal(), notes, &Faults{})
 	must(err)
-	f, err = h.FS().Create(filepath.Join(dir, "new"), vfs.WriteCategoryUnspecified)
+	f, err = disk.Of(h).Create(filepath.Join(dir, "new"), vfs.WriteCategoryUnspecified)
 	must(err)
 	for range 2 { // sequential writes
 		_, err = f.Write([]byte("never synced"))
@@ -95,7 +96,7 @@ func (m *diskModel) start() {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	m.disk, m.open = h.FS(), map[string]vfs.File{}
+	m.disk, m.open = disk.Of(h), map[string]vfs.File{}
 	for name, content := range m.kernel {
 		m.saved[name] = slices.Clone(content)
 	}
@@ -190,7 +191,7 @@ func TestUndoLogIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := h.FS().Create(filepath.Join(dir, "f"), vfs.WriteCategoryUnspecified)
+	f, err := disk.Of(h).Create(filepath.Join(dir, "f"), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
 	}

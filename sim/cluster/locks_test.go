@@ -131,7 +131,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 		has := func(p *heldRange) { // checks p against the locks of other programs, then records it
 			for _, o := range held {
 				if o.file == p.file && o.name != p.name &&
-					(o.Excludes(p.Lock) || o.cl != p.cl && o.ExcludesAbroad(p.Lock)) && !o.lost() && !p.lost() {
+					(o.Excludes(p.Lock) || o.cl != p.cl && o.ExcludesRemote(p.Lock)) && !o.lost() && !p.lost() {
 					t.Errorf("seed %d, %v: %s holds %+v, but %s acquired %+v",
 						seed, b.w.Sched.Elapsed(), o.name, o.Lock, p.name, p.Lock)
 				}

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
@@ -47,8 +48,8 @@ type pebbleHost struct {
 	fs vfs.FS
 }
 
-// FS implements host.Host.
-func (h pebbleHost) FS() vfs.FS { return h.fs }
+// FileSystem implements host.Host.
+func (h pebbleHost) FileSystem() host.FileSystem { return h.fs }
 
 // openState opens the inode store of the master on n.
 func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {

@@ -17,7 +17,7 @@ type memNode struct {
 	fs vfs.FS
 }
 
-func (n memNode) FS() vfs.FS { return n.fs }
+func (n memNode) FileSystem() host.FileSystem { return n.fs }
 
 // TestPins checks that an evicted pinned page is reported once, and is not reported after a
 // restart, a disk fault or Untrack.

@@ -205,8 +205,11 @@ func (n *Node) WithTimeout(ctx context.Context, d time.Duration) (context.Contex
 // Rand implements host.Host.
 func (n *Node) Rand() *rand.Rand { return n.rng }
 
-// FS implements host.Host.
+// FS returns the node's disk.
 func (n *Node) FS() vfs.FS { return n.disk }
+
+// FileSystem implements host.Host.
+func (n *Node) FileSystem() host.FileSystem { return n.disk }
 
 // Compute queues for a core and uses it for d. If ctx ends first, Compute returns early but the
 // core stays reserved.

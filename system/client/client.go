@@ -196,7 +196,7 @@ func (c *Client) caller(s *session, way route) *rpc.Caller {
 	}
 	made := &rpc.Caller{Identity: c.reads.Identity, Session: s.id, AckedBelow: s.ackedBelow}
 	if way == alone {
-		made.Patience = sharedPatience // of those that are tried in a batch first
+		made.MaxTimeout = sharedPatience // of those that are tried in a batch first
 	}
 	c.mutations[way] = made
 	return made

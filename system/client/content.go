@@ -84,7 +84,7 @@ type content struct {
 // newContent is what is known of a version from its status alone.
 func newContent(c *Client, status *dfs.FileStatus) *content {
 	t := &content{c: c, status: status, ref: refOf(status), holders: make(map[uint32][]dfs.WorkerID)}
-	if status.HotCopies > 1 {
+	if status.HotReplicas > 1 {
 		t.turn = c.core.h.Rand().Uint32()
 	}
 	return t
@@ -166,7 +166,7 @@ func (t *content) holderAway(index uint32, holders []dfs.WorkerID) error {
 // stand back.
 func (t *content) fillers(live *placement.Ring, index uint32) ([]*Worker, error) {
 	workers := t.c.core.workers
-	hot := int(t.status.HotCopies)
+	hot := int(t.status.HotReplicas)
 	ranked := workers.preferred(live.Rank(t.block(index), max(maxCandidates, hot)+workers.suspectedCount()))
 	if len(ranked) == 0 {
 		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),

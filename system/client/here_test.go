@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -108,26 +106,19 @@ type slowDisk struct {
 	during func(offset int64)
 }
 
-func (d *slowDisk) FS() vfs.FS { return slowFS{d.Real.FS(), d} }
-
-type slowFS struct {
-	vfs.FS
-	d *slowDisk
-}
-
-func (fs slowFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
-	f, err := fs.FS.Open(name, o...)
-	return slowFile{f, fs.d}, err
+func (d *slowDisk) OpenFile(name string) (host.ReadOnlyFile, error) {
+	f, err := d.Real.OpenFile(name)
+	return slowFile{f, d}, err
 }
 
 type slowFile struct {
-	vfs.File
+	host.ReadOnlyFile
 	d *slowDisk
 }
 
 func (f slowFile) ReadAt(p []byte, offset int64) (int, error) {
 	f.d.during(offset)
-	return f.File.ReadAt(p, offset)
+	return f.ReadOnlyFile.ReadAt(p, offset)
 }
 
 // TestHereTogether: readers of different parts of a file do not close each other's: each gets its bytes from the disk.

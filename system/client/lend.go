@@ -2,10 +2,9 @@ package client
 
 import (
 	"context"
+	"os"
 	"sync"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -41,11 +40,15 @@ func WithChecks(checks *Checks) Option { return func(o *options) { o.checks = ch
 const settled = 20 * time.Millisecond
 
 // placeOf is asked before anything is read from the file.
-func (c *Checks) placeOf(h host.Host, address, path string, file vfs.File) place {
+func (c *Checks) placeOf(h host.Host, address, path string, file host.ReadOnlyFile) place {
 	if c == nil {
 		return place{}
 	}
-	info, err := file.Stat()
+	real, ok := file.(*os.File)
+	if !ok {
+		return place{}
+	}
+	info, err := real.Stat()
 	if err != nil {
 		return place{}
 	}

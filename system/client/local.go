@@ -248,7 +248,7 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	}
 	h := t.c.core.h
 	part := &localPart{until: h.Now().Add(access.Interval), address: address, from: told.Offset, to: told.Offset + told.Length, chunkBytes: told.ChunkBytes, sums: told.Checksums}
-	if file, err := h.FS().Open(told.Path); err == nil {
+	if file, err := t.c.core.near.disk.OpenFile(told.Path); err == nil {
 		part.file, part.place = file, t.checks.placeOf(h, address, told.Path, file)
 	} else if part.file, err = t.c.core.redeem(told.Path, told.DescriptorToken); err != nil {
 		return nil
@@ -261,7 +261,7 @@ func (c *core) redeem(path string, ticket []byte) (host.ReadOnlyFile, error) {
 	if at := c.near.stalled.Load(); at != nil && c.h.Now().Sub(*at) < time.Minute {
 		return nil, os.ErrDeadlineExceeded
 	}
-	file, err := c.near.disk.Redeem(path, ticket)
+	file, err := c.near.disk.OpenWithToken(path, ticket)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		c.near.stalled.Store(new(c.h.Now()))
 	}

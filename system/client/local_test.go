@@ -99,7 +99,7 @@ type refusing struct {
 
 func (r *refusing) Now() time.Time { return r.now }
 
-func (r *refusing) Redeem(string, []byte) (host.ReadOnlyFile, error) {
+func (r *refusing) OpenWithToken(string, []byte) (host.ReadOnlyFile, error) {
 	r.asked++
 	return nil, r.err
 }

@@ -72,7 +72,7 @@ func TestLockHolder(t *testing.T) {
 	holder(c.client, ask(1, 0, 9), 0)
 	_, err = c.client.Lock(c.ctx, ask(1, 0, 9))
 	c.ok(err)
-	if all, err := other.Locks(c.ctx, "/f"); err != nil || len(all) != 1 || !all[0].Alone {
+	if all, err := other.Locks(c.ctx, "/f"); err != nil || len(all) != 1 || !all[0].Delegated {
 		t.Errorf("before anybody else asks the masters know %+v, %v", all, err)
 	}
 	holder(c.client, ask(2, 5, 5), 1)

@@ -432,7 +432,7 @@ func (c *Client) LockHolder(ctx context.Context, r LockRequest) (*dfs.HeldLock, 
 		alone := false
 		for _, h := range all {
 			own := m.has(h.Session)
-			if alone = alone || h.Alone && !own; !h.Alone && !own && h.ExcludesAbroad(r.Lock) {
+			if alone = alone || h.Delegated && !own; !h.Delegated && !own && h.ExcludesRemote(r.Lock) {
 				return &h, nil
 			}
 		}
@@ -468,7 +468,7 @@ func (c *Client) Locks(ctx context.Context, path dfs.Path) ([]dfs.HeldLock, erro
 	}
 	all := make([]dfs.HeldLock, len(result.Locks))
 	for i, h := range result.Locks {
-		all[i] = dfs.HeldLock{Lock: rpc.LockFromProto(h.Lock), Session: dfs.SessionID(h.Session), Client: h.Client, Alone: h.Lock == nil}
+		all[i] = dfs.HeldLock{Lock: rpc.LockFromProto(h.Lock), Session: dfs.SessionID(h.Session), Client: h.Client, Delegated: h.Lock == nil}
 	}
 	return all, nil
 }

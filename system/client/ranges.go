@@ -207,7 +207,7 @@ func (t *content) replicas(ctx context.Context, offset int64) []*Worker {
 	}
 	n := len(all)
 	if t.fileRef().Persisted {
-		n = min(n, max(int(t.status.ReplicationMin), int(t.status.HotCopies), 1))
+		n = min(n, max(int(t.status.ReplicationMin), int(t.status.HotReplicas), 1))
 	}
 	for n > 1 && t.c.core.workers.suspected(all[n-1].Address) { // they are last
 		n--

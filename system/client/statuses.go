@@ -182,7 +182,7 @@ func (c *Client) Promised(path dfs.Path, status *dfs.FileStatus) time.Duration {
 
 func looksSame(a, b *dfs.FileStatus) bool {
 	return a.File() == b.File() && a.Length == b.Length && a.ModTime.Equal(b.ModTime) && a.ChangeTime.Equal(b.ChangeTime) &&
-		a.SameRights(b) && a.Links == b.Links
+		a.SamePermissions(b) && a.Links == b.Links
 }
 
 // OnRecall has hear called, until stop is, with each path whose promise is broken; with below, those of all paths under it are too. When the leader

@@ -6,43 +6,44 @@ import (
 	"strings"
 )
 
-// The attributes that hold access control lists, as ACL.String writes them. Only the owner may set them.
+// Extended attributes that hold ACLs in the format of ACL.String. Only the owner may set them.
 const (
-	ACLXattr        = "forebay.acl"         // who may do what. To set it sets the mode, too, and the other way round
-	DefaultACLXattr = "forebay.acl.default" // of a directory: what is made in it begins with this list
+	ACLXattr        = "forebay.acl"         // the access ACL, which is kept consistent with the mode
+	DefaultACLXattr = "forebay.acl.default" // a directory's default ACL, which new entries inherit
 )
 
-// MaxACLEntries bounds a list, which is read for each check of a right. It is about what ext4 takes.
+// MaxACLEntries limits the size of an ACL. It is about the same as in ext4.
 const MaxACLEntries = 500
 
-// ACLClass is whom an entry is about.
+// ACLClass is the tag type of an ACL entry.
 type ACLClass uint8
 
-// The classes, in the order of a list.
+// The classes, in the order in which an ACL is sorted.
 const (
 	ACLUser ACLClass = iota
 	ACLGroup
-	ACLMask // the most that anybody but the owner and the others gets
+	ACLMask // limits the permissions of named users and of all groups
 	ACLOther
 )
 
 var (
 	aclClasses = []string{"user", "group", "mask", "other"}
-	aclRights  = []string{"---", "--x", "-w-", "-wx", "r--", "r-x", "rw-", "rwx"}
+	aclPerms   = []string{"---", "--x", "-w-", "-wx", "r--", "r-x", "rw-", "rwx"}
 )
 
-// ACLEntry gives rights to a user or group by name; without one, to the file's own.
+// ACLEntry grants permissions to a user or group. An empty Name means the file's owner or group.
 type ACLEntry struct {
-	Class  ACLClass
-	Name   string
-	Rights uint32 // three bits, as in a mode
+	Class ACLClass
+	Name  string
+	Perm  uint32 // rwx bits, as in a mode
 }
 
-// ACL is an access control list of POSIX.1e draft 17, as acl(5) describes it. Its methods want one that ParseACL has made: sorted, with
-// entries for owner, group and others, and with a mask if it names anybody.
+// ACL is a POSIX access control list, as described in acl(5). Its methods require a list returned
+// by ParseACL.
 type ACL []ACLEntry
 
-// ParseACL reads entries such as "user:ann:rw-" with commas between them, in any order. All errors are InvalidArgument.
+// ParseACL parses comma-separated entries such as "user:ann:rw-", in any order. It returns
+// InvalidArgument if the list is malformed or incomplete.
 func ParseACL(text string) (ACL, error) {
 	refuse := func(why string, args ...any) (ACL, error) {
 		return nil, Errorf(InvalidArgument, "read access control list", "", why, args...)
@@ -51,12 +52,13 @@ func ParseACL(text string) (ACL, error) {
 	for entry := range strings.SplitSeq(text, ",") {
 		word, rest, _ := strings.Cut(entry, ":")
 		name, letters, _ := strings.Cut(rest, ":")
-		class, rights := slices.Index(aclClasses, word), slices.Index(aclRights, letters)
-		if class < 0 || rights < 0 || name != "" && ACLClass(class) >= ACLMask {
-			return refuse("entry %q: want one like user::rw-, user:ann:r--, group::r-x, group:staff:---, mask::rwx or other::---", entry)
+		class, perm := slices.Index(aclClasses, word), slices.Index(aclPerms, letters)
+		if class < 0 || perm < 0 || name != "" && ACLClass(class) >= ACLMask {
+			return refuse("entry %q: want one like user::rw-, user:ann:r--, group::r-x, group:staff:---, mask::rwx "+
+				"or other::---", entry)
 		}
-		if a = append(a, ACLEntry{ACLClass(class), name, uint32(rights)}); len(a) > MaxACLEntries {
-			return refuse("it has more than %d entries: name groups", MaxACLEntries)
+		if a = append(a, ACLEntry{ACLClass(class), name, uint32(perm)}); len(a) > MaxACLEntries {
+			return refuse("it has more than %d entries: use groups", MaxACLEntries)
 		}
 	}
 	slices.SortFunc(a, compareEntries)
@@ -65,8 +67,9 @@ func ParseACL(text string) (ACL, error) {
 			return refuse("%s:%s has two entries: want one", aclClasses[a[i].Class], a[i].Name)
 		}
 	}
-	if a.own(ACLUser) == nil || a.own(ACLGroup) == nil || a.own(ACLOther) == nil || a.Extended() && a.own(ACLMask) == nil {
-		return refuse("want entries user::, group:: and other::, and mask:: if anybody is named")
+	if a.unnamed(ACLUser) == nil || a.unnamed(ACLGroup) == nil || a.unnamed(ACLOther) == nil ||
+		a.Extended() && a.unnamed(ACLMask) == nil {
+		return refuse("want entries user::, group:: and other::, and mask:: if there are named entries")
 	}
 	return a, nil
 }
@@ -75,7 +78,7 @@ func compareEntries(a, b ACLEntry) int {
 	return cmp.Or(cmp.Compare(a.Class, b.Class), cmp.Compare(a.Name, b.Name))
 }
 
-// ACLIn is the list in one of a file's attributes; nil: there is none, or something else from before the name had a meaning.
+// ACLIn returns the ACL in the extended attribute name, or nil if it is missing or malformed.
 func ACLIn(xattr map[string][]byte, name string) ACL {
 	if len(xattr[name]) == 0 {
 		return nil
@@ -84,77 +87,79 @@ func ACLIn(xattr map[string][]byte, name string) ACL {
 	return a
 }
 
-// String is what ParseACL reads.
+// String returns the list in the format that ParseACL accepts.
 func (a ACL) String() string {
 	entries := make([]string, len(a))
 	for i, e := range a {
-		entries[i] = aclClasses[e.Class] + ":" + e.Name + ":" + aclRights[e.Rights&7]
+		entries[i] = aclClasses[e.Class] + ":" + e.Name + ":" + aclPerms[e.Perm&7]
 	}
 	return strings.Join(entries, ",")
 }
 
-// Extended tells whether the list says more than a mode can.
+// Extended reports whether the list cannot be represented by a mode.
 func (a ACL) Extended() bool { return len(a) > 3 }
 
-// own is the entry of a class that has no name; nil: there is none.
-func (a ACL) own(class ACLClass) *ACLEntry {
+// unnamed returns the entry of class that has no name, or nil.
+func (a ACL) unnamed(class ACLClass) *ACLEntry {
 	if i, found := slices.BinarySearchFunc(a, ACLEntry{Class: class}, compareEntries); found {
 		return &a[i]
 	}
 	return nil
 }
 
-// middle is the entry that a mode's bits for the group stand for. So `chmod g-w` takes the right from all who are named.
-func (a ACL) middle() *ACLEntry { return cmp.Or(a.own(ACLMask), a.own(ACLGroup)) }
+// groupClass returns the entry that corresponds to a mode's group bits: the mask if there is one,
+// and otherwise the owning group.
+func (a ACL) groupClass() *ACLEntry { return cmp.Or(a.unnamed(ACLMask), a.unnamed(ACLGroup)) }
 
-// Mode is the nine bits that stat(2) shows.
+// Mode returns the permission bits that stat(2) reports.
 func (a ACL) Mode() uint32 {
-	return a.own(ACLUser).Rights<<6 | a.middle().Rights<<3 | a.own(ACLOther).Rights
+	return a.unnamed(ACLUser).Perm<<6 | a.groupClass().Perm<<3 | a.unnamed(ACLOther).Perm
 }
 
-// WithMode is the list after chmod(2); nil stays nil.
+// WithMode returns a copy of the list as changed by chmod(2). It returns nil for a nil list.
 func (a ACL) WithMode(mode uint32) ACL {
 	if a = slices.Clone(a); a != nil {
-		a.own(ACLUser).Rights, a.middle().Rights, a.own(ACLOther).Rights = mode>>6&7, mode>>3&7, mode&7
+		a.unnamed(ACLUser).Perm, a.groupClass().Perm, a.unnamed(ACLOther).Perm = mode>>6&7, mode>>3&7, mode&7
 	}
 	return a
 }
 
-// Limit is the mode of what is made below a default list, when mode was asked for.
+// Limit returns the mode of a file created with mode in a directory whose default ACL is a.
 func (a ACL) Limit(mode uint32) uint32 { return mode & (a.Mode() | ^uint32(0o777)) }
 
-// Plain is a file's mode for a place that keeps no lists, where the mask would be taken for the rights of the file's group. It gives
-// nobody more than the list does: whoever is named may be in the group there, or among the others.
+// Plain returns a mode that is safe to use in a store without ACLs, because it grants no user more
+// than the list does.
 func (a ACL) Plain(mode uint32) uint32 {
 	if a == nil {
 		return mode
 	}
 	mask := mode >> 3 & 7
-	group, other := a.own(ACLGroup).Rights&mask, mode&7
+	group, other := a.unnamed(ACLGroup).Perm&mask, mode&7
 	for _, e := range a {
 		if e.Name != "" {
-			group, other = group&e.Rights, other&e.Rights&mask
+			group, other = group&e.Perm, other&e.Perm&mask
 		}
 	}
 	return mode&^0o077 | group<<3 | other
 }
 
-// PlainMode is the mode for a copy of the file that does not get its list, as in an under store.
+// PlainMode returns the mode for a copy of the file that has no ACL, as in an under store.
 func (s *FileStatus) PlainMode() uint32 { return ACLIn(s.Xattr, ACLXattr).Plain(s.Mode) }
 
-// SameRights tells whether the same people may do the same to two files.
-func (s *FileStatus) SameRights(o *FileStatus) bool {
-	return s.Mode == o.Mode && s.Owner == o.Owner && s.Group == o.Group && slices.Equal(s.Xattr[ACLXattr], o.Xattr[ACLXattr])
+// SamePermissions reports whether s and o have the same mode, owner, group and ACL.
+func (s *FileStatus) SamePermissions(o *FileStatus) bool {
+	return s.Mode == o.Mode && s.Owner == o.Owner && s.Group == o.Group &&
+		slices.Equal(s.Xattr[ACLXattr], o.Xattr[ACLXattr])
 }
 
-// Allows is acl(5)'s check. The first class that knows who decides; of several groups one must give all that is wanted.
+// Allows reports whether who has all permissions in want, using the algorithm of acl(5).
 func (a ACL) Allows(who Identity, owner, group string, want uint32) bool {
 	if who.User == owner {
-		return a.own(ACLUser).Rights&want == want
+		return a.unnamed(ACLUser).Perm&want == want
 	}
-	mask, member := a.middle().Rights, false
+	mask, member := a.groupClass().Perm, false
 	for _, e := range a {
-		gives := e.Rights&mask&want == want
+		gives := e.Perm&mask&want == want
 		switch {
 		case e.Class == ACLUser && e.Name != "" && e.Name == who.User:
 			return gives
@@ -164,5 +169,5 @@ func (a ACL) Allows(who Identity, owner, group string, want uint32) bool {
 			}
 		}
 	}
-	return !member && a.own(ACLOther).Rights&want == want
+	return !member && a.unnamed(ACLOther).Perm&want == want
 }

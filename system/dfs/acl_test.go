@@ -15,14 +15,14 @@ func TestParseACLRefuses(t *testing.T) {
 		long += fmt.Sprintf(",user:%d:r--", i)
 	}
 	for why, text := range map[string]string{
-		"empty":         "",
-		"no others":     "user::rw-,group::r--",
-		"no mask":       plainList + ",user:ann:r--",
-		"twice":         plainList + ",mask::rwx,user:ann:r--,user:ann:rwx",
-		"a named mask":  plainList + ",mask::rwx,mask:ann:rwx",
-		"short rights":  plainList + ",mask::rw",
-		"unknown class": plainList + ",all::rwx",
-		"too long":      long,
+		"empty":             "",
+		"no others":         "user::rw-,group::r--",
+		"no mask":           plainList + ",user:ann:r--",
+		"twice":             plainList + ",mask::rwx,user:ann:r--,user:ann:rwx",
+		"a named mask":      plainList + ",mask::rwx,mask:ann:rwx",
+		"short permissions": plainList + ",mask::rw",
+		"unknown class":     plainList + ",all::rwx",
+		"too long":          long,
 	} {
 		if _, err := ParseACL(text); !IsKind(err, InvalidArgument) {
 			t.Errorf("%s: %v", why, err)
@@ -30,7 +30,7 @@ func TestParseACLRefuses(t *testing.T) {
 	}
 }
 
-// TestACLAllows goes through the access check algorithm of acl(5).
+// TestACLAllows checks each step of the access check algorithm of acl(5).
 func TestACLAllows(t *testing.T) {
 	a, err := ParseACL("other::--x,mask::rw-,group:writers:-w-,group::r--,user:ann:rwx,user:bob:---,user::r-x")
 	if err != nil {
@@ -42,12 +42,12 @@ func TestACLAllows(t *testing.T) {
 		may, no uint32
 	}{
 		{"the owner is not masked", Identity{User: "owner", Groups: []string{"writers"}}, 5, 2},
-		{"a named user is", Identity{User: "ann", Groups: nil}, 6, 1},
-		{"his groups do not help him", Identity{User: "bob", Groups: []string{"staff"}}, 0, 4},
+		{"a named user is masked", Identity{User: "ann", Groups: nil}, 6, 1},
+		{"a named user's groups are ignored", Identity{User: "bob", Groups: []string{"staff"}}, 0, 4},
 		{"groups do not add up", Identity{User: "cy", Groups: []string{"staff", "writers"}}, 2, 6},
-		{"a member is none of the others", Identity{User: "cy", Groups: []string{"staff"}}, 4, 1},
+		{"a group member does not get the other permissions", Identity{User: "cy", Groups: []string{"staff"}}, 4, 1},
 		{"the others are not masked", Identity{User: "di", Groups: nil}, 1, 4},
-		{"who has no name is not the owner", Identity{}, 1, 4},
+		{"the anonymous user is not the owner", Identity{}, 1, 4},
 	} {
 		if !a.Allows(c.who, "owner", "staff", c.may) || a.Allows(c.who, "owner", "staff", c.no) {
 			t.Error(c.why)
@@ -55,24 +55,27 @@ func TestACLAllows(t *testing.T) {
 	}
 }
 
-// TestPlainGivesNoMore than the list, to anybody.
+// TestPlainGivesNoMore checks that Plain never grants a permission that the ACL denies.
 func TestPlainGivesNoMore(t *testing.T) {
 	a, _ := ParseACL(plainList + ",mask::rwx,user:ann:rwx,group:guests:rwx")
 	plain, _ := ParseACL(plainList)
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 5000 {
 		for i := range a {
-			a[i].Rights = rng.Uint32N(8)
+			a[i].Perm = rng.Uint32N(8)
 		}
-		who := Identity{User: []string{"owner", "ann", "bob"}[rng.IntN(3)], Groups: []string{"staff", "guests"}[rng.IntN(2) : 1+rng.IntN(2)]}
+		who := Identity{
+			User:   []string{"owner", "ann", "bob"}[rng.IntN(3)],
+			Groups: []string{"staff", "guests"}[rng.IntN(2) : 1+rng.IntN(2)],
+		}
 		mode, want := a.Plain(a.Mode()), rng.Uint32N(8)
 		if plain.WithMode(mode).Allows(who, "owner", "staff", want) && !a.Allows(who, "owner", "staff", want) {
-			t.Fatalf("mode %o gives %v rights %o, and %v does not", mode, who, want, a)
+			t.Fatalf("mode %o gives %v permissions %o, and %v does not", mode, who, want, a)
 		}
 	}
 }
 
-// FuzzParseACL: what is accepted can be written and read again, and takes any mode.
+// FuzzParseACL checks that an accepted ACL survives formatting and accepts any mode.
 func FuzzParseACL(f *testing.F) {
 	f.Add(plainList, uint32(0o751))
 	f.Add(plainList+",mask::r--,group:a b:rwx", uint32(0o4070))
@@ -81,7 +84,8 @@ func FuzzParseACL(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := ParseACL(a.String()); err != nil || a.WithMode(mode).Mode() != mode&0o777 || !slices.Equal(a, again) {
+		if again, err := ParseACL(a.String()); err != nil || a.WithMode(mode).Mode() != mode&0o777 ||
+			!slices.Equal(a, again) {
 			t.Errorf("%v comes back as %v, %v, and with mode %o is %v", a, again, err, mode, a.WithMode(mode))
 		}
 	})

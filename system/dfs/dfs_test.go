@@ -69,8 +69,10 @@ func TestPathParts(t *testing.T) {
 		parent       Path
 		depth, parts int
 	}{{"/", "", "/", 0, 0}, {"/a", "a", "/", 1, 1}, {"/a/b", "b", "/a", 2, 2}} {
-		if c.p.Name() != c.name || c.p.Parent() != c.parent || c.p.Depth() != c.depth || len(c.p.Components()) != c.parts {
-			t.Errorf("%q: name %q parent %q depth %d components %q", c.p, c.p.Name(), c.p.Parent(), c.p.Depth(), c.p.Components())
+		if c.p.Name() != c.name || c.p.Parent() != c.parent || c.p.Depth() != c.depth ||
+			len(c.p.Components()) != c.parts {
+			t.Errorf("%q: name %q parent %q depth %d components %q",
+				c.p, c.p.Name(), c.p.Parent(), c.p.Depth(), c.p.Components())
 		}
 	}
 }
@@ -95,7 +97,8 @@ func TestPathContains(t *testing.T) {
 func TestErrorKeepsKindThroughWrapping(t *testing.T) {
 	base := Errorf(NotFound, "open", "/f", "no such file")
 	wrapped := fmt.Errorf("reading: %w", Wrap(base, "copy", "/g"))
-	if !IsKind(wrapped, NotFound) || !errors.Is(wrapped, &Error{Kind: NotFound}) || errors.Is(wrapped, &Error{Kind: NotEmpty}) {
+	if !IsKind(wrapped, NotFound) || !errors.Is(wrapped, &Error{Kind: NotFound}) ||
+		errors.Is(wrapped, &Error{Kind: NotEmpty}) {
 		t.Errorf("kind lost: %v", wrapped)
 	}
 	if got := Wrap(base, "copy", "/g").Error(); got != `copy "/g": not found: open "/f": no such file` {
@@ -105,7 +108,7 @@ func TestErrorKeepsKindThroughWrapping(t *testing.T) {
 		t.Error("nil became an error")
 	}
 	if same := Wrap(base, "open", "/f"); same != error(base) {
-		t.Errorf("wrapped twice with the same words: %v", same)
+		t.Errorf("wrapping with the same operation and path changed the error: %v", same)
 	}
 }
 
@@ -136,7 +139,8 @@ func TestTypesParseTheirNames(t *testing.T) {
 			t.Errorf("read type %d: %v %v", i, r, err)
 		}
 	}
-	if _, err := ParseTTLAction("EXPLODE"); !IsKind(err, InvalidArgument) || !strings.Contains(err.Error(), "DELETE, FREE") {
+	if _, err := ParseTTLAction("EXPLODE"); !IsKind(err, InvalidArgument) ||
+		!strings.Contains(err.Error(), "DELETE, FREE") {
 		t.Errorf("unknown action: %v", err)
 	}
 	if WriteType(9).String() != "type 9" || PersistState(1).String() != "TO_BE_PERSISTED" {
@@ -145,20 +149,23 @@ func TestTypesParseTheirNames(t *testing.T) {
 }
 
 func TestFileStatusBlocks(t *testing.T) {
-	for _, c := range []struct{ length, block, want int64 }{{0, 64, 0}, {1, 64, 1}, {64, 64, 1}, {65, 64, 2}, {5, 0, 0}} {
+	for _, c := range []struct{ length, block, want int64 }{
+		{0, 64, 0}, {1, 64, 1}, {64, 64, 1}, {65, 64, 2}, {5, 0, 0},
+	} {
 		s := FileStatus{ID: 3, Version: 2, Length: c.length, BlockSize: c.block}
 		if int64(s.Blocks()) != c.want {
 			t.Errorf("%+v: %d blocks", c, s.Blocks())
 		}
 		if s.File().String() != "3.2" || (BlockID{s.File(), 7}).String() != "3.2/7" {
-			t.Error("ids read wrongly")
+			t.Error("IDs are formatted incorrectly")
 		}
 	}
 }
 
 func TestIdentity(t *testing.T) {
 	id := Identity{User: "ann", Groups: []string{"x", "y"}}
-	if !id.MemberOf("y") || id.MemberOf("z") || id.Superuser("root") || !id.Superuser("ann") || !(Identity{User: "root"}).Superuser("svc") {
+	if !id.MemberOf("y") || id.MemberOf("z") || id.Superuser("root") || !id.Superuser("ann") ||
+		!(Identity{User: "root"}).Superuser("svc") {
 		t.Error("identity")
 	}
 }

@@ -1,22 +1,18 @@
-// Package dfs holds the nouns of the file system: paths, inode and block ids, file statuses, read and write types, and
-// the one error type. It owns no state and does no I/O; every other package speaks in its terms.
+// Package dfs defines the file system's basic types: paths, IDs, file statuses, read and write
+// types, and errors. It has no state and does no I/O.
 //
 // # Concepts
 //
-// An inode is a file or a directory, named by an id that is never used again, whatever path leads to it. A file's content is
-// immutable: each rewrite is another version (FileVersion), and what caches hold of one is right for ever (contract C4). A
-// version is cut into blocks (BlockID), which are what workers hold and what the master knows the places of; a block is cut
-// into pages of a mebibyte, which are what is checked, cached and evicted. A mount joins an under store to the namespace
-// at a path.
+// An inode is a file or directory, identified by an ID that is never reused. A file's content is
+// immutable: every rewrite creates a new FileVersion, so cached data never becomes stale. A version
+// is divided into blocks (BlockID), which workers store and the master tracks. A block is divided
+// into 1 MiB pages, the unit of caching.
 //
-// # Values
-//
-// Everything here is a value: methods change nothing, and need no locks. A FileStatus is shared by pointer and is not
-// changed by who receives it. Numbers of enumerations travel between builds and lie on disks: they are appended to, never
-// renumbered, and a number that a build does not know is kept and printed, not refused.
+// Enumeration values are stored on disk and sent between releases, so they are never renumbered.
+// Unknown values are preserved.
 //
 // # Errors
 //
-// Callers decide by Kind, which also says what they can do; texts are for people, and say why and what to do next. Errors
-// are wrapped once with what the caller was about (Wrap), and cross processes with their kind (package rpc).
+// Errors are of type *Error. Match them by Kind, using IsKind or KindOf, and never by their text.
+// Kinds are preserved across RPCs.
 package dfs

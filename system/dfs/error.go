@@ -4,38 +4,38 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 )
 
-// Kind says what went wrong and what the caller can do. Kinds are shared by clients and servers of different versions:
-// append only, never renumber.
+// Kind classifies an error. Kinds are part of the protocol: append new ones and never renumber.
 type Kind uint32
 
 // The kinds.
 const (
-	Unknown            Kind = iota // no better kind: treat as a fault of the server
+	Unknown            Kind = iota // an unexpected error, usually in the server
 	NotFound                       // the path, inode, block or mount does not exist
 	AlreadyExists                  // the target exists
-	NotDirectory                   // a component on the way is not a directory
-	IsDirectory                    // a file was needed, a directory was found
-	NotEmpty                       // the directory has entries and recursive was not asked for
-	InvalidArgument                // the request can never succeed as it is
+	NotDirectory                   // a path component is not a directory
+	IsDirectory                    // the operation needs a file, but found a directory
+	NotEmpty                       // the directory has entries and the operation is not recursive
+	InvalidArgument                // the request is invalid and must not be retried
 	NameTooLong                    // a name or a path exceeds its limit
 	PermissionDenied               // the identity lacks a permission
 	Incomplete                     // the file is still being written
-	NotLeader                      // ask the leader; Error.Leader may name it
-	Unavailable                    // the server or store cannot answer now: retry with backoff
-	DeadlineExceeded               // the caller's time ran out; a mutation's outcome is unknown until retried
-	Canceled                       // the caller gave up
-	ResourceExhausted              // a bound was met (queue, space, quota): retry later or free some
-	SessionExpired                 // the session is unknown: open another; what was in doubt stays in doubt
+	NotLeader                      // the master is not the leader; Error.Leader may name the leader
+	Unavailable                    // the server or under store is temporarily unavailable: retry with backoff
+	DeadlineExceeded               // the deadline expired; the outcome of a mutation is unknown
+	Canceled                       // the operation was canceled; the outcome of a mutation is unknown
+	ResourceExhausted              // a queue, space or quota limit was reached: retry later
+	SessionExpired                 // the master no longer has the session; unknown outcomes stay unknown
 	Corrupted                      // checksums do not match and no good copy was found
 	DataLost                       // the only copies of this data are gone
-	ReadOnly                       // the mount, store or disk refuses writes
-	CrossMount                     // source and target lie on different mounts: copy instead of rename
-	UnsupportedFeature             // this store or build cannot do it
-	Conflict                       // the object changed underneath: read it again and retry
+	ReadOnly                       // the under-store mount or disk is read-only
+	CrossMount                     // source and target are in different under-store mounts
+	UnsupportedFeature             // the under store or this release does not support the operation
+	Conflict                       // the object changed concurrently: read it again and retry
 	NoSpace                        // the disk or store is full
-	UnderStore                     // the under store answered with an error; the detail has its words
+	UnderStore                     // the under store returned an error, which Detail quotes
 	Stale                          // an open version was replaced or removed
 )
 
@@ -44,7 +44,7 @@ var kindNames = [...]string{"unknown", "not found", "already exists", "not a dir
 	"deadline exceeded", "canceled", "resource exhausted", "session expired", "corrupted", "data lost", "read-only",
 	"cross-mount", "unsupported", "conflict", "no space", "under store error", "stale"}
 
-// String is the kind's name as users read it.
+// String returns the kind's name.
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
 		return kindNames[k]
@@ -52,27 +52,24 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint32(k))
 }
 
-// Retryable tells whether the same request may succeed later without anyone changing it.
-// It speaks of the request as such. Whether a mutation may be repeated is another question, which sequences answer
-// (contract C2).
+// Retryable reports whether the same request may succeed later. A mutation is safe to retry only
+// with the same session and sequence number.
 func (k Kind) Retryable() bool {
 	return k == NotLeader || k == Unavailable || k == ResourceExhausted
 }
 
-// Error is the one error type that crosses package and process borders. Match its Kind, never its text.
-//
-// It is not changed once it was returned, since several callers of one batch may be given the same: who wants to add to
-// it copies it.
+// Error is the error type of all Forebay packages. An Error may be shared by several callers and
+// must not be modified.
 type Error struct {
 	Kind   Kind
-	Op     string // what was being done: "create", "read page"
-	Path   string // to what: a path, block, address; may be empty
-	Detail string // why, and what to do next
-	Leader string // with NotLeader: the leader's address if known
-	Err    error  // the cause, when it is worth unwrapping locally
+	Op     string // the operation, such as "create"
+	Path   string // the path, block or address, if any
+	Detail string // the reason, and what to do next
+	Leader string // for NotLeader, the leader's address if known
+	Err    error  // the cause, if any; it is not sent over RPCs
 }
 
-// Error implements error: "op path: kind: detail".
+// Error returns "op path: kind: detail".
 func (e *Error) Error() string {
 	s := e.Op
 	if e.Path != "" {
@@ -85,25 +82,34 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is lets errors.Is(err, &Error{Kind: k}) match by kind.
-// An Error with an operation or a path is no pattern, and is equal to itself only.
+// Is reports whether target is an *Error with the same Kind and no Op or Path. It also matches
+// fs.ErrNotExist, fs.ErrExist, fs.ErrPermission and fs.ErrInvalid to their kinds.
 func (e *Error) Is(target error) bool {
+	switch target {
+	case fs.ErrNotExist:
+		return e.Kind == NotFound
+	case fs.ErrExist:
+		return e.Kind == AlreadyExists
+	case fs.ErrPermission:
+		return e.Kind == PermissionDenied
+	case fs.ErrInvalid:
+		return e.Kind == InvalidArgument
+	}
 	t, ok := target.(*Error)
 	return ok && t.Kind == e.Kind && t.Op == "" && t.Path == ""
 }
 
-// Errorf makes an Error. Use Wrap to keep a cause.
+// Errorf returns an Error with a formatted Detail.
 func Errorf(kind Kind, op, path, format string, args ...any) *Error {
 	return &Error{Kind: kind, Op: op, Path: path, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Wrap gives err an operation and a path, keeping its kind if it has one. It returns nil for nil.
-//
-// The operation and path that err had move into the detail, unless they are the same: wrapping twice with the same does
-// nothing. The result has err as its cause, so that errors.Is and errors.As find what it holds.
+// Wrap returns an Error with the given operation and path that wraps err and has its kind. A
+// different operation or path in err moves into Detail. Wrap returns err itself if it is nil or
+// already has this operation and path.
 func Wrap(err error, op, path string) error {
 	if err == nil {
 		return nil
@@ -125,10 +131,8 @@ func Wrap(err error, op, path string) error {
 	return &Error{Kind: KindOf(err), Op: op, Path: path, Detail: err.Error(), Err: err}
 }
 
-// KindOf is err's kind; context errors have theirs, anything else is Unknown.
-//
-// The outermost Error decides, also when a context error is below it. nil is Unknown too: compare first, or
-// ask IsKind.
+// KindOf returns the kind of the outermost Error in err's chain. Context errors have the kinds
+// DeadlineExceeded and Canceled. All other errors, and nil, are Unknown.
 func KindOf(err error) Kind {
 	var e *Error
 	switch {
@@ -142,11 +146,10 @@ func KindOf(err error) Kind {
 	return Unknown
 }
 
-// IsKind tells whether err has kind k. It is false for nil.
+// IsKind reports whether err is not nil and has kind k.
 func IsKind(err error, k Kind) bool { return err != nil && KindOf(err) == k }
 
-// DetailOf is the reason without operation and path.
-// It is err's text when it is no Error. err must not be nil.
+// DetailOf returns the Detail of an Error, or the text of any other error. err must not be nil.
 func DetailOf(err error) string {
 	var e *Error
 	if errors.As(err, &e) {

@@ -1,8 +1,7 @@
 package dfs
 
-// Identity is who asks: a user and its groups, as the door has established them.
-//
-// It is what others are told to believe: nothing here proves it. The zero value is nobody, in no group.
+// Identity is the user and groups on whose behalf a request is made. It is not authenticated. The
+// zero value is an anonymous user without groups.
 type Identity struct {
 	User   string
 	Groups []string
@@ -13,11 +12,11 @@ type Identity struct {
 	Gateway string
 }
 
-// Superuser tells whether permission checks pass by: the user that the master runs as, or "root".
-// An empty owner makes the nobody without a name a superuser: give one only with an identity that is known.
+// Superuser reports whether id bypasses permission checks, because it is "root" or owner, the user
+// that runs the master. owner must not be empty.
 func (id Identity) Superuser(owner string) bool { return id.User == "root" || id.User == owner }
 
-// MemberOf tells whether group is one of the identity's.
+// MemberOf reports whether id belongs to group.
 func (id Identity) MemberOf(group string) bool {
 	for _, g := range id.Groups {
 		if g == group {

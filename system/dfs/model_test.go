@@ -12,12 +12,16 @@ import (
 	"unicode/utf8"
 )
 
-// TestKindsAreAppendOnly: clients and servers of different versions share the numbers: each kind has its own for ever, and a
-// name that people read.
+// TestKindsAreAppendOnly checks that the numbers and names of enumerations, which are part of the
+// protocol, do not change.
 func TestKindsAreAppendOnly(t *testing.T) {
-	fixed := []Kind{Unknown, NotFound, AlreadyExists, NotDirectory, IsDirectory, NotEmpty, InvalidArgument, NameTooLong, PermissionDenied,
-		Incomplete, NotLeader, Unavailable, DeadlineExceeded, Canceled, ResourceExhausted, SessionExpired, Corrupted, DataLost, ReadOnly,
-		CrossMount, UnsupportedFeature, Conflict, NoSpace, UnderStore, Stale}
+	fixed := []Kind{
+		Unknown, NotFound, AlreadyExists, NotDirectory, IsDirectory, NotEmpty, InvalidArgument,
+		NameTooLong, PermissionDenied,
+		Incomplete, NotLeader, Unavailable, DeadlineExceeded, Canceled, ResourceExhausted, SessionExpired, Corrupted,
+		DataLost, ReadOnly,
+		CrossMount, UnsupportedFeature, Conflict, NoSpace, UnderStore, Stale,
+	}
 	if len(fixed) != len(kindNames) {
 		t.Errorf("%d kinds and %d names", len(fixed), len(kindNames))
 	}
@@ -35,8 +39,10 @@ func TestKindsAreAppendOnly(t *testing.T) {
 		t.Errorf("a kind of a newer build is %q", got)
 	}
 	for i, name := range [][]string{readTypeNames, writeTypeNames, persistNames, ttlNames} {
-		want := [][]string{{"CACHE", "CACHE_PROMOTE", "NO_CACHE"}, {"CACHE_THROUGH", "MUST_CACHE", "THROUGH", "ASYNC_THROUGH"},
-			{"NOT_PERSISTED", "TO_BE_PERSISTED", "PERSISTED"}, {"DELETE", "FREE"}}[i]
+		want := [][]string{
+			{"CACHE", "CACHE_PROMOTE", "NO_CACHE"}, {"CACHE_THROUGH", "MUST_CACHE", "THROUGH", "ASYNC_THROUGH"},
+			{"NOT_PERSISTED", "TO_BE_PERSISTED", "PERSISTED"}, {"DELETE", "FREE"},
+		}[i]
 		if fmt.Sprint(name) != fmt.Sprint(want) {
 			t.Errorf("the numbers of %v changed their names to %v", want, name)
 		}
@@ -46,14 +52,17 @@ func TestKindsAreAppendOnly(t *testing.T) {
 	}
 }
 
-// TestWrapKeepsTheCause: through whatever chain of wraps, in this package and by others, the kind, the leader and the cause
-// stay, the newest operation and path come first, and no word of the reason is lost.
+// TestWrapKeepsTheCause checks that any chain of wrapping preserves the kind, leader, cause and
+// detail.
 func TestWrapKeepsTheCause(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	pick := func(of ...string) string { return of[rnd.IntN(len(of))] }
 	for range 2000 {
 		kind := Kind(rnd.IntN(len(kindNames)))
-		root := &Error{Kind: kind, Op: pick("read", "", "stat"), Path: pick("/a", "", "w:1"), Detail: "the root's words", Leader: pick("", "m:1")}
+		root := &Error{
+			Kind: kind, Op: pick("read", "", "stat"), Path: pick("/a", "", "w:1"), Detail: "the root's words",
+			Leader: pick("", "m:1"),
+		}
 		var err error = root
 		for range rnd.IntN(5) {
 			op, p := pick("open", "read", "copy"), pick("/a", "/b", "")
@@ -68,24 +77,28 @@ func TestWrapKeepsTheCause(t *testing.T) {
 			}
 		}
 		var e *Error
-		if !IsKind(err, kind) || !errors.Is(err, root) || !errors.As(err, &e) || e.Leader != root.Leader || !strings.Contains(DetailOf(err), "the root's words") {
+		if !IsKind(err, kind) || !errors.Is(err, root) || !errors.As(err, &e) || e.Leader != root.Leader ||
+			!strings.Contains(DetailOf(err), "the root's words") {
 			t.Fatalf("%v became %v", root, err)
 		}
 		if !errors.Is(err, &Error{Kind: kind}) || errors.Is(err, &Error{Kind: kind + 1}) {
 			t.Fatalf("%v is matched by another kind, or not by its own", err)
 		}
 		if again := Wrap(err, e.Op, e.Path); again != err {
-			t.Fatalf("a wrap with the same words made another error: %v", again)
+			t.Fatalf("wrapping with the same operation and path changed the error: %v", again)
 		}
 	}
 	if errors.Is(Errorf(NotFound, "a", "/b", ""), &Error{Kind: NotFound, Op: "a"}) {
 		t.Error("a target with an operation matches by kind alone")
 	}
 	if Wrap(nil, "a", "b") != nil || IsKind(nil, Unknown) {
-		t.Error("no error is one")
+		t.Error("nil became an error")
 	}
-	for cause, kind := range map[error]Kind{context.Canceled: Canceled, context.DeadlineExceeded: DeadlineExceeded, errors.New("x"): Unknown} {
-		if err := Wrap(fmt.Errorf("deep: %w", cause), "op", "/p"); !IsKind(err, kind) || !errors.Is(err, cause) || DetailOf(err) != "deep: "+cause.Error() {
+	for cause, kind := range map[error]Kind{
+		context.Canceled: Canceled, context.DeadlineExceeded: DeadlineExceeded, errors.New("x"): Unknown,
+	} {
+		if err := Wrap(fmt.Errorf("deep: %w", cause), "op", "/p"); !IsKind(err, kind) || !errors.Is(err, cause) ||
+			DetailOf(err) != "deep: "+cause.Error() {
 			t.Errorf("%v became %v", cause, err)
 		}
 	}
@@ -94,14 +107,15 @@ func TestWrapKeepsTheCause(t *testing.T) {
 	}
 }
 
-// TestErrorTexts: an error reads as operation, path, kind and reason, without holes for what is missing, and quotes paths so
-// that none can forge a line of a log.
+// TestErrorTexts checks the message format, and that paths are quoted so that they cannot forge log
+// lines.
 func TestErrorTexts(t *testing.T) {
 	for _, tt := range []struct {
 		err  *Error
 		want string
 	}{
-		{&Error{Kind: NotFound, Op: "stat", Path: "/a", Detail: "there is none"}, `stat "/a": not found: there is none`},
+		{&Error{Kind: NotFound, Op: "stat", Path: "/a", Detail: "there is none"},
+			`stat "/a": not found: there is none`},
 		{&Error{Kind: NotFound, Op: "stat"}, "stat: not found"},
 		{&Error{Kind: Unavailable, Op: "call", Detail: "x"}, "call: unavailable: x"},
 		{&Error{Kind: Stale, Op: "read", Path: "/a\n2026 ERROR forged"}, `read "/a\n2026 ERROR forged": stale`},
@@ -112,8 +126,8 @@ func TestErrorTexts(t *testing.T) {
 	}
 }
 
-// TestParsePathAgainstModel: on texts of few letters, where every odd form appears, ParsePath takes what a naive model takes
-// and cleans it alike; what it gives, it takes again as it is.
+// TestParsePathAgainstModel compares ParsePath with a naive model on random input, and checks that
+// it is idempotent.
 func TestParsePathAgainstModel(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	const letters = "//ab..\x00\xff"
@@ -144,15 +158,16 @@ func TestParsePathAgainstModel(t *testing.T) {
 	}
 }
 
-// TestPathLimits: names and paths of exactly their limits pass, one byte more does not, whatever form they come in.
+// TestPathLimits checks names and paths at, and one byte over, their limits.
 func TestPathLimits(t *testing.T) {
 	name := strings.Repeat("n", MaxNameBytes)
 	long := strings.Repeat("/"+strings.Repeat("x", 127), MaxPathBytes/128)
 	for text, kind := range map[string]Kind{
 		"/" + name: Unknown, "/" + name + "x": NameTooLong, "/a/" + name + "x/b": NameTooLong,
-		long: Unknown, "/" + long + "/": Unknown, // as long as the limit once it is clean
+		long: Unknown, "/" + long + "/": Unknown, // exactly at the limit after cleaning
 		long + "/y": NameTooLong, long + "//y": NameTooLong,
-		"/" + strings.Repeat("é", 127): Unknown, "/" + strings.Repeat("é", 128): NameTooLong, // bytes, not letters
+		// The limit counts bytes, not characters.
+		"/" + strings.Repeat("é", 127): Unknown, "/" + strings.Repeat("é", 128): NameTooLong,
 	} {
 		got, err := ParsePath(text)
 		if (kind == Unknown) != (err == nil) || (err != nil && !IsKind(err, kind)) {
@@ -167,7 +182,7 @@ func TestPathLimits(t *testing.T) {
 	}
 }
 
-// TestBlocksCover: the blocks of a file cover its bytes exactly, for every length around their borders.
+// TestBlocksCover checks the block count for lengths around block boundaries.
 func TestBlocksCover(t *testing.T) {
 	for _, size := range []int64{1, 7, PageSizeBytes, DefaultBlockSizeBytes} {
 		for _, length := range []int64{0, 1, size - 1, size, size + 1, 3*size - 1, 3 * size, 3*size + 1} {
@@ -185,8 +200,8 @@ func TestBlocksCover(t *testing.T) {
 	}
 }
 
-// TestIDsReadApart: ids of different things never read alike, since logs and fault rules name them.
-func TestIDsReadApart(t *testing.T) {
+// TestIDStringsAreUnique checks that different block IDs never have the same string.
+func TestIDStringsAreUnique(t *testing.T) {
 	seen := map[string]BlockID{}
 	for inode := range InodeID(12) {
 		for version := range uint32(12) {
@@ -208,12 +223,13 @@ func TestIDsReadApart(t *testing.T) {
 	}
 }
 
-// TestIdentities: who passes permission checks, and whose groups count.
+// TestIdentities checks Superuser and MemberOf.
 func TestIdentities(t *testing.T) {
 	for _, tt := range []struct {
 		user, owner string
 		super       bool
-	}{{"root", "forebay", true}, {"forebay", "forebay", true}, {"ann", "forebay", false}, {"", "forebay", false}, {"Root", "forebay", false}} {
+	}{{"root", "forebay", true}, {"forebay", "forebay", true}, {"ann", "forebay", false}, {"", "forebay", false},
+		{"Root", "forebay", false}} {
 		if got := (Identity{User: tt.user}).Superuser(tt.owner); got != tt.super {
 			t.Errorf("%q with the owner %q: %v", tt.user, tt.owner, got)
 		}

@@ -2,13 +2,14 @@ package dfs
 
 import "github.com/cespare/xxhash/v2"
 
-// NameFilterBytes is the size of a NameFilter. Of names that are not there it takes one in 300 for one of 1,000 that are, and one in 20 for one of 4,000.
+// NameFilterBytes is the size of a NameFilter. The false-positive rate is 1 in 300 with 1,000
+// names, and 1 in 20 with 4,000.
 const NameFilterBytes = 4096
 
-// NameFilter is a Bloom filter of a directory's names: one that it does not have is not there. Masters and clients exchange it as it is.
+// NameFilter is a Bloom filter of the names in a directory. Its bytes are part of the protocol.
 type NameFilter [NameFilterBytes]byte
 
-// NameHash is what a NameFilter knows of a name.
+// NameHash is the hash of a name in a NameFilter.
 type NameHash uint64
 
 // HashName hashes a name.
@@ -25,7 +26,7 @@ func (f *NameFilter) Add(h NameHash) {
 	f[b/8] |= 1 << (b % 8)
 }
 
-// MayHave is false for a name that was never added.
+// MayHave returns false only if the name was never added.
 func (f *NameFilter) MayHave(h NameHash) bool {
 	a, b := h.bits()
 	return f[a/8]&(1<<(a%8)) != 0 && f[b/8]&(1<<(b%8)) != 0

@@ -5,27 +5,27 @@ import (
 	"unicode/utf8"
 )
 
-// Limits on names, links and paths, in bytes: those of POSIX systems, so that every door can pass names through. A program may use a path of
-// 4096 bytes from where it works, so that a path from the root is longer.
+// Limits in bytes, chosen so that every POSIX name is valid. A relative POSIX path may have 4096
+// bytes, so an absolute one can be longer.
 const (
 	MaxNameBytes = 255
-	MaxLinkBytes = 4096 // one more than a symbolic link's target may have
+	MaxLinkBytes = 4096 // a symbolic link's target must be shorter than this
 	MaxPathBytes = 2 * MaxLinkBytes
 )
 
-// Path is an absolute, clean path of the namespace: it begins with "/", has no empty, "." or ".." component and no
-// trailing slash. "/" is the root. Only ParsePath and the methods of Path make one, so that a Path in hand is valid.
+// Path is a clean absolute path: it begins with "/" and has no trailing slash and no empty, "." or
+// ".." component. Use ParsePath to validate external input.
 type Path string
 
-// Root is the top of the namespace.
+// Root is the root directory.
 const Root Path = "/"
 
-// ParsePath checks and cleans text from outside. Repeated and trailing slashes are removed; ".." is refused rather than
-// resolved, since resolving it would differ between doors when links are involved. Names must be UTF-8 without NUL;
-// every other byte, newlines included, is allowed, as POSIX allows it.
+// ParsePath validates text and removes repeated and trailing slashes. It rejects ".." rather than
+// resolving it, because the result would depend on symbolic links. Names must be valid UTF-8
+// without NUL.
 //
-// Errors: InvalidArgument for what can be no path, NameTooLong for a component or a whole over its limit. Both quote at
-// most the beginning of a long text.
+// It returns NameTooLong if a name or the path exceeds its limit, and InvalidArgument for other
+// errors.
 func ParsePath(text string) (Path, error) {
 	if isClean(text) {
 		return Path(text), nil
@@ -50,7 +50,7 @@ func ParsePath(text string) (Path, error) {
 	return Path(clean), nil
 }
 
-// isClean tells whether text is a Path already, as nearly everything that programs send is; it allocates nothing.
+// isClean reports whether text is already a valid Path, without allocating.
 func isClean(text string) bool {
 	if len(text) < 2 || text[0] != '/' || len(text) > MaxPathBytes || !utf8.ValidString(text) {
 		return false
@@ -67,7 +67,7 @@ func isClean(text string) bool {
 	}
 }
 
-// MustPath is ParsePath for constants; it panics on an invalid one.
+// MustPath is like ParsePath but panics if text is invalid.
 func MustPath(text string) Path {
 	p, err := ParsePath(text)
 	if err != nil {
@@ -76,41 +76,42 @@ func MustPath(text string) Path {
 	return p
 }
 
-// CheckName tells whether name can be one component of a path.
-// nil: it can. Its errors have the kinds of ParsePath's.
+// CheckName returns an error, as ParsePath does, if name is not a valid path component.
 func CheckName(name string) error {
 	switch {
 	case name == "" || name == "." || name == "..":
 		return Errorf(InvalidArgument, "check name", name, "%q cannot be a name here: give the path without it", name)
 	case len(name) > MaxNameBytes:
-		return Errorf(NameTooLong, "check name", clip(name), "a name of %d bytes, the limit is %d", len(name), MaxNameBytes)
+		return Errorf(NameTooLong, "check name", clip(name), "a name of %d bytes, the limit is %d",
+			len(name), MaxNameBytes)
 	case strings.IndexByte(name, 0) >= 0 || strings.IndexByte(name, '/') >= 0:
 		return Errorf(InvalidArgument, "check name", name, "a name cannot contain NUL or /")
 	case !utf8.ValidString(name):
-		return Errorf(InvalidArgument, "check name", clip(name), "the name is not valid UTF-8: rename it to UTF-8 first")
+		return Errorf(InvalidArgument, "check name", clip(name),
+			"the name is not valid UTF-8: rename it to UTF-8 first")
 	}
 	return nil
 }
 
-// clip shortens text for errors, which travel and are logged; it may cut a letter in two.
+// clip shortens s for use in an error message.
 func clip(s string) string {
-	const most = 120
-	if len(s) <= most {
+	const limit = 120
+	if len(s) <= limit {
 		return s
 	}
-	return s[:most] + "..."
+	return s[:limit] + "..."
 }
 
-// IsRoot tells whether p is "/".
+// IsRoot reports whether p is "/".
 func (p Path) IsRoot() bool { return p == Root }
 
-// String is the path as text.
+// String returns p as a string.
 func (p Path) String() string { return string(p) }
 
-// Name is the last component; "" for the root.
+// Name returns the last component, or "" for the root.
 func (p Path) Name() string { return string(p[strings.LastIndexByte(string(p), '/')+1:]) }
 
-// Parent is the path without its last component; the root is its own parent.
+// Parent returns p without its last component. The root is its own parent.
 func (p Path) Parent() Path {
 	i := strings.LastIndexByte(string(p), '/')
 	if i <= 0 {
@@ -119,7 +120,7 @@ func (p Path) Parent() Path {
 	return p[:i]
 }
 
-// Join appends one name, which the caller has checked.
+// Join appends name, which must be valid (see CheckName).
 func (p Path) Join(name string) Path {
 	if p.IsRoot() {
 		return Path("/" + name)
@@ -127,7 +128,7 @@ func (p Path) Join(name string) Path {
 	return p + "/" + Path(name)
 }
 
-// Components lists the names from the root down; none for the root.
+// Components returns the names in p, starting at the root.
 func (p Path) Components() []string {
 	if p.IsRoot() {
 		return nil
@@ -135,7 +136,7 @@ func (p Path) Components() []string {
 	return strings.Split(string(p[1:]), "/")
 }
 
-// Depth is the number of components.
+// Depth returns the number of components.
 func (p Path) Depth() int {
 	if p.IsRoot() {
 		return 0
@@ -143,13 +144,12 @@ func (p Path) Depth() int {
 	return strings.Count(string(p), "/")
 }
 
-// Contains tells whether q is p or lies below it.
-// It goes by components: /a contains /a/b and not /ab.
+// Contains reports whether q is p or a descendant of p.
 func (p Path) Contains(q Path) bool {
 	return p.IsRoot() || p == q || (len(q) > len(p) && q[len(p)] == '/' && q[:len(p)] == p)
 }
 
-// Relative is q's part below p, without a leading slash; "" when they are equal. p must contain q.
+// Relative returns q relative to p, or "" if they are equal. p must contain q.
 func (p Path) Relative(q Path) string {
 	if p == q {
 		return ""

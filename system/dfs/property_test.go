@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// randomPath is a clean path of names that share beginnings, which is where prefix rules go wrong.
+// randomPath returns a path whose names share prefixes, to expose errors in prefix matching.
 func randomPath(rnd *rand.Rand) Path {
 	p := Root
 	for range rnd.IntN(5) {
@@ -19,7 +19,7 @@ func randomPath(rnd *rand.Rand) Path {
 	return p
 }
 
-// TestPathAlgebra: the operations on paths agree with each other and with the standard library.
+// TestPathAlgebra checks that Path's methods agree with each other and with package path.
 func TestPathAlgebra(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	for range 20_000 {
@@ -27,7 +27,8 @@ func TestPathAlgebra(t *testing.T) {
 		if parsed, err := ParsePath(string(p)); err != nil || parsed != p {
 			t.Fatalf("%q is not clean: %q, %v", p, parsed, err)
 		}
-		if !p.IsRoot() && (p.Parent().Join(p.Name()) != p || p.Parent().Depth() != p.Depth()-1 || path.Base(string(p)) != p.Name()) {
+		if !p.IsRoot() &&
+			(p.Parent().Join(p.Name()) != p || p.Parent().Depth() != p.Depth()-1 || path.Base(string(p)) != p.Name()) {
 			t.Fatalf("%q: parent %q, name %q", p, p.Parent(), p.Name())
 		}
 		if string(p.Parent()) != path.Dir(string(p)) {
@@ -52,7 +53,7 @@ func TestPathAlgebra(t *testing.T) {
 	}
 }
 
-// TestParsePathAgrees: the fast way for clean paths and the slow way for all give the same.
+// TestParsePathAgrees checks that the fast path for clean input agrees with the general one.
 func TestParsePathAgrees(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(2, 2))
 	pieces := []string{"/", "/", "a", "..", ".", "\x00", "\xff", "b", "ü", strings.Repeat("n", 255), "//"}
@@ -62,7 +63,7 @@ func TestParsePathAgrees(t *testing.T) {
 			text.WriteString(pieces[rnd.IntN(len(pieces))])
 		}
 		s := text.String()
-		slow, slowErr := ParsePath(s + "/") // a trailing slash is never clean, and never changes the meaning
+		slow, slowErr := ParsePath(s + "/") // A trailing slash forces the general path.
 		if s == "" {
 			continue
 		}
@@ -73,11 +74,13 @@ func TestParsePathAgrees(t *testing.T) {
 	}
 }
 
-// TestCheckName: every name that may be joined parses as a component, and no other.
+// TestCheckName checks valid and invalid names.
 func TestCheckName(t *testing.T) {
 	for name, want := range map[string]Kind{
-		"": InvalidArgument, ".": InvalidArgument, "..": InvalidArgument, "a/b": InvalidArgument, "a\x00": InvalidArgument, "\xff": InvalidArgument,
-		strings.Repeat("x", 256): NameTooLong, strings.Repeat("ü", 128): NameTooLong, "...": Unknown, "a\nb": Unknown, strings.Repeat("ü", 127): Unknown,
+		"": InvalidArgument, ".": InvalidArgument, "..": InvalidArgument, "a/b": InvalidArgument,
+		"a\x00": InvalidArgument, "\xff": InvalidArgument,
+		strings.Repeat("x", 256): NameTooLong, strings.Repeat("ü", 128): NameTooLong, "...": Unknown, "a\nb": Unknown,
+		strings.Repeat("ü", 127): Unknown,
 	} {
 		err := CheckName(name)
 		if KindOf(err) != want && want != Unknown || (err == nil) != (want == Unknown) {
@@ -89,7 +92,7 @@ func TestCheckName(t *testing.T) {
 	}
 }
 
-// TestMustPathPanics: a constant that is no path is a broken invariant.
+// TestMustPathPanics checks that MustPath panics on an invalid path.
 func TestMustPathPanics(t *testing.T) {
 	defer func() {
 		if recover() == nil {
@@ -99,7 +102,7 @@ func TestMustPathPanics(t *testing.T) {
 	MustPath("relative")
 }
 
-// TestErrorText: the words of an error, with and without its parts, escape what would break a line.
+// TestErrorText checks messages with missing parts and with wrapping.
 func TestErrorText(t *testing.T) {
 	for want, err := range map[string]error{
 		`open "/a": not found: why`:       Errorf(NotFound, "open", "/a", "why"),
@@ -115,12 +118,14 @@ func TestErrorText(t *testing.T) {
 	}
 }
 
-// TestWrapKeeps: however often an error is wrapped, its kind, its leader and its cause stay.
+// TestWrapKeeps checks that repeated wrapping preserves the kind, leader and cause.
 func TestWrapKeeps(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 3))
 	for range 500 {
 		cause := fmt.Errorf("cause: %w", context.Canceled)
-		var err error = &Error{Kind: Kind(rnd.IntN(25)), Op: "call", Path: "x:1", Detail: "d", Leader: "y:2", Err: cause}
+		var err error = &Error{
+			Kind: Kind(rnd.IntN(25)), Op: "call", Path: "x:1", Detail: "d", Leader: "y:2", Err: cause,
+		}
 		kind := KindOf(err)
 		for range rnd.IntN(5) {
 			switch rnd.IntN(3) {
@@ -133,11 +138,12 @@ func TestWrapKeeps(t *testing.T) {
 			}
 		}
 		var e *Error
-		if KindOf(err) != kind || !errors.As(err, &e) || e.Leader != "y:2" || !errors.Is(err, context.Canceled) || !strings.Contains(DetailOf(err), "d") {
+		if KindOf(err) != kind || !errors.As(err, &e) || e.Leader != "y:2" || !errors.Is(err, context.Canceled) ||
+			!strings.Contains(DetailOf(err), "d") {
 			t.Fatalf("lost something: %v (%+v)", err, e)
 		}
 	}
 	if DetailOf(errors.New("plain")) != "plain" {
-		t.Error("a plain error's words are its detail")
+		t.Error("DetailOf does not return a plain error's text")
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// FileType is what an inode is.
+// FileType is the type of an inode.
 type FileType uint8
 
 // The file types.
@@ -17,43 +17,43 @@ const (
 	TypeSpecial // a FIFO, socket or device, which only FUSE mounts interpret
 )
 
-// ReadType says what a read does to the cache.
+// ReadType controls how a read affects the cache.
 type ReadType uint8
 
 // The read types, with Alluxio's meanings.
 const (
-	ReadCache        ReadType = iota // keep what was fetched on the worker
-	ReadCachePromote                 // keep it, and move it to the top tier
-	ReadNoCache                      // leave the cache as it is
+	ReadCache        ReadType = iota // cache the data that is fetched
+	ReadCachePromote                 // also move it to the top tier
+	ReadNoCache                      // do not cache
 )
 
-// WriteType says where a write must be before it is acknowledged.
+// WriteType controls where data must be stored before a write is acknowledged.
 type WriteType uint8
 
 // The write types, with Alluxio's meanings.
 const (
-	WriteCacheThrough WriteType = iota // worker and under store, both before the answer
-	WriteMustCache                     // workers only: lost with them
-	WriteThrough                       // under store only
-	WriteAsyncThrough                  // workers now (replication.durable of them), under store in the background
+	WriteCacheThrough WriteType = iota // on a worker and in the under store
+	WriteMustCache                     // on workers only; the data is lost if they are
+	WriteThrough                       // in the under store only
+	WriteAsyncThrough                  // on ReplicationDurable workers; persisted in the background
 )
 
-// PersistState says where a file's bytes are.
+// PersistState describes whether a file is in the under store.
 type PersistState uint8
 
 // The persistence states.
 const (
-	NotPersisted  PersistState = iota // workers only
-	ToBePersisted                     // ASYNC_THROUGH, on its way
-	Persisted                         // the under store has it
+	NotPersisted  PersistState = iota // only on workers
+	ToBePersisted                     // written with ASYNC_THROUGH and not yet persisted
+	Persisted                         // in the under store
 )
 
-// TTLAction is what happens when a TTL runs out.
+// TTLAction is the action taken when a TTL expires.
 type TTLAction uint8
 
 // The TTL actions.
 const (
-	TTLDelete TTLAction = iota // remove it, from the under store too
+	TTLDelete TTLAction = iota // delete the file, also from the under store
 	TTLFree                    // drop cached copies only
 )
 
@@ -64,37 +64,37 @@ var (
 	ttlNames       = []string{"DELETE", "FREE"}
 )
 
-// String is the read type's name in configuration.
+// String returns the name used in configuration.
 func (t ReadType) String() string { return nameAt(readTypeNames, int(t)) }
 
-// String is the write type's name in configuration.
+// String returns the name used in configuration.
 func (t WriteType) String() string { return nameAt(writeTypeNames, int(t)) }
 
-// String is the state's name.
+// String returns the state's name.
 func (s PersistState) String() string { return nameAt(persistNames, int(s)) }
 
-// String is the action's name.
+// String returns the action's name.
 func (a TTLAction) String() string { return nameAt(ttlNames, int(a)) }
 
-// ParseReadType reads a read type's name, in any case.
+// ParseReadType parses a read type's name, ignoring case.
 func ParseReadType(s string) (ReadType, error) {
 	i, err := indexOf(readTypeNames, s, "read type")
 	return ReadType(i), err
 }
 
-// ParseWriteType reads a write type's name, in any case.
+// ParseWriteType parses a write type's name, ignoring case.
 func ParseWriteType(s string) (WriteType, error) {
 	i, err := indexOf(writeTypeNames, s, "write type")
 	return WriteType(i), err
 }
 
-// ParseTTLAction reads a TTL action's name, in any case.
+// ParseTTLAction parses a TTL action's name, ignoring case.
 func ParseTTLAction(s string) (TTLAction, error) {
 	i, err := indexOf(ttlNames, s, "TTL action")
 	return TTLAction(i), err
 }
 
-// nameAt is a value's name; a number that a newer build gave stays a number.
+// nameAt returns names[i], or a placeholder for an unknown value.
 func nameAt(names []string, i int) string {
 	if i < len(names) {
 		return names[i]
@@ -102,7 +102,7 @@ func nameAt(names []string, i int) string {
 	return fmt.Sprintf("type %d", i)
 }
 
-// indexOf finds a name in any case. InvalidArgument lists what there is.
+// indexOf returns the index of s in names, ignoring case.
 func indexOf(names []string, s, what string) (int, error) {
 	for i, n := range names {
 		if strings.EqualFold(n, s) {
@@ -112,74 +112,76 @@ func indexOf(names []string, s, what string) (int, error) {
 	return 0, Errorf(InvalidArgument, "parse "+what, s, "want one of %s", strings.Join(names, ", "))
 }
 
-// FileStatus is what status and list answer.
+// FileStatus describes a file or directory. It may be shared and must not be modified.
 //
-// ID and Version name the content, Path says by which way it was asked for. Length is final once Completed is
-// set.
+// ID and Version identify the content, and Path is the path by which it was looked up. Length is
+// final once Completed is set.
 type FileStatus struct {
 	ID        InodeID
 	Path      Path
 	Name      string
 	Type      FileType
 	Target    string // see Symlink and Special
-	Length    int64  // bytes; for a directory the number of known entries is not kept: 0
-	BlockSize int64  // bytes
+	Length    int64  // in bytes; 0 for a directory
+	BlockSize int64  // in bytes
 	Version   uint32
 	Completed bool
 	Mode      uint32 // permission bits, 0o7777
 	Owner     string
 	Group     string
 	ModTime   time.Time
-	// ChangeTime is when the attributes, or a directory's entries, last changed by the leader's clock.
-	// It is zero if they never have. Writing a file's content does not move it.
+	// ChangeTime is when the attributes, or a directory's entries, last changed by the leader's
+	// clock. It is zero if they never have. Writing a file's content does not move it.
 	ChangeTime time.Time
-	// AccessTime is what counts as the last reading, to about a day (package access). It is told only when asked for: the zero time says nothing.
+	// AccessTime is the time of the last read, accurate to about a day. It is zero unless
+	// requested.
 	AccessTime time.Time
 
 	Persist    PersistState
 	MountID    MountID
-	MountPoint bool   // a mount begins here
-	UfsPath    string // the path inside the mount's under store
+	MountPoint bool   // an under store is mounted here
+	UfsPath    string // the path within the under store
 	Pinned     bool
 
 	ReplicationMin     int32
-	ReplicationMax     int32 // 0: no limit
+	ReplicationMax     int32 // 0 means no limit
 	ReplicationDurable int32
-	TTL                time.Duration // 0: none
+	TTL                time.Duration // 0 means none
 	TTLAction          TTLAction
 	Xattr              map[string][]byte
-	Fingerprint        string // the under store's, of the content that this version is
-	CachedBytes        int64  // known to be on workers; only when asked for
-	Located            bool   // CachedBytes was asked for: 0 says that no worker is known to have any
-	HotCopies          int32  // workers that serve it now, since it is read much; 0: as always
-	Links              int    // names that the file has: 1, unless hard links were made; 0 for what is no status of a master's
+	Fingerprint        string // identifies this version's content in the under store
+	CachedBytes        int64  // bytes cached on workers; valid only if Located is set
+	Located            bool   // block locations were requested
+	HotReplicas        int32  // workers that serve the file while it is hot; 0 if it is not
+	Links              int    // number of hard links; 0 if the status did not come from a master
 	Unpublished        bool   // no version has reached the under store yet
-	Unreadable         bool   // who asked may not read its content or extended attributes, as the master judged it
+	Unreadable         bool   // the caller may not read the content or extended attributes
 }
 
-// File is the cache key of this content.
+// File returns the cache key of this version.
 func (s *FileStatus) File() FileVersion { return FileVersion{s.ID, s.Version} }
 
-// IsDir tells whether this is a directory.
+// IsDir reports whether s describes a directory.
 func (s *FileStatus) IsDir() bool { return s.Type == TypeDirectory }
 
-// MovedXattr marks symbolic links that a policy has left in the place of files. They lead to an absolute path of the namespace, whatever becomes
-// of the link, and a mount, which the namespace is only a part of, must tell programs another one.
+// MovedXattr marks a stub: a symbolic link that a tiering policy left in place of a file. Its
+// target is an absolute path in the namespace, which a FUSE mount must translate.
 const MovedXattr = "forebay.moved"
 
-// Moved tells whether s is such a link.
+// Moved reports whether s is a stub (see MovedXattr).
 func (s *FileStatus) Moved() bool {
 	_, moved := s.Xattr[MovedXattr]
 	return moved && s.Symlink() != ""
 }
 
-// ArchivedXattr marks what such a link leads to, and holds an ArchiveMark.
+// ArchivedXattr holds an ArchiveMark on the target of a stub.
 const ArchivedXattr = "forebay.archived"
 
-// ArchiveMark names the file whose content was moved, and the link that took its place; 0: there is none yet.
+// ArchiveMark encodes the IDs of the original file and of the stub that replaced it. link is 0
+// until the stub exists.
 func ArchiveMark(file, link InodeID) []byte { return fmt.Appendf(nil, "%d %d", file, link) }
 
-// ArchivedFor reads the mark; both are 0 without one.
+// ArchivedFor decodes s's ArchiveMark. It returns zeros if there is none.
 func (s *FileStatus) ArchivedFor() (file, link InodeID) {
 	if _, err := fmt.Sscanf(string(s.Xattr[ArchivedXattr]), "%d %d", &file, &link); err != nil {
 		return 0, 0
@@ -187,13 +189,12 @@ func (s *FileStatus) ArchivedFor() (file, link InodeID) {
 	return file, link
 }
 
-// CopiedXattr is the extended attribute by which a copy job knows what it has copied: of which content, and as which version.
+// CopiedXattr holds a CopyMark on the files that a copy job has written.
 const CopiedXattr = "forebay.copied"
 
-// CopyMark is what a copy remembers in CopiedXattr: of which content it was made, and as which version of its own. When either side
-// changes, the mark does not fit any more.
-// The fingerprint is the store's own, and the same for every cluster over that store. Content that the store does not
-// have is known by its inode and version.
+// CopyMark identifies the content of source together with the version of its copy, so that the mark
+// stops matching when either changes. It uses the under-store fingerprint, which is the same in
+// every cluster, or else the inode and version.
 func CopyMark(source *FileStatus, version uint32) string {
 	content := source.Fingerprint
 	if source.Persist != Persisted || content == "" {
@@ -202,7 +203,7 @@ func CopyMark(source *FileStatus, version uint32) string {
 	return fmt.Sprintf("%d %d %s", version, source.Length, content)
 }
 
-// CopyOf tells whether s is a copy of the source's content, by its mark.
+// CopyOf reports whether s is marked as a current copy of source.
 func (s *FileStatus) CopyOf(source *FileStatus) bool {
 	return s.Completed && s.Length == source.Length && string(s.Xattr[CopiedXattr]) == CopyMark(source, s.Version)
 }
@@ -221,8 +222,7 @@ func (s *FileStatus) targetOf(t FileType) string {
 	return s.Target
 }
 
-// Blocks is the number of blocks that Length spans.
-// The last one may be short. A file without a block size, as a directory is, has none.
+// Blocks returns the number of blocks in the file, or 0 for a directory.
 func (s *FileStatus) Blocks() uint32 {
 	if s.BlockSize <= 0 {
 		return 0
@@ -230,11 +230,12 @@ func (s *FileStatus) Blocks() uint32 {
 	return uint32((s.Length + s.BlockSize - 1) / s.BlockSize)
 }
 
-// Sync intervals: how long the namespace trusts what it has seen of an under store.
+// Sync intervals, which limit how long metadata from an under store is used without revalidation.
 const (
 	// DefaultSyncInterval is the default for new mounts.
 	DefaultSyncInterval time.Duration = time.Minute
-	// SyncNever loads metadata once and never compares it again. Any negative interval does the same.
+	// SyncNever loads metadata once and never compares it again. Any negative interval does the
+	// same.
 	SyncNever time.Duration = -1
 )
 
@@ -249,7 +250,8 @@ func ParseSyncInterval(text string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
-		return 0, Errorf(InvalidArgument, "parse sync interval", text, "want a duration such as 30s, 0s for every access, or never")
+		return 0, Errorf(InvalidArgument, "parse sync interval", text,
+			"want a duration such as 30s, 0s for every access, or never")
 	}
 	return d, nil
 }
@@ -268,7 +270,8 @@ type UnmappableEntry struct {
 	Reason string
 }
 
-// Errors returns one error for each of u.Entries, and one more if Count is larger than their number.
+// Errors returns one error for each of u.Entries, and one more if Count is larger than their
+// number.
 func (u Unmappable) Errors() []error {
 	const op = "map under-store entry"
 	var errs []error
@@ -277,7 +280,9 @@ func (u Unmappable) Errors() []error {
 			"%s: rename or remove it in the under store", e.Reason))
 	}
 	if more := u.Count - int64(len(u.Entries)); more > 0 {
-		errs = append(errs, Errorf(UnsupportedFeature, op, string(u.Dir), "%d more entries of this directory have no path either", more))
+		errs = append(errs,
+			Errorf(UnsupportedFeature, op, string(u.Dir), "%d more entries of this directory have no path either",
+				more))
 	}
 	return errs
 }

@@ -13,16 +13,21 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-// TestQueueCloseReleases: everybody who waits when a queue is closed is told so, receivers after they have drained it.
+// TestQueueCloseReleases checks that Close wakes all blocked senders and receivers, and that queued
+// items can still be received.
 func TestQueueCloseReleases(t *testing.T) {
 	bothHosts(t, func(t *testing.T, h host.Host) {
 		ctx := context.Background()
-		full, empty := host.NewQueue[int](h, 0), host.NewQueue[int](h, 3) // a capacity of 0 is one
+		full, empty := host.NewQueue[int](h, 0), host.NewQueue[int](h, 3) // A capacity of 0 is treated as 1.
 		check(t, full.Send(ctx, 7), nil)
 		g := host.NewGroup(h, 0)
 		for range 5 {
 			_ = g.Go(ctx, "sender", func() error { check(t, full.Send(ctx, 8), host.ErrQueueClosed); return nil })
-			_ = g.Go(ctx, "receiver", func() error { _, err := empty.Recv(ctx); check(t, err, host.ErrQueueClosed); return nil })
+			_ = g.Go(ctx, "receiver", func() error {
+				_, err := empty.Recv(ctx)
+				check(t, err, host.ErrQueueClosed)
+				return nil
+			})
 		}
 		check(t, h.Sleep(ctx, 5*time.Millisecond), nil)
 		full.Close()
@@ -41,8 +46,8 @@ func TestQueueCloseReleases(t *testing.T) {
 	})
 }
 
-// TestMutexIsFifo: waiters get the lock in the order in which they came, one that gives up is passed over, and TryLock does
-// not overtake them.
+// TestMutexIsFifo checks that waiters acquire the lock in order, that a canceled waiter is skipped,
+// and that TryLock does not overtake them.
 func TestMutexIsFifo(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
@@ -70,7 +75,7 @@ func TestMutexIsFifo(t *testing.T) {
 		}
 		m.Unlock()
 		if m.TryLock() {
-			t.Error("TryLock overtook those who wait")
+			t.Error("TryLock overtook the waiters")
 		}
 		_ = v.Sleep(ctx, time.Second)
 		if !slices.Equal(order, []int{-3, 0, 1, 2, 4, 5}) || !m.TryLock() {
@@ -80,13 +85,13 @@ func TestMutexIsFifo(t *testing.T) {
 	check(t, err, nil)
 }
 
-// TestSemaphoreMisuse (INV-1): a release of what was not acquired panics, and the semaphore stays usable for whoever catches it.
+// TestSemaphoreMisuse checks that releasing more than was acquired panics.
 func TestSemaphoreMisuse(t *testing.T) {
 	s := host.NewSemaphore(host.NewReal(), 2)
 	check(t, s.Acquire(context.Background(), 1), nil)
 	func() {
 		defer func() {
-			if r := recover(); r == nil || !strings.Contains(fmt.Sprint(r), "INV-1") {
+			if r := recover(); r == nil || !strings.Contains(fmt.Sprint(r), "released more") {
 				t.Errorf("recovered %v", r)
 			}
 		}()
@@ -94,14 +99,14 @@ func TestSemaphoreMisuse(t *testing.T) {
 	}()
 }
 
-// TestGroupTaskPlaces: a place is free again when its task has ended, also when it failed; the first error stays, and one
-// that came while nobody waited is not lost.
-func TestGroupTaskPlaces(t *testing.T) {
+// TestGroupFreesSlots checks that a failed goroutine frees its slot, and that the first error is
+// kept.
+func TestGroupFreesSlots(t *testing.T) {
 	bothHosts(t, func(t *testing.T, h host.Host) {
 		ctx := context.Background()
 		first, second := errors.New("first"), errors.New("second")
 		g := host.NewGroup(h, 1)
-		check(t, g.Wait(ctx), nil) // nothing was started
+		check(t, g.Wait(ctx), nil)
 		check(t, g.Go(ctx, "fails", func() error { return first }), nil)
 		check(t, g.Go(ctx, "fails later", func() error { return second }), nil)
 		check(t, g.Go(ctx, "is fine", func() error { return nil }), nil)
@@ -109,12 +114,12 @@ func TestGroupTaskPlaces(t *testing.T) {
 		check(t, g.Wait(ctx), first)
 		ended, cancel := h.WithCancel(ctx)
 		cancel()
-		check(t, g.Wait(ended), first) // nothing runs: there is nothing to wait for
+		check(t, g.Wait(ended), first) // An idle group does not check ctx.
 	})
 }
 
-// TestEventsAndContexts: an event that is set is set for all, before a context's end is looked at; a context ends with the
-// first cause, and with its parent.
+// TestEventsAndContexts checks that a set event takes precedence over an ended context, and that a
+// context ends with its parent and keeps its first error.
 func TestEventsAndContexts(t *testing.T) {
 	bothHosts(t, func(t *testing.T, h host.Host) {
 		ended, cancel := h.WithCancel(context.Background())
@@ -134,16 +139,16 @@ func TestEventsAndContexts(t *testing.T) {
 		inner, cancelInner := h.WithCancel(outer)
 		defer cancelInner()
 		check(t, h.NewEvent().Wait(inner), context.DeadlineExceeded)
-		late, cancelLate := h.WithTimeout(inner, time.Hour) // of one that has ended
+		late, cancelLate := h.WithTimeout(inner, time.Hour) // The parent has already ended.
 		defer cancelLate()
 		check(t, late.Err(), context.DeadlineExceeded)
 		cancelInner()
-		check(t, inner.Err(), context.DeadlineExceeded) // the first cause stays
+		check(t, inner.Err(), context.DeadlineExceeded)
 	})
 }
 
-// TestVirtualOrder (INV-2): tasks that become ready at one moment run in the order in which they did, the clock moves only
-// when all wait, and a second run of one seed is the same run.
+// TestVirtualOrder checks that Virtual is deterministic, and runs goroutines in the order in which
+// they became ready.
 func TestVirtualOrder(t *testing.T) {
 	play := func() (trace []string) {
 		v := hosttest.NewVirtual(7)
@@ -174,12 +179,11 @@ func TestVirtualOrder(t *testing.T) {
 		}
 	}), nil)
 	if !slices.IsSorted(order) || len(order) != 10 {
-		t.Errorf("those who slept alike woke as %v", order)
+		t.Errorf("goroutines with equal sleeps woke in order %v", order)
 	}
 }
 
-// TestTickerRate: over a long time there are as many ticks as intervals, however long each round takes below one; a clock
-// that jumps costs at most one interval.
+// TestTickerRate checks that the tick rate does not depend on the work done between ticks.
 func TestTickerRate(t *testing.T) {
 	for _, work := range []time.Duration{0, 30 * time.Millisecond, 99 * time.Millisecond} {
 		v := hosttest.NewVirtual(1)

@@ -6,8 +6,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// framePool gives gRPC the memory for what it receives. Data comes in frames of 16 KiB, for which gRPC's own pool clears the memory first,
-// a sixth of what receiving costs; a frame is filled to its end, so that nobody ever sees what was there before. All other sizes are gRPC's.
+// framePool is a gRPC buffer pool that does not clear the buffers for 16 KiB data frames. Clearing
+// costs a sixth of the receive path and is unnecessary, because gRPC overwrites the whole buffer.
+// Other sizes come from gRPC's default pool.
 type framePool struct {
 	frames sync.Pool
 	others mem.BufferPool
@@ -16,7 +17,10 @@ type framePool struct {
 // frameBytes is the largest frame that gRPC sends.
 const frameBytes = 16 << 10
 
-var frames = &framePool{frames: sync.Pool{New: func() any { b := make([]byte, frameBytes); return &b }}, others: mem.DefaultBufferPool()}
+var frames = &framePool{frames: sync.Pool{New: func() any {
+	b := make([]byte, frameBytes)
+	return &b
+}}, others: mem.DefaultBufferPool()}
 
 // Get implements mem.BufferPool.
 func (p *framePool) Get(length int) *[]byte {

@@ -2,10 +2,13 @@ package host
 
 import "testing"
 
-// TestFramePool: every length gets memory of that length, and what is given back is used again without harm, whoever it came from.
+// TestFramePool checks that buffers have the requested length and never overlap, and that the pool
+// accepts a foreign buffer.
 func TestFramePool(t *testing.T) {
 	for range 3 {
-		for _, length := range []int{0, 1, 1000, frameBytes / 4, frameBytes/4 + 1, frameBytes - 1, frameBytes, frameBytes + 1, 1 << 20} {
+		for _, length := range []int{
+			0, 1, 1000, frameBytes / 4, frameBytes/4 + 1, frameBytes - 1, frameBytes, frameBytes + 1, 1 << 20,
+		} {
 			b, other := frames.Get(length), frames.Get(length)
 			if len(*b) != length || len(*other) != length {
 				t.Fatalf("asked for %d bytes, got %d and %d", length, len(*b), len(*other))

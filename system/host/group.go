@@ -5,11 +5,8 @@ import (
 	"sync"
 )
 
-// Group runs tasks and waits for all of them, keeping the first error. It cancels nothing: tasks that are to end with the
-// first failure need a context that the caller ends. It may be used again once all have ended; the error stays.
-//
-// INV-1: idle is set exactly when running falls to zero, and made anew when it leaves zero: a Wait that holds an old one is
-// woken, and looks again.
+// Group runs goroutines, waits for them and keeps the first error. Unlike errgroup, it cancels
+// nothing. It may be reused after Wait, and keeps its error.
 type Group struct {
 	h     Host
 	limit *Semaphore
@@ -17,10 +14,10 @@ type Group struct {
 	mu      sync.Mutex
 	running int
 	err     error
-	idle    Event
+	idle    Event // set when running drops to zero; replaced when it rises again
 }
 
-// NewGroup makes a group of at most limit tasks at a time (0: no limit of its own).
+// NewGroup returns a group that runs at most limit goroutines at a time. Zero means no limit.
 func NewGroup(h Host, limit int) *Group {
 	g := &Group{h: h}
 	if limit > 0 {
@@ -29,11 +26,9 @@ func NewGroup(h Host, limit int) *Group {
 	return g
 }
 
-// Go starts task, waiting for a place first. It returns ctx.Err() when none came free in time.
-//
-// After an error the task has not started and never will. Without a limit it does not wait, and ctx is not looked at. ctx
-// bounds the wait for a place only: what the task itself heeds is its own affair.
-func (g *Group) Go(ctx context.Context, name string, task func() error) error {
+// Go runs fn in a new goroutine, blocking while the group is at its limit. If ctx ends during that
+// wait, Go returns ctx.Err() and fn never runs. ctx has no effect on fn.
+func (g *Group) Go(ctx context.Context, name string, fn func() error) error {
 	if g.limit != nil {
 		if err := g.limit.Acquire(ctx, 1); err != nil {
 			return err
@@ -45,12 +40,12 @@ func (g *Group) Go(ctx context.Context, name string, task func() error) error {
 	}
 	g.running++
 	g.mu.Unlock()
-	g.h.Go(name, func() { g.finish(task()) })
+	g.h.Go(name, func() { g.finish(fn()) })
 	return nil
 }
 
-// finish counts a task out. The place is given back before the count falls, so that a task that waits for it can start
-// while Wait still sees this one: Wait never returns between the two.
+// finish records the end of a goroutine. It releases the slot before it decrements running, so that
+// a blocked Go can proceed before Wait sees an idle group.
 func (g *Group) finish(err error) {
 	if g.limit != nil {
 		g.limit.Release(1)
@@ -68,8 +63,8 @@ func (g *Group) finish(err error) {
 	wake(idle)
 }
 
-// Wait returns the first error once no task runs, or ctx.Err(), after which the tasks go on. Several may wait. Tasks that are
-// started meanwhile are waited for too.
+// Wait blocks until no goroutine is running, including those started meanwhile, and returns the
+// first error. If ctx ends first it returns ctx.Err(), and the goroutines keep running.
 func (g *Group) Wait(ctx context.Context) error {
 	for {
 		g.mu.Lock()

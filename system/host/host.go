@@ -1,28 +1,20 @@
-// Package host is the seam between Forebay's code and the world: time, tasks, randomness, network and disk.
+// Package host is the interface through which Forebay uses time, goroutines, randomness, the
+// network and the disk, so that the same code runs on a real machine and in the simulator. TestSeam
+// in package system rejects code that bypasses it.
 //
-// It owns the Host interface, the real implementation of it, and the waiting helpers (Queue, Mutex, Semaphore, Group,
-// Ticker) that are built on nothing but Host, so that they behave alike on a machine and in the simulator. It never
-// knows what runs on it. Everything under system/ calls it; TestSeam (system/seam_test.go) refuses what goes around it.
+// There are three implementations. Real is the machine. hosttest.Virtual has a virtual clock and no
+// network, and is for unit tests. The simulator's nodes add a network and faults. Code must not
+// assume that time passes while it computes, or that two goroutines run in parallel.
 //
-// Rules for code that runs on a Host:
+// # Rules for code that runs on a Host
 //
-//   - A task that waits does so in Host.Sleep, Event.Wait or a helper of this package, or in a gRPC call. Bare
-//     channels, select, and sync.Cond are invisible to virtual time.
-//   - A sync.Mutex may guard memory but is never held while waiting. Mutex of this package may be.
-//   - Deadlines come from Host.WithTimeout; context.WithTimeout would run on the machine's clock.
+//   - Block only in Host.Sleep, Event.Wait, a gRPC call, or one of this package's Queue, Mutex,
+//     Semaphore, Group and Ticker. Virtual time cannot see channels, select or sync.Cond.
+//   - Never hold a sync.Mutex while blocking. Use this package's Mutex for that.
+//   - Create deadlines with Host.WithTimeout, because context.WithTimeout uses the real clock.
 //
-// # The waiting helpers
-//
-// Each has a sync.Mutex of its own that guards its memory, and parks waiters on Events of the Host. Three rules hold for all
-// of them. A wake-up is given to one waiter, never to all, so that no herd runs. Who is woken while its context ends
-// passes the wake-up on, so that none is lost. Events are set after the mutex is released, since a host may run the waiter
-// at once. What they wait for ends with the caller's context and its error; what they were waiting for is then not taken.
-//
-// # Real and virtual
-//
-// Real is the machine. hosttest.Virtual has a clock that moves when all tasks wait, one task at a time, and no network; it
-// is for tests of waiting. The simulator has a third Host, with a network and faults. Code cannot tell them apart, except
-// by what it must not rely on: that time passes while it computes, and that two tasks run at the same moment.
+// Package flow adds backoff, rate limiting and duplicate suppression. Package disk gives access to
+// a host's file system.
 package host
 
 import (
@@ -30,102 +22,87 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/grpc"
 )
 
-// Host is one node's view of its surroundings.
+// Host is a node's interface to its environment.
 type Host interface {
-	// Now is this node's clock. It can jump: use it for stamps, and Sleep for durations.
+	// Now returns the node's wall-clock time, which can jump in either direction.
 	Now() time.Time
-	// Sleep waits d, or returns ctx.Err() when ctx ends first.
+	// Sleep blocks for d. It returns ctx.Err() if ctx ends first.
 	Sleep(ctx context.Context, d time.Duration) error
-	// Go starts a task of this node. The name appears in traces; the task ends with the node.
-	Go(name string, task func())
-	// NewEvent makes a one-shot latch.
+	// Go runs fn in a new goroutine, which ends if the node crashes. The name appears in traces.
+	Go(name string, fn func())
+	// NewEvent returns an Event that is not set.
 	NewEvent() Event
 	// WithCancel is context.WithCancel on this host.
 	WithCancel(ctx context.Context) (context.Context, context.CancelFunc)
 	// WithTimeout is context.WithTimeout on this host's clock.
 	WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc)
-	// Rand is this node's random stream, safe for concurrent use. It is not for secrets: a simulated host's stream is
-	// repeated by its seed.
+	// Rand returns a random source that is safe for concurrent use. It must not be used for
+	// secrets, because a simulated host derives it from a seed.
 	Rand() *rand.Rand
-	// Dial makes a connection to target ("host:port"). It does not wait for the server.
+	// Dial returns a connection to target ("host:port") without waiting for the server.
 	Dial(target string) (Conn, error)
-	// Listen opens addr ("host:port", port 0 for any). Register services, then Serve.
+	// Listen binds addr ("host:port", with port 0 for any free port).
 	Listen(addr string) (Server, error)
-	// FS is this node's disk.
-	FS() vfs.FS
+	// FileSystem returns a handle for the node's disk. Use disk.Of instead of calling it.
+	FileSystem() FileSystem
 }
+
+// FileSystem is an opaque handle for a host's disk: a vfs.FS from Pebble, or nil for the machine's
+// file system. It is opaque so that clients, which have no disk, do not link Pebble.
+type FileSystem any
 
 // Event is a one-shot latch: once set it stays set.
 type Event interface {
-	// Set releases every waiter, present and future. Further calls do nothing.
+	// Set wakes all present and future waiters. Further calls do nothing.
 	Set()
 	// Wait returns nil once the event is set, or ctx.Err().
 	Wait(ctx context.Context) error
-	// IsSet tells without waiting.
+	// IsSet reports whether the event is set, without blocking.
 	IsSet() bool
 }
 
-// Conn is a client's connection to one server, shared by all tasks of a process.
-// Close ends the calls under way with an error. Who dialed closes it; rpc.Pool does for all of a process.
+// Conn is a connection to one server. It is safe for concurrent use. Close fails the calls in
+// progress.
 type Conn interface {
 	grpc.ClientConnInterface
 	Close() error
 }
 
-// Server is a listening gRPC server.
-//
-// Stop must be called in the end also when Serve was not: it gives the port back. No call
-// starts after it has returned.
+// Server is a gRPC server that is bound to an address. The caller must call Stop to release the
+// port, even if it never called Serve.
 type Server interface {
 	grpc.ServiceRegistrar
-	// Addr is the bound address, "host:port".
+	// Addr returns the bound address as "host:port".
 	Addr() string
-	// Serve starts answering in the background. Register everything first.
+	// Serve starts serving in the background. All services must be registered first.
 	Serve()
-	// Stop refuses new calls and waits for running ones until ctx ends, then cuts them off and returns within a second,
-	// even when one of them does not end.
+	// Stop rejects new calls and waits for running ones until ctx ends. It then cancels them, and
+	// returns within a second even if a handler hangs.
 	Stop(ctx context.Context)
 }
 
-// HolePuncher is implemented by a vfs.File whose host can give a range's space back. A file without it keeps the space
-// until it is removed.
-type HolePuncher interface {
-	PunchHole(offset, length int64) error
-}
-
-// WriteBacker is implemented by a vfs.File behind which the machine keeps pages in its memory.
-type WriteBacker interface {
-	// WriteBack has the disk take a range, waits for that, and frees its memory. It makes nothing durable.
-	WriteBack(offset, length int64) error
-}
-
-// Lendable is implemented by a vfs.File that another process of the machine may have lent to the kernel, which then reads it past everybody. That
-// process holds an exclusive flock of the file meanwhile.
-type Lendable interface {
-	// Guard keeps the file from being lent until Unguard. It is false when it is lent: then nobody may change its bytes.
-	Guard() bool
-	Unguard()
-}
-
-// FileStamp tells whether a file is the same, and as it was: whatever changes its bytes changes its stamp.
+// FileStamp identifies a local file and its last change. Every write changes the stamp.
 type FileStamp struct {
 	Device, Inode uint64
-	Changed       int64 // nanoseconds since 1970, of the file system's clock
+	Changed       int64 // ctime in Unix nanoseconds
 }
 
-// SharedDisk is implemented by a Host whose processes find each other's files by their paths, as those of one machine do. Simulated nodes
-// have a disk each.
+// SharedDisk is implemented by hosts whose processes share a file system, which makes short-circuit
+// reads possible. Simulated nodes do not implement it.
 type SharedDisk interface {
-	// ReadFileAt is ReadAt of a file that is opened for it and closed again. It is for small files, of which there are many: to open one by FS costs more
-	// than to read it.
+	// OpenFile opens path for reading.
+	OpenFile(path string) (ReadOnlyFile, error)
+	// ReadFileAt opens path, reads as io.ReaderAt does, and closes it. It is faster than OpenFile
+	// for small files.
 	ReadFileAt(path string, p []byte, offset int64) (int, error)
-	// NewTickets begins to pass descriptors to processes that cannot open a path.
-	NewTickets() (Tickets, error)
-	// Redeem has the process that made a ticket open its file. It fails at once where that is on another machine or in another network
-	// namespace, and within a second if it does not answer.
-	Redeem(path string, ticket []byte) (ReadOnlyFile, error)
+	// NewFDServer starts a server that passes file descriptors to processes that cannot open the
+	// files by path.
+	NewFDServer() (FDServer, error)
+	// OpenWithToken obtains a descriptor for path from the FDServer that issued token. It fails
+	// immediately if that server is on another machine or in another network namespace, and within
+	// a second if it does not respond.
+	OpenWithToken(path string, token []byte) (ReadOnlyFile, error)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-// bothHosts runs a test body as a task of the real host and of the virtual one.
+// bothHosts runs body on the real host and on the virtual one.
 func bothHosts(t *testing.T, body func(t *testing.T, h host.Host)) {
 	t.Run("real", func(t *testing.T) { body(t, host.NewReal()) })
 	t.Run("virtual", func(t *testing.T) {
@@ -37,7 +37,7 @@ func TestQueueKeepsOrderAndBound(t *testing.T) {
 			for i := range 100 {
 				check(t, q.Send(ctx, i), nil)
 				if n := q.Len(); n > 2 {
-					t.Errorf("%d items, the bound is 2 (INV-1)", n)
+					t.Errorf("%d items, the capacity is 2", n)
 				}
 			}
 			q.Close()
@@ -79,7 +79,8 @@ func TestQueueFullAndCancel(t *testing.T) {
 	})
 }
 
-// TestQueuePassesWakeOn: a receiver that is cancelled as it is woken hands the item to the next one.
+// TestQueuePassesWakeOn checks that an item is not lost when its receiver is canceled while being
+// woken.
 func TestQueuePassesWakeOn(t *testing.T) {
 	for seed := range uint64(50) {
 		v := hosttest.NewVirtual(seed)
@@ -127,7 +128,7 @@ func TestMutexExcludesAndIsFair(t *testing.T) {
 					t.Error("two holders")
 				}
 				total++
-				err := h.Sleep(ctx, 100*time.Microsecond) // held while waiting
+				err := h.Sleep(ctx, 100*time.Microsecond)
 				inside--
 				return err
 			}), nil)
@@ -152,7 +153,7 @@ func TestSemaphoreGivesBackWhatIsCancelled(t *testing.T) {
 		}
 		s.Release(1)
 		s.Release(2)
-		check(t, s.Acquire(ctx, 99), nil) // over the capacity: all of it
+		check(t, s.Acquire(ctx, 99), nil) // This exceeds the capacity, and so takes all of it.
 		if s.Held() != 3 {
 			t.Errorf("held %d, the capacity is 3", s.Held())
 		}
@@ -185,7 +186,7 @@ func TestGroupLimitsAndKeepsFirstError(t *testing.T) {
 		for i := range 10 {
 			check(t, g.Go(ctx, "task", func() error {
 				if !sem.TryAcquire(1) {
-					t.Error("more than two tasks at a time")
+					t.Error("more than two goroutines at a time")
 				}
 				defer sem.Release(1)
 				_ = h.Sleep(ctx, 100*time.Microsecond)
@@ -208,7 +209,7 @@ func TestTickerDoesNotDrift(t *testing.T) {
 		ticks := 0
 		for ticker.Wait(ctx) == nil {
 			ticks++
-			_ = v.Sleep(ctx, 30*time.Millisecond) // work shortens the next wait
+			_ = v.Sleep(ctx, 30*time.Millisecond) // This shortens the next wait.
 		}
 		if ticks != 10 {
 			t.Errorf("%d ticks in 1.05 s of 100 ms", ticks)
@@ -233,7 +234,7 @@ func TestSleepEndsWithContext(t *testing.T) {
 func TestVirtualSeesDeadlock(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	if err := v.Run(func() { _ = v.NewEvent().Wait(context.Background()) }); err == nil {
-		t.Error("a task that waits for ever was not reported")
+		t.Error("a deadlock was not reported")
 	}
 }
 

@@ -7,23 +7,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HugeHeap asks the kernel to back the next bytes of this process's heap with transparent huge pages. Many distributions give them
-// only to those who ask, and Go does not. They pay where a large heap is read at random, and most in a virtual machine, where each
-// miss of the TLB walks two page tables.
+// HugeHeap asks the kernel to back the next bytes of the Go heap with transparent huge pages, which
+// many distributions provide only after madvise. They speed up random access to a large heap,
+// especially in a virtual machine.
 //
-// It takes addresses and next to no memory. Call it once, when the process starts. It does nothing where the kernel has no huge pages or
-// refuses that many addresses.
-//
-// Memory is then taken from the kernel in steps of 2 MiB, so a small process grows. Masters do not call it: their creates were no faster with it.
+// Call it once at startup. It reserves address space but almost no memory, and does nothing if the
+// kernel refuses. The process then grows in steps of 2 MiB. Masters do not call it, because it did
+// not make creates faster.
 func HugeHeap(bytes int) {
-	// Go ends the process when it is refused memory, so the kernel is asked first.
+	// A failed allocation is fatal in Go, so check first that the kernel grants this much.
 	probe, err := unix.Mmap(-1, 0, bytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		return
 	}
 	_ = unix.Munmap(probe)
-	// The advice stays with the addresses when the pieces are collected, and Go uses its lowest free addresses first. One large slice
-	// would be zeroed as a whole, and so take memory, if its first page had been used before.
+	// The advice applies to the address range and outlives the slices, and Go reuses its lowest
+	// free addresses first. A single large slice could be zeroed as a whole, which would use
+	// memory.
 	const pieceBytes = 64 << 20
 	room := make([][]byte, bytes/pieceBytes)
 	for i := range room {
@@ -31,5 +31,5 @@ func HugeHeap(bytes int) {
 		_ = unix.Madvise(room[i], unix.MADV_HUGEPAGE)
 	}
 	runtime.KeepAlive(room)
-	debug.FreeOSMemory() // else the untouched pieces would count against a memory limit
+	debug.FreeOSMemory() // Otherwise the untouched slices count against the memory limit.
 }

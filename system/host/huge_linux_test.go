@@ -9,7 +9,8 @@ import (
 	"unsafe"
 )
 
-// What is allocated after HugeHeap lies at addresses that have the advice, and a size that the kernel refuses does not end the process.
+// TestHugeHeap checks that later allocations are marked MADV_HUGEPAGE, and that an impossible size
+// is harmless.
 func TestHugeHeap(t *testing.T) {
 	if _, err := os.Stat("/sys/kernel/mm/transparent_hugepage"); err != nil {
 		t.Skip("this kernel has no transparent huge pages")
@@ -32,5 +33,5 @@ func TestHugeHeap(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("address %x has no advice of huge pages", address)
+	t.Errorf("address %x is not marked for huge pages", address)
 }

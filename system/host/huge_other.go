@@ -2,5 +2,5 @@
 
 package host
 
-// HugeHeap does nothing: transparent huge pages are Linux's.
+// HugeHeap does nothing on systems other than Linux.
 func HugeHeap(int) {}

@@ -5,28 +5,24 @@ import (
 	"sync"
 )
 
-// Mutex is a lock that may be held while waiting, and whose waiters can give up. It is fair: first come, first served.
+// Mutex is a FIFO lock that may be held while blocking, and whose Lock can be canceled.
 type Mutex struct{ s *Semaphore }
 
-// NewMutex makes an unlocked mutex.
+// NewMutex returns an unlocked mutex.
 func NewMutex(h Host) *Mutex { return &Mutex{s: NewSemaphore(h, 1)} }
 
-// Lock waits for the lock, or returns ctx.Err().
-// A free lock is given also when ctx has ended, as with Acquire; after an error the caller does not hold it.
+// Lock blocks until it has the lock, or returns ctx.Err(). A free lock is acquired even if ctx has
+// ended.
 func (m *Mutex) Lock(ctx context.Context) error { return m.s.Acquire(ctx, 1) }
 
-// TryLock takes the lock if it is free.
+// TryLock acquires the lock if it is free, and reports whether it did.
 func (m *Mutex) TryLock() bool { return m.s.TryAcquire(1) }
 
-// Unlock hands the lock to the longest waiting task.
-// Any task may unlock; unlocking what is not locked panics.
+// Unlock passes the lock to the first waiter. Any goroutine may call it. It panics if the mutex is
+// not locked.
 func (m *Mutex) Unlock() { m.s.Release(1) }
 
-// Semaphore bounds a shared resource by weight. It is fair: a heavy request is not overtaken by light ones.
-//
-// INV-1: the weight held never exceeds the capacity.
-// INV-2: the front of the queue does not fit, or is being let in: grant runs after everything that could let it in, which
-// is a release, and a waiter that gives up.
+// Semaphore is a weighted FIFO semaphore: a small request never overtakes a large one.
 type Semaphore struct {
 	h        Host
 	capacity int64
@@ -41,11 +37,11 @@ type semaphoreWaiter struct {
 	ready  Event
 }
 
-// NewSemaphore makes a semaphore of the given capacity.
+// NewSemaphore returns a semaphore with the given capacity.
 func NewSemaphore(h Host, capacity int64) *Semaphore { return &Semaphore{h: h, capacity: capacity} }
 
-// Acquire waits for weight; a weight over the capacity waits for all of it. What is free is given also when ctx has ended.
-// After an error nothing is held, and a place in the queue is given up.
+// Acquire blocks until weight is available, or returns ctx.Err() with nothing held. A weight above
+// the capacity is treated as the capacity. Available weight is acquired even if ctx has ended.
 func (s *Semaphore) Acquire(ctx context.Context, weight int64) error {
 	weight = min(weight, s.capacity)
 	s.mu.Lock()
@@ -71,7 +67,7 @@ func (s *Semaphore) Acquire(ctx context.Context, weight int64) error {
 		}
 	}
 	s.mu.Unlock()
-	if granted { // it was handed over while the wait was being cancelled: give it back
+	if granted { // The grant raced with the cancellation.
 		s.Release(weight)
 	} else {
 		s.grant()
@@ -79,8 +75,8 @@ func (s *Semaphore) Acquire(ctx context.Context, weight int64) error {
 	return err
 }
 
-// TryAcquire takes weight if it is free and nobody waits.
-// A caller that may not wait, because it holds what others wait for, takes this one.
+// TryAcquire acquires weight if it is available and there are no waiters, and reports whether it
+// did.
 func (s *Semaphore) TryAcquire(weight int64) bool {
 	weight = min(weight, s.capacity)
 	s.mu.Lock()
@@ -92,27 +88,27 @@ func (s *Semaphore) TryAcquire(weight int64) bool {
 	return true
 }
 
-// Release gives weight back, the same as was acquired; any task may. More than is held breaks INV-1 and panics.
+// Release returns weight to the semaphore. It panics if more is released than is held.
 func (s *Semaphore) Release(weight int64) {
 	s.mu.Lock()
 	s.held -= min(weight, s.capacity)
 	if s.held < 0 {
 		s.mu.Unlock()
-		panic("host: semaphore released more than was acquired (INV-1)")
+		panic("host: semaphore released more than was acquired")
 	}
 	s.mu.Unlock()
 	s.grant()
 }
 
-// Held is the weight taken now, for metrics and tests: it may be another one when the caller looks at it.
+// Held returns the weight currently held.
 func (s *Semaphore) Held() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.held
 }
 
-// grant hands weight to waiters from the front for as long as it lasts. It stops at the first that does not fit: passing
-// over it would starve heavy requests. Events are set without the lock, since Set may run the waiter.
+// grant admits waiters in order until one does not fit. It sets their events without the lock,
+// because Set may run the waiter.
 func (s *Semaphore) grant() {
 	s.mu.Lock()
 	var ready []Event

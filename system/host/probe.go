@@ -2,57 +2,52 @@ package host
 
 import "slices"
 
-// Rare states and rare paths, for hosts that look for faults. On a machine both are inert: a State tells nobody, and a Path is
-// never taken.
-//
-// A State is a place in the code that must be come by in some of many simulated runs: where none does, the runs show nothing
-// about what follows it (the "sometimes" of FoundationDB and Antithesis). A Path is a choice that is right and seldom made,
-// such as a batch that is cut short; a simulated host makes it often, so that a small cluster meets what a large one
-// meets. Both are declared once, as variables of a package, and have a name that says what happens.
-
-// Probe is a rare state.
+// A Probe marks a rare state that some simulation runs must reach, like a "sometimes" assertion in
+// FoundationDB or Antithesis. It has no effect on a real host.
 type Probe struct{ name string }
 
-// Buggify is a rare path.
+// A Buggify point marks a legal but unusual choice, such as cutting a batch short. The simulator
+// takes it often, so that small clusters exercise the same paths as large ones. A real host never
+// takes it.
 type Buggify struct{ name string }
 
-// tester is a host that looks for faults.
-type tester interface {
+// simulated is implemented by hosts that support probes and buggify points.
+type simulated interface {
 	Reached(state string)
 	Take(path string) bool
 }
 
 var probes, buggifyPoints []string
 
-// NewProbe declares a state.
+// NewProbe registers a probe. Call it only to initialize a package-level variable.
 func NewProbe(name string) Probe { probes = append(probes, name); return Probe{name} }
 
-// NewBuggify declares a path.
+// NewBuggify registers a buggify point. Call it only to initialize a package-level variable.
 func NewBuggify(name string) Buggify {
 	buggifyPoints = append(buggifyPoints, name)
 	return Buggify{name}
 }
 
-// Probes lists what was declared, sorted.
+// Probes returns the sorted names of all probes.
 func Probes() []string { return slices.Sorted(slices.Values(probes)) }
 
-// BuggifyPoints lists what was declared, sorted.
+// BuggifyPoints returns the sorted names of all buggify points.
 func BuggifyPoints() []string { return slices.Sorted(slices.Values(buggifyPoints)) }
 
-// Reached says that the state is there.
+// Reached records that the state was reached on h.
 func (s Probe) Reached(h Host) {
-	if r, ok := h.(tester); ok {
+	if r, ok := h.(simulated); ok {
 		r.Reached(s.name)
 	}
 }
 
-// Taken tells whether to go this way now.
+// Taken reports whether the caller should make the unusual choice this time.
 func (p Buggify) Taken(h Host) bool {
-	r, ok := h.(tester)
+	r, ok := h.(simulated)
 	return ok && r.Take(p.name)
 }
 
-// Bound is usual, or small when the path is taken.
+// Bound returns small if the point is taken, and usual otherwise.
 func (p Buggify) Bound(h Host, usual, small int) int {
 	if p.Taken(h) {
 		return small

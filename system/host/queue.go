@@ -6,16 +6,10 @@ import (
 	"sync"
 )
 
-// ErrQueueClosed is returned by a Queue's methods after Close (Recv first drains what was sent).
+// ErrQueueClosed is returned by Send after Close, and by Recv once a closed queue is empty.
 var ErrQueueClosed = errors.New("queue closed")
 
-// Queue is a bounded mailbox: it replaces a channel with select.
-//
-// INV-1: at most capacity items are held; Send waits at the bound, TrySend refuses.
-// INV-2: a receiver is parked only while the queue is empty or a wake-up is on its way to one, a sender only while it is full
-// or the same.
-//
-// What a closed queue still holds is its receivers' to drain; nobody else learns of it.
+// Queue is a bounded FIFO queue that takes the place of a channel. It is safe for concurrent use.
 type Queue[T any] struct {
 	h        Host
 	capacity int
@@ -27,7 +21,7 @@ type Queue[T any] struct {
 	senders   waiters
 }
 
-// NewQueue makes a queue of at most capacity items (at least one).
+// NewQueue returns a queue that holds up to capacity items, and at least one.
 func NewQueue[T any](h Host, capacity int) *Queue[T] {
 	return &Queue[T]{h: h, capacity: max(capacity, 1)}
 }
@@ -46,7 +40,8 @@ func (q *Queue[T]) TrySend(v T) bool {
 	return true
 }
 
-// Send appends v, waiting for room. ErrQueueClosed: it was closed before there was any. A Send that gave up has sent nothing.
+// Send appends v, blocking while the queue is full. If it returns ErrQueueClosed or ctx.Err(), v
+// was not appended.
 func (q *Queue[T]) Send(ctx context.Context, v T) error {
 	for {
 		q.mu.Lock()
@@ -69,8 +64,8 @@ func (q *Queue[T]) Send(ctx context.Context, v T) error {
 	}
 }
 
-// Recv takes the oldest item, waiting for one. An item that is there is given also when ctx has ended. ErrQueueClosed: it was
-// closed and is empty. Receivers are served in the order in which they came, unless one comes just as another is woken.
+// Recv removes and returns the oldest item, blocking while the queue is empty. An available item is
+// returned even if ctx has ended.
 func (q *Queue[T]) Recv(ctx context.Context) (T, error) {
 	var zero T
 	for {
@@ -92,7 +87,7 @@ func (q *Queue[T]) Recv(ctx context.Context) (T, error) {
 	}
 }
 
-// TryRecv takes the oldest item if there is one.
+// TryRecv removes and returns the oldest item, if there is one.
 func (q *Queue[T]) TryRecv() (T, bool) {
 	q.mu.Lock()
 	v, ok, e := q.takeLocked()
@@ -101,15 +96,15 @@ func (q *Queue[T]) TryRecv() (T, bool) {
 	return v, ok
 }
 
-// Len is the number of items held.
-// It may be another one when the caller looks at it.
+// Len returns the number of items in the queue.
 func (q *Queue[T]) Len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.items)
 }
 
-// Close lets receivers drain what is left and refuses senders, those that wait included. It may be called more than once.
+// Close fails all present and future senders. Receivers can still drain the queue. It may be called
+// more than once.
 func (q *Queue[T]) Close() {
 	q.mu.Lock()
 	q.closed = true
@@ -121,8 +116,8 @@ func (q *Queue[T]) Close() {
 	}
 }
 
-// takeLocked takes the oldest item and the sender to wake for the room that it leaves: one of each, so that no wake-up is
-// lost and no herd runs.
+// takeLocked removes the oldest item. It also returns one blocked sender, if any, for the caller to
+// wake.
 func (q *Queue[T]) takeLocked() (v T, ok bool, sender Event) {
 	if len(q.items) == 0 {
 		return v, false, nil
@@ -137,7 +132,7 @@ func (q *Queue[T]) takeLocked() (v T, ok bool, sender Event) {
 	return v, true, q.senders.pop()
 }
 
-// park waits on e; a wake-up that arrives together with the cancellation is passed on to the next waiter.
+// park blocks on e. If a wake-up races with cancellation, it passes the wake-up to the next waiter.
 func (q *Queue[T]) park(ctx context.Context, e Event, list *waiters) error {
 	err := e.Wait(ctx)
 	if err == nil {

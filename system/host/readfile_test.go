@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestReadFileAt: it reads as io.ReaderAt does, also at and behind the end, and an error names the file.
+// TestReadFileAt checks that ReadFileAt behaves like io.ReaderAt, including at the end of the file.
 func TestReadFileAt(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if err := os.WriteFile(path, []byte("0123456789"), 0o600); err != nil {
@@ -19,7 +19,8 @@ func TestReadFileAt(t *testing.T) {
 		size   int
 		want   string
 		err    error
-	}{{0, 10, "0123456789", nil}, {3, 4, "3456", nil}, {8, 4, "89", io.EOF}, {10, 1, "", io.EOF}, {99, 1, "", io.EOF}, {5, 0, "", nil}} {
+	}{{0, 10, "0123456789", nil}, {3, 4, "3456", nil}, {8, 4, "89", io.EOF}, {10, 1, "", io.EOF}, {99, 1, "", io.EOF},
+		{5, 0, "", nil}} {
 		p := make([]byte, tt.size)
 		if n, err := NewReal().ReadFileAt(path, p, tt.offset); string(p[:n]) != tt.want || !errors.Is(err, tt.err) {
 			t.Errorf("%d bytes at %d: %q, %v", tt.size, tt.offset, p[:n], err)

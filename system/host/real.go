@@ -12,15 +12,14 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/keepalive"
 )
 
-// Windows and buffers of every connection: with 8 MiB windows and 1 MiB socket buffers one stream of 1 MiB chunks is
-// bound by memory copies, not by round trips (DESIGN section 14).
+// gRPC settings. With 8 MiB windows and 1 MiB socket buffers, a stream of 1 MiB chunks is limited
+// by memory copies rather than by round trips.
 const (
 	streamWindowBytes   = 8 << 20
 	socketBufferBytes   = 1 << 20
@@ -30,23 +29,19 @@ const (
 	keepaliveInterval   = 10 * time.Second
 	keepaliveTimeout    = 5 * time.Second
 	dialBackoffCeiling  = 500 * time.Millisecond
-	cutOffGrace         = time.Second
+	cancelGrace         = time.Second
 )
 
-// Real is the machine itself.
-// It has no state of its own, so that several of them in a process are one machine.
-type Real struct {
-	fs vfs.FS
-}
+// Real is the Host of the actual machine. It has no state.
+type Real struct{}
 
-// NewReal returns the machine's own clock, goroutines, network and disk.
-func NewReal() *Real { return &Real{fs: newDiskFS(vfs.Default)} }
+// NewReal returns the Host of the actual machine.
+func NewReal() *Real { return &Real{} }
 
 // Now implements Host.
 func (*Real) Now() time.Time { return time.Now() }
 
-// Sleep implements Host.
-// An ended context counts before d does, also when there is nothing to wait for: a loop that sleeps always ends with it.
+// Sleep implements Host. It checks ctx even if d is not positive.
 func (*Real) Sleep(ctx context.Context, d time.Duration) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -65,7 +60,7 @@ func (*Real) Sleep(ctx context.Context, d time.Duration) error {
 }
 
 // Go implements Host.
-func (*Real) Go(_ string, task func()) { go task() }
+func (*Real) Go(_ string, fn func()) { go fn() }
 
 // NewEvent implements Host.
 func (*Real) NewEvent() Event { return &realEvent{done: make(chan struct{})} }
@@ -80,7 +75,7 @@ func (*Real) WithTimeout(ctx context.Context, d time.Duration) (context.Context,
 	return context.WithTimeout(ctx, d)
 }
 
-// globalSource is the runtime's random stream, which is safe for concurrent use and seeded anew for each process.
+// globalSource is the runtime's random source, which is safe for concurrent use.
 type globalSource struct{}
 
 func (globalSource) Uint64() uint64 { return rand.Uint64() }
@@ -88,16 +83,25 @@ func (globalSource) Uint64() uint64 { return rand.Uint64() }
 // Rand implements Host.
 func (*Real) Rand() *rand.Rand { return rand.New(globalSource{}) }
 
-// ReadFileAt implements SharedDisk.
-// Go's own files are made for waiting and for being closed late, which takes them three times as long as these calls.
+// OpenFile implements SharedDisk.
+func (*Real) OpenFile(path string) (ReadOnlyFile, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	return file, nil
+}
+
+// ReadFileAt implements SharedDisk. It uses raw system calls, which take a third of the time of an
+// os.File.
 func (*Real) ReadFileAt(path string, p []byte, offset int64) (n int, err error) {
-	fd, err := again(func() (int, error) { return syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0) })
+	fd, err := ignoringEINTR(func() (int, error) { return syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0) })
 	if err != nil {
 		return 0, &os.PathError{Op: "open", Path: path, Err: err}
 	}
 	defer syscall.Close(fd)
 	for n < len(p) {
-		got, err := again(func() (int, error) { return syscall.Pread(fd, p[n:], offset+int64(n)) })
+		got, err := ignoringEINTR(func() (int, error) { return syscall.Pread(fd, p[n:], offset+int64(n)) })
 		if err != nil {
 			return n, &os.PathError{Op: "read", Path: path, Err: err}
 		}
@@ -109,8 +113,8 @@ func (*Real) ReadFileAt(path string, p []byte, offset int64) (n int, err error) 
 	return n, nil
 }
 
-// again repeats a call that a signal has interrupted.
-func again(call func() (int, error)) (n int, err error) {
+// ignoringEINTR repeats call until it is not interrupted by a signal.
+func ignoringEINTR(call func() (int, error)) (n int, err error) {
 	for {
 		if n, err = call(); err != syscall.EINTR {
 			return n, err
@@ -118,14 +122,12 @@ func again(call func() (int, error)) (n int, err error) {
 	}
 }
 
-// FS implements Host.
-func (r *Real) FS() vfs.FS { return r.fs }
+// FileSystem implements Host. It returns nil, which stands for the machine's file system.
+func (*Real) FileSystem() FileSystem { return nil }
 
-// Dial implements Host. A server that is away is tried again at growing intervals, the largest half a second, so that a
-// restart is noticed in time for a failover.
-//
-// Messages over 16 MiB fail in either direction. A connection whose server answers no ping is given up 15 seconds after its
-// last sign of life, as long as there are calls on it. There is no encryption: nodes trust their network.
+// Dial implements Host. The connection reconnects with a backoff of at most half a second, so that
+// a restarted server is found in time for a failover. With calls in progress, it fails 15 seconds
+// after the server stops responding. Messages are limited to 16 MiB and are not encrypted.
 func (*Real) Dial(target string) (Conn, error) {
 	params := grpc.ConnectParams{MinConnectTimeout: time.Second}
 	params.Backoff.BaseDelay = 20 * time.Millisecond
@@ -151,12 +153,10 @@ func (*Real) Dial(target string) (Conn, error) {
 }
 
 // Listen implements Host.
-// The port is taken from here on, while connections are answered only after Serve. Clients that ping more
-// than twice as often as Dial has them do are cut off.
 func (*Real) Listen(addr string) (Server, error) { return listen(addr, socketBufferBytes) }
 
-// ListenForMetadata is h.Listen for a server of small messages. A connection that is busy holds two buffers: at the size that pages want
-// they were half of a master's heap.
+// ListenForMetadata is like h.Listen, but uses smaller connection buffers, which suit a server of
+// small messages. Full-size buffers made up half of a master's heap.
 func ListenForMetadata(h Host, addr string) (Server, error) {
 	if _, real := h.(*Real); real {
 		return listen(addr, metadataBufferBytes)
@@ -179,14 +179,16 @@ func listen(addr string, bufferBytes int) (Server, error) {
 		grpc.MaxRecvMsgSize(maxMessageBytes),
 		grpc.MaxSendMsgSize(maxMessageBytes),
 		grpc.MaxConcurrentStreams(maxStreamsPerConn),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveInterval / 2, PermitWithoutStream: true}),
-		grpc.ChainUnaryInterceptor(refuseUnbounded),
-		grpc.ChainStreamInterceptor(recoverStream),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: keepaliveInterval / 2, PermitWithoutStream: true,
+		}),
+		grpc.ChainUnaryInterceptor(unaryInterceptor),
+		grpc.ChainStreamInterceptor(streamInterceptor),
 	)
 	return s, nil
 }
 
-// realServer holds its listener from Listen on, so that the address is known before anything is served.
+// realServer binds its listener before Serve, so that the address is known early.
 type realServer struct {
 	*grpc.Server
 	listener net.Listener
@@ -195,13 +197,13 @@ type realServer struct {
 
 func (s *realServer) Addr() string { return s.listener.Addr().String() }
 
-// Serve lets gRPC accept in a task of its own, which Stop ends.
+// Serve implements Server.
 func (s *realServer) Serve() {
 	s.serving.Store(true)
-	go func() { _ = s.Server.Serve(s.listener) }() // returns only when stopped
+	go func() { _ = s.Server.Serve(s.listener) }() // It returns only after Stop.
 }
 
-// Stop ends a server that never served as well: then only its port is given back.
+// Stop implements Server.
 func (s *realServer) Stop(ctx context.Context) {
 	if !s.serving.Load() {
 		_ = s.listener.Close()
@@ -213,11 +215,11 @@ func (s *realServer) Stop(ctx context.Context) {
 	case <-done:
 		return
 	case <-ctx.Done():
-		s.Server.Stop() // ends the contexts of all calls
+		s.Server.Stop() // This cancels the contexts of all calls.
 	}
-	// Calls that heed their contexts end now, and should before their state is closed. One that does not (a disk that
-	// hangs) must not hang the stop as well.
-	t := time.NewTimer(cutOffGrace)
+	// Give canceled handlers time to return before the caller closes their state, but do not wait
+	// for one that hangs.
+	t := time.NewTimer(cancelGrace)
 	defer t.Stop()
 	select {
 	case <-done:
@@ -233,7 +235,7 @@ type realEvent struct {
 
 func (e *realEvent) Set() { e.once.Do(func() { close(e.done) }) }
 
-// IsSet implements Event. It never waits.
+// IsSet implements Event.
 func (e *realEvent) IsSet() bool {
 	select {
 	case <-e.done:
@@ -243,7 +245,7 @@ func (e *realEvent) IsSet() bool {
 	}
 }
 
-// Wait looks at the event before it looks at ctx: what has happened counts.
+// Wait implements Event. A set event takes precedence over an ended context.
 func (e *realEvent) Wait(ctx context.Context) error {
 	if e.IsSet() {
 		return nil
@@ -256,8 +258,8 @@ func (e *realEvent) Wait(ctx context.Context) error {
 	}
 }
 
-// AwaitEither blocks until one of two channels is closed, and reports whether it was the first. It is for
-// the channels of libraries that have goroutines of their own; virtual time stands still meanwhile.
+// AwaitEither blocks until one of two channels is closed, and reports whether it was the first. It
+// is for libraries that run their own goroutines. Virtual time does not advance meanwhile.
 func AwaitEither(first, second <-chan struct{}) bool {
 	select {
 	case <-first:

@@ -5,25 +5,26 @@ import (
 	"time"
 )
 
-// Ticker paces a loop at a fixed rate without drift: a late tick shortens the next wait, and missed ticks are dropped.
+// Ticker runs a loop at a fixed rate without drift. A late tick shortens the next wait, and missed
+// ticks are dropped. It is not safe for concurrent use.
 type Ticker struct {
 	h        Host
 	interval time.Duration
 	next     time.Time
 }
 
-// NewTicker makes a ticker whose first tick is one interval from now.
-// interval must be positive. It holds nothing that must be given back.
+// NewTicker returns a ticker whose first tick is one interval from now. interval must be positive.
+// The ticker does not need to be stopped.
 func NewTicker(h Host, interval time.Duration) *Ticker {
 	return &Ticker{h: h, interval: interval, next: h.Now().Add(interval)}
 }
 
-// Wait returns at the next tick, or ctx.Err(). A tick that has passed already is given at once, if it is not older than an
-// interval; what is older, or further ahead, means that the clock jumped, and the pace begins anew. It is for one task.
+// Wait blocks until the next tick, or returns ctx.Err(). If that tick is more than one interval
+// away in either direction, the schedule restarts from now.
 func (t *Ticker) Wait(ctx context.Context) error {
 	now := t.h.Now()
 	wait := t.next.Sub(now)
-	if wait > t.interval || wait < -t.interval { // the clock jumped
+	if wait > t.interval || wait < -t.interval { // The clock jumped, or ticks were missed.
 		wait = t.interval
 		t.next = now.Add(wait)
 	}

@@ -1,16 +1,16 @@
 package host
 
-// waiters is a FIFO of parked tasks. Its owner's sync.Mutex guards it.
+// waiters is a FIFO of blocked goroutines, guarded by its owner's mutex.
 type waiters struct{ events []Event }
 
-// add parks a task at the end of the line, on the event that it returns.
+// add appends a waiter and returns the event on which it must block.
 func (w *waiters) add(h Host) Event {
 	e := h.NewEvent()
 	w.events = append(w.events, e)
 	return e
 }
 
-// pop removes and returns the longest waiting, or nil.
+// pop removes and returns the first waiter, or nil.
 func (w *waiters) pop() Event {
 	if len(w.events) == 0 {
 		return nil
@@ -24,8 +24,7 @@ func (w *waiters) pop() Event {
 	return e
 }
 
-// remove takes e out and tells whether it was still waiting; if not, it had been handed a wake-up.
-// Cost is that of the line's length, paid only by who gives up.
+// remove removes e and reports whether it was still queued. If not, it has been woken.
 func (w *waiters) remove(e Event) bool {
 	for i, x := range w.events {
 		if x == e {
@@ -36,7 +35,7 @@ func (w *waiters) remove(e Event) bool {
 	return false
 }
 
-// wake sets e unless it is nil. It is called without any lock held.
+// wake sets e unless it is nil. The caller must not hold a lock.
 func wake(e Event) {
 	if e != nil {
 		e.Set()

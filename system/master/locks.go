@@ -136,7 +136,7 @@ func (l *leadership) listLocks(r inodestore.Reader, req *namespace.Request, op *
 	res := &proto.Result{}
 	for _, h := range held {
 		m := &proto.HeldLock{Session: uint64(h.Session), Client: h.Client}
-		if !h.Alone {
+		if !h.Delegated {
 			m.Lock = rpc.LockToProto(h.Lock)
 		}
 		res.Locks = append(res.Locks, m)

@@ -4,6 +4,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
@@ -15,7 +16,7 @@ const minFreeBytes = 1 << 20
 func diskHealth(h host.Host, c *config.Master, store inodestore.Store) func() error {
 	return func() error {
 		for _, dir := range []string{c.Journal.Dir, c.Metadata.Dir} {
-			if usage, err := h.FS().GetDiskUsage(dir); err == nil && usage.TotalBytes > 0 && usage.AvailBytes < minFreeBytes {
+			if usage, err := disk.Of(h).GetDiskUsage(dir); err == nil && usage.TotalBytes > 0 && usage.AvailBytes < minFreeBytes {
 				return dfs.Errorf(dfs.NoSpace, "check disk", dir, "the disk is full: free space on it, and the master "+
 					"continues by itself")
 			}

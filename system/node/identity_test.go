@@ -16,10 +16,12 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs/drivers"
@@ -459,7 +461,7 @@ type fullFS struct {
 	full *atomic.Bool
 }
 
-func (h fullDisk) FS() vfs.FS { return fullFS{h.Host.FS(), h.full} }
+func (h fullDisk) FileSystem() host.FileSystem { return fullFS{disk.Of(h.Host), h.full} }
 
 func (fs fullFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	if fs.full.Load() {

@@ -50,9 +50,9 @@ func CheckMaster(client, master dfs.Cluster) error {
 	return nil
 }
 
-// ClusterPin binds a process to the first cluster that answers it. Connections of a pool made with
-// NewPinnedPool name that cluster in every request, so that the IDs that the process has cached are
-// never interpreted by another cluster. The pin follows its cluster to later generations.
+// ClusterPin binds a process to the first cluster that responds to it. Connections of a pool made
+// with NewPinnedPool name that cluster in every request, so that cached IDs are never interpreted
+// by another cluster. The pin follows its cluster to later generations.
 //
 // The zero value is an unset pin. It is safe for concurrent use.
 type ClusterPin struct {
@@ -60,8 +60,8 @@ type ClusterPin struct {
 	notify  atomic.Pointer[func(dfs.Cluster)]
 }
 
-// Notify makes the pin call f with its cluster as soon as that is known, possibly more than once. It
-// is for a process whose cached IDs outlive it, and replaces an earlier f.
+// Notify makes the pin call f with its cluster as soon as that is known, possibly more than once.
+// It is for a process whose cached IDs outlive it, and replaces an earlier f.
 func (p *ClusterPin) Notify(f func(dfs.Cluster)) {
 	p.notify.Store(&f)
 	if c := p.Cluster(); c.Known() {
@@ -75,7 +75,7 @@ type pinned struct {
 	header  string
 }
 
-// Cluster returns the pinned cluster, which is the zero value before the first answer.
+// Cluster returns the pinned cluster, which is the zero value before the first response.
 func (p *ClusterPin) Cluster() dfs.Cluster {
 	if c := p.current.Load(); c != nil {
 		return c.cluster
@@ -125,7 +125,7 @@ func CallerCluster(ctx context.Context) (dfs.Cluster, error) {
 }
 
 // NewPinnedPool returns a Pool whose connections name pin's cluster in every request, and set pin
-// from the masters' answers.
+// from the masters' responses.
 func NewPinnedPool(h host.Host, pin *ClusterPin) *Pool {
 	p := NewPool(h, 0)
 	p.pin = pin

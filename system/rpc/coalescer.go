@@ -11,9 +11,8 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// Defaults of CoalescerConfig. Four batches in flight hide the round trip; more of them would be smaller ones, and it is
-// the size of the batches that saves work. The queue's bound is far above what is in flight (2,048 operations): it leaves
-// room for callers that wait out a failover.
+// Defaults for CoalescerConfig. Four batches in flight hide the round trip; more would only make
+// them smaller. The queue is much larger, to hold callers during a failover.
 const (
 	DefaultBatchOperations = 512
 	DefaultBatchesInFlight = 4
@@ -23,25 +22,28 @@ const (
 	DefaultIdleStream      = time.Second
 )
 
-// CoalescerConfig bounds a Coalescer. Zero values mean the defaults.
+// CoalescerConfig configures a Coalescer. Zero values select the defaults.
 type CoalescerConfig struct {
-	BatchOperations int           // operations in one batch
-	BatchesInFlight int           // batches sent and not yet answered
-	QueueOperations int           // operations waiting and in flight; further callers wait
-	CallTimeout     time.Duration // what the server is told when a caller has no deadline
-	ProbeInterval   time.Duration // of silence before the server is asked whether it lives; it has twice that to answer
-	IdleStream      time.Duration // after which a stream that nobody uses is closed: it costs the server memory, and little to open
-	// Replaced, if set, is asked while the server owes answers and gives none, several times in the first ProbeInterval: true when
-	// another server has taken its place. What is in flight then fails at once.
+	BatchOperations int           // BatchOperations limits the operations in one batch.
+	BatchesInFlight int           // BatchesInFlight limits the batches awaiting a response.
+	QueueOperations int           // QueueOperations limits queued and in-flight operations. Further callers block.
+	CallTimeout     time.Duration // CallTimeout is the batch timeout when a caller has no deadline.
+	// ProbeInterval is how long the server may be silent before it is probed. A probe times out
+	// after twice as long.
+	ProbeInterval time.Duration
+	IdleStream    time.Duration // IdleStream is how long an unused stream stays open.
+	// Replaced, if set, is called a few times per ProbeInterval while the server is silent. If it
+	// reports that another master has become the leader, in-flight operations fail immediately.
 	Replaced func(context.Context) bool
-	// Linger, if set, is for how long at most mutations wait for those of other callers, who have just had their answers (gather.go). It is for
-	// clients whose callers are programs' threads.
+	// Linger, if set, is the longest that a mutation waits for others to share its batch. It suits
+	// clients that serve many application threads, such as a FUSE mount.
 	Linger time.Duration
-	// Observe, if set, sees every answer before its callers do, from any task. It must not wait, nor change the answer.
-	Observe func(answer *pb.ResultBatch)
+	// Observe, if set, is called with every response before the callers see it. It must not block
+	// or modify the response.
+	Observe func(response *pb.ResultBatch)
 }
 
-// withDefaults replaces what is zero or negative.
+// withDefaults replaces zero and negative values with the defaults.
 func (c CoalescerConfig) withDefaults() CoalescerConfig {
 	if c.BatchOperations <= 0 {
 		c.BatchOperations = DefaultBatchOperations
@@ -64,23 +66,24 @@ func (c CoalescerConfig) withDefaults() CoalescerConfig {
 	return c
 }
 
-// Caller is on whose behalf operations are done. Operations of one Caller (the same pointer) share batches; those of
-// different ones cannot, since a batch has one identity and one session.
+// Caller is the identity and session of a group of operations. Only operations with the same
+// *Caller share a batch.
 type Caller struct {
 	Identity *pb.Identity
 	Session  uint64
-	// AckedBelow, if set, is asked when a batch leaves; see OperationBatch.acked_below. It must not wait.
+	// AckedBelow, if set, supplies OperationBatch.acked_below when a batch is sent. It must not
+	// block.
 	AckedBelow func() uint64
-	// Patience, if set, is all the time that the server is given for a batch. Callers wait for its word that this has run out.
-	Patience time.Duration
-	// Consistency is what this caller's reads rest on.
+	// MaxTimeout, if set, caps the timeout of a batch. The server enforces it.
+	MaxTimeout time.Duration
+	// Consistency is the consistency level of reads.
 	Consistency pb.Consistency
-	// AnyMaster lets a follower answer those of them that are ForAnyMaster.
+	// AnyMaster lets a follower serve operations for which ForAnyMaster is true.
 	AnyMaster bool
 }
 
-// ForAnyMaster tells whether an operation asks for nothing but the replicated state. Where blocks are, and who was promised what, only the
-// leader knows.
+// ForAnyMaster reports whether op reads only replicated state, so that a follower can serve it.
+// Block locations and cache leases exist only on the leader.
 func ForAnyMaster(op *pb.Operation) bool {
 	if status := op.GetGetStatus(); status != nil {
 		return !status.Locations && status.StreamId == 0
@@ -89,60 +92,52 @@ func ForAnyMaster(op *pb.Operation) bool {
 	return list != nil && !list.Locations
 }
 
-// Coalescer is a group commit for calls: it packs concurrent callers' operations into batches on one stream to one
-// master. A caller alone is not delayed: its operation leaves at once. Whatever arrives while a batch is being sent, or
-// while BatchesInFlight are unanswered, goes into the next ones.
+// Coalescer packs the operations of concurrent callers into batches on one stream to one master. A
+// single caller is not delayed. Operations that arrive while a batch is being sent, or while
+// BatchesInFlight batches are outstanding, go into later batches. Batches of one Caller are sent in
+// order, and each finishes exactly once.
 //
-// INV-1: at most QueueOperations operations are queued or in flight. At the bound callers wait, in order.
-// INV-2: at most BatchesInFlight batches are unanswered, of at most BatchOperations operations each.
-// INV-3: every batch is finished exactly once: answered, or failed with its stream.
-// INV-4: one task sends at a time, so that batches of one Caller leave in the order in which they were begun.
-//
-// When the stream breaks, all operations in flight fail as Unavailable, and the next batch opens a new stream. Whether
-// their effects took place is then unknown; the caller may repeat a read, and a mutation with its sequence. A server that
-// is silent while it owes answers is probed, and a paused or cut-off one makes the stream break in about four probe
-// intervals, earlier than the connection's own keep-alive. An operation that cannot be encoded (text that is not UTF-8)
-// breaks the stream too; it is refused then, and everything else that was in flight may be tried again. One slow operation
-// holds up the answers of its whole batch, so that known slow ones belong in Call.
+// If the stream breaks, all in-flight operations fail with Unavailable and their outcome is
+// unknown. The next batch opens a new stream. A server that stops responding breaks the stream
+// after about four probe intervals. One slow operation delays its whole batch, so use Call for
+// those.
 type Coalescer struct {
 	h      host.Host
 	master pb.MetadataClient
 	cfg    CoalescerConfig
-	room   *host.Semaphore // INV-1
+	slots  *host.Semaphore // enforces QueueOperations
 
 	mu       sync.Mutex
 	queue    []*callBatch           // not yet sent, oldest first
-	forming  map[*Caller]*callBatch // those in queue that have room
-	inFlight map[uint64]*callBatch  // sent on stream, by batch id
+	forming  map[*Caller]*callBatch // the batches in queue that are not full
+	inFlight map[uint64]*callBatch  // by batch ID
 	stream   *callStream            // nil when there is none
-	sending  bool                   // a sender task runs (INV-4)
+	sending  bool                   // a sender goroutine is running; there is at most one
 	lastID   uint64
-	// returning counts the callers that have their answer and have not run since. Most of them ask again at once: a batch
-	// that left before them would be a small one, and whoever serves it pays for a sync of its own.
-	returning int
-	answers   uint64     // received so far
-	patience  float64    // 1 to maxPatience: what silences are multiplied with; see lost
-	begun     host.Event // set when a batch is sent; nil while no watch waits for one
-	closed    bool
-	gathering gathering
+	// returning counts callers that have their response but have not been scheduled yet. Most will
+	// send another operation at once, so the sender waits for them rather than sending a small
+	// batch.
+	returning  int
+	responses  uint64     // number received so far
+	probeScale float64    // multiplies ProbeInterval; between 1 and maxProbeScale
+	batchSent  host.Event // set when a batch is sent; nil unless the watchdog is waiting
+	closed     bool
+	lingering  lingerState
 
-	idleSince time.Time          // when the last lone call ended, or the stream's last use; zero: it was never idle (lone.go)
-	endLone   context.CancelFunc // of the lone call that is under way; nil: there is none
+	idleSince   time.Time          // end of the last unary call or stream use; zero if never idle
+	cancelUnary context.CancelFunc // cancels the unary call in progress, if any
 }
 
-// callBatch collects operations until it is sent, then its answer. Its fields up to done are guarded by
-// Coalescer.mu; those below are written before done is set and only read afterwards.
-//
-// Its life: forming (callers may join), queued and full or taken by the sender (no longer), in flight, finished. Only the
-// step into flight gives it an id.
+// callBatch is a batch of operations and its response. Coalescer.mu guards the fields above done.
+// The others are written before done is set.
 type callBatch struct {
 	caller     *Caller
 	operations []*pb.Operation
-	deadline   time.Time // the latest of the callers'; zero: none has one
+	deadline   time.Time // the latest of the callers' deadlines
 	unbounded  bool      // a caller has no deadline
-	callers    int       // those that wait for the answer; of a finished batch, those that have not run since
-	held       bool      // it is not queued yet (gather.go)
-	left       time.Time // when it was sent, if it may have been held
+	callers    int       // callers that have not returned yet
+	held       bool      // lingering, and not yet in the queue
+	sentAt     time.Time // recorded only for batches that may linger
 	finished   bool
 	done       host.Event
 
@@ -150,43 +145,44 @@ type callBatch struct {
 	err     error
 }
 
-// callStream is one stream and what ends it. Only cancel is called by several tasks: the sender alone sends, the receiver
-// alone receives, as gRPC wants it.
+// callStream is an open stream. Only the sender calls Send and only the receiver calls Recv.
 type callStream struct {
 	pb.Metadata_StreamClient
 	cancel  context.CancelFunc
 	retired bool // closed for being idle, with nothing in flight; guarded by Coalescer.mu
 }
 
-// NewCoalescer makes a coalescer for one master. It opens its stream at first use.
+// NewCoalescer returns a Coalescer for one master. It opens its stream on first use.
 func NewCoalescer(h host.Host, master pb.MetadataClient, cfg CoalescerConfig) *Coalescer {
 	cfg = cfg.withDefaults()
 	return &Coalescer{
 		h: h, master: master, cfg: cfg,
-		room:     host.NewSemaphore(h, int64(cfg.QueueOperations)),
-		patience: 1,
-		forming:  make(map[*Caller]*callBatch),
-		inFlight: make(map[uint64]*callBatch),
+		slots:      host.NewSemaphore(h, int64(cfg.QueueOperations)),
+		probeScale: 1,
+		forming:    make(map[*Caller]*callBatch),
+		inFlight:   make(map[uint64]*callBatch),
 	}
 }
 
-// Do executes one operation and returns its result, or the error in it. When ctx ends first the operation may still be
-// done. operation must not change any more, even after Do returned. Errors: those of the operation; Unavailable when the
-// stream broke, and the outcome is unknown; DeadlineExceeded and Canceled for ctx and Close; InvalidArgument for an operation
-// that cannot be encoded.
+// Do executes one operation and returns its result, or the error in the result. The caller must not
+// modify operation, even after Do returns.
+//
+// Do returns Unavailable if the stream broke, DeadlineExceeded or Canceled if ctx ended or the
+// Coalescer was closed, and InvalidArgument if the operation cannot be encoded. Except in the last
+// case, the operation may still take effect.
 func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operation) (*pb.Result, error) {
-	if err := ctx.Err(); err != nil { // room may be free: it would be sent although nobody waits
+	if err := ctx.Err(); err != nil { // Acquire would succeed if a slot is free.
 		return nil, FromStatus(err)
 	}
-	if err := c.room.Acquire(ctx, 1); err != nil {
+	if err := c.slots.Acquire(ctx, 1); err != nil {
 		return nil, FromStatus(err)
 	}
-	if inner := c.beginLone(ctx); inner != nil {
-		return c.doLone(ctx, inner, caller, operation)
+	if inner := c.beginUnary(ctx); inner != nil {
+		return c.doUnary(ctx, inner, caller, operation)
 	}
 	b, position, err := c.join(ctx, caller, operation)
 	if err != nil {
-		c.room.Release(1)
+		c.slots.Release(1)
 		return nil, err
 	}
 	err = b.done.Wait(ctx)
@@ -201,9 +197,8 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 	return result, ErrorFromProto(result.Error)
 }
 
-// join puts the operation into the caller's forming batch and sees to it that a sender runs.
-// A batch that is formed stays in the queue until it is sent or failed: a caller who gives up does not take its
-// operation out, since the positions of the others would move.
+// join adds operation to the caller's forming batch and starts a sender if necessary. An operation
+// stays in its batch even if its caller gives up, because results are matched by position.
 func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Operation) (*callBatch, int, error) {
 	deadline, bounded := ctx.Deadline()
 	c.mu.Lock()
@@ -213,9 +208,9 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 	}
 	b := c.forming[caller]
 	if b == nil {
-		b = &callBatch{caller: caller, held: c.gathers(caller), done: c.h.NewEvent()}
+		b = &callBatch{caller: caller, held: c.lingers(caller), done: c.h.NewEvent()}
 		if c.forming[caller] = b; b.held {
-			c.gathering.held = append(c.gathering.held, b)
+			c.lingering.held = append(c.lingering.held, b)
 		} else {
 			c.queue = append(c.queue, b)
 		}
@@ -231,19 +226,19 @@ func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Oper
 	} else if deadline.After(b.deadline) {
 		b.deadline = deadline
 	}
-	if c.gathers(caller) {
-		c.cameLocked(b)
+	if c.lingers(caller) {
+		c.arrivedLocked(b)
 	}
 	c.startSenderLocked()
 	return b, position, nil
 }
 
-// leave notes that a caller of b runs again, with its answer or without.
+// leave records that a caller of b has stopped waiting.
 func (c *Coalescer) leave(b *callBatch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b.callers--; c.gathers(b.caller) {
-		c.gathering.present--
+	if b.callers--; c.lingers(b.caller) {
+		c.lingering.active--
 	}
 	if b.finished {
 		c.returning--
@@ -251,8 +246,8 @@ func (c *Coalescer) leave(b *callBatch) {
 	}
 }
 
-// startSenderLocked starts a sender when there is something to send, room in flight for it, and no caller that is about to
-// add to it. It is called at each change of these (join, leave, finish), so that no batch is left without one.
+// startSenderLocked starts a sender if a batch can be sent and no caller is about to join it. It
+// must be called whenever one of these conditions changes.
 func (c *Coalescer) startSenderLocked() {
 	if c.sending || len(c.queue) == 0 || len(c.inFlight) >= c.cfg.BatchesInFlight || c.returning > 0 {
 		return
@@ -261,17 +256,15 @@ func (c *Coalescer) startSenderLocked() {
 	c.h.Go("metadata-send", c.send)
 }
 
-// send sends batches until there are none, or too many are unanswered.
-// It ends by itself, with sending set to false under mu in the step that found nothing to do: who adds work after that step
-// starts another.
+// send sends batches until the queue is empty or too many are in flight.
 func (c *Coalescer) send() {
 	for more := true; more; more = c.sendNext() {
-		// Let callers that are ready to run join the next batch. Nothing waits when there are none.
+		// Let runnable callers join the next batch.
 		runtime.Gosched()
 	}
 }
 
-// sendNext sends the oldest batch. It is false when the sender's turn is over.
+// sendNext sends the oldest batch. It returns false when the sender should exit.
 func (c *Coalescer) sendNext() bool {
 	stream, err := c.ensureStream()
 	if err != nil {
@@ -283,16 +276,13 @@ func (c *Coalescer) sendNext() bool {
 		return more
 	}
 	if err := stream.Send(c.message(id, b)); err != nil {
-		stream.cancel() // the receiver finds out why, and fails what is in flight
+		stream.cancel() // The receiver will fail the in-flight batches.
 	}
 	return true
 }
 
-// take moves the oldest batch into flight on stream. Without one it says whether the sender should go on, which is so
-// when the stream broke meanwhile.
-//
-// The bound of batches in flight is looked at again here, since it was looked at for the first batch of a turn only
-// (INV-2).
+// take moves the oldest batch into flight on stream. If it returns no batch, more reports whether
+// the stream has broken and the sender should continue with a new one.
 func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -309,30 +299,31 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 	if c.forming[b.caller] == b {
 		delete(c.forming, b.caller)
 	}
-	if c.gathers(b.caller) {
-		b.left = c.h.Now()
+	if c.lingers(b.caller) {
+		b.sentAt = c.h.Now()
 	}
 	c.lastID++
 	c.inFlight[c.lastID] = b
-	if c.begun != nil {
-		c.begun.Set()
-		c.begun = nil
+	if c.batchSent != nil {
+		c.batchSent.Set()
+		c.batchSent = nil
 	}
 	return c.lastID, b, true
 }
 
-// message is b as it is sent. b is in flight: nobody adds to it any more.
-// Without a caller that has no deadline, the batch's time is that of the most patient one: the others give up on their own.
+// message returns the request for b, which must be complete. Its timeout is that of the caller with
+// the latest deadline.
 func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 	m := &pb.OperationBatch{
 		BatchId: id, Session: b.caller.Session, Identity: b.caller.Identity,
-		TimeoutNs: int64(c.cfg.CallTimeout), Operations: b.operations, Consistency: b.caller.Consistency, AnyMaster: b.caller.AnyMaster,
+		TimeoutNs: int64(c.cfg.CallTimeout), Operations: b.operations, Consistency: b.caller.Consistency,
+		AnyMaster: b.caller.AnyMaster,
 	}
 	if !b.unbounded {
-		m.TimeoutNs = max(int64(b.deadline.Sub(c.h.Now())), 1) // 1: too late, but the form must be right
+		m.TimeoutNs = max(int64(b.deadline.Sub(c.h.Now())), 1) // The server rejects a timeout of zero.
 	}
-	if b.caller.Patience > 0 {
-		m.TimeoutNs = min(m.TimeoutNs, int64(b.caller.Patience))
+	if b.caller.MaxTimeout > 0 {
+		m.TimeoutNs = min(m.TimeoutNs, int64(b.caller.MaxTimeout))
 	}
 	if b.caller.AckedBelow != nil {
 		m.AckedBelow = b.caller.AckedBelow()
@@ -340,26 +331,22 @@ func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 	return m
 }
 
-// Close fails what is queued and in flight with Canceled, and refuses what comes later. It does not wait for the tasks, which
-// end by themselves. It may be called more than once.
-//
-// A stream that is being opened meanwhile is cancelled by ensureStream, which looks at closed again: one of the two always
-// sees the other.
+// Close fails queued, in-flight and future operations with Canceled. It does not wait for
+// goroutines to exit, and may be called more than once.
 func (c *Coalescer) Close() {
 	c.mu.Lock()
 	c.closed = true
-	stream, endLone := c.stream, c.endLone
+	stream, cancelUnary := c.stream, c.cancelUnary
 	c.mu.Unlock()
-	if endLone != nil {
-		endLone()
+	if cancelUnary != nil {
+		cancelUnary()
 	}
 	if stream != nil {
-		stream.cancel() // the receiver fails what is in flight
+		stream.cancel() // The receiver will fail the in-flight batches.
 	}
 	c.failQueue(errClosed())
 }
 
-// errClosed is what callers of a closed Coalescer get.
 func errClosed() error {
 	return dfs.Errorf(dfs.Canceled, "call master", "", "the client is closed")
 }

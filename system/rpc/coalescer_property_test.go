@@ -21,8 +21,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// shakyMaster answers after random delays and breaks streams at random; it remembers what it has executed.
-type shakyMaster struct {
+// flakyMaster responds after random delays, breaks streams at random, and records what it executes.
+type flakyMaster struct {
 	pb.UnimplementedMetadataServer
 	h      host.Host
 	breaks atomic.Int64
@@ -30,12 +30,12 @@ type shakyMaster struct {
 	mu        sync.Mutex
 	rnd       *rand.Rand
 	executed  map[string]int
-	acked     map[uint64]uint64 // by session: the highest acked_below seen
+	acked     map[uint64]uint64 // highest acked_below by session
 	oversized int
-	calm      bool // no more faults
+	calm      bool // disables faults
 }
 
-func (m *shakyMaster) roll(n int) int {
+func (m *flakyMaster) roll(n int) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.calm {
@@ -44,14 +44,16 @@ func (m *shakyMaster) roll(n int) int {
 	return m.rnd.IntN(n)
 }
 
-func (m *shakyMaster) Execute(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+func (m *flakyMaster) Execute(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 	return &pb.ResultBatch{}, nil // probes
 }
 
-func (m *shakyMaster) Stream(stream rpc.OperationStream) error {
+func (m *flakyMaster) Stream(stream rpc.OperationStream) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
-	return rpc.ServeStream(m.h, &cutStream{stream, ctx}, 8, func(ctx context.Context, b *pb.OperationBatch) *pb.ResultBatch {
+	return rpc.ServeStream(m.h, &cutStream{stream, ctx}, 8, func(
+		ctx context.Context, b *pb.OperationBatch,
+	) *pb.ResultBatch {
 		results := make([]*pb.Result, len(b.Operations))
 		m.mu.Lock()
 		if len(b.Operations) > 8 {
@@ -73,7 +75,7 @@ func (m *shakyMaster) Stream(stream rpc.OperationStream) error {
 	})
 }
 
-// cutStream ends when its context does, as a connection that breaks.
+// cutStream ends with its context, like a broken connection.
 type cutStream struct {
 	rpc.OperationStream
 	ctx context.Context
@@ -99,10 +101,10 @@ func (s *cutStream) Recv() (*pb.OperationBatch, error) {
 	}
 }
 
-func startShaky(t *testing.T, seed uint64) (*shakyMaster, pb.MetadataClient) {
+func startFlaky(t *testing.T, seed uint64) (*flakyMaster, pb.MetadataClient) {
 	t.Helper()
 	h := host.NewReal()
-	m := &shakyMaster{h: h, rnd: rand.New(rand.NewPCG(seed, 1)), executed: map[string]int{}, acked: map[uint64]uint64{}}
+	m := &flakyMaster{h: h, rnd: rand.New(rand.NewPCG(seed, 1)), executed: map[string]int{}, acked: map[uint64]uint64{}}
 	server, err := h.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -122,13 +124,13 @@ func startShaky(t *testing.T, seed uint64) (*shakyMaster, pb.MetadataClient) {
 	return m, pb.NewMetadataClient(conn)
 }
 
-// TestCoalescerProperty (INV-1 to INV-3): with random delays, broken streams and callers that give up, every call ends
-// exactly once: with its own answer, with Unavailable, or with its own deadline; an answer means that the operation was
-// executed; and no place is lost, so that afterwards everything is served.
+// TestCoalescerProperty checks that with random delays, broken streams and cancellations, every
+// call returns its own result or an expected error, and that no queue slot leaks.
 func TestCoalescerProperty(t *testing.T) {
 	for seed := range uint64(3) {
-		m, stub := startShaky(t, seed)
-		c := rpc.NewCoalescer(m.h, stub, rpc.CoalescerConfig{BatchOperations: 8, BatchesInFlight: 3, QueueOperations: 40})
+		m, stub := startFlaky(t, seed)
+		c := rpc.NewCoalescer(m.h, stub,
+			rpc.CoalescerConfig{BatchOperations: 8, BatchesInFlight: 3, QueueOperations: 40})
 		callers := []*rpc.Caller{caller("ann"), caller("bob")}
 		var answered, broken, gaveUp atomic.Int64
 		var wg sync.WaitGroup
@@ -137,11 +139,11 @@ func TestCoalescerProperty(t *testing.T) {
 			wg.Go(func() {
 				for k := range 25 {
 					path := fmt.Sprintf("/%d/%d", i, k)
-					patience := time.Minute
+					timeout := time.Minute
 					if rnd.IntN(10) == 0 {
-						patience = time.Duration(rnd.IntN(3000)) * time.Microsecond
+						timeout = time.Duration(rnd.IntN(3000)) * time.Microsecond
 					}
-					ctx, cancel := context.WithTimeout(context.Background(), patience)
+					ctx, cancel := context.WithTimeout(context.Background(), timeout)
 					who := callers[rnd.IntN(2)]
 					r, err := c.Do(ctx, who, statOf(path))
 					cancel()
@@ -152,11 +154,12 @@ func TestCoalescerProperty(t *testing.T) {
 						n := m.executed[path]
 						m.mu.Unlock()
 						if r.Status.Path != path || r.Status.Owner != who.Identity.User || n != 1 {
-							t.Errorf("asked for %s as %s: got %v, executed %d times", path, who.Identity.User, r.Status, n)
+							t.Errorf("asked for %s as %s: got %v, executed %d times",
+								path, who.Identity.User, r.Status, n)
 						}
 					case dfs.IsKind(err, dfs.Unavailable):
 						broken.Add(1)
-					case dfs.IsKind(err, dfs.DeadlineExceeded) && patience < time.Minute:
+					case dfs.IsKind(err, dfs.DeadlineExceeded) && timeout < time.Minute:
 						gaveUp.Add(1)
 					default:
 						t.Errorf("%s: %v", path, err)
@@ -165,16 +168,19 @@ func TestCoalescerProperty(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		t.Logf("seed %d: %d answered, %d broken by %d breaks, %d gave up", seed, answered.Load(), broken.Load(), m.breaks.Load(), gaveUp.Load())
+		t.Logf("seed %d: %d answered, %d broken by %d breaks, %d gave up",
+			seed, answered.Load(), broken.Load(), m.breaks.Load(), gaveUp.Load())
 		if m.oversized > 0 || (broken.Load() > 0 && m.breaks.Load() == 0) || answered.Load() == 0 {
-			t.Errorf("%d batches over the bound, %d breaks, %d broken, %d answered", m.oversized, m.breaks.Load(), broken.Load(), answered.Load())
+			t.Errorf("%d batches over the bound, %d breaks, %d broken, %d answered",
+				m.oversized, m.breaks.Load(), broken.Load(), answered.Load())
 		}
 		m.mu.Lock()
 		m.calm = true
 		m.mu.Unlock()
-		for i := range 100 { // more than QueueOperations: a place that was lost would show
+		for i := range 100 { // More than QueueOperations, to reveal leaked slots.
 			ctx := testContext(t)
-			if _, err := c.Do(ctx, callers[0], statOf(fmt.Sprint("/after/", i))); err != nil && !dfs.IsKind(err, dfs.Unavailable) {
+			if _, err := c.Do(ctx, callers[0], statOf(fmt.Sprint("/after/", i))); err != nil &&
+				!dfs.IsKind(err, dfs.Unavailable) {
 				t.Fatalf("afterwards: %v", err)
 			}
 		}
@@ -182,8 +188,8 @@ func TestCoalescerProperty(t *testing.T) {
 	}
 }
 
-// TestMalformedOperation: what cannot be encoded fails alone, as InvalidArgument; what shared its batch or its stream is
-// Unavailable at worst, and served when tried again.
+// TestMalformedOperation checks that an operation that cannot be encoded fails with
+// InvalidArgument, and that the others succeed when retried.
 func TestMalformedOperation(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Millisecond }}
@@ -220,20 +226,22 @@ func TestMalformedOperation(t *testing.T) {
 	if _, err := c.Do(ctx, caller("\xff"), statOf("/good")); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a bad identity: %v", err)
 	}
-	if _, err := c.Call(ctx, &pb.OperationBatch{TimeoutNs: 1, Operations: []*pb.Operation{statOf("/\xff")}}); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := c.Call(ctx, &pb.OperationBatch{
+		TimeoutNs: 1, Operations: []*pb.Operation{statOf("/\xff")},
+	}); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a bad call: %v", err)
 	}
 }
 
-// TestCallWatchesTheMaster: a call to a slow master lasts as long as its caller wants; one to a paused master ends as
-// Unavailable long before.
-func TestCallWatchesTheMaster(t *testing.T) {
+// TestCallDetectsPausedMaster checks that Call waits for a slow master but fails with Unavailable
+// for a paused one.
+func TestCallDetectsPausedMaster(t *testing.T) {
 	h := host.NewReal()
 	hung := make(chan struct{})
 	defer close(hung)
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { <-hung; return 0 }}
 	stub, _ := start(t, m)
-	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{ProbeInterval: 150 * time.Millisecond}) // twice that to answer a probe
+	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{ProbeInterval: 150 * time.Millisecond})
 	defer c.Close()
 	call := &pb.OperationBatch{TimeoutNs: int64(time.Minute), Operations: []*pb.Operation{statOf("/a")}}
 	slow, cancel := context.WithTimeout(context.Background(), 900*time.Millisecond)
@@ -255,7 +263,8 @@ func TestCallWatchesTheMaster(t *testing.T) {
 	}
 }
 
-// TestErrorsAreEncodable: an error that quotes any bytes can be sent, by status and inside a batch.
+// TestErrorsAreEncodable checks that errors containing invalid UTF-8 can be sent as a status and in
+// a batch.
 func TestErrorsAreEncodable(t *testing.T) {
 	for _, err := range []error{
 		dfs.Errorf(dfs.UnderStore, "li\xffst", "/a\xfe", "open %s: no", "x\xff"), errors.New("plain \xff"),
@@ -276,8 +285,9 @@ func TestErrorsAreEncodable(t *testing.T) {
 	}
 }
 
-// TestServeStreamWantsTimeouts: a batch without a timeout is refused, and the stream serves on.
-func TestServeStreamWantsTimeouts(t *testing.T) {
+// TestServeStreamRequiresTimeouts checks that a batch without a timeout is rejected and the stream
+// stays usable.
+func TestServeStreamRequiresTimeouts(t *testing.T) {
 	h := host.NewReal()
 	stub, _ := start(t, &echoMaster{h: h, inFlight: 2})
 	stream, err := stub.Stream(testContext(t))
@@ -285,7 +295,9 @@ func TestServeStreamWantsTimeouts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, timeout := range []int64{0, -1, int64(time.Minute)} {
-		if err := stream.Send(&pb.OperationBatch{BatchId: uint64(i), TimeoutNs: timeout, Operations: []*pb.Operation{statOf("/a")}}); err != nil {
+		if err := stream.Send(&pb.OperationBatch{
+			BatchId: uint64(i), TimeoutNs: timeout, Operations: []*pb.Operation{statOf("/a")},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		answer, err := stream.Recv()

@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// echoMaster answers every status with the path that was asked for: the smallest true Metadata service.
+// echoMaster is a minimal Metadata service that responds to GetStatus with the requested path.
 type echoMaster struct {
 	pb.UnimplementedMetadataServer
 	h        host.Host
@@ -25,7 +25,7 @@ type echoMaster struct {
 	batches  atomic.Int64
 	largest  atomic.Int64
 	delay    func(*pb.OperationBatch) time.Duration
-	paused   atomic.Bool // nothing is answered any more, probes included
+	paused   atomic.Bool // blocks all unary calls, including probes
 }
 
 func (m *echoMaster) Stream(stream rpc.OperationStream) error {
@@ -70,7 +70,7 @@ func (m *echoMaster) result(b *pb.OperationBatch, op *pb.Operation) *pb.Result {
 	}}
 }
 
-// start serves m on loopback and returns a stub connected to it, and the server.
+// start serves m on loopback and returns a stub and the server.
 func start(tb testing.TB, m *echoMaster) (pb.MetadataClient, host.Server) {
 	tb.Helper()
 	h := m.h
@@ -106,8 +106,9 @@ func testContext(tb testing.TB) context.Context {
 	return ctx
 }
 
-// TestCoalescerPairsAnswers: whatever the order of answers, every caller gets its own.
-func TestCoalescerPairsAnswers(t *testing.T) {
+// TestCoalescerMatchesResponses checks that each caller gets its own result when responses are
+// reordered.
+func TestCoalescerMatchesResponses(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 8, delay: func(b *pb.OperationBatch) time.Duration {
 		return time.Duration(b.BatchId*7919%5) * time.Millisecond
@@ -140,9 +141,9 @@ func TestCoalescerPairsAnswers(t *testing.T) {
 	}
 }
 
-// TestCoalescerWaitsForThoseAnswered: callers that ask again as soon as they have their answer go together again. Without that a
-// few of them would leave first, and the server would pay for a small batch of its own each time.
-func TestCoalescerWaitsForThoseAnswered(t *testing.T) {
+// TestCoalescerKeepsCallersTogether checks that callers that loop without pausing keep sharing
+// batches.
+func TestCoalescerKeepsCallersTogether(t *testing.T) {
 	const callers, rounds = 64, 200
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 8, delay: func(*pb.OperationBatch) time.Duration { return 200 * time.Microsecond }}
@@ -170,7 +171,7 @@ func TestCoalescerWaitsForThoseAnswered(t *testing.T) {
 	}
 }
 
-// TestCoalescerResultErrors: an operation's error is its caller's alone.
+// TestCoalescerResultErrors checks that Do returns the error in an operation's result.
 func TestCoalescerResultErrors(t *testing.T) {
 	h := host.NewReal()
 	stub, _ := start(t, &echoMaster{h: h, inFlight: 2})
@@ -182,7 +183,8 @@ func TestCoalescerResultErrors(t *testing.T) {
 	}
 }
 
-// TestCoalescerBrokenStream: a server's death fails what is in flight as Unavailable, and a later call may find it back.
+// TestCoalescerBrokenStream checks that in-flight operations fail with Unavailable when the server
+// stops, and that calls succeed after it restarts.
 func TestCoalescerBrokenStream(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Hour }}
@@ -226,7 +228,8 @@ func TestCoalescerBrokenStream(t *testing.T) {
 	}
 }
 
-// TestCoalescerCallerGivesUp: a caller's deadline is its own, and its place is given back.
+// TestCoalescerCallerGivesUp checks that callers time out individually and that their slots are
+// released.
 func TestCoalescerCallerGivesUp(t *testing.T) {
 	h := host.NewReal()
 	release := make(chan struct{})
@@ -253,7 +256,7 @@ func TestCoalescerCallerGivesUp(t *testing.T) {
 	}
 }
 
-// TestCoalescerClose: callers get Canceled, before and after.
+// TestCoalescerClose checks that in-flight and later calls fail with Canceled.
 func TestCoalescerClose(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Hour }}
@@ -275,7 +278,8 @@ func TestCoalescerClose(t *testing.T) {
 	}
 }
 
-// TestCoalescerPausedServer: a slow server is waited for; one that does not answer probes either breaks the stream.
+// TestCoalescerPausedServer checks that a slow server is waited for, and that one that ignores
+// probes breaks the stream.
 func TestCoalescerPausedServer(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Hour }}
@@ -299,7 +303,8 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// benchmarkStatus runs call from 64 tasks and reports operations a second and a CPU-second, client and server together.
+// benchmarkStatus runs call concurrently and reports operations per second and per CPU-second, for
+// client and server together.
 func benchmarkStatus(b *testing.B, tasks int, call func(pb.MetadataClient, host.Host) (func(string) error, func())) {
 	h := host.NewReal()
 	stub, _ := start(b, &echoMaster{h: h, inFlight: 16})

@@ -16,41 +16,35 @@ import (
 const CodecName = "forebay-page"
 
 const (
-	dataField = 15 // of ReadResponse and WriteRequest
+	dataField = 15 // field number in ReadResponse and WriteRequest
 
-	// copyBelowBytes is the size under which data rides in the header's buffer: a buffer of its own would cost more.
+	// copyBelowBytes is the size below which copying the data is cheaper than sending it
+	// separately.
 	copyBelowBytes = 4 << 10
 
-	// headRoomBytes bounds what is searched for the data field. The fields before it take under 40 bytes in a chunk; a
-	// longer head is decoded the plain way.
+	// headRoomBytes limits the search for the data field. The fields before it normally take under
+	// 40 bytes. Messages with a longer head use the plain codec.
 	headRoomBytes = 256
 )
 
-// Both codecs are known to clients and servers of every process that has this package.
 func init() {
 	encoding.RegisterCodecV2(plain)
 	encoding.RegisterCodecV2(pageCodec{})
 }
 
-// PageCodec is the call option of clients of the Data service: pages are then sent and received without passing through
-// protobuf.
+// PageCodec returns the call option that selects the page codec for the Data service.
 func PageCodec() grpc.CallOption { return grpc.CallContentSubtype(CodecName) }
 
-// pageCodec writes the bytes that protobuf would write, with data, the last field, in a buffer of its own.
-//
-// Why it exists: protobuf copies a bytes field on both ends, and allocates for each message when it receives. A chunk is a
-// megabyte, so that these copies would be most of the work of a read. Here a page is sent from where it lies, and received
-// with one copy into pooled memory.
-//
-// It takes no locks and has no state; gRPC may call it from any task.
+// pageCodec produces the same bytes as protobuf, but keeps the data field in a separate buffer.
+// Protobuf would copy each 1 MiB chunk at both ends and allocate for every message. pageCodec sends
+// without a copy, and receives with one copy into pooled memory.
 type pageCodec struct{}
 
 // Name implements encoding.CodecV2.
 func (pageCodec) Name() string { return CodecName }
 
-// Marshal implements encoding.CodecV2. The result of a page refers to the page's memory, and holds a reference of its buffer
-// until gRPC frees it.
-// An error leaves no reference behind: the buffer is lent as the last step.
+// Marshal implements encoding.CodecV2. The result holds a reference to the page's buffer until gRPC
+// frees it.
 func (pageCodec) Marshal(v any) (mem.BufferSlice, error) {
 	switch m := v.(type) {
 	case *ReadPage:
@@ -67,21 +61,20 @@ func (pageCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return nil, fmt.Errorf("rpc: cannot marshal %T: it is not a protobuf message", v)
 }
 
-// readHead is a chunk without its data: all fields before dataField. A new field must be added here, or the codec drops
-// it; TestCodecKeepsEveryField sees to it.
-func readHead(m *pb.ReadResponse) direct {
+// readHead returns m without its data. New fields must be added here, which
+// TestCodecKeepsEveryField checks.
+func readHead(m *pb.ReadResponse) vtMessage {
 	return &pb.ReadResponse{Offset: m.Offset, Cached: m.Cached, Crc32C: m.Crc32C}
 }
 
-// writeHead is the same of a chunk that is written.
-func writeHead(m *pb.WriteRequest) direct {
+// writeHead is like readHead for a WriteRequest.
+func writeHead(m *pb.WriteRequest) vtMessage {
 	return &pb.WriteRequest{Header: m.Header, Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Last: m.Last}
 }
 
-// marshalPage writes head (whole without its data), then the data field. Fields from a newer build are rare and go the
-// plain way.
-// whole's data is not touched, and must not change until gRPC has sent it.
-func marshalPage(whole proto.Message, head direct, data []byte, owner *PageBuffer) (mem.BufferSlice, error) {
+// marshalPage encodes head followed by the data field. data must not change until gRPC has sent it.
+// Small messages and those with unknown fields use the plain codec.
+func marshalPage(whole proto.Message, head vtMessage, data []byte, owner *PageBuffer) (mem.BufferSlice, error) {
 	if len(data) < copyBelowBytes || len(whole.ProtoReflect().GetUnknown()) > 0 {
 		return plain.Marshal(whole)
 	}
@@ -93,11 +86,11 @@ func marshalPage(whole proto.Message, head direct, data []byte, owner *PageBuffe
 	}
 	out = protowire.AppendTag(out, dataField, protowire.BytesType)
 	out = protowire.AppendVarint(out, uint64(len(data)))
-	return mem.BufferSlice{mem.SliceBuffer(out), lend(data, owner)}, nil
+	return mem.BufferSlice{mem.SliceBuffer(out), shareWithGRPC(data, owner)}, nil
 }
 
-// Unmarshal implements encoding.CodecV2. A page that is received into again gives its old buffer back first. After an error
-// v may be filled in part; a buffer that it holds is still its owner's to free.
+// Unmarshal implements encoding.CodecV2. It frees the previous buffer of a reused page. After an
+// error, the caller must still free the page.
 func (pageCodec) Unmarshal(in mem.BufferSlice, v any) error {
 	switch m := v.(type) {
 	case *ReadPage:
@@ -119,10 +112,8 @@ func (pageCodec) Unmarshal(in mem.BufferSlice, v any) error {
 	return fmt.Errorf("rpc: cannot unmarshal into %T: it is not a protobuf message", v)
 }
 
-// unmarshalPage decodes the head with protobuf and copies data once, into pooled memory when there is a buffer to own it.
-//
-// What came from outside decides no sizes here but that of the message itself, which gRPC has bounded already: the length
-// that the data field claims must be what is left of it (findData).
+// unmarshalPage decodes the head and copies the data, into pooled memory if buffer is not nil. The
+// allocation is bounded by the message size, which gRPC limits.
 func unmarshalPage(in mem.BufferSlice, m proto.Message, data *[]byte, buffer **PageBuffer) error {
 	var room [headRoomBytes]byte
 	total := in.Len()
@@ -144,7 +135,7 @@ func unmarshalPage(in mem.BufferSlice, m proto.Message, data *[]byte, buffer **P
 	return nil
 }
 
-// unmarshalFrames decodes the head, and keeps the frames for the data.
+// unmarshalFrames decodes the head and keeps references to the frames that hold the data.
 func unmarshalFrames(in mem.BufferSlice, m *ReadPage) error {
 	var room [headRoomBytes]byte
 	total := in.Len()
@@ -161,9 +152,8 @@ func unmarshalFrames(in mem.BufferSlice, m *ReadPage) error {
 	return nil
 }
 
-// findData tells where the head of a message of total bytes ends and where its data begins, if data is its last field
-// and comes once, which is what this codec and protobuf's own write. It is false for everything else: unusual but valid
-// messages, and broken ones, whose error the plain decoder then finds.
+// findData returns where the head ends and the data begins in a message of total bytes. It returns
+// false unless data is the last field and occurs once; the caller then uses the plain codec.
 func findData(prefix []byte, total int) (headLength, dataStart int, ok bool) {
 	at := 0
 	for at < len(prefix) {
@@ -188,7 +178,7 @@ func findData(prefix []byte, total int) (headLength, dataStart int, ok bool) {
 	return 0, 0, false
 }
 
-// copyFrom fills dst with in's bytes from offset on. in has at least so many.
+// copyFrom fills dst with the bytes of in starting at offset.
 func copyFrom(dst []byte, in mem.BufferSlice, offset int) {
 	for _, b := range in {
 		piece := b.ReadOnlyData()

@@ -18,7 +18,7 @@ func pattern(n int) []byte {
 	return b
 }
 
-// framed cuts wire into buffers of at most size bytes, as HTTP/2 frames would.
+// framed splits wire into buffers of at most size bytes, like HTTP/2 frames.
 func framed(wire []byte, size int) mem.BufferSlice {
 	var out mem.BufferSlice
 	for len(wire) > size {
@@ -28,7 +28,8 @@ func framed(wire []byte, size int) mem.BufferSlice {
 	return append(out, mem.SliceBuffer(wire))
 }
 
-// TestCodecIsProtobuf: what either codec writes the other reads, at every size class and however it is cut.
+// TestCodecIsProtobuf checks that the page codec and protobuf can read each other's output, for all
+// size classes and frame sizes.
 func TestCodecIsProtobuf(t *testing.T) {
 	for _, n := range []int{0, 1, copyBelowBytes - 1, copyBelowBytes, 64 << 10, 64<<10 + 1, 1 << 20, 1<<20 + 1} {
 		want := &pb.WriteRequest{
@@ -57,7 +58,8 @@ func TestCodecIsProtobuf(t *testing.T) {
 	}
 }
 
-// TestCodecSharesData: a page is sent from the memory in which it lies, and stays there until gRPC frees it.
+// TestCodecSharesData checks that a page is sent without a copy and stays valid until gRPC frees
+// it.
 func TestCodecSharesData(t *testing.T) {
 	buffer := NewPageBuffer(1 << 20)
 	copy(buffer.Bytes(), pattern(1<<20))
@@ -79,9 +81,9 @@ func TestCodecSharesData(t *testing.T) {
 	}
 }
 
-// TestPageBufferDoubleFree: a reference freed twice is a broken invariant.
+// TestPageBufferDoubleFree checks that a double free panics.
 func TestPageBufferDoubleFree(t *testing.T) {
-	b := NewPageBuffer(2 << 20) // not pooled: nobody else can have got it
+	b := NewPageBuffer(2 << 20) // too large to be pooled and reused
 	b.Free()
 	defer func() {
 		if recover() == nil {
@@ -91,7 +93,7 @@ func TestPageBufferDoubleFree(t *testing.T) {
 	b.Free()
 }
 
-// FuzzCodecUnmarshal: the codec accepts what the plain one accepts and understands the same by it.
+// FuzzCodecUnmarshal checks that the page codec agrees with the plain codec on all input.
 func FuzzCodecUnmarshal(f *testing.F) {
 	for _, m := range []proto.Message{
 		&pb.WriteRequest{}, &pb.WriteRequest{Data: []byte("x")},
@@ -133,14 +135,14 @@ func FuzzCodecUnmarshal(f *testing.F) {
 	})
 }
 
-// countedPool counts the buffers that gRPC has back.
+// countedPool counts the buffers returned to it.
 type countedPool struct{ back int }
 
 func (*countedPool) Get(n int) *[]byte { b := make([]byte, n); return &b }
 func (p *countedPool) Put(*[]byte)     { p.back++ }
 
-// TestPagesInFrames: a page that is received in frames has the same bytes as one that is copied, however it is cut; the frames stay until it is
-// freed or received into again, and then all go back, once.
+// TestPagesInFrames checks that InFrames yields the right bytes for any frame size, and releases
+// each frame exactly once.
 func TestPagesInFrames(t *testing.T) {
 	for _, n := range []int{0, 1, copyBelowBytes, 64 << 10, 1 << 20} {
 		want := &pb.ReadResponse{Offset: 1 << 40, Cached: true, Crc32C: 0xffffffff, Data: pattern(n)}
@@ -154,7 +156,7 @@ func TestPagesInFrames(t *testing.T) {
 			}
 			page, pool, frames := NewReadPage(), &countedPool{}, 0
 			page.InFrames = true
-			for range 2 { // the second time into the same page
+			for range 2 { // The second round reuses the page.
 				var in mem.BufferSlice
 				for _, piece := range framed(wire, cut) {
 					bytes := append([]byte(nil), piece.ReadOnlyData()...)
@@ -168,7 +170,8 @@ func TestPagesInFrames(t *testing.T) {
 				}
 				in.Free() // as gRPC does
 				got := bytes.Join(page.Pieces(nil), nil)
-				if !bytes.Equal(got, want.Data) || page.Offset != want.Offset || page.Crc32C != want.Crc32C || !page.Cached {
+				if !bytes.Equal(got, want.Data) || page.Offset != want.Offset ||
+					page.Crc32C != want.Crc32C || !page.Cached {
 					t.Fatalf("%d bytes cut by %d: %d bytes, %v", n, cut, len(got), page.Offset)
 				}
 				for _, piece := range page.Pieces(nil) {

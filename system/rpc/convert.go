@@ -7,7 +7,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// StatusToProto is s as a message; nil is nil. The message shares s's extended attributes.
+// StatusToProto converts s, which may be nil. The result shares s.Xattr.
 func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 	if s == nil {
 		return nil
@@ -19,16 +19,14 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		MountPoint: s.MountPoint, UfsPath: s.UfsPath, Pinned: s.Pinned, ReplicationMin: s.ReplicationMin,
 		ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable, Ttl: int64(s.TTL),
 		TtlAction: pb.TTLAction(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		Unpublished: s.Unpublished, Unreadable: s.Unreadable, HotReplicas: s.HotCopies, AccessTime: timeToNanos(s.AccessTime),
+		Unpublished: s.Unpublished, Unreadable: s.Unreadable, HotReplicas: s.HotReplicas,
+		AccessTime: timeToNanos(s.AccessTime),
 		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target),
 	}
 }
 
-// StatusFromProto is the message as a noun, its name taken from the path; nil is nil. The result shares the message's
-// extended attributes.
-//
-// The path is not parsed again: it is taken to be one that a master has made. Numbers that this build does not know stay as
-// they came.
+// StatusFromProto converts m, which may be nil. The result shares m.Xattr. The path is trusted and
+// not validated.
 func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 	if m == nil {
 		return nil
@@ -36,12 +34,13 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 	path := dfs.Path(m.Path)
 	s := &dfs.FileStatus{
 		ID: dfs.InodeID(m.Id), Path: path, Name: path.Name(), Type: dfs.FileType(m.Type), Length: m.Length,
-		BlockSize: m.BlockSize, Version: m.Version, Completed: m.Completed, Mode: m.Mode, Owner: m.Owner, Group: m.Group,
+		BlockSize: m.BlockSize, Version: m.Version, Completed: m.Completed, Mode: m.Mode,
+		Owner: m.Owner, Group: m.Group,
 		ModTime: time.Unix(0, m.ModTime).UTC(), Persist: dfs.PersistState(m.Persist), MountID: dfs.MountID(m.MountId),
 		MountPoint: m.MountPoint, UfsPath: m.UfsPath, Pinned: m.Pinned, ReplicationMin: m.ReplicationMin,
 		ReplicationMax: m.ReplicationMax, ReplicationDurable: m.ReplicationDurable, TTL: time.Duration(m.Ttl),
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
-		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotCopies: m.HotReplicas, Links: max(int(m.Links), 1),
+		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
 		Target: string(m.Target),
 	}
 	if m.ChangeTime != 0 {
@@ -53,28 +52,31 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 	return s
 }
 
-// IdentityToProto is id as a message.
+// IdentityToProto converts id.
 func IdentityToProto(id dfs.Identity) *pb.Identity {
 	return &pb.Identity{User: id.User, Groups: id.Groups, Gateway: id.Gateway}
 }
 
-// IdentityFromProto is the message as a noun; nil is the nobody without a name.
-// It shares the message's list of groups. What is in it is the client's word: checking it is the server's part.
+// IdentityFromProto converts m. A nil message is the anonymous user. The result shares m.Groups,
+// and is not authenticated.
 func IdentityFromProto(m *pb.Identity) dfs.Identity {
 	return dfs.Identity{User: m.GetUser(), Groups: m.GetGroups(), Gateway: m.GetGateway()}
 }
 
-// LockToProto is l as a message.
+// LockToProto converts l.
 func LockToProto(l dfs.Lock) *pb.FileLock {
 	return &pb.FileLock{Flock: l.Flock, Exclusive: l.Exclusive, Owner: l.Owner, Pid: l.PID, Start: l.Start, End: l.End}
 }
 
-// LockFromProto is the message as a noun; nil is a shared lock of the first byte.
+// LockFromProto converts m. A nil message is a shared lock on the first byte.
 func LockFromProto(m *pb.FileLock) dfs.Lock {
-	return dfs.Lock{Flock: m.GetFlock(), Exclusive: m.GetExclusive(), Owner: m.GetOwner(), PID: m.GetPid(), Start: m.GetStart(), End: m.GetEnd()}
+	return dfs.Lock{
+		Flock: m.GetFlock(), Exclusive: m.GetExclusive(), Owner: m.GetOwner(), PID: m.GetPid(),
+		Start: m.GetStart(), End: m.GetEnd(),
+	}
 }
 
-// timeToNanos is the form of times in messages. It is Unix nanoseconds. The zero time, which has none, becomes the epoch.
+// timeToNanos returns t as Unix nanoseconds, and 0 for the zero time.
 func timeToNanos(t time.Time) int64 {
 	if t.IsZero() {
 		return 0

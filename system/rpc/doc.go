@@ -1,42 +1,33 @@
-// Package rpc is what travels between Forebay's processes beyond the generated stubs: errors as gRPC statuses, nouns as
-// messages, pages without copies, shared connections, and the coalescing of many callers' metadata operations into few
-// messages. It owns no service and no policy: retries, failover and placement belong to package client, the answers to
-// master and worker, which are its callers.
-//
-// # Pages
-//
-// Messages of the Data service with a large data field (proto.ReadResponse, proto.WriteRequest) use the codec named
-// CodecName, which a client picks with PageCodec() as call option; servers pick it by the content subtype. It is wire
-// compatible with protobuf: either end may use the plain codec. The ownership of page buffers follows three rules:
-//
-//   - Sending: wrap the message and its PageBuffer in a ReadPage or WritePage and call stream.SendMsg. The codec takes a
-//     reference of its own for as long as gRPC needs the bytes. The sender frees its reference whenever it likes after
-//     SendMsg returned, and must not change the bytes while others may hold references (see PageBuffer).
-//   - Receiving: call stream.RecvMsg with a ReadPage or WritePage. Its Buffer then belongs to the receiver, who frees it
-//     when done with Data. Free on a nil Buffer does nothing, so it is always right to defer it.
-//   - A plain message (the stub's Send and Recv) works too. Sent, its data is not copied and must never change
-//     afterwards; received, its data is garbage-collected memory that needs no Free.
-//
-// # Coalesced metadata calls
-//
-// A Coalescer packs concurrent callers' operations into batches on one stream to one master, and ServeStream is its
-// counterpart in the server. See Coalescer for its invariants.
-//
-// The life of an operation: Do takes a place (the bound of what is queued and in flight), joins the batch that its Caller
-// is forming, and waits for the batch. One task, the sender, opens the stream at need and sends batch after batch, for as
-// long as there are any and not too many are unanswered. One task for each stream receives answers and finishes their
-// batches; when the stream ends, it finishes all that are left as failed. A batch that is finished gives its places back
-// and wakes its callers, those that have given up meanwhile included.
-//
-// A mount's mutations are held for a moment before they are queued, so that its threads share commits (gather.go).
-//
-// Three things can end a stream: the server or the connection, which the receiver sees; a failure to send, for which the
-// sender cancels the stream, so that the receiver sees that too; and silence, which the watch turns into a cancel. So there
-// is one place where a stream ends (Coalescer.broke), and what is in flight is failed once.
+// Package rpc holds the gRPC plumbing that clients, masters and workers share: error and type
+// conversions, a zero-copy codec for data pages, a connection pool, leader discovery, and the
+// batching of metadata operations.
 //
 // # Errors
 //
-// A dfs.Error travels as the detail of a gRPC status, with all but its cause, or inside a result. Its kind is what callers
-// match; the gRPC code beside it is for people and proxies. A status without that detail was made by gRPC, and FromStatus
-// gives it the kind that tells a caller what to do. Kinds that this build does not know keep their numbers.
+// A dfs.Error travels as the detail of a gRPC status, or inside a result. Callers match its kind;
+// the gRPC code is only for humans and proxies. FromStatus also assigns kinds to gRPC's own errors.
+//
+// # Pages
+//
+// proto.ReadResponse and proto.WriteRequest can use the codec named CodecName, which a client
+// selects with the PageCodec call option. It is wire compatible with protobuf. Buffers are owned as
+// follows:
+//
+//   - To send, wrap the message and its PageBuffer in a ReadPage or WritePage and call SendMsg. The
+//     codec takes its own reference. The sender may free its reference once SendMsg returns, but
+//     must not modify the bytes.
+//   - To receive, call RecvMsg with a ReadPage or WritePage, and free it when done with Data.
+//   - Plain messages also work. The data of a sent message must never be modified, and that of a
+//     received one is garbage collected.
+//
+// # Batched metadata calls
+//
+// A Coalescer packs the operations of concurrent callers into batches on one stream to one master.
+// ServeStream is its counterpart in the server.
+//
+// Do acquires a queue slot, joins the batch that its Caller is forming, and blocks until the batch
+// finishes. A sender goroutine opens the stream on demand and sends batches. A receiver goroutine
+// finishes them as responses arrive. A send failure or an unresponsive server cancels the stream,
+// so the receiver is the only place where in-flight batches fail. linger.go delays mutations
+// briefly so that they share a commit, and unary.go avoids the stream for mostly idle clients.
 package rpc

@@ -18,8 +18,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestErrorsTravel: every kind, one from a newer build included, keeps all its parts over a status.
-func TestErrorsTravel(t *testing.T) {
+// TestErrorRoundTrip checks that every kind, including unknown ones, survives conversion to a
+// status and back.
+func TestErrorRoundTrip(t *testing.T) {
 	for kind := dfs.Unknown; kind <= dfs.Stale+3; kind++ {
 		want := &dfs.Error{Kind: kind, Op: "rename", Path: "/a\nb", Detail: "why", Leader: "10.0.0.1:19998"}
 		got := rpc.FromStatus(rpc.ToStatus(fmt.Errorf("outer: %w", want)))
@@ -35,7 +36,7 @@ func TestErrorsTravel(t *testing.T) {
 	}
 }
 
-// TestTransportErrors: gRPC's own errors get a kind and say what to do.
+// TestTransportErrors checks that gRPC's own errors get a kind and a remedy.
 func TestTransportErrors(t *testing.T) {
 	tests := []struct {
 		err  error
@@ -60,26 +61,30 @@ func TestTransportErrors(t *testing.T) {
 			t.Errorf("%v: the cause is lost", tt.err)
 		}
 	}
-	if rpc.FromStatus(nil) != nil || rpc.ToStatus(nil) != nil || rpc.ErrorToProto(nil) != nil || rpc.ErrorFromProto(nil) != nil {
-		t.Error("nil is not nil")
+	if rpc.FromStatus(nil) != nil || rpc.ToStatus(nil) != nil || rpc.ErrorToProto(nil) != nil ||
+		rpc.ErrorFromProto(nil) != nil {
+		t.Error("nil was converted to an error")
 	}
 }
 
-// TestStatusRoundTrip: every field of a file status survives; a new field that is not converted fails here.
+// TestStatusRoundTrip checks that every field of a FileStatus survives conversion.
 func TestStatusRoundTrip(t *testing.T) {
-	want := &dfs.FileStatus{Path: "/a/b", Name: "b", ModTime: time.Unix(12, 34).UTC(), AccessTime: time.Unix(56, 78).UTC(), Xattr: map[string][]byte{"k": []byte("v")}}
+	want := &dfs.FileStatus{
+		Path: "/a/b", Name: "b", ModTime: time.Unix(12, 34).UTC(), AccessTime: time.Unix(56, 78).UTC(),
+		Xattr: map[string][]byte{"k": []byte("v")},
+	}
 	v := reflect.ValueOf(want).Elem()
 	for i := range v.NumField() {
 		if f := v.Field(i); f.IsZero() {
 			fill(t, f, v.Type().Field(i).Name)
 		}
 	}
-	want.Located = false // the client knows what it has asked for
+	want.Located = false // It is set by the client.
 	if got := rpc.StatusFromProto(rpc.StatusToProto(want)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 	if rpc.StatusFromProto(nil) != nil || rpc.StatusToProto(nil) != nil {
-		t.Error("nil is not nil")
+		t.Error("nil was converted to a status")
 	}
 }
 
@@ -100,7 +105,7 @@ func fill(t *testing.T, f reflect.Value, name string) {
 	}
 }
 
-// TestPool: one connection an address, a bound, and none after Close.
+// TestPool checks connection sharing, the limit, Drop and Close.
 func TestPool(t *testing.T) {
 	p := rpc.NewPool(host.NewReal(), 2)
 	a, err := p.Get("127.0.0.1:1")
@@ -164,7 +169,8 @@ func dataStub(tb testing.TB) pb.DataClient {
 	return pb.NewDataClient(conn)
 }
 
-// TestPagesOverGRPC: pages keep their content while buffers are reused, with either codec at the client.
+// TestPagesOverGRPC checks that pages arrive intact while buffers are reused, with either codec in
+// the client.
 func TestPagesOverGRPC(t *testing.T) {
 	stub := dataStub(t)
 	for _, option := range []string{rpc.CodecName, "proto"} {

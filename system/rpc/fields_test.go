@@ -9,8 +9,8 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// filled sets every field of m but data to something that is not its default.
-func filled(m proto.Message) {
+// setAllFields sets every field of m except data to a non-default value.
+func setAllFields(m proto.Message) {
 	fields := m.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
@@ -30,14 +30,16 @@ func filled(m proto.Message) {
 	}
 }
 
-// TestCodecKeepsEveryField: no field of the two page messages is lost on its way, also one that is added later.
+// TestCodecKeepsEveryField checks that the page codec preserves every field of both messages.
 func TestCodecKeepsEveryField(t *testing.T) {
 	for _, size := range []int{1, copyBelowBytes, 1 << 20} {
 		read, write := &pb.ReadResponse{}, &pb.WriteRequest{}
-		filled(read)
-		filled(write)
+		setAllFields(read)
+		setAllFields(write)
 		read.Data, write.Data = pattern(size), pattern(size)
-		for _, want := range []proto.Message{read, write, &ReadPage{ReadResponse: read}, &WritePage{WriteRequest: write}} {
+		for _, want := range []proto.Message{
+			read, write, &ReadPage{ReadResponse: read}, &WritePage{WriteRequest: write},
+		} {
 			out, err := pageCodec{}.Marshal(want)
 			if err != nil {
 				t.Fatal(err)
@@ -50,7 +52,8 @@ func TestCodecKeepsEveryField(t *testing.T) {
 	}
 }
 
-// TestCodecRefusesOthers: what is no message is an error, not a panic.
+// TestCodecRefusesOthers checks that a value that is not a message causes an error rather than a
+// panic.
 func TestCodecRefusesOthers(t *testing.T) {
 	if _, err := (pageCodec{}).Marshal(7); err == nil {
 		t.Error("a number was marshaled")
@@ -60,7 +63,7 @@ func TestCodecRefusesOthers(t *testing.T) {
 	}
 }
 
-// TestPageBufferSizes: a buffer has the length asked for, whatever pool it came from, and keeps it until the last free.
+// TestPageBufferSizes checks the length and capacity of buffers in every size class.
 func TestPageBufferSizes(t *testing.T) {
 	for _, n := range []int{0, 1, smallBufferBytes, smallBufferBytes + 1, pageBufferBytes, pageBufferBytes + 1} {
 		b := NewPageBuffer(n)

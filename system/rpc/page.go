@@ -10,33 +10,29 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// Size classes of pooled buffers, in bytes. Pages are the common case; the small class serves small files and tails
-// without holding a whole page.
+// Size classes of pooled buffers. The small class serves small files and the ends of files.
 const (
 	smallBufferBytes = 64 << 10
 	pageBufferBytes  = dfs.PageSizeBytes
 )
 
 var (
-	smallPool = sync.Pool{New: func() any { return &PageBuffer{room: make([]byte, smallBufferBytes)} }}
-	pagePool  = sync.Pool{New: func() any { return &PageBuffer{room: make([]byte, pageBufferBytes)} }}
+	smallPool = sync.Pool{New: func() any { return &PageBuffer{memory: make([]byte, smallBufferBytes)} }}
+	pagePool  = sync.Pool{New: func() any { return &PageBuffer{memory: make([]byte, pageBufferBytes)} }}
 )
 
-// PageBuffer is pooled memory for one page, counted by references.
+// PageBuffer is a reference-counted, pooled buffer for one page. It returns to the pool when the
+// last reference is freed. Its bytes may be modified only before the first Ref.
 //
-// INV-1: the memory goes back to the pool when the last reference is freed, and not before.
-// INV-2: its bytes change only while there is one reference, its maker's: Ref means that they are final.
-//
-// A reference that is not freed costs no correctness: the collector takes the memory, and the pool makes another. One that
-// is freed too often would hand the same memory to two owners, and so panics.
+// A leaked reference is harmless, since the buffer is then garbage collected. A double free panics.
 type PageBuffer struct {
-	refs atomic.Int32
-	room []byte // the whole memory
-	data []byte // the part in use
+	refs   atomic.Int32
+	memory []byte // the whole allocation
+	data   []byte // the part in use
 }
 
-// NewPageBuffer returns a buffer of length bytes with undefined content and one reference. Lengths over a page are not
-// pooled.
+// NewPageBuffer returns a buffer of length bytes with undefined content and one reference. Lengths
+// over a page are not pooled.
 func NewPageBuffer(length int) *PageBuffer {
 	var b *PageBuffer
 	switch {
@@ -45,30 +41,27 @@ func NewPageBuffer(length int) *PageBuffer {
 	case length <= pageBufferBytes:
 		b = pagePool.Get().(*PageBuffer)
 	default:
-		b = &PageBuffer{room: make([]byte, length)}
+		b = &PageBuffer{memory: make([]byte, length)}
 	}
 	b.refs.Store(1)
-	b.data = b.room[:length:length]
+	b.data = b.memory[:length:length]
 	return b
 }
 
-// Bytes is the buffer's content, valid until the caller's reference is freed.
+// Bytes returns the content, which is valid until the caller's reference is freed.
 func (b *PageBuffer) Bytes() []byte { return b.data }
 
-// Truncate shortens the content to its first n bytes, for a page that was not filled. Only the maker may, before any Ref
-// (INV-2).
+// Truncate shortens the content to n bytes. It must not be called after Ref.
 func (b *PageBuffer) Truncate(n int) { b.data = b.data[:n:n] }
 
-// Ref adds a reference, for another holder to free.
-// Only who holds a reference may: with none left the memory may be somebody else's already.
+// Ref adds a reference. The caller must already hold one.
 func (b *PageBuffer) Ref() {
 	if b.refs.Add(1) <= 1 {
-		panic("rpc: reference to a freed page buffer (INV-1)")
+		panic("rpc: reference to a freed page buffer")
 	}
 }
 
-// Free drops a reference. On nil it does nothing.
-// The caller must not touch the bytes after it, nor free the same reference again.
+// Free drops a reference. It does nothing if b is nil.
 func (b *PageBuffer) Free() {
 	if b == nil {
 		return
@@ -77,10 +70,10 @@ func (b *PageBuffer) Free() {
 	case refs > 0:
 		return
 	case refs < 0:
-		panic("rpc: page buffer freed twice (INV-1)")
+		panic("rpc: page buffer freed twice")
 	}
 	b.data = nil
-	switch len(b.room) {
+	switch len(b.memory) {
 	case smallBufferBytes:
 		smallPool.Put(b)
 	case pageBufferBytes:
@@ -88,19 +81,20 @@ func (b *PageBuffer) Free() {
 	}
 }
 
-// ReadPage is a proto.ReadResponse whose Data may lie in a pooled buffer. It is a protobuf message itself, so that every
-// codec and transport can carry it.
+// ReadPage is a proto.ReadResponse whose Data may be in a pooled buffer. It is itself a protobuf
+// message, so any codec can carry it.
 type ReadPage struct {
 	*pb.ReadResponse
 	Buffer *PageBuffer
-	// InFrames leaves the data of a page that is received in the frames in which it came, which saves a copy. Data is then empty, and
-	// Pieces has it.
+	// InFrames leaves received data in gRPC's frames, which saves a copy. Use Pieces instead of
+	// Data to access it.
 	InFrames bool
-	frames   mem.BufferSlice // INV: each is referenced until Free
-	start    int             // of the data in frames
+	frames   mem.BufferSlice // referenced until Free
+	start    int             // offset of the data in frames
 }
 
-// Pieces appends the data's pieces to to, in their order. They are valid until Free or the next receive.
+// Pieces appends the pieces of the data to to, in order. They are valid until Free or the next
+// receive.
 func (p *ReadPage) Pieces(to [][]byte) [][]byte {
 	if len(p.Data) > 0 {
 		return append(to, p.Data)
@@ -116,20 +110,20 @@ func (p *ReadPage) Pieces(to [][]byte) [][]byte {
 	return to
 }
 
-// WritePage is a proto.WriteRequest whose Data may lie in a pooled buffer.
-// Free it after each receive; receiving into it again does so too.
+// WritePage is a proto.WriteRequest whose Data may be in a pooled buffer. Receiving into it frees
+// the previous buffer.
 type WritePage struct {
 	*pb.WriteRequest
 	Buffer *PageBuffer
 }
 
-// NewReadPage returns an empty one to receive into.
+// NewReadPage returns an empty page to receive into.
 func NewReadPage() *ReadPage { return &ReadPage{ReadResponse: &pb.ReadResponse{}} }
 
-// NewWritePage returns an empty one to receive into.
+// NewWritePage returns an empty page to receive into.
 func NewWritePage() *WritePage { return &WritePage{WriteRequest: &pb.WriteRequest{}} }
 
-// Free frees the buffer and forgets the data, so that the page can be received into again.
+// Free releases the data. The page can then be reused.
 func (p *ReadPage) Free() {
 	p.Buffer.Free()
 	p.frames.Free()
@@ -137,22 +131,21 @@ func (p *ReadPage) Free() {
 	p.Buffer, p.Data, p.frames = nil, nil, p.frames[:0]
 }
 
-// Free frees the buffer and forgets the data, so that the page can be received into again.
+// Free releases the data. The page can then be reused.
 func (p *WritePage) Free() {
 	p.Buffer.Free()
 	p.Buffer, p.Data = nil, nil
 }
 
-// sentView lends data, which lies in owner's memory, to gRPC. It is the pool to which gRPC returns the bytes.
+// sentView is a mem.BufferPool that frees a PageBuffer reference when gRPC returns the data.
 type sentView struct {
 	owner *PageBuffer
 	data  []byte
 }
 
-// lend makes a mem.Buffer of data. Its release frees a reference of owner; without an owner the collector does it.
-// gRPC counts no references of data under its own threshold, whose memory could then be used again too early. None so small
-// comes here from an owner: the codec copies what is under copyBelowBytes.
-func lend(data []byte, owner *PageBuffer) mem.Buffer {
+// shareWithGRPC wraps data in a mem.Buffer that holds a reference to owner, if there is one. gRPC
+// does not count references to very small buffers, but the codec copies those (see copyBelowBytes).
+func shareWithGRPC(data []byte, owner *PageBuffer) mem.Buffer {
 	if owner == nil || mem.IsBelowBufferPoolingThreshold(cap(data)) {
 		return mem.SliceBuffer(data)
 	}
@@ -161,8 +154,8 @@ func lend(data []byte, owner *PageBuffer) mem.Buffer {
 	return mem.NewBuffer(&v.data, v)
 }
 
-// Get implements mem.BufferPool; gRPC never asks this one.
+// Get implements mem.BufferPool. gRPC never calls it.
 func (*sentView) Get(length int) *[]byte { b := make([]byte, length); return &b }
 
-// Put implements mem.BufferPool: gRPC is done with the bytes.
+// Put implements mem.BufferPool.
 func (v *sentView) Put(*[]byte) { v.owner.Free() }

@@ -15,7 +15,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// fill gives about half of m's fields values of any size. Messages within it are filled as well, down to depth.
+// fill sets about half of m's fields to random values, recursing down to depth.
 func fill(r *rand.Rand, m protoreflect.Message, depth int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
@@ -44,7 +44,7 @@ func fill(r *rand.Rand, m protoreflect.Message, depth int) {
 
 func word(r *rand.Rand) string { return strings.Repeat("é", r.IntN(90)) }
 
-// scalar is any value of a field's kind, with short and long encodings alike.
+// scalar returns a random value for f, with encodings of varying length.
 func scalar(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 	n := r.Uint64() >> r.IntN(64)
 	switch f.Kind() {
@@ -67,11 +67,11 @@ func scalar(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 	case protoreflect.DoubleKind:
 		return protoreflect.ValueOfFloat64(float64(n))
 	}
-	panic("scalar: give it the kind " + f.Kind().String())
+	panic("scalar: unsupported kind " + f.Kind().String())
 }
 
-// TestPlainCodecIsProtobuf: for every message of the protocol, protobuf reads what the codec writes, and the codec what protobuf
-// writes, into a message that held something else before.
+// TestPlainCodecIsProtobuf checks that the codec and protobuf can read each other's output for
+// every message of the protocol.
 func TestPlainCodecIsProtobuf(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	messages := 0
@@ -80,8 +80,8 @@ func TestPlainCodecIsProtobuf(t *testing.T) {
 			return true
 		}
 		messages++
-		if _, ok := kind.New().Interface().(direct); !ok {
-			t.Errorf("%s has no methods of its own: run make proto", kind.Descriptor().Name())
+		if _, ok := kind.New().Interface().(vtMessage); !ok {
+			t.Errorf("%s has no vtprotobuf methods: run make proto", kind.Descriptor().Name())
 		}
 		for range 50 {
 			want, read, received := kind.New(), kind.New().Interface(), kind.New()
@@ -95,7 +95,8 @@ func TestPlainCodecIsProtobuf(t *testing.T) {
 				t.Fatalf("protobuf reads %v (%v), want %v", read, err, want)
 			}
 			wire, _ := proto.Marshal(want.Interface())
-			if err := plain.Unmarshal(framed(wire, 1+r.IntN(100)), received.Interface()); err != nil || !proto.Equal(received.Interface(), want.Interface()) {
+			if err := plain.Unmarshal(framed(wire, 1+r.IntN(100)), received.Interface()); err != nil ||
+				!proto.Equal(received.Interface(), want.Interface()) {
 				t.Fatalf("the codec reads %v (%v), want %v", received, err, want)
 			}
 		}
@@ -106,8 +107,9 @@ func TestPlainCodecIsProtobuf(t *testing.T) {
 	}
 }
 
-// TestPlainCodecInPlace: calls that name no codec get this one; it passes on what is no message of ours, and what is none at all.
-func TestPlainCodecInPlace(t *testing.T) {
+// TestPlainCodecIsDefault checks that the codec is gRPC's default, and that it delegates other
+// values to the original.
+func TestPlainCodecIsDefault(t *testing.T) {
 	codec := encoding.GetCodecV2("proto")
 	if _, ok := codec.(plainCodec); !ok {
 		t.Fatalf("gRPC uses %T", codec)
@@ -125,15 +127,17 @@ func TestPlainCodecInPlace(t *testing.T) {
 	}
 }
 
-// TestPlainCodecText: text that is not UTF-8 is refused by the receiver wherever it stands: in a field, a list, a map's key.
+// TestPlainCodecText checks that the receiver rejects invalid UTF-8 in fields, lists and maps.
 func TestPlainCodecText(t *testing.T) {
 	const bad = "\xff\xfe"
 	for name, m := range map[string]proto.Message{
-		"field":  &pb.GetStatus{Path: bad},
-		"within": &pb.OperationBatch{Operations: []*pb.Operation{{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Path: bad}}}}},
-		"list":   &pb.Identity{Groups: []string{"wheel", bad}},
-		"key":    &pb.Mount{Options: map[string]string{bad: ""}},
-		"value":  &pb.Mount{Options: map[string]string{"region": bad}},
+		"field": &pb.GetStatus{Path: bad},
+		"within": &pb.OperationBatch{
+			Operations: []*pb.Operation{{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Path: bad}}}},
+		},
+		"list":  &pb.Identity{Groups: []string{"wheel", bad}},
+		"key":   &pb.Mount{Options: map[string]string{bad: ""}},
+		"value": &pb.Mount{Options: map[string]string{"region": bad}},
 	} {
 		out, err := plain.Marshal(m)
 		if err != nil {
@@ -145,8 +149,7 @@ func TestPlainCodecText(t *testing.T) {
 	}
 }
 
-// same compares two messages by what they say: fields that this build does not know are kept in the form in which they came, which may
-// be longer than it needs to be, and protobuf makes one form of them.
+// same reports whether a and b are equal after normalizing the encoding of their unknown fields.
 func same(a, b proto.Message) bool {
 	for _, m := range []proto.Message{a, b} {
 		wire, err := proto.Marshal(m)
@@ -157,9 +160,8 @@ func same(a, b proto.Message) bool {
 	return proto.Equal(a, b)
 }
 
-// FuzzPlainCodecUnmarshal: a hostile peer's bytes are an error or a message, and the message is what protobuf understands by them if it
-// does. The two differ in what they refuse: protobuf keeps a known field of a foreign type as an unknown one, and is strict about
-// numbers that are longer than they need to be.
+// FuzzPlainCodecUnmarshal checks that the codec and protobuf agree on all input that both accept.
+// They differ slightly in what they reject.
 func FuzzPlainCodecUnmarshal(f *testing.F) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 20 {

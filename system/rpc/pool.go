@@ -10,25 +10,21 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// DefaultPoolConnections bounds a Pool: room for the largest cluster that we aim at, 3,000 workers and their masters.
+// DefaultPoolConnections is enough for a cluster of 3,000 workers and its masters.
 const DefaultPoolConnections = 4096
 
-// Pool keeps one connection per server address, shared by all tasks of a process.
-//
-// INV-1: at most limit connections are open. At the bound Get refuses with ResourceExhausted; Drop makes room.
-//
-// mu is held over Dial, which does not wait, so that no address gets two connections; and not over Close of a connection.
+// Pool keeps one connection per server address, up to a limit. It is safe for concurrent use.
 type Pool struct {
 	h     host.Host
 	limit int
-	pin   *ClusterPin // nil: requests name no cluster
+	pin   *ClusterPin // nil if requests do not name a cluster
 
 	mu     sync.Mutex
 	conns  map[string]host.Conn
 	closed bool
 }
 
-// NewPool makes a pool of at most limit connections (0: DefaultPoolConnections).
+// NewPool returns a pool of at most limit connections. Zero means DefaultPoolConnections.
 func NewPool(h host.Host, limit int) *Pool {
 	if limit <= 0 {
 		limit = DefaultPoolConnections
@@ -36,8 +32,8 @@ func NewPool(h host.Host, limit int) *Pool {
 	return &Pool{h: h, limit: limit, conns: make(map[string]host.Conn)}
 }
 
-// Get returns the connection to address, making it at first use. It does not wait for the server: a server that is not
-// there shows as Unavailable in calls. The connection stays the pool's: do not close it.
+// Get returns the connection to address, creating it on first use without waiting for the server.
+// The caller must not close it. Get returns ResourceExhausted if the pool is full.
 func (p *Pool) Get(address string) (host.Conn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,7 +47,7 @@ func (p *Pool) Get(address string) (host.Conn, error) {
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "connect", address,
 			"%d connections are open, the limit; drop those of servers that are gone", p.limit)
 	}
-	conn, err := p.h.Dial(address) // does not block: it only prepares the connection
+	conn, err := p.h.Dial(address) // Dial does not block, so mu can stay held.
 	if err != nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "connect", address, "%v; give the address as host:port", err)
 	}
@@ -62,20 +58,18 @@ func (p *Pool) Get(address string) (host.Conn, error) {
 	return conn, nil
 }
 
-// Drop closes the connection to address, for a server that is gone. Calls on it fail.
-// A later Get makes another connection.
+// Drop closes the connection to address, which fails its calls. A later Get creates a new one.
 func (p *Pool) Drop(address string) {
 	p.mu.Lock()
 	conn, ok := p.conns[address]
 	delete(p.conns, address)
 	p.mu.Unlock()
 	if ok {
-		_ = conn.Close() // it has no state to lose
+		_ = conn.Close()
 	}
 }
 
-// Close closes every connection; Get refuses from now on. It tells every failure to close, and may be called more than
-// once.
+// Close closes all connections and makes Get fail. It may be called more than once.
 func (p *Pool) Close() error {
 	p.mu.Lock()
 	p.closed = true

@@ -14,12 +14,8 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// This file is the Coalescer's stream: opening it, receiving answers, and what happens when it breaks.
-
-// ensureStream returns the stream, opening one if there is none. Only the sender calls it.
-//
-// The stream's context belongs to no caller: it ends by cancel alone, which the receiver calls when it ends, and with it the
-// watch.
+// ensureStream returns the stream, opening one if necessary. Only the sender calls it. The stream's
+// context is independent of any caller's.
 func (c *Coalescer) ensureStream() (*callStream, error) {
 	c.mu.Lock()
 	stream, closed := c.stream, c.closed
@@ -34,88 +30,83 @@ func (c *Coalescer) ensureStream() (*callStream, error) {
 	opened, err := c.master.Stream(ctx)
 	if err != nil {
 		cancel()
-		return nil, c.breakage(err)
+		return nil, c.streamError(err)
 	}
 	stream = &callStream{Metadata_StreamClient: opened, cancel: cancel}
 	c.mu.Lock()
 	c.stream = stream
 	closed = c.closed
 	c.mu.Unlock()
-	if closed { // Close did not see it
+	if closed { // Close ran before c.stream was set.
 		cancel()
 	}
 	c.h.Go("metadata-receive", func() { c.receive(stream) })
-	c.h.Go("metadata-watch", func() { c.watch(ctx, stream) })
+	c.h.Go("metadata-watch", func() { c.watchdog(ctx, stream) })
 	return stream, nil
 }
 
-// receive finishes batches as their answers come, until the stream ends.
-// It is the only task that fails what is in flight, so that a batch cannot be answered and failed at the same time (INV-3).
+// receive finishes batches as their responses arrive, until the stream ends. No other goroutine
+// fails in-flight batches, so each batch finishes exactly once.
 func (c *Coalescer) receive(stream *callStream) {
 	defer stream.cancel()
 	for {
-		answer, err := stream.Recv()
+		response, err := stream.Recv()
 		if err == nil {
-			err = c.answered(answer)
+			err = c.handleResponse(response)
 		}
 		if err != nil {
-			c.broke(stream, err)
+			c.failStream(stream, err)
 			return
 		}
 	}
 }
 
-// answered finishes the batch that answer belongs to; answers may come in any order. An answer of the wrong length fails
-// its batch alone, as Unknown: nobody can tell which result is whose. An error of its own means that the stream cannot be
-// trusted any more.
-func (c *Coalescer) answered(answer *pb.ResultBatch) error {
+// handleResponse finishes the batch that response belongs to. It returns an error, which breaks the
+// stream, if there is no such batch.
+func (c *Coalescer) handleResponse(response *pb.ResultBatch) error {
 	c.mu.Lock()
-	b := c.inFlight[answer.BatchId]
-	delete(c.inFlight, answer.BatchId)
-	c.answers++
+	b := c.inFlight[response.BatchId]
+	delete(c.inFlight, response.BatchId)
+	c.responses++
 	c.mu.Unlock()
 	if b == nil {
-		return dfs.Errorf(dfs.Unavailable, "call master", "", "it answered batch %d, which was not asked", answer.BatchId)
+		return dfs.Errorf(dfs.Unavailable, "call master", "", "received a response to unknown batch %d",
+			response.BatchId)
 	}
-	c.observe(answer)
-	c.finish(b, answer.Results, batchError(answer, len(b.operations)))
+	c.observe(response)
+	c.finish(b, response.Results, batchError(response, len(b.operations)))
 	return nil
 }
 
-// batchError is what is wrong with an answer as a whole.
-func batchError(answer *pb.ResultBatch, operations int) error {
-	err := ErrorFromProto(answer.Error)
-	if err == nil && len(answer.Results) != operations {
-		return dfs.Errorf(dfs.Unknown, "call master", "", "it gave %d results for %d operations: see its log", len(answer.Results), operations)
+// batchError returns the error that applies to all operations of a batch, if any.
+func batchError(response *pb.ResultBatch, operations int) error {
+	err := ErrorFromProto(response.Error)
+	if err == nil && len(response.Results) != operations {
+		return dfs.Errorf(dfs.Unknown, "call master", "", "received %d results for %d operations: see its log",
+			len(response.Results), operations)
 	}
 	return err
 }
 
-// observe shows an answer to whom the configuration names.
-func (c *Coalescer) observe(answer *pb.ResultBatch) {
+func (c *Coalescer) observe(response *pb.ResultBatch) {
 	if c.cfg.Observe != nil {
-		c.cfg.Observe(answer)
+		c.cfg.Observe(response)
 	}
 }
 
-// watch breaks the stream when the server owes answers, gives none, and does not answer a probe either. A server that is
-// merely slow answers the probe, which is a batch without operations beside the stream.
-//
-// Answers are counted, not timed: a stream on which anything came in the last interval is no silent one, however long its
-// slowest batch takes.
-//
-// Once the server owes nothing it waits for IdleStream and then ends the stream: thousands of idle clients cost nobody a timer, and the
-// server no memory.
-func (c *Coalescer) watch(ctx context.Context, stream *callStream) {
+// watchdog cancels the stream if batches are in flight, no response arrives, and the server does
+// not respond to a probe either. It also closes the stream after IdleStream without use, so that
+// idle clients need no timer and no server memory.
+func (c *Coalescer) watchdog(ctx context.Context, stream *callStream) {
 	for {
 		c.mu.Lock()
-		before, owes := c.answers, len(c.inFlight) > 0
-		if !owes && c.begun == nil {
-			c.begun = c.h.NewEvent()
+		before, pending := c.responses, len(c.inFlight) > 0
+		if !pending && c.batchSent == nil {
+			c.batchSent = c.h.NewEvent()
 		}
-		begun := c.begun
+		begun := c.batchSent
 		c.mu.Unlock()
-		if !owes {
+		if !pending {
 			inner, cancel := c.h.WithTimeout(ctx, c.cfg.IdleStream)
 			idle := begun.Wait(inner) != nil
 			cancel()
@@ -127,9 +118,9 @@ func (c *Coalescer) watch(ctx context.Context, stream *callStream) {
 		silent := func() bool {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			return len(c.inFlight) > 0 && c.answers == before
+			return len(c.inFlight) > 0 && c.responses == before
 		}
-		if !c.lost(ctx, &c.patience, silent) {
+		if !c.unresponsive(ctx, &c.probeScale, silent) {
 			continue
 		}
 		stream.cancel()
@@ -137,7 +128,7 @@ func (c *Coalescer) watch(ctx context.Context, stream *callStream) {
 	}
 }
 
-// retire ends a stream that is not in use. False when it came into use meanwhile.
+// retire closes an idle stream. It returns false if the stream is in use again.
 func (c *Coalescer) retire(stream *callStream) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,28 +140,27 @@ func (c *Coalescer) retire(stream *callStream) bool {
 	return true
 }
 
-// maxPatience bounds how much longer than a ProbeInterval a server that is slow and alive may be silent before it is probed again.
-const maxPatience = 8
+// maxProbeScale limits how far the probe interval grows for a slow server.
+const maxProbeScale = 8
 
-// silences are the parts of a ProbeInterval after which others are asked whether they have replaced a server that is silent.
-var silences = []time.Duration{4, 4, 2}
+// intervalDivisors splits a probe interval into the waits after which Replaced is called.
+var intervalDivisors = []time.Duration{4, 4, 2}
 
-// lost waits for one ProbeInterval, as long as the server is silent, and tells whether it is of no use any more: another has its
-// place, or it does not answer a probe. The end of ctx counts as well.
+// unresponsive waits for up to one probe interval while the server is silent. It reports whether
+// the server has been replaced or failed a probe, or ctx has ended.
 //
-// Probes are work for servers, too: a slow one with thousands of clients that all ask whether it lives gets slower still. So each silence
-// that turns out to be slowness doubles the time until the next question, and answers in time bring it back step by step.
-// patience is the coalescer's, or that of a single call. It is guarded by mu.
-func (c *Coalescer) lost(ctx context.Context, patience *float64, silent func() bool) bool {
+// Probes add load to a server that is already slow. Each probe therefore doubles *scale, which
+// multiplies the interval, and timely responses shrink it again. c.mu guards *scale.
+func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent func() bool) bool {
 	c.mu.Lock()
-	interval := time.Duration(*patience * float64(c.cfg.ProbeInterval))
+	interval := time.Duration(*scale * float64(c.cfg.ProbeInterval))
 	c.mu.Unlock()
-	for _, part := range silences {
+	for _, part := range intervalDivisors {
 		if c.h.Sleep(ctx, interval/part) != nil {
 			return true
 		}
 		if !silent() {
-			c.adapt(patience, 7./8)
+			c.adapt(scale, 7./8)
 			return false
 		}
 		if c.cfg.Replaced != nil && c.cfg.Replaced(ctx) {
@@ -178,58 +168,60 @@ func (c *Coalescer) lost(ctx context.Context, patience *float64, silent func() b
 		}
 	}
 	alive := c.alive(ctx, 2*interval)
-	c.adapt(patience, 2) // also when it seems dead: whoever is only starved for a processor answers the next stream, and must not lose that one, too
+	// Do this even after a failed probe, so that a server starved of CPU does not lose its next
+	// stream too.
+	c.adapt(scale, 2)
 	return !alive
 }
 
-// adapt changes the patience, within its bounds.
-func (c *Coalescer) adapt(patience *float64, times float64) {
+// adapt multiplies *scale by times, within its bounds.
+func (c *Coalescer) adapt(scale *float64, times float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	*patience = min(max(*patience*times, 1), maxPatience)
+	*scale = min(max(*scale*times, 1), maxProbeScale)
 }
 
-// alive tells whether the server answers anything, an error included: the question is whether somebody is there.
+// alive reports whether the server responds to a probe in time, even with an error.
 func (c *Coalescer) alive(ctx context.Context, timeout time.Duration) bool {
 	return !dfs.IsKind(c.Probe(ctx, timeout), dfs.DeadlineExceeded)
 }
 
-// Probe asks for an answer that costs the server nothing, beside the stream. It is nil from a master that leads; NotLeader names who
-// does, when the master knows.
+// Probe sends an empty batch as a unary call. It returns nil if the master is the leader. A
+// NotLeader error names the leader if the master knows it.
 func (c *Coalescer) Probe(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := c.h.WithTimeout(ctx, timeout)
 	defer cancel()
-	answer, err := c.master.Execute(ctx, &pb.OperationBatch{TimeoutNs: int64(timeout)})
+	response, err := c.master.Execute(ctx, &pb.OperationBatch{TimeoutNs: int64(timeout)})
 	if err != nil {
 		return FromStatus(err)
 	}
-	return ErrorFromProto(answer.Error)
+	return ErrorFromProto(response.Error)
 }
 
-// broke fails everything in flight, all of which was sent on stream: another is opened only after this.
-func (c *Coalescer) broke(stream *callStream, cause error) {
-	err := c.breakage(cause)
+// failStream fails all in-flight batches. No new stream is opened before it has run.
+func (c *Coalescer) failStream(stream *callStream, cause error) {
+	err := c.streamError(cause)
 	c.mu.Lock()
 	if stream.retired {
 		c.mu.Unlock()
-		return // nothing was in flight on it
+		return // Nothing was in flight.
 	}
 	if c.stream != stream {
 		c.mu.Unlock()
-		panic("rpc: a second stream was opened before the first one ended (INV-4)")
+		panic("rpc: a second stream was opened before the first one ended")
 	}
 	c.stream = nil
 	failed := c.inFlight
 	c.inFlight = make(map[uint64]*callBatch)
 	c.startSenderLocked()
 	c.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(failed)) { // callers wake in this order, which a seed must decide
+	for _, id := range slices.Sorted(maps.Keys(failed)) { // Sorted, to keep simulations deterministic.
 		c.finishBroken(failed[id], err)
 	}
 }
 
-// finishBroken fails a batch whose stream broke. gRPC ends a stream on which a message cannot be encoded: the operations
-// to blame are told so, or they would break every stream on which they are tried again.
+// finishBroken fails a batch whose stream broke. Operations that cannot be encoded fail with
+// InvalidArgument, because retrying them would break the next stream too.
 func (c *Coalescer) finishBroken(b *callBatch, cause error) {
 	if malformed(&pb.OperationBatch{Identity: b.caller.Identity, Operations: b.operations}) == nil {
 		c.finish(b, nil, cause)
@@ -246,49 +238,49 @@ func (c *Coalescer) finishBroken(b *callBatch, cause error) {
 	c.finish(b, results, nil)
 }
 
-// malformed tells why a batch cannot be sent by any means; nil when it can. It costs an encoding, and so is asked only after
-// a failure.
+// malformed returns an error if batch cannot be encoded. It is expensive, so call it only after a
+// failure.
 func malformed(batch *pb.OperationBatch) error {
 	if _, err := proto.Marshal(batch); err != nil {
-		return dfs.Errorf(dfs.InvalidArgument, "call master", "", "the request cannot be encoded: %v; names and values must be UTF-8", err)
+		return dfs.Errorf(dfs.InvalidArgument, "call master", "",
+			"the request cannot be encoded: %v; names and values must be UTF-8", err)
 	}
 	return nil
 }
 
-// Call executes a batch in a call of its own, beside the stream, for operations that may take long. As the stream does,
-// it gives up with Unavailable when the server answers no probe either, in about four probe intervals: ctx alone would
-// let a paused master hold up a failover until the connection's keep-alive notices.
+// Call executes a batch as a unary call, for operations that may take long. Like the stream, it
+// fails with Unavailable after about four probe intervals if the master is unresponsive. A slow
+// Call does not change the probe interval of other operations.
 //
-// Calls are expected to take long, so that one which does says nothing of how patient to be with others: its patience is its own.
-//
-// It takes no place of QueueOperations and is not ended by Close: ctx is its bound. Errors are those of Do, InvalidArgument
-// for what cannot be encoded among them; the results' own errors are in the answer.
+// Call does not count toward QueueOperations and is not canceled by Close. Its errors are those of
+// Do, except that errors of individual operations are left in the response.
 func (c *Coalescer) Call(ctx context.Context, batch *pb.OperationBatch) (*pb.ResultBatch, error) {
 	c.mu.Lock()
-	patience := c.patience
+	scale := c.probeScale
 	c.mu.Unlock()
-	return c.call(ctx, batch, &patience)
+	return c.call(ctx, batch, &scale)
 }
 
-func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, patience *float64) (*pb.ResultBatch, error) {
+func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *float64) (*pb.ResultBatch, error) {
 	inner, cancel := c.h.WithCancel(ctx)
 	defer cancel()
 	silent := c.h.NewEvent()
 	c.h.Go("metadata-watch-call", func() {
 		for inner.Err() == nil {
-			if c.lost(inner, patience, func() bool { return true }) && inner.Err() == nil {
+			if c.unresponsive(inner, scale, func() bool { return true }) && inner.Err() == nil {
 				silent.Set()
 				cancel()
 			}
 		}
 	})
-	answer, err := c.master.Execute(inner, batch)
+	response, err := c.master.Execute(inner, batch)
 	switch {
 	case err == nil:
-		c.observe(answer)
-		return answer, nil
+		c.observe(response)
+		return response, nil
 	case silent.IsSet() && ctx.Err() == nil:
-		return nil, dfs.Errorf(dfs.Unavailable, "call master", "", "it answers neither the call nor a probe, or another has replaced it: it is paused or cut off")
+		return nil, dfs.Errorf(dfs.Unavailable, "call master", "",
+			"it is unresponsive or has been replaced as the leader: it may be paused or cut off")
 	}
 	if bad := malformed(batch); bad != nil {
 		return nil, bad
@@ -296,7 +288,7 @@ func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, patience
 	return nil, FromStatus(err)
 }
 
-// failQueue ends the sender's turn and fails what it could not send.
+// failQueue fails all unsent batches and marks the sender as stopped.
 func (c *Coalescer) failQueue(err error) {
 	c.mu.Lock()
 	c.releaseLocked()
@@ -310,27 +302,24 @@ func (c *Coalescer) failQueue(err error) {
 	}
 }
 
-// finish hands a batch to its callers and gives its places back, those of callers that gave up included (INV-1, INV-3).
-// The results are written before the event is set, and only read after it: callers need no lock for them.
+// finish delivers the outcome of a batch to its callers and releases its queue slots.
 func (c *Coalescer) finish(b *callBatch, results []*pb.Result, err error) {
 	b.results, b.err = results, err
 	c.mu.Lock()
-	if b.finished = true; c.gathers(b.caller) {
-		c.answeredLocked(b)
+	if b.finished = true; c.lingers(b.caller) {
+		c.respondedLocked(b)
 	}
 	c.returning += b.callers
 	c.startSenderLocked()
 	c.mu.Unlock()
 	b.done.Set()
-	c.room.Release(int64(len(b.operations)))
+	c.slots.Release(int64(len(b.operations)))
 }
 
-// breakage is what a stream's end means for its callers: Unavailable, unless the server gave a reason of its own or no
-// retry can help.
-// Kinds that speak of one call's end are made Unavailable, since the callers' own time need not have run out: a
-// DeadlineExceeded would tell them that it had. Others, such as PermissionDenied or UnsupportedFeature, are passed on, so that a client at the
-// wrong address hears so at once.
-func (c *Coalescer) breakage(cause error) error {
+// streamError converts the error that ended a stream into the error for its callers. Unknown,
+// Canceled and DeadlineExceeded become Unavailable, because the callers' own contexts may still be
+// live. Other kinds, such as PermissionDenied, are passed on.
+func (c *Coalescer) streamError(cause error) error {
 	c.mu.Lock()
 	closed := c.closed
 	c.mu.Unlock()

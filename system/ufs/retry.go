@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 )
 
 // RetryOptions configure Retry. Zero fields take their defaults.
@@ -82,9 +83,7 @@ func (r *retry) backoff(ctx context.Context, attempt int, err error) bool {
 	if !r.spend() || attempt >= r.o.Attempts {
 		return false
 	}
-	wait := min(r.o.Base<<min(attempt-1, 20), r.o.Max)
-	wait = wait/2 + time.Duration(r.h.Rand().Int64N(int64(wait/2)+1))
-	return r.h.Sleep(ctx, wait) == nil
+	return flow.Backoff{Base: r.o.Base, Max: r.o.Max, Jitter: .5}.Wait(ctx, r.h, attempt) == nil
 }
 
 // do calls f until it succeeds or may not be retried, and returns the number of attempts and the

@@ -35,7 +35,7 @@ func Throttle(h host.Host, s Store, o ThrottleOptions) Store {
 		o.MaxWait = 30 * time.Second
 	}
 	return &throttle{
-		Store: s, requests: newPace(h, o.RequestsPerSecond, o.MaxWait), bytes: newPace(h, o.BytesPerSecond, o.MaxWait),
+		Store: s, requests: newRateLimit(h, o.RequestsPerSecond, o.MaxWait), bytes: newRateLimit(h, o.BytesPerSecond, o.MaxWait),
 	}
 }
 
@@ -43,7 +43,7 @@ func Throttle(h host.Host, s Store, o ThrottleOptions) Store {
 // wait behind new ones.
 type throttle struct {
 	Store
-	requests, bytes *pace
+	requests, bytes *rateLimit
 }
 
 func (t *throttle) Unwrap() Store { return t.Store }

@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -53,7 +54,7 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 	}
 	err = w.c.Pin.Observe(w.Cluster())
 	if err == nil && w.Cluster() != recorded { // A tier knew more.
-		err = tier.Convert(writeRecord(w.h.FS(), w.c.Dir, clusterFile, w.Cluster()), "record the cluster ID", w.c.Dir)
+		err = tier.Convert(writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, w.Cluster()), "record the cluster ID", w.c.Dir)
 	}
 	if err != nil {
 		w.store.Close()
@@ -66,12 +67,12 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 // loadCluster reads the records of the worker's directory.
 func (w *Worker) loadCluster() error {
 	var cluster dfs.Cluster
-	err := readRecord(w.h.FS(), w.c.Dir, clusterFile, &cluster)
+	err := readRecord(disk.Of(w.h), w.c.Dir, clusterFile, &cluster)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return tier.Convert(err, "start worker", w.c.Dir)
 	}
 	w.cluster.Store(&cluster)
-	if readRecord(w.h.FS(), w.c.Dir, seenFile, &w.seen) != nil {
+	if readRecord(disk.Of(w.h), w.c.Dir, seenFile, &w.seen) != nil {
 		w.seen = seenPosition{} // The record is only an additional check.
 	}
 	return nil
@@ -141,7 +142,7 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 			return uint64(f.Inode) >= leader.FirstInode || f.Version > leader.BaseVersion
 		})
 	}
-	if err := writeRecord(w.h.FS(), w.c.Dir, clusterFile, cluster); err != nil {
+	if err := writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, cluster); err != nil {
 		return tier.Convert(err, "record the cluster ID", w.c.Dir)
 	}
 	w.cluster.Store(&cluster)
@@ -164,7 +165,7 @@ func (w *Worker) notePosition(p *proto.HistoryPosition) {
 }
 
 func (w *Worker) saveSeen() {
-	if err := writeRecord(w.h.FS(), w.c.Dir, seenFile, w.seen); err != nil {
+	if err := writeRecord(disk.Of(w.h), w.c.Dir, seenFile, w.seen); err != nil {
 		w.log.Warn("cannot record the masters' position", "directory", w.c.Dir, "error", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -25,8 +26,8 @@ const (
 // processes never make one each.
 func identity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err error) {
 	const op = "start worker"
-	fs := h.FS()
-	if err := host.MakePrivateDir(fs, dir); err != nil {
+	fs := disk.Of(h)
+	if err := disk.MakePrivateDir(fs, dir); err != nil {
 		return "", nil, tier.Convert(err, op, dir)
 	}
 	// The directory must outlast a power cut as the id in it does: else the worker would come back as another one. It is an

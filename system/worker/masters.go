@@ -2,7 +2,6 @@ package worker
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -18,53 +17,27 @@ const callTimeout = 5 * time.Second
 // The report loop and the mounts' readers share it: what one finds out of the leader, the others use. Connections stay
 // open in the pool, one for each master that was ever asked.
 type masters struct {
-	h         host.Host
-	addresses []string
-	pool      *rpc.Pool
-
-	mu      sync.Mutex
-	current string // the leader as far as is known
-	next    int    // in addresses, to try when it is not
+	h        host.Host
+	finder   *rpc.LeaderFinder
+	pool     *rpc.Pool
+	attempts int // per call
 }
 
 func newMasters(h host.Host, addresses []string, pin *rpc.ClusterPin) *masters {
-	return &masters{h: h, addresses: addresses, pool: rpc.NewPinnedPool(h, pin), current: addresses[0], next: 1}
+	return &masters{
+		h: h, finder: rpc.NewLeaderFinder(addresses), pool: rpc.NewPinnedPool(h, pin), attempts: 2*len(addresses) + 1,
+	}
 }
 
 func (m *masters) close() { _ = m.pool.Close() } // nothing is in flight any more
-
-// leader is whom to ask.
-func (m *masters) leader() string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.current
-}
-
-// failed turns to whom the answer names as the leader, else to the next master.
-// A hint is believed although its address need not be among the configured ones: the quorum may have grown since.
-// One that leads nowhere costs a call, after which the list is gone on with.
-func (m *masters) failed(address string, err error) {
-	hint := leaderHint(err)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.current != address {
-		return // another task has moved on already
-	}
-	if hint != "" && hint != address {
-		m.current = hint
-		return
-	}
-	m.current = m.addresses[m.next%len(m.addresses)]
-	m.next++
-}
 
 // call asks the leader, trying each master once or twice until one answers as the leader.
 // Errors that another master would not answer otherwise are returned at once; of the others the last one is.
 // UnsupportedFeature counts among the latter, since during an upgrade another master may know the call. ctx bounds all tries together; a bound on each is for do to set.
 func (m *masters) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
 	var err error
-	for range 2*len(m.addresses) + 1 {
-		address := m.leader()
+	for range m.attempts {
+		address := m.finder.Leader()
 		if err = m.callOne(ctx, address, do); err == nil {
 			return nil
 		}
@@ -76,7 +49,7 @@ func (m *masters) call(ctx context.Context, do func(ctx context.Context, stub pr
 		if ctx.Err() != nil {
 			return err
 		}
-		m.failed(address, err)
+		m.finder.Failed(address, rpc.LeaderHint(err))
 	}
 	return err
 }

@@ -29,7 +29,7 @@ type diskHost struct {
 	fs vfs.FS
 }
 
-func (h diskHost) FS() vfs.FS { return h.fs }
+func (h diskHost) FileSystem() host.FileSystem { return h.fs }
 
 // TestIdentitySurvives: the id is made once and is the same after a restart; a crash at any moment of the first start leaves
 // all of it or nothing, never a half that the next start would refuse.
@@ -127,13 +127,13 @@ func TestMastersTable(t *testing.T) {
 		m := newMasters(host.NewReal(), []string{"a", "b", "c"}, nil)
 		var asked []string
 		err := m.call(t.Context(), func(context.Context, proto.BlocksClient) error {
-			asked = append(asked, m.leader())
-			return test.answers[m.leader()]
+			asked = append(asked, m.finder.Leader())
+			return test.answers[m.finder.Leader()]
 		})
 		if got := strings.Join(asked, " "); got != test.want || (err == nil) != (test.kind == 0) || err != nil && !dfs.IsKind(err, test.kind) {
 			t.Errorf("%s: asked %s, want %s; %v", test.name, got, test.want, err)
 		}
-		if err == nil && m.leader() != asked[len(asked)-1] {
+		if err == nil && m.finder.Leader() != asked[len(asked)-1] {
 			t.Errorf("%s: it forgets who answered", test.name)
 		}
 		m.close()
@@ -145,10 +145,10 @@ func TestMastersTable(t *testing.T) {
 	if n != 1 || err == nil {
 		t.Errorf("a caller that gave up: %d calls, %v", n, err)
 	}
-	m.failed("a", away(dfs.Unavailable))
-	m.failed("a", away(dfs.Unavailable)) // another task's answer about the same master
-	if m.leader() != "b" {
-		t.Errorf("two tasks that met the same master turned to %s", m.leader())
+	m.finder.Failed("a", "")
+	m.finder.Failed("a", "") // another task's answer about the same master
+	if m.finder.Leader() != "b" {
+		t.Errorf("two tasks that met the same master turned to %s", m.finder.Leader())
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -98,7 +97,7 @@ func (w *Worker) noteOutcome(err error, failures int) int {
 	case err == nil || w.ctx.Err() != nil:
 		return 0
 	case failures%100 == 0:
-		w.log.Warn("no master takes the report; what is cached is served all the same", "masters", w.masters.addresses, "error", err)
+		w.log.Warn("no master takes the report; what is cached is served all the same", "masters", w.c.Masters, "error", err)
 	}
 	return failures + 1
 }
@@ -244,13 +243,4 @@ func (w *Worker) obey(ctx context.Context, commands []*proto.WorkerCommand) {
 			return
 		}
 	}
-}
-
-// leaderHint is the address that a NotLeader error names.
-func leaderHint(err error) string {
-	var e *dfs.Error
-	if errors.As(err, &e) && e.Kind == dfs.NotLeader {
-		return e.Leader
-	}
-	return ""
 }

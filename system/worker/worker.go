@@ -125,7 +125,7 @@ type Worker struct {
 	held    Inventory // of store
 	fetcher *fetch.Fetcher
 	data    *dataserver.Server
-	tickets host.Tickets // nil: no descriptors are passed
+	tickets host.FDServer // nil: no descriptors are passed
 	mounts  *mountCache
 	masters *masters
 	persist *persister
@@ -169,7 +169,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	w.fetcher = fetch.New(h, c.Fetch)
 	c.Data.Store, c.Data.Fetcher, c.Data.Mount, c.Data.Logger = w.store, w.fetcher, w.mounts.get, w.log
 	if disk, ok := h.(host.SharedDisk); ok {
-		if w.tickets, err = disk.NewTickets(); err != nil {
+		if w.tickets, err = disk.NewFDServer(); err != nil {
 			w.log.Warn("clients on this machine that cannot open the tiers' files will read by streams", "error", err)
 		}
 	}

@@ -184,7 +184,7 @@ func TestLocksTable(t *testing.T) {
 			h.Exclusive, h.End = false, 9
 		},
 		"/f  flock  exclusive  process 7 of db1 (session 9)": func() { h.Flock = true },
-		"/f  any  delegated to db1 (session 9)":              func() { h.Alone = true },
+		"/f  any  delegated to db1 (session 9)":              func() { h.Delegated = true },
 	} {
 		before := h
 		change()
@@ -196,7 +196,7 @@ func TestLocksTable(t *testing.T) {
 	for kind, change := range map[string]func(*dfs.HeldLock){
 		"fcntl": func(*dfs.HeldLock) {},
 		"flock": func(h *dfs.HeldLock) { h.Flock = true },
-		"any":   func(h *dfs.HeldLock) { h.Alone = true },
+		"any":   func(h *dfs.HeldLock) { h.Delegated = true },
 	} {
 		h := h
 		change(&h)

@@ -206,7 +206,7 @@ func describeLock(path dfs.Path, h dfs.HeldLock) lockInfo {
 		Session: uint64(h.Session),
 	}
 	switch {
-	case h.Alone:
+	case h.Delegated:
 		i.Kind = "any"
 	case h.Flock:
 		i.Kind = "flock"
@@ -219,7 +219,7 @@ func describeLock(path dfs.Path, h dfs.HeldLock) lockInfo {
 // lockLine formats a lock for text output.
 func lockLine(path dfs.Path, h dfs.HeldLock) string {
 	client := fmt.Sprintf("%s (session %d)", escape(h.Client), h.Session)
-	if h.Alone {
+	if h.Delegated {
 		return fmt.Sprintf("%s  any  delegated to %s", escape(string(path)), client)
 	}
 	mode, bytes := "shared", ""

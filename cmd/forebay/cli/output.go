@@ -60,7 +60,7 @@ func describe(s *dfs.FileStatus) fileInfo {
 		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
 		TTL:       s.TTL.String(),
 		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		HotReplicas: s.HotCopies,
+		HotReplicas: s.HotReplicas,
 		Target:      s.Symlink(), Links: s.Links,
 	}
 	if !s.AccessTime.IsZero() {

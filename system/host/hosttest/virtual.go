@@ -1,6 +1,5 @@
-// Package hosttest holds a minimal virtual host: a virtual clock and one task running at a time. It serves tests of code
-// that waits, so that they take no time and always take the same path; package sim has the full one, with network and
-// faults.
+// Package hosttest provides a minimal host with a virtual clock, which makes tests of waiting code
+// fast and deterministic. The simulator in sim has a complete host with a network and faults.
 package hosttest
 
 import (
@@ -17,15 +16,14 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Virtual is a host whose clock moves only when every task waits. Tasks are goroutines that pass one baton around.
+// Virtual is a host whose clock advances only when every goroutine is blocked. One goroutine runs
+// at a time, in the order in which they became ready.
 //
-// INV-1: at most one task runs. INV-2: tasks that become ready at the same time run in the order in which they did.
-// The baton of a task is a channel of its own, which is closed when it is the task's turn. Whoever holds the turn
-// gives it on, by pass, when it waits or ends; there is no scheduler's goroutine. A task that waits for anything else
-// than this host (a bare channel, a lock held by a waiting task) keeps the turn, and the whole world stands still: run
-// tests with a timeout.
-// mu guards everything below it and the insides of events and cancellations. Functions with Locked in their names are
-// called with it, timers' too.
+// Each blocked goroutine waits on its own channel, its baton. The running goroutine closes the next
+// baton when it blocks or ends. If it blocks on anything other than this host, such as a channel,
+// the whole test hangs.
+//
+// mu guards the fields below it, and the fields of events and cancellations.
 type Virtual struct {
 	rng *rand.Rand
 	fs  vfs.FS
@@ -33,23 +31,23 @@ type Virtual struct {
 	mu    sync.Mutex
 	now   time.Time
 	order uint64
-	// Whose turn is next, in order (INV-2).
+	// ready holds the batons of runnable goroutines in FIFO order.
 	ready  []chan struct{}
 	timers timerHeap
-	idle   chan struct{} // closed when nothing can ever run again
-	// Tasks that have begun, or will, and have not ended.
+	idle   chan struct{} // closed when no goroutine can run again
+	// live counts the goroutines that have not ended.
 	live int
 }
 
-// timer is something to be done at a time; order tells those of one time apart. One that is no longer wanted gets an
-// empty fire and stays in the heap until it is due, which is cheaper than to search for it.
+// timer is a scheduled function. order breaks ties. A stopped timer stays in the heap with an empty
+// fire.
 type timer struct {
 	at    time.Time
 	order uint64
 	fire  func()
 }
 
-// timerHeap implements heap.Interface, the next timer first.
+// timerHeap implements heap.Interface, with the earliest timer first.
 type timerHeap []*timer
 
 func (h timerHeap) Len() int { return len(h) }
@@ -68,13 +66,16 @@ func (h *timerHeap) Pop() any {
 	return t
 }
 
-// NewVirtual makes a host whose random stream follows from seed.
+// NewVirtual returns a host whose random source is seeded with seed.
 func NewVirtual(seed uint64) *Virtual {
-	return &Virtual{rng: rand.New(rand.NewPCG(seed, seed)), fs: vfs.NewMem(), now: time.Unix(1_700_000_000, 0), idle: make(chan struct{})}
+	return &Virtual{
+		rng: rand.New(rand.NewPCG(seed, seed)), fs: vfs.NewMem(), now: time.Unix(1_700_000_000, 0),
+		idle: make(chan struct{}),
+	}
 }
 
-// Run runs main and every task that it starts until none is left. It returns an error when tasks wait for ever.
-// Those tasks' goroutines stay behind, parked, until the process ends. A Virtual runs once.
+// Run runs main until it and all goroutines that it starts have ended. It returns an error on
+// deadlock, and leaks the blocked goroutines. It may be called only once.
 func (v *Virtual) Run(main func()) error {
 	v.mu.Lock()
 	v.startLocked(main)
@@ -84,14 +85,13 @@ func (v *Virtual) Run(main func()) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.live > 0 {
-		return fmt.Errorf("%d tasks wait for ever", v.live)
+		return fmt.Errorf("deadlock: %d goroutines are blocked", v.live)
 	}
 	return nil
 }
 
-// pass hands the baton to the next ready task, moving the clock when there is none.
-// The caller holds the turn and must not touch the world afterwards before its own baton comes. Time stands still as
-// long as any task is ready, so a task that polls without sleeping never sees a deadline pass.
+// pass resumes the next runnable goroutine, advancing the clock if there is none. A goroutine that
+// polls without sleeping therefore never sees a deadline expire.
 func (v *Virtual) pass() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -111,24 +111,24 @@ func (v *Virtual) pass() {
 	close(next)
 }
 
-// startLocked makes a task ready. It begins when its turn comes, and not before the caller waits.
-func (v *Virtual) startLocked(task func()) {
+// startLocked makes fn runnable. It does not start before the caller blocks.
+func (v *Virtual) startLocked(fn func()) {
 	baton := make(chan struct{})
 	v.live++
 	v.ready = append(v.ready, baton)
 	go func() {
 		<-baton
-		defer func() { // also when a test's Fatal ends the goroutine: the others must not wait for it
+		defer func() { // This also runs when t.Fatal ends the goroutine.
 			v.mu.Lock()
 			v.live--
 			v.mu.Unlock()
 			v.pass()
 		}()
-		task()
+		fn()
 	}()
 }
 
-// afterLocked has fire called d from now, with v.mu held.
+// afterLocked schedules fire to be called after d, with v.mu held.
 func (v *Virtual) afterLocked(d time.Duration, fire func()) *timer {
 	v.order++
 	t := &timer{at: v.now.Add(d), order: v.order, fire: fire}
@@ -157,21 +157,20 @@ func (v *Virtual) Sleep(ctx context.Context, d time.Duration) error {
 }
 
 // Go implements host.Host.
-func (v *Virtual) Go(_ string, task func()) {
+func (v *Virtual) Go(_ string, fn func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.startLocked(task)
+	v.startLocked(fn)
 }
 
 // NewEvent implements host.Host.
 func (v *Virtual) NewEvent() host.Event { return &event{v: v} }
 
-// Rand implements host.Host.
-// It has no lock of its own: one task runs at a time (INV-1).
+// Rand implements host.Host. It needs no lock, because only one goroutine runs at a time.
 func (v *Virtual) Rand() *rand.Rand { return v.rng }
 
-// FS implements host.Host: an empty file system in memory.
-func (v *Virtual) FS() vfs.FS { return v.fs }
+// FileSystem implements host.Host. The file system is in memory and initially empty.
+func (v *Virtual) FileSystem() host.FileSystem { return v.fs }
 
 var errNoNetwork = errors.New("the minimal virtual host has no network")
 
@@ -181,14 +180,14 @@ func (v *Virtual) Dial(string) (host.Conn, error) { return nil, errNoNetwork }
 // Listen implements host.Host; there is no network.
 func (v *Virtual) Listen(string) (host.Server, error) { return nil, errNoNetwork }
 
-// event is a latch; its waiters are batons. Virtual.mu guards it.
+// event implements host.Event. Virtual.mu guards it.
 type event struct {
 	v       *Virtual
 	set     bool
 	waiting []chan struct{}
 }
 
-// setLocked makes all waiters ready in the order in which they came. The caller goes on: they run when it waits.
+// setLocked makes all waiters runnable in arrival order.
 func (e *event) setLocked() {
 	e.set = true
 	e.v.ready = append(e.v.ready, e.waiting...)
@@ -207,8 +206,7 @@ func (e *event) IsSet() bool {
 	return e.set
 }
 
-// Only contexts made by this host wake a waiter when they end. One of package context that is canceled meanwhile is
-// seen at the next Wait. An event that was set wins over a context that ended in the same moment.
+// Wait implements host.Event. Only contexts created by this host can interrupt it.
 func (e *event) Wait(ctx context.Context) error {
 	e.v.mu.Lock()
 	if e.set {
@@ -234,9 +232,8 @@ func (e *event) Wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// cancellation is the part of a context that the scheduler sees.
-// It remembers every wait under its context, also those that are over, and every context below: fine for a test, too
-// much for a server that runs for days.
+// cancellation is the scheduler's view of a context. It never forgets waiters or children, which is
+// acceptable in a test.
 type cancellation struct {
 	v        *Virtual
 	cancel   context.CancelCauseFunc
@@ -245,7 +242,7 @@ type cancellation struct {
 	done     bool
 }
 
-// waiter is one task's wait for an event, to be ended with the context.
+// waiter is a goroutine that is blocked on an event.
 type waiter struct {
 	e     *event
 	baton chan struct{}
@@ -253,13 +250,14 @@ type waiter struct {
 
 type canceledKey struct{}
 
-// virtualContext answers Err with the cause, so that a virtual deadline reads as context.DeadlineExceeded.
+// virtualContext returns the cause from Err, so that a virtual deadline reads as
+// context.DeadlineExceeded.
 type virtualContext struct {
 	context.Context
-	deadline time.Time // zero: the parent's
+	deadline time.Time // zero means the parent's
 }
 
-// Deadline is the earlier of this context's and its parent's, as context.WithTimeout has it.
+// Deadline returns the earlier of this context's deadline and its parent's.
 func (c virtualContext) Deadline() (time.Time, bool) {
 	outer, bounded := c.Context.Deadline()
 	if c.deadline.IsZero() || (bounded && outer.Before(c.deadline)) {
@@ -270,8 +268,8 @@ func (c virtualContext) Deadline() (time.Time, bool) {
 
 func (c virtualContext) Err() error { return context.Cause(c.Context) }
 
-// endLocked ends the context and all below it, and makes ready who still waits under them. A waiter whose event was
-// set meanwhile is in no list any more, and is not woken twice.
+// endLocked ends the context and its descendants, and wakes the goroutines still blocked under
+// them.
 func (c *cancellation) endLocked(cause error) {
 	if c.done {
 		return
@@ -292,8 +290,8 @@ func (c *cancellation) endLocked(cause error) {
 	}
 }
 
-// withLocked makes a context below ctx that the scheduler can end. It is found again through the context's values, so
-// contexts of package context may lie between.
+// withLocked returns a child of ctx that the scheduler can end. It is found through Value, so
+// ordinary contexts may be derived from it.
 func (v *Virtual) withLocked(ctx context.Context) (virtualContext, *cancellation) {
 	inner, cancel := context.WithCancelCause(ctx)
 	c := &cancellation{v: v, cancel: cancel}

@@ -27,7 +27,7 @@ func TestACLsAreCopied(t *testing.T) {
 	work(t, c, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a/d"}, Target: "/b/d"})
 	for _, p := range []dfs.Path{"/d", "/d/f"} {
 		source, copied := stat(t, c, "/a"+p), stat(t, c, "/b"+p)
-		if source.Xattr[dfs.ACLXattr] == nil || !source.SameRights(copied) ||
+		if source.Xattr[dfs.ACLXattr] == nil || !source.SamePermissions(copied) ||
 			copied.IsDir() && string(copied.Xattr[dfs.DefaultACLXattr]) != list {
 			t.Errorf("%s: %o %q became %o %q", p, source.Mode, source.Xattr, copied.Mode, copied.Xattr)
 		}

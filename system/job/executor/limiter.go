@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -25,10 +26,9 @@ type limiter struct {
 
 	queue *host.Mutex // held while waiting, so that callers proceed in order
 
-	mu      sync.Mutex
-	quota   uint32
-	at      time.Time  // time of the last refill
-	balance [2]float64 // balances of bytes and requests; negative means debt
+	mu                        sync.Mutex
+	quota                     uint32
+	byteTokens, requestTokens *flow.Limiter
 }
 
 // maxLimiterWait bounds each sleep, because the quota may grow meanwhile.
@@ -40,10 +40,12 @@ func newLimiter(h host.Host, spec *proto.JobSpec, quota uint32) *limiter {
 	if spec.MaxRate <= 0 && spec.MaxRequests <= 0 {
 		return nil
 	}
-	return &limiter{
+	b := &limiter{
 		h: h, rate: float64(spec.MaxRate), requests: float64(spec.MaxRequests), queue: host.NewMutex(h),
-		quota: quota, at: h.Now(),
+		byteTokens: flow.NewLimiter(h, 0, 0), requestTokens: flow.NewLimiter(h, 0, 0),
 	}
+	b.setQuota(quota)
+	return b
 }
 
 // setQuota changes the quota from now on.
@@ -53,8 +55,10 @@ func (b *limiter) setQuota(quota uint32) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.refill()
 	b.quota = quota
+	part := float64(quota) / job.FullQuota
+	b.byteTokens.SetRate(b.rate*part, b.rate*part)
+	b.requestTokens.SetRate(b.requests*part, b.requests*part)
 }
 
 // currentQuota returns the quota.
@@ -65,30 +69,6 @@ func (b *limiter) currentQuota() uint32 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.quota
-}
-
-// limits returns this attempt's byte and request rates. b.mu must be held.
-func (b *limiter) limits() [2]float64 {
-	part := float64(b.quota) / job.FullQuota
-	return [2]float64{b.rate * part, b.requests * part}
-}
-
-// refill adds the tokens earned since the last refill. b.mu must be held.
-func (b *limiter) refill() {
-	now := b.h.Now()
-	passed := max(now.Sub(b.at).Seconds(), 0) // The clock may have been set back.
-	b.at = now
-	limits := b.limits()
-	b.credit(limits[0]*passed, limits[1]*passed)
-}
-
-// credit adds tokens, up to one second's worth. The cap also applies to refunds, which could
-// otherwise cause a burst. b.mu must be held.
-func (b *limiter) credit(bytes, requests float64) {
-	limits := b.limits()
-	for i, more := range [2]float64{bytes, requests} {
-		b.balance[i] = max(b.balance[i], min(b.balance[i]+more, limits[i]))
-	}
 }
 
 // take blocks until the given bytes and requests are allowed, or ctx ends. Callers proceed in
@@ -117,21 +97,22 @@ func (b *limiter) take(ctx context.Context, bytes, requests int64) error {
 func (b *limiter) tryTake(bytes, requests int64) (wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.refill()
-	limits, cost := b.limits(), [2]float64{float64(bytes), float64(requests)}
-	for i, whole := range []float64{b.rate, b.requests} {
-		if whole == 0 || cost[i] == 0 || b.balance[i] >= 0 && limits[i] > 0 {
-			continue
+	delay := func(tokens *flow.Limiter, rate float64, cost int64) time.Duration {
+		if rate == 0 || cost == 0 {
+			return 0
 		}
-		one := maxLimiterWait
-		if limits[i] > 0 {
-			one = min(one, time.Duration(-b.balance[i]/limits[i]*float64(time.Second))+time.Millisecond)
+		if b.quota == 0 {
+			return maxLimiterWait
 		}
-		wait = max(wait, one)
+		if d := tokens.Delay(); d > 0 {
+			return min(d+time.Millisecond, maxLimiterWait)
+		}
+		return 0
 	}
+	wait = max(delay(b.byteTokens, b.rate, bytes), delay(b.requestTokens, b.requests, requests))
 	if wait == 0 {
-		b.balance[0] -= cost[0]
-		b.balance[1] -= cost[1]
+		b.byteTokens.Charge(float64(bytes))
+		b.requestTokens.Charge(float64(requests))
 	}
 	return wait
 }
@@ -147,13 +128,10 @@ func (b *limiter) fetches() client.Turn {
 	}
 	return func(ctx context.Context, bytes int64) (func(int64), error) {
 		return func(fetched int64) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			requests := 0.0
+			b.byteTokens.Refund(float64(max(bytes-fetched, 0)))
 			if fetched == 0 {
-				requests = 1
+				b.requestTokens.Refund(1)
 			}
-			b.credit(float64(max(bytes-fetched, 0)), requests)
 		}, b.take(ctx, bytes, 1)
 	}
 }

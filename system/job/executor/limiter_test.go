@@ -145,7 +145,8 @@ func TestLimiterCancellation(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	if err := v.Run(func() {
 		ctx := context.Background()
-		b := newLimiter(v, &proto.JobSpec{MaxRate: 1000}, job.FullQuota)
+		clock := &setBackHost{Host: v}
+		b := newLimiter(clock, &proto.JobSpec{MaxRate: 1000}, job.FullQuota)
 		_ = b.take(ctx, 5000, 0)
 		short, cancel := v.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -165,9 +166,7 @@ func TestLimiterCancellation(t *testing.T) {
 		if took := v.Now().Sub(began); took < 3900*time.Millisecond || took > 4100*time.Millisecond {
 			t.Errorf("the next one waited %v for what others gave up", took)
 		}
-		b.mu.Lock()
-		b.at = b.at.Add(time.Hour) // Simulate a clock that was set back.
-		b.mu.Unlock()
+		clock.back = time.Hour
 		began = v.Now()
 		_ = b.take(ctx, 2000, 0)
 		_ = b.take(ctx, 1, 0)
@@ -183,3 +182,11 @@ func writes(w io.Writer, text string) error {
 	_, err := io.WriteString(w, text)
 	return err
 }
+
+// setBackHost is a host whose clock can be set back.
+type setBackHost struct {
+	host.Host
+	back time.Duration
+}
+
+func (h *setBackHost) Now() time.Time { return h.Host.Now().Add(-h.back) }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -122,7 +123,7 @@ func (r *Recorder) Checkpoint(dir string) (uint64, error) {
 	r.flush()
 	state := r.flushed
 	r.mu.Unlock()
-	fs := r.host.FS()
+	fs := disk.Of(r.host)
 	data, err := json.Marshal(state)
 	if err != nil {
 		return 0, err
@@ -142,7 +143,7 @@ func (r *Recorder) Checkpoint(dir string) (uint64, error) {
 // Restore implements journal.StateMachine. It removes dir, and records a violation if the two files
 // come from different checkpoints.
 func (r *Recorder) Restore(dir string) error {
-	fs := r.host.FS()
+	fs := disk.Of(r.host)
 	data, err := readFile(fs, fs.PathJoin(dir, "sub", "state.json"))
 	if err != nil {
 		return err

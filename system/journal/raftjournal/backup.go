@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -75,7 +75,7 @@ func Restore(config Config, backup io.Reader) (uint64, error) {
 		return 0, err
 	}
 	const op = "restore journal"
-	dir, fs := config.Dir, fileSystem{config.Host.FS()}
+	dir, fs := config.Dir, fileSystem{disk.Of(config.Host)}
 	if !canRestoreInto(fs, dir) {
 		return 0, dfs.Errorf(dfs.AlreadyExists, op, dir,
 			"the directory is not empty: move it away, or restore into a new one")
@@ -127,7 +127,7 @@ func checkRestored(fs fileSystem, dir string) error {
 // unpack creates the journal directory with the backup as its first snapshot. It writes the
 // restoredName marker first, so that an interrupted restore is always detected.
 func (c *Config) unpack(fs fileSystem, index uint64, stream io.Reader) error {
-	if err := host.MakePrivateDir(fs.FS, c.Dir); err != nil {
+	if err := disk.MakePrivateDir(fs.FS, c.Dir); err != nil {
 		return err
 	}
 	if err := errors.Join(fs.writeFile(fs.PathJoin(c.Dir, restoredName), nil), fs.syncDir(c.Dir),

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
@@ -138,7 +139,7 @@ func TestAllMembersCrashInFirstStart(t *testing.T) {
 		if err := config.setDefaults(); err != nil {
 			t.Fatal(err)
 		}
-		fs := fileSystem{config.Host.FS()}
+		fs := fileSystem{disk.Of(config.Host)}
 		dir := fs.PathJoin(config.Dir, logDirName)
 		if err := fs.MkdirAll(config.Dir, 0o755); err != nil {
 			t.Fatal(err)

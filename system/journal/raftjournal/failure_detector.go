@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/forebay/forebay/system/host/flow"
 )
 
 // failureDetector detects a failed leader and starts an election sooner than hashicorp/raft would.
@@ -146,8 +148,8 @@ func (v *failureDetector) run() {
 // makes contact meanwhile. A host that is down does not refuse connections, and is left to the
 // silence timeout.
 func (v *failureDetector) probe() {
-	begin, pause := time.Now(), time.Millisecond
-	for range probeAttempts {
+	begin, backoff := time.Now(), flow.Backoff{Base: time.Millisecond}
+	for attempt := 1; attempt <= probeAttempts; attempt++ {
 		address, leader := v.raft.LeaderWithID()
 		if address == "" || v.raft.State() != raft.Follower || v.lastContact().After(begin) {
 			return
@@ -163,10 +165,9 @@ func (v *failureDetector) probe() {
 			v.mu.Unlock()
 			return
 		}
-		if v.host.Sleep(v.ctx, pause) != nil {
+		if backoff.Wait(v.ctx, v.host, attempt) != nil {
 			return
 		}
-		pause *= 2
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
@@ -28,7 +29,7 @@ type diskHost struct {
 	fs vfs.FS
 }
 
-func (h diskHost) FS() vfs.FS { return h.fs }
+func (h diskHost) FileSystem() host.FileSystem { return h.fs }
 
 // singleMemberConfig returns the configuration of a single-member cluster on fs.
 func singleMemberConfig(fs vfs.FS) Config {
@@ -366,7 +367,7 @@ func TestUnreadableWhileRunning(t *testing.T) {
 	}
 	index := j.CommitIndex()
 	j.log.cache.invalidate(0, index)
-	fs := fileSystem{c.Host.FS()}
+	fs := fileSystem{disk.Of(c.Host)}
 	names, err := fs.List("/journal/log")
 	if err != nil {
 		t.Fatal(err)
@@ -487,7 +488,7 @@ func TestAutomaticTrim(t *testing.T) {
 				}
 			}
 			for ctx := testContext(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
-				names, err := c.Host.FS().List("/journal/snapshots")
+				names, err := disk.Of(c.Host).List("/journal/snapshots")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -520,7 +521,7 @@ func TestSnapshotIsNotConsumed(t *testing.T) {
 		}
 	}
 	wantEntries(t, sm, "e", 1)
-	names, err := c.Host.FS().List("/journal/snapshots")
+	names, err := disk.Of(c.Host).List("/journal/snapshots")
 	if err != nil || len(names) != 1 {
 		t.Errorf("left behind: %v, %v", names, err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
@@ -106,7 +107,7 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 // TestLostLog checks that a member that lost only its log refuses to start.
 func TestLostLog(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
-	fs, sm := c.Host.FS(), journaltest.NewRecorder(c.Host)
+	fs, sm := disk.Of(c.Host), journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
 	awaitLeadership(t, j)
 	if err := j.stop(nil); err != nil {

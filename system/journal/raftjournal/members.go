@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -225,14 +226,14 @@ func (j *Journal) firstUpToDate(ctx context.Context, targets []journal.Member) (
 	ready := make(chan journal.Member, len(targets))
 	for _, m := range targets {
 		j.host.Go("journal transfer probe", func() {
-			for pause := transferPoll; ; pause *= 2 {
+			for attempt := 1; ; attempt++ {
 				p := j.probeAll(ctx, []journal.Member{m}, probeTimeLimit)[0]
 				if index, term, ok := j.detector.lastEntry(); ok && j.canLead(p) && p.LastIndex == index &&
 					p.LastTerm == term {
 					ready <- m
 					return
 				}
-				if j.host.Sleep(ctx, pause) != nil {
+				if (flow.Backoff{Base: transferPoll}).Wait(ctx, j.host, attempt) != nil {
 					return
 				}
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -37,7 +38,7 @@ func Open(config Config, sm journal.StateMachine) (*Journal, error) {
 	j := &Journal{
 		config:  config,
 		host:    config.Host,
-		fs:      fileSystem{config.Host.FS()},
+		fs:      fileSystem{disk.Of(config.Host)},
 		logger:  raftLogger(config.Logger),
 		sm:      sm,
 		slots:   host.NewSemaphore(config.Host, MaxInFlight),
@@ -110,7 +111,7 @@ func (j *Journal) openDisk() error {
 // lockDir creates the directory if necessary and locks it.
 func (j *Journal) lockDir() (err error) {
 	dir := j.config.Dir
-	if err := host.MakePrivateDir(j.fs.FS, dir); err != nil {
+	if err := disk.MakePrivateDir(j.fs.FS, dir); err != nil {
 		return diskError(err, "open journal", dir)
 	}
 	if err := j.fs.syncDir(j.fs.PathDir(dir)); err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -31,7 +32,7 @@ func Recover(config Config) (result Recovery, err error) {
 		return result, err
 	}
 	j := &Journal{
-		config: config, host: config.Host, fs: fileSystem{config.Host.FS()}, logger: raftLogger(config.Logger),
+		config: config, host: config.Host, fs: fileSystem{disk.Of(config.Host)}, logger: raftLogger(config.Logger),
 	}
 	empty := dfs.Errorf(dfs.NotFound, op, config.Dir, "this master has no history: run the command on a surviving "+
 		"master, or restore a backup")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
@@ -186,7 +187,7 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 			}
 
 			config := c.config(behind)
-			fs := fileSystem{config.Host.FS()}
+			fs := fileSystem{disk.Of(config.Host)}
 			log := mustOpenLog(t, fs, fs.PathJoin(config.Dir, logDirName))
 			for log.last < snapshot+beyond {
 				if err := log.StoreLog(&raft.Log{Index: log.last + 1, Term: oldTerm, Type: raft.LogNoop}); err != nil {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -28,7 +28,7 @@ type filesMachine struct {
 }
 
 func newFilesMachine() *filesMachine {
-	m := &filesMachine{fs: fileSystem{host.NewReal().FS()}, files: map[string][]byte{}}
+	m := &filesMachine{fs: fileSystem{disk.Real}, files: map[string][]byte{}}
 	rng := rand.NewChaCha8([32]byte{1})
 	for i := range 8 {
 		m.files[fmt.Sprintf("sub/%d", i)] = make([]byte, 256<<10)

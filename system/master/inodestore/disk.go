@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // fileSystem adds helper methods to a vfs.FS.
@@ -19,7 +19,7 @@ type fileSystem struct{ vfs.FS }
 
 // makeDir creates dir and syncs its parent.
 func (f fileSystem) makeDir(dir string) error {
-	if err := host.MakePrivateDir(f.FS, dir); err != nil {
+	if err := disk.MakePrivateDir(f.FS, dir); err != nil {
 		return err
 	}
 	return f.syncDir(f.PathDir(dir))

@@ -16,7 +16,7 @@ type memHost struct {
 	fs vfs.FS
 }
 
-func (h memHost) FS() vfs.FS { return h.fs }
+func (h memHost) FileSystem() host.FileSystem { return h.fs }
 
 func openMem(t *testing.T, fs vfs.FS) *pebbleStore {
 	t.Helper()

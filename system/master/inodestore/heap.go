@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // heapStore keeps decoded inodes in an in-memory B-tree, like Alluxio's heap metastore. It is used
@@ -62,7 +63,7 @@ func OpenHeap(h host.Host, dir string) (Store, error) { return openHeap(h, dir, 
 
 // openHeap implements OpenHeap and Heaps.Open.
 func openHeap(h host.Host, dir string, shared *Heaps) (Store, error) {
-	s := &heapStore{shared: shared, fs: fileSystem{h.FS()}, dir: dir, state: newHeapState()}
+	s := &heapStore{shared: shared, fs: fileSystem{disk.Of(h)}, dir: dir, state: newHeapState()}
 	if dir == "" {
 		return s, nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // Every key begins with a Table or one of these prefixes. The values are persistent.
@@ -49,7 +50,7 @@ type pebbleStore struct {
 // dfs.Unavailable if another process holds the lock, and dfs.Corrupted if the store is unreadable.
 func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	opts = opts.withDefaults()
-	s := &pebbleStore{h: h, fs: fileSystem{h.FS()}, dir: dir, opts: opts, cache: newCache(opts.InodeCacheBytes)}
+	s := &pebbleStore{h: h, fs: fileSystem{disk.Of(h)}, dir: dir, opts: opts, cache: newCache(opts.InodeCacheBytes)}
 	if err := s.fs.makeDir(dir); err != nil {
 		return nil, diskError(err, "open inode store", dir)
 	}

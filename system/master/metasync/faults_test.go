@@ -107,8 +107,8 @@ func TestFailedLookIsNotRemembered(t *testing.T) {
 	if err := r.s.Path(ctx, "/m/f"); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("%v", err)
 	}
-	if !r.s.Due("/m/f", false, time.Hour) || len(r.s.flights) != 0 {
-		t.Errorf("due %v, %d flights", r.s.Due("/m/f", false, time.Hour), len(r.s.flights))
+	if !r.s.Due("/m/f", false, time.Hour) || r.s.flights.Len() != 0 {
+		t.Errorf("due %v, %d flights", r.s.Due("/m/f", false, time.Hour), r.s.flights.Len())
 	}
 	b.err = nil
 	r.must(r.s.Path(ctx, "/m/f"))
@@ -180,8 +180,8 @@ func TestManyShareOneLook(t *testing.T) {
 					t.Errorf("%v, the look ended with %v", err, fail)
 				}
 			}
-			if len(r.s.flights) != 0 {
-				t.Errorf("%d flights are left", len(r.s.flights))
+			if r.s.flights.Len() != 0 {
+				t.Errorf("%d flights are left", r.s.flights.Len())
 			}
 		})
 	}

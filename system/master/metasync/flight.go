@@ -17,36 +17,15 @@ type target struct {
 	children bool
 }
 
-// flight is one look under way; err is valid once done.
-type flight struct {
-	done host.Event
-	err  error
-}
-
 // once lets one of many callers for the same target do the work, and the others share its outcome. A caller whose
 // leader gave up (its deadline was shorter) tries for itself. A fresh caller does not share what was under way when it
 // came, which may have looked before the change that it must see; the next one serves all that waited.
 func (s *Syncer) once(ctx context.Context, t target, fresh bool, work func(context.Context, dfs.Path) error) error {
 	for first := true; ; first = false {
-		s.mu.Lock()
-		f := s.flights[t]
-		if f == nil {
-			f = &flight{done: s.h.NewEvent()}
-			s.flights[t] = f
-			s.mu.Unlock()
-			f.err = s.lead(ctx, t, work)
-			f.done.Set()
-			return f.err
-		}
-		s.mu.Unlock()
-		if err := f.done.Wait(ctx); err != nil {
+		_, shared, err := s.flights.Do(ctx, t, func() (struct{}, error) { return struct{}{}, s.lead(ctx, t, work) })
+		abandoned := dfs.IsKind(err, dfs.Canceled) || dfs.IsKind(err, dfs.DeadlineExceeded)
+		if !shared || !abandoned && !(fresh && first) {
 			return err
-		}
-		if fresh && first {
-			continue
-		}
-		if k := dfs.KindOf(f.err); f.err == nil || k != dfs.Canceled && k != dfs.DeadlineExceeded {
-			return f.err
 		}
 	}
 }
@@ -64,7 +43,6 @@ func (s *Syncer) lead(ctx context.Context, t target, work func(context.Context, 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.flights, t)
 	if err == nil {
 		s.remember(t, at)
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/ufs"
@@ -57,7 +58,7 @@ type Syncer struct {
 
 	mu      sync.Mutex
 	synced  map[target]time.Time
-	flights map[target]*flight
+	flights *flow.Singleflight[target, struct{}]
 	slots   map[dfs.MountID]*host.Semaphore // per mount, so that a store that hangs delays no other
 }
 
@@ -65,7 +66,7 @@ type Syncer struct {
 func New(h host.Host, m *namespace.Machine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
 	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
-		synced: map[target]time.Time{}, flights: map[target]*flight{}}
+		synced: map[target]time.Time{}, flights: flow.NewSingleflight[target, struct{}](h)}
 }
 
 // Due tells whether p (or its children) should be compared again before it is served, although it is known.

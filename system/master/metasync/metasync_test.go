@@ -491,8 +491,8 @@ func TestRememberedIsBounded(t *testing.T) {
 	if n := len(r.s.synced); n != 1 {
 		t.Errorf("%d remembered", n)
 	}
-	if len(r.s.flights) != 0 {
-		t.Errorf("%d flights left", len(r.s.flights))
+	if r.s.flights.Len() != 0 {
+		t.Errorf("%d flights left", r.s.flights.Len())
 	}
 }
 

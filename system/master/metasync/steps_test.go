@@ -100,8 +100,8 @@ func TestFailsAtEachCall(t *testing.T) {
 			claim, err := r.e.Claim(ctx, "/m")
 			r.must(err)
 			claim.Release()
-			if len(r.s.flights) != 0 {
-				t.Errorf("call %d: %d flights are left", n, len(r.s.flights))
+			if r.s.flights.Len() != 0 {
+				t.Errorf("call %d: %d flights are left", n, r.s.flights.Len())
 			}
 			r.must(r.s.slotsFor("/m").Acquire(ctx, maxConcurrent))
 			r.s.slotsFor("/m").Release(maxConcurrent)
@@ -258,7 +258,7 @@ func TestLooksAreBounded(t *testing.T) {
 	if most := c.most.Load(); most != maxConcurrent {
 		t.Errorf("%d looked at once, want %d", most, maxConcurrent)
 	}
-	if len(r.s.flights) != 0 || len(r.knownTree()) != maxConcurrent {
-		t.Errorf("%d flights are left, known %v", len(r.s.flights), r.knownTree())
+	if r.s.flights.Len() != 0 || len(r.knownTree()) != maxConcurrent {
+		t.Errorf("%d flights are left, known %v", r.s.flights.Len(), r.knownTree())
 	}
 }

@@ -210,7 +210,7 @@ func excluded(wanted share, others []share, path string) error {
 		n += len(s.locks)
 		for _, held := range s.locks {
 			for _, l := range wanted.locks {
-				if l.ExcludesAbroad(held) {
+				if l.ExcludesRemote(held) {
 					return dfs.Errorf(dfs.Conflict, "lock", path, "session %d holds a lock of bytes %d to %d (process %d)", s.session, held.Start, held.End, held.PID)
 				}
 			}
@@ -317,7 +317,7 @@ func (m *Machine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]dfs.He
 			continue
 		}
 		if s.alone {
-			held = append(held, dfs.HeldLock{Session: s.session, Client: session.client, Alone: true})
+			held = append(held, dfs.HeldLock{Session: s.session, Client: session.client, Delegated: true})
 		}
 		for _, l := range s.locks {
 			held = append(held, dfs.HeldLock{Lock: l, Session: s.session, Client: session.client})

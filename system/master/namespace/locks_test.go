@@ -156,7 +156,7 @@ func TestLocksOfRandomSessions(t *testing.T) {
 					for _, o := range shares[:i] {
 						for _, x := range s.locks {
 							for _, y := range o.locks {
-								if x.ExcludesAbroad(y) {
+								if x.ExcludesRemote(y) {
 									t.Fatalf("seed %d, step %d: %+v and %+v are held by two", seed, step, x, y)
 								}
 							}

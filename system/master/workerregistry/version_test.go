@@ -101,7 +101,7 @@ func TestPlacement(t *testing.T) {
 	}
 }
 
-// TestPatience: a few workers may come as often as they like; thousands are asked to stay within maxHeartbeats, and never for
+// TestProbeIntervalAdapts: a few workers may come as often as they like; thousands are asked to stay within maxHeartbeats, and never for
 // so long that one missed heartbeat makes a worker lost.
 func TestPatience(t *testing.T) {
 	for workers, want := range map[int]time.Duration{0: 0, 3: 3 * time.Millisecond, 3000: 3 * time.Second, 100_000: 5 * time.Second} {

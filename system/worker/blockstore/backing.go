@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// diskFile is one file of a pair. Files that can punch holes (host.HolePuncher) give evicted blocks' space back one by
+// diskFile is one file of a pair. Files that can punch holes (disk.HolePuncher) give evicted blocks' space back one by
 // one.
 type diskFile = vfs.File
 

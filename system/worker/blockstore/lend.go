@@ -2,7 +2,7 @@ package blockstore
 
 import (
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // This file is about data that a mount of this machine has lent to its kernel, which reads it past everybody, without comparing any sum. The mount
@@ -13,7 +13,7 @@ import (
 
 // guard keeps a pair's data from being lent until end is called. free is false when it is lent.
 func (b *backing) guard() (free bool, end func()) {
-	data, ok := b.data.(host.Lendable)
+	data, ok := b.data.(disk.Guarder)
 	if !ok {
 		return true, func() {}
 	}

@@ -49,7 +49,7 @@ func TestLocal(t *testing.T) {
 		if !ok {
 			continue
 		}
-		f, err := n.FS().Open(part.Path)
+		f, err := n.fs.Open(part.Path)
 		must(t, err)
 		got := make([]byte, part.Length)
 		if _, err := f.ReadAt(got, part.Offset); err != nil && err != io.EOF {

@@ -27,7 +27,7 @@ type virtualNode struct {
 	fs vfs.FS
 }
 
-func (n virtualNode) FS() vfs.FS { return n.fs }
+func (n virtualNode) FileSystem() host.FileSystem { return n.fs }
 
 const modelBlock = 64 << 10 // blocks, and so pages, of the model's files: 48 fill both tiers
 

@@ -22,7 +22,7 @@ type memNode struct {
 	fs vfs.FS
 }
 
-func (n memNode) FS() vfs.FS { return n.fs }
+func (n memNode) FileSystem() host.FileSystem { return n.fs }
 
 func openInside(t *testing.T, fs vfs.FS, capacities ...int64) *Store {
 	t.Helper()

@@ -26,7 +26,7 @@ type node struct {
 	fs vfs.FS
 }
 
-func (n *node) FS() vfs.FS { return n.fs }
+func (n *node) FileSystem() host.FileSystem { return n.fs }
 
 func newNode(fs vfs.FS) *node { return &node{host.NewReal(), fs} }
 

@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // vacate frees what a block takes on a tier: its records and data, and the pair's files with the last block. The caller
@@ -123,7 +123,7 @@ func (s *Store) punch(b *backing, start, end int64) {
 		return
 	}
 	defer unguard()
-	if p, ok := b.data.(host.HolePuncher); ok && end > start {
+	if p, ok := b.data.(disk.HolePuncher); ok && end > start {
 		if err := p.PunchHole(start, end-start); err != nil {
 			s.log.Warn("cannot punch a hole: the space is freed with the file", "file", s.nameOf(b.tier, b.file.id), "error", err)
 		}

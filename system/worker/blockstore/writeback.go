@@ -3,10 +3,10 @@ package blockstore
 import (
 	"context"
 
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
-// WriteBack has the disk take what was filled of a range within one block, and the machine's memory forget it (host.WriteBacker). It is advice, and
+// WriteBack has the disk take what was filled of a range within one block, and the machine's memory forget it (disk.WriteBacker). It is advice, and
 // no use of the block. What the under store does not have is left alone: an error of the disk is told once, and must reach the sync that waits for it.
 func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 	index, _ := ref.geometry().locate(offset)
@@ -25,7 +25,7 @@ func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 		return
 	}
 	defer s.done(b)
-	if data, ok := b.data.(host.WriteBacker); ok {
+	if data, ok := b.data.(disk.WriteBacker); ok {
 		_ = data.WriteBack(offset, length) // what did not arrive fails its checksum, and is fetched again
 	}
 }

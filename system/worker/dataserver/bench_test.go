@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
@@ -31,7 +32,7 @@ func benchmarkRead(b *testing.B, size int64) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer h.FS().RemoveAll("/dev/shm/forebay-bench")
+	defer disk.Of(h).RemoveAll("/dev/shm/forebay-bench")
 	defer store.Close()
 	under := mem.New(h)
 	mount := func(context.Context, dfs.MountID) (ufs.Store, error) { return under, nil }

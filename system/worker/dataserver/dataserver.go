@@ -31,7 +31,7 @@ type Config struct {
 	Fetcher *fetch.Fetcher
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	// Tickets are for readers on this machine who cannot open the store's files; nil: those get streams.
-	Tickets host.Tickets
+	Tickets host.FDServer
 	// MaxReads and MaxWrites bound the streams served at a time; 4096 and 512. A read holds at most a few pages of
 	// memory, a write two and what its under store's writer, or its read from another worker, buffers. Over the bound a stream waits for its turn.
 	MaxReads, MaxWrites int64

@@ -58,7 +58,7 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 		ChunkBytes: blockstore.ChunkBytes, Checksums: part.Sums,
 	}
 	if s.c.Tickets != nil {
-		extent.DescriptorToken = s.c.Tickets.For(part.Path)
+		extent.DescriptorToken = s.c.Tickets.Token(part.Path)
 	}
 	return extent
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -90,7 +92,7 @@ type failingHost struct {
 	err error
 }
 
-func (h failingHost) FS() vfs.FS { return failingDir{h.Virtual.FS(), h.err} }
+func (h failingHost) FileSystem() host.FileSystem { return failingDir{disk.Of(h.Virtual), h.err} }
 
 // TestOpenOnABadDisk: a directory that cannot be made is an error with the kind of its cause, and no tier.
 func TestOpenOnABadDisk(t *testing.T) {

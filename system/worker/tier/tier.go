@@ -15,6 +15,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -76,14 +77,14 @@ func Open(h host.Host, c Config) (*Tier, error) {
 	case c.Low > c.High || c.High > 1 || c.Low < 0:
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "watermarks low %v, high %v: want 0 <= low <= high <= 1", c.Low, c.High)
 	}
-	if err := host.MakePrivateDir(h.FS(), c.Dir); err != nil {
+	if err := disk.MakePrivateDir(disk.Of(h), c.Dir); err != nil {
 		return nil, Convert(err, op, c.Dir)
 	}
-	if parent, err := h.FS().OpenDir(h.FS().PathDir(c.Dir)); err == nil { // so that the directory outlasts a power cut
+	if parent, err := disk.Of(h).OpenDir(disk.Of(h).PathDir(c.Dir)); err == nil { // so that the directory outlasts a power cut
 		_ = parent.Sync()
 		_ = parent.Close()
 	}
-	return &Tier{config: c, fs: h.FS(), high: int64(c.High * float64(c.CapacityBytes)), low: int64(c.Low * float64(c.CapacityBytes))}, nil
+	return &Tier{config: c, fs: disk.Of(h), high: int64(c.High * float64(c.CapacityBytes)), low: int64(c.Low * float64(c.CapacityBytes))}, nil
 }
 
 // Name is MEM, SSD or HDD.

@@ -34,8 +34,8 @@ type Node struct {
 // NewNode is a host on an empty disk in memory.
 func NewNode() Node { return Node{host.NewReal(), vfs.NewMem()} }
 
-// FS implements host.Host.
-func (n Node) FS() vfs.FS { return n.Disk }
+// FileSystem implements host.Host.
+func (n Node) FileSystem() host.FileSystem { return n.Disk }
 
 // Content is the first n bytes of a file.
 func Content(inode uint64, n int64) []byte {

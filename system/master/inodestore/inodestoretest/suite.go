@@ -32,8 +32,8 @@ type Disk struct {
 // NewDisk returns a host that uses fs.
 func NewDisk(fs vfs.FS) Disk { return Disk{host.NewReal(), fs} }
 
-// FS implements host.Host.
-func (d Disk) FS() vfs.FS { return d.fs }
+// FileSystem implements host.Host.
+func (d Disk) FileSystem() host.FileSystem { return d.fs }
 
 // dir is the directory of the suite's stores.
 const dir = "/master/inodes"

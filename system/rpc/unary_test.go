@@ -13,11 +13,11 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// afterPause runs body with a coalescer whose one stream has ended for being idle.
-func afterPause(t *testing.T, body func(h host.Host, m *brittle, c *Coalescer)) {
+// afterPause runs body with a Coalescer whose stream has been closed as idle.
+func afterPause(t *testing.T, body func(h host.Host, m *fakeMetadata, c *Coalescer)) {
 	t.Helper()
-	m := &brittle{}
-	virtually(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+	m := &fakeMetadata{}
+	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 		if _, err := c.Do(context.Background(), &Caller{}, stat("/first")); err != nil {
 			t.Error(err)
 		}
@@ -26,8 +26,8 @@ func afterPause(t *testing.T, body func(h host.Host, m *brittle, c *Coalescer)) 
 	})
 }
 
-// hang has the master answer probes, and no operation in a call of its own.
-func (m *brittle) hang() {
+// hang makes the master respond to probes and streamed batches, but not to unary operations.
+func (m *fakeMetadata) hang() {
 	m.answer = func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		if b.BatchId != 0 {
 			return echo(ctx, b)
@@ -36,9 +36,10 @@ func (m *brittle) hang() {
 	}
 }
 
-// TestLoneErrors: callers cannot tell by an error which way their operation took.
-func TestLoneErrors(t *testing.T) {
-	notFound, notLeader := ErrorToProto(dfs.Errorf(dfs.NotFound, "stat", "", "none")), ErrorToProto(dfs.Errorf(dfs.NotLeader, "stat", "", "another"))
+// TestUnaryErrors checks that unary calls return the same errors as the stream.
+func TestUnaryErrors(t *testing.T) {
+	notFound, notLeader := ErrorToProto(dfs.Errorf(dfs.NotFound, "stat", "", "none")),
+		ErrorToProto(dfs.Errorf(dfs.NotLeader, "stat", "", "another"))
 	for name, tt := range map[string]struct {
 		answer *pb.ResultBatch
 		err    error
@@ -50,17 +51,19 @@ func TestLoneErrors(t *testing.T) {
 		"cut off":          {err: status.Error(codes.Canceled, "the server stops"), want: dfs.Unavailable},
 		"wrong address":    {err: status.Error(codes.Unimplemented, "no such service"), want: dfs.UnsupportedFeature},
 	} {
-		afterPause(t, func(_ host.Host, m *brittle, c *Coalescer) {
+		afterPause(t, func(_ host.Host, m *fakeMetadata, c *Coalescer) {
 			m.answer = func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return tt.answer, tt.err }
-			if _, err := c.Do(context.Background(), &Caller{}, stat("/a")); err == nil || dfs.KindOf(err) != tt.want || m.opened != 1 {
+			if _, err := c.Do(context.Background(), &Caller{}, stat("/a")); err == nil ||
+				dfs.KindOf(err) != tt.want || m.opened != 1 {
 				t.Errorf("%s: %v, want %v; %d streams", name, err, tt.want, m.opened)
 			}
 		})
 	}
 }
 
-// TestLoneEnds: whatever ends a wait on the stream ends one beside it.
-func TestLoneEnds(t *testing.T) {
+// TestUnaryCancellation checks that a unary call ends on a deadline, on Close, and when the master
+// is paused.
+func TestUnaryCancellation(t *testing.T) {
 	for name, tt := range map[string]struct {
 		deadline, closed, within time.Duration
 		paused                   bool
@@ -71,7 +74,7 @@ func TestLoneEnds(t *testing.T) {
 		"closed":            {closed: time.Second, within: time.Second, want: dfs.Canceled},
 		"a paused master":   {paused: true, within: 4 * DefaultProbeInterval, want: dfs.Unavailable},
 	} {
-		afterPause(t, func(h host.Host, m *brittle, c *Coalescer) {
+		afterPause(t, func(h host.Host, m *fakeMetadata, c *Coalescer) {
 			ctx, began := context.Background(), h.Now()
 			if m.hang(); tt.paused {
 				m.execute = func(ctx context.Context) error { return h.Sleep(ctx, time.Hour) }
@@ -95,10 +98,11 @@ func TestLoneEnds(t *testing.T) {
 	}
 }
 
-// TestLoneAndOthers: a client that gets busy has a stream again, and a slow call holds up nobody.
-func TestLoneAndOthers(t *testing.T) {
+// TestUnaryThenStream checks that a busy client returns to the stream, and that a slow unary call
+// does not block others.
+func TestUnaryThenStream(t *testing.T) {
 	ctx := context.Background()
-	afterPause(t, func(_ host.Host, m *brittle, c *Coalescer) {
+	afterPause(t, func(_ host.Host, m *fakeMetadata, c *Coalescer) {
 		m.answer = func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 			if b.Session != 7 || b.AckedBelow != 3 || b.TimeoutNs <= 0 {
 				t.Errorf("the master gets %v", b)
@@ -112,7 +116,7 @@ func TestLoneAndOthers(t *testing.T) {
 			}
 		}
 	})
-	afterPause(t, func(h host.Host, m *brittle, c *Coalescer) {
+	afterPause(t, func(h host.Host, m *fakeMetadata, c *Coalescer) {
 		m.hang()
 		h.Go("slow", func() { _, _ = c.Do(ctx, &Caller{}, stat("/slow")) })
 		_ = h.Sleep(ctx, 5*time.Second)

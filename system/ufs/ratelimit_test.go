@@ -19,14 +19,14 @@ func inVirtualTime(t *testing.T, main func(v *hosttest.Virtual)) {
 	}
 }
 
-// TestPaceBounds checks that the limiter never grants more than the rate allows plus a burst and
+// TestRateLimitBounds checks that the limiter never grants more than the rate allows plus a burst and
 // one call, and that its debt stays bounded.
-func TestPaceBounds(t *testing.T) {
+func TestRateLimitBounds(t *testing.T) {
 	const rate, maxWait, largest = 100, 2 * time.Second, 50
 	for seed := range uint64(20) {
 		inVirtualTime(t, func(v *hosttest.Virtual) {
 			r := rand.New(rand.NewPCG(seed, 1))
-			p := newPace(v, rate, maxWait)
+			p := newRateLimit(v, rate, maxWait)
 			began, granted, refused := v.Now(), 0.0, 0
 			for range 300 {
 				_ = v.Sleep(context.Background(), time.Duration(r.Int64N(int64(400*time.Millisecond))))
@@ -43,7 +43,7 @@ func TestPaceBounds(t *testing.T) {
 					t.Errorf("seed %d: %v units after %v, at most %v", seed, granted, v.Now().Sub(began), bound)
 					return
 				}
-				if ahead := p.next.Sub(v.Now()); ahead < -burst || ahead > maxWait+p.cost(largest) {
+				if ahead := p.bucket.Delay(); ahead > maxWait+largest*time.Second/rate {
 					t.Errorf("seed %d: %v ahead of the clock", seed, ahead)
 					return
 				}
@@ -55,11 +55,11 @@ func TestPaceBounds(t *testing.T) {
 	}
 }
 
-// TestPaceCharge checks that charged units delay the next caller, and that neither waitForDebt nor
+// TestRateLimitCharge checks that charged units delay the next caller, and that neither waitForDebt nor
 // a rejected call adds debt.
-func TestPaceCharge(t *testing.T) {
+func TestRateLimitCharge(t *testing.T) {
 	inVirtualTime(t, func(v *hosttest.Virtual) {
-		ctx, p := context.Background(), newPace(v, 10, 3*time.Second)
+		ctx, p := context.Background(), newRateLimit(v, 10, 3*time.Second)
 		waited := func(call func() error) time.Duration {
 			began := v.Now()
 			if err := call(); err != nil {
@@ -90,24 +90,6 @@ func TestPaceCharge(t *testing.T) {
 		_ = v.Sleep(ctx, 100*time.Millisecond)
 		if w := waited(func() error { return p.take(ctx, "read", "o", 1) }); w != 3*time.Second {
 			t.Errorf("after rejected calls: waited %v, want 3s", w)
-		}
-	})
-}
-
-// TestPaceCost checks that cost is proportional to the units, and capped at maxCost.
-func TestPaceCost(t *testing.T) {
-	inVirtualTime(t, func(v *hosttest.Virtual) {
-		for _, test := range []struct {
-			rate, n float64
-			want    time.Duration
-		}{
-			{1000, 1000, time.Second}, {1000, 1, time.Millisecond}, {.5, 1, 2 * time.Second}, {1e-9, 1, maxCost},
-			{1e-300, 1e300, maxCost},
-			{0, 1e9, 0}, {-1, 1e9, 0},
-		} {
-			if got := newPace(v, test.rate, time.Second).cost(test.n); got.Round(time.Microsecond) != test.want {
-				t.Errorf("%v at %v a second cost %v, want %v", test.n, test.rate, got, test.want)
-			}
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package host
+package disk
 
 import (
 	"errors"
@@ -11,32 +11,32 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Everything that is written through Host.FS is private state: the journal and the inode store hold
+// Everything that is written to a host's disk is private: the journal and the inode store hold
 // credentials, and tiers hold the contents of every user's files.
 const (
 	privateDirMode  = 0o700
 	privateFileMode = 0o600
 )
 
-// MakePrivateDir creates dir and its parents. On a real disk it also removes the permissions of group
-// and others from an existing directory that is empty. One that has entries may be shared with
-// other programs, for example after a mistake in the configuration.
+// MakePrivateDir creates dir and its parents. On a real disk it also removes the permissions of
+// group and others from an existing directory that is empty. One that has entries may be shared
+// with other programs, for example after a mistake in the configuration.
 //
 // It leaves the mode of a sticky directory such as /tmp or /dev/shm alone, and that of a directory
 // that the process may not change, such as a volume that belongs to root. Files and directories
 // created inside are private in any case.
-func MakePrivateDir(disk vfs.FS, dir string) error {
-	if err := disk.MkdirAll(dir, privateDirMode); err != nil {
+func MakePrivateDir(files vfs.FS, dir string) error {
+	if err := files.MkdirAll(dir, privateDirMode); err != nil {
 		return err
 	}
-	if _, real := disk.(diskFS); !real {
+	if _, real := files.(diskFS); !real {
 		return nil
 	}
 	info, err := os.Stat(dir)
 	if err != nil || info.Mode().Perm()&^privateDirMode == 0 || info.Mode()&fs.ModeSticky != 0 {
 		return err
 	}
-	names, err := disk.List(dir)
+	names, err := files.List(dir)
 	if err != nil || slices.ContainsFunc(names, func(name string) bool { return name != "lost+found" }) {
 		return err
 	}
@@ -70,8 +70,8 @@ func (d diskFS) Lock(name string) (io.Closer, error) {
 }
 
 // makePrivate sets the mode of a file that vfs has created with mode 0666. A file that is private
-// already is not touched, because chmod changes its FileStamp. Errors are ignored: some file systems
-// have no modes, and the directory is private too.
+// already is not touched, because chmod changes its FileStamp. Errors are ignored: some file
+// systems have no modes, and the directory is private too.
 func makePrivate(f vfs.File) {
 	var s syscall.Stat_t
 	if fd := int(f.Fd()); syscall.Fstat(fd, &s) == nil && s.Mode&0o077 != 0 {

@@ -21,19 +21,21 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// brittle is a Metadata stub without a network, whose streams do what a test says.
-type brittle struct {
+// fakeMetadata is an in-memory Metadata stub whose behavior is set by the test.
+type fakeMetadata struct {
 	h       host.Host
-	open    func() error                                                       // why a stream cannot be opened
-	send    func(*pb.OperationBatch) error                                     // why a batch cannot be sent
-	answer  func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) // nil, nil: none ever
-	execute func(context.Context) error                                        // of probes and single calls
+	open    func() error                                                       // called when a stream is opened
+	send    func(*pb.OperationBatch) error                                     // called when a batch is sent
+	answer  func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) // nil, nil means no response
+	execute func(context.Context) error                                        // called for probes and unary calls
 
 	opened int
-	sizes  []int // of the batches sent
+	sizes  []int // sizes of the batches sent
 }
 
-func (m *brittle) Execute(ctx context.Context, b *pb.OperationBatch, _ ...grpc.CallOption) (*pb.ResultBatch, error) {
+func (m *fakeMetadata) Execute(
+	ctx context.Context, b *pb.OperationBatch, _ ...grpc.CallOption,
+) (*pb.ResultBatch, error) {
 	if m.execute != nil {
 		if err := m.execute(ctx); err != nil {
 			return nil, err
@@ -45,24 +47,26 @@ func (m *brittle) Execute(ctx context.Context, b *pb.OperationBatch, _ ...grpc.C
 	return &pb.ResultBatch{}, nil
 }
 
-func (m *brittle) Stream(ctx context.Context, _ ...grpc.CallOption) (grpc.BidiStreamingClient[pb.OperationBatch, pb.ResultBatch], error) {
+func (m *fakeMetadata) Stream(
+	ctx context.Context, _ ...grpc.CallOption,
+) (grpc.BidiStreamingClient[pb.OperationBatch, pb.ResultBatch], error) {
 	m.opened++
 	if m.open != nil {
 		if err := m.open(); err != nil {
 			return nil, err
 		}
 	}
-	return &brittleStream{m: m, ctx: ctx, sent: host.NewQueue[*pb.OperationBatch](m.h, 100)}, nil
+	return &fakeStream{m: m, ctx: ctx, sent: host.NewQueue[*pb.OperationBatch](m.h, 100)}, nil
 }
 
-type brittleStream struct {
+type fakeStream struct {
 	grpc.ClientStream
-	m    *brittle
+	m    *fakeMetadata
 	ctx  context.Context
 	sent *host.Queue[*pb.OperationBatch]
 }
 
-func (s *brittleStream) Send(b *pb.OperationBatch) error {
+func (s *fakeStream) Send(b *pb.OperationBatch) error {
 	s.m.sizes = append(s.m.sizes, len(b.Operations))
 	if s.m.send != nil {
 		if err := s.m.send(b); err != nil {
@@ -72,7 +76,7 @@ func (s *brittleStream) Send(b *pb.OperationBatch) error {
 	return s.sent.Send(s.ctx, b)
 }
 
-func (s *brittleStream) Recv() (*pb.ResultBatch, error) {
+func (s *fakeStream) Recv() (*pb.ResultBatch, error) {
 	for {
 		b, err := s.sent.Recv(s.ctx)
 		if err != nil {
@@ -84,7 +88,7 @@ func (s *brittleStream) Recv() (*pb.ResultBatch, error) {
 	}
 }
 
-// echo answers each operation with the path that it asks for.
+// echo responds to each operation with its path.
 func echo(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 	r := &pb.ResultBatch{BatchId: b.BatchId}
 	for _, op := range b.Operations {
@@ -97,9 +101,9 @@ func stat(path string) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Path: path}}}
 }
 
-// virtually runs body with a coalescer in virtual time, closes it, and holds it to what must be so in the end: nothing in
-// flight, nothing queued, every place given back (INV-1, INV-3).
-func virtually(t *testing.T, m *brittle, cfg CoalescerConfig, body func(h host.Host, c *Coalescer)) {
+// withCoalescer runs body in virtual time, closes the Coalescer, and checks that it has leaked
+// nothing.
+func withCoalescer(t *testing.T, m *fakeMetadata, cfg CoalescerConfig, body func(h host.Host, c *Coalescer)) {
 	t.Helper()
 	v := hosttest.NewVirtual(1)
 	m.h = v
@@ -112,11 +116,13 @@ func virtually(t *testing.T, m *brittle, cfg CoalescerConfig, body func(h host.H
 			c.Close()
 			c.Close()
 			_ = v.Sleep(context.Background(), time.Hour)
-			if held := c.room.Held(); held != 0 || len(c.inFlight) != 0 || len(c.queue) != 0 || len(c.forming) != 0 || c.sending {
-				t.Errorf("in the end: %d places, %d in flight, %d queued, %d forming, sending %v", held, len(c.inFlight), len(c.queue), len(c.forming), c.sending)
+			if held := c.slots.Held(); held != 0 || len(c.inFlight) != 0 || len(c.queue) != 0 ||
+				len(c.forming) != 0 || c.sending {
+				t.Errorf("after Close: %d slots, %d in flight, %d queued, %d forming, sending %v",
+					held, len(c.inFlight), len(c.queue), len(c.forming), c.sending)
 			}
-			if g := c.gathering; g.present != 0 || g.waiting != 0 || len(g.held) != 0 || g.end != nil {
-				t.Errorf("in the end some linger: %+v", g)
+			if g := c.lingering; g.active != 0 || g.waiting != 0 || len(g.held) != 0 || g.end != nil {
+				t.Errorf("after Close, mutations still linger: %+v", g)
 			}
 		}()
 		body(v, c)
@@ -126,8 +132,8 @@ func virtually(t *testing.T, m *brittle, cfg CoalescerConfig, body func(h host.H
 	}
 }
 
-// TestCoalescerBreakage: whatever goes wrong with a stream, its callers get the kind that says what to do, and the next call
-// finds a new stream.
+// TestCoalescerBreakage checks the error kind for each way in which a stream can fail, and that the
+// next call succeeds.
 func TestCoalescerBreakage(t *testing.T) {
 	once := func(f func() error) func() error {
 		done := false
@@ -139,7 +145,9 @@ func TestCoalescerBreakage(t *testing.T) {
 			return f()
 		}
 	}
-	first := func(bad func(b *pb.OperationBatch) (*pb.ResultBatch, error)) func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+	first := func(
+		bad func(b *pb.OperationBatch) (*pb.ResultBatch, error),
+	) func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		done := false
 		return func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 			if done {
@@ -150,37 +158,47 @@ func TestCoalescerBreakage(t *testing.T) {
 		}
 	}
 	for name, tt := range map[string]struct {
-		m    *brittle
+		m    *fakeMetadata
 		kind dfs.Kind
 	}{
-		"cannot be opened":  {&brittle{open: once(func() error { return status.Error(codes.Unavailable, "refused") })}, dfs.Unavailable},
-		"opening is denied": {&brittle{open: once(func() error { return status.Error(codes.PermissionDenied, "no") })}, dfs.PermissionDenied},
-		"opening times out": {&brittle{open: once(func() error { return context.DeadlineExceeded })}, dfs.Unavailable},
-		"cannot be sent on": {&brittle{send: func() func(*pb.OperationBatch) error {
+		"cannot be opened": {&fakeMetadata{open: once(func() error {
+			return status.Error(codes.Unavailable, "refused")
+		})}, dfs.Unavailable},
+		"opening is denied": {&fakeMetadata{open: once(func() error {
+			return status.Error(codes.PermissionDenied, "no")
+		})}, dfs.PermissionDenied},
+		"opening times out": {&fakeMetadata{open: once(func() error {
+			return context.DeadlineExceeded
+		})}, dfs.Unavailable},
+		"cannot be sent on": {&fakeMetadata{send: func() func(*pb.OperationBatch) error {
 			f := once(func() error { return io.EOF })
 			return func(*pb.OperationBatch) error { return f() }
 		}()}, dfs.Unavailable},
-		"ends": {&brittle{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) { return nil, io.EOF })}, dfs.Unavailable},
-		"breaks": {&brittle{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
+		"ends": {&fakeMetadata{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
+			return nil, io.EOF
+		})}, dfs.Unavailable},
+		"breaks": {&fakeMetadata{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
 			return nil, status.Error(codes.Unknown, "goaway")
 		})}, dfs.Unavailable},
-		"has a reason": {&brittle{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
+		"has a reason": {&fakeMetadata{answer: first(func(*pb.OperationBatch) (*pb.ResultBatch, error) {
 			return nil, ToStatus(dfs.Errorf(dfs.UnsupportedFeature, "stream", "", "use a newer build"))
 		})}, dfs.UnsupportedFeature},
-		"answers what was not asked": {&brittle{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		"answers what was not asked": {&fakeMetadata{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
 			return &pb.ResultBatch{BatchId: b.BatchId + 77}, nil
 		})}, dfs.Unavailable},
-		"answers too much": {&brittle{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		"answers too much": {&fakeMetadata{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
 			return &pb.ResultBatch{BatchId: b.BatchId, Results: []*pb.Result{{}, {}}}, nil
 		})}, dfs.Unknown},
-		"answers nothing": {&brittle{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		"answers nothing": {&fakeMetadata{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
 			return &pb.ResultBatch{BatchId: b.BatchId}, nil
 		})}, dfs.Unknown},
-		"refuses the batch": {&brittle{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
-			return &pb.ResultBatch{BatchId: b.BatchId, Error: ErrorToProto(dfs.Errorf(dfs.NotLeader, "execute", "", "x"))}, nil
+		"refuses the batch": {&fakeMetadata{answer: first(func(b *pb.OperationBatch) (*pb.ResultBatch, error) {
+			return &pb.ResultBatch{
+				BatchId: b.BatchId, Error: ErrorToProto(dfs.Errorf(dfs.NotLeader, "execute", "", "x")),
+			}, nil
 		})}, dfs.NotLeader},
 	} {
-		virtually(t, tt.m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+		withCoalescer(t, tt.m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 			ctx, cancel := h.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
 			who := &Caller{Identity: &pb.Identity{User: "ann"}}
@@ -195,10 +213,11 @@ func TestCoalescerBreakage(t *testing.T) {
 	}
 }
 
-// TestCoalescerAnswersTwice: a second answer to one batch ends the stream; the first answer stands, and others are not mixed up.
-func TestCoalescerAnswersTwice(t *testing.T) {
+// TestCoalescerDuplicateResponse checks that a second response to one batch breaks the stream
+// without affecting other results.
+func TestCoalescerDuplicateResponse(t *testing.T) {
 	var last *pb.ResultBatch
-	m := &brittle{answer: func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+	m := &fakeMetadata{answer: func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		if last == nil {
 			last, _ = echo(ctx, b)
 			return last, nil
@@ -209,7 +228,7 @@ func TestCoalescerAnswersTwice(t *testing.T) {
 		}
 		return echo(ctx, b)
 	}}
-	virtually(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 		ctx, cancel := h.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		who := &Caller{}
@@ -225,12 +244,11 @@ func TestCoalescerAnswersTwice(t *testing.T) {
 	})
 }
 
-// TestCoalescerBounds (INV-1, INV-2): callers over the bound wait and are not sent; batches have at most their size, and no
-// more than allowed are unanswered at any time.
+// TestCoalescerBounds checks the limits on queued operations, batch size and batches in flight.
 func TestCoalescerBounds(t *testing.T) {
 	const operations, inFlight, queue = 3, 2, 10
 	unanswered, most := 0, 0
-	m := &brittle{}
+	m := &fakeMetadata{}
 	m.send = func(*pb.OperationBatch) error {
 		unanswered++
 		most = max(most, unanswered)
@@ -241,85 +259,92 @@ func TestCoalescerBounds(t *testing.T) {
 		unanswered--
 		return echo(ctx, b)
 	}
-	virtually(t, m, CoalescerConfig{BatchOperations: operations, BatchesInFlight: inFlight, QueueOperations: queue}, func(h host.Host, c *Coalescer) {
-		g := host.NewGroup(h, 0)
-		whos := []*Caller{{}, {}, {}}
-		for i := range 200 {
-			_ = g.Go(context.Background(), "caller", func() error {
-				path := fmt.Sprint("/", i)
-				r, err := c.Do(context.Background(), whos[i%3], stat(path))
-				if err == nil && r.Status.Path != path {
-					err = fmt.Errorf("asked for %s, got %s", path, r.Status.Path)
-				}
-				if held := c.room.Held(); held > queue {
-					t.Errorf("%d operations, the bound is %d (INV-1)", held, queue)
-				}
-				return err
-			})
-		}
-		if err := g.Wait(context.Background()); err != nil {
-			t.Error(err)
-		}
-		if most > inFlight {
-			t.Errorf("%d batches unanswered, the bound is %d (INV-2)", most, inFlight)
-		}
-		for _, n := range m.sizes {
-			if n > operations || n == 0 {
-				t.Errorf("a batch of %d operations, the bound is %d (INV-2)", n, operations)
+	withCoalescer(t, m,
+		CoalescerConfig{BatchOperations: operations, BatchesInFlight: inFlight, QueueOperations: queue}, func(
+			h host.Host, c *Coalescer,
+		) {
+			g := host.NewGroup(h, 0)
+			whos := []*Caller{{}, {}, {}}
+			for i := range 200 {
+				_ = g.Go(context.Background(), "caller", func() error {
+					path := fmt.Sprint("/", i)
+					r, err := c.Do(context.Background(), whos[i%3], stat(path))
+					if err == nil && r.Status.Path != path {
+						err = fmt.Errorf("asked for %s, got %s", path, r.Status.Path)
+					}
+					if held := c.slots.Held(); held > queue {
+						t.Errorf("%d operations, the bound is %d", held, queue)
+					}
+					return err
+				})
 			}
-		}
-	})
+			if err := g.Wait(context.Background()); err != nil {
+				t.Error(err)
+			}
+			if most > inFlight {
+				t.Errorf("%d batches in flight, the bound is %d", most, inFlight)
+			}
+			for _, n := range m.sizes {
+				if n > operations || n == 0 {
+					t.Errorf("a batch of %d operations, the bound is %d", n, operations)
+				}
+			}
+		})
 }
 
-// TestCoalescerTellsTheTime: a batch tells the server the longest time that its callers have, the default when one of them
-// has no deadline, and 1 ns for those that are late, never nothing.
-func TestCoalescerTellsTheTime(t *testing.T) {
+// TestBatchTimeout checks that a batch carries its callers' longest timeout, or the default if one
+// of them has no deadline.
+func TestBatchTimeout(t *testing.T) {
 	for name, tt := range map[string]struct {
-		callers []time.Duration // 0: no deadline
+		callers []time.Duration // 0 means no deadline
 		want    time.Duration
 	}{
-		"one": {[]time.Duration{time.Second}, time.Second}, "the longest": {[]time.Duration{time.Second, 5 * time.Second, 2 * time.Second}, 5 * time.Second},
-		"one without": {[]time.Duration{time.Second, 0}, 9 * time.Second}, "none": {[]time.Duration{0}, 9 * time.Second},
+		"one":         {[]time.Duration{time.Second}, time.Second},
+		"the longest": {[]time.Duration{time.Second, 5 * time.Second, 2 * time.Second}, 5 * time.Second},
+		"one without": {[]time.Duration{time.Second, 0}, 9 * time.Second},
+		"none":        {[]time.Duration{0}, 9 * time.Second},
 	} {
 		var told time.Duration
-		m := &brittle{send: func(b *pb.OperationBatch) error {
+		m := &fakeMetadata{send: func(b *pb.OperationBatch) error {
 			if len(b.Operations) == len(tt.callers) {
 				told = time.Duration(b.TimeoutNs)
 			}
 			return nil
 		}}
 		block := true
-		m.open = func() error { // callers gather in one batch while the stream is being opened
+		m.open = func() error { // A slow open makes all callers share one batch.
 			if block {
 				block = false
 				return m.h.Sleep(context.Background(), time.Millisecond)
 			}
 			return nil
 		}
-		virtually(t, m, CoalescerConfig{CallTimeout: 9 * time.Second}, func(h host.Host, c *Coalescer) {
+		withCoalescer(t, m, CoalescerConfig{CallTimeout: 9 * time.Second}, func(h host.Host, c *Coalescer) {
 			g, who := host.NewGroup(h, 0), &Caller{}
 			for _, d := range tt.callers {
 				ctx := context.Background()
 				if d > 0 {
-					bounded, cancel := h.WithTimeout(ctx, d+time.Millisecond) // the opening takes one
+					bounded, cancel := h.WithTimeout(ctx, d+time.Millisecond) // Opening takes 1 ms.
 					defer cancel()
 					ctx = bounded
 				}
-				_ = g.Go(context.Background(), "caller", func() error { _, err := c.Do(ctx, who, stat("/a")); return err })
+				_ = g.Go(context.Background(), "caller", func() error {
+					_, err := c.Do(ctx, who, stat("/a"))
+					return err
+				})
 			}
 			if err := g.Wait(context.Background()); err != nil {
 				t.Error(err)
 			}
 			if told != tt.want {
-				t.Errorf("%s: told %v, want %v", name, told, tt.want)
+				t.Errorf("%s: timeout %v, want %v", name, told, tt.want)
 			}
 		})
 	}
 }
 
-// TestProbes: a server that is silent while it owes answers is probed at its interval and given up in about four intervals
-// when it does not answer the probe; any answer, an error included, is a sign of life, after which the next probe comes later; an idle
-// stream is not probed.
+// TestProbes checks that a silent server is probed and abandoned within four intervals, that any
+// response to a probe counts as alive, and that an idle stream is not probed.
 func TestProbes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		probe func(h host.Host, ctx context.Context) error
@@ -330,22 +355,27 @@ func TestProbes(t *testing.T) {
 		"complains": {func(host.Host, context.Context) error { return status.Error(codes.Internal, "x") }, false},
 	} {
 		for way, call := range map[string]func(ctx context.Context, c *Coalescer) error{
-			"stream": func(ctx context.Context, c *Coalescer) error { _, err := c.Do(ctx, &Caller{}, stat("/a")); return err },
+			"stream": func(ctx context.Context, c *Coalescer) error {
+				_, err := c.Do(ctx, &Caller{}, stat("/a"))
+				return err
+			},
 			"call": func(ctx context.Context, c *Coalescer) error {
 				_, err := c.Call(ctx, &pb.OperationBatch{TimeoutNs: 1, Operations: []*pb.Operation{stat("/a")}})
 				return err
 			},
 		} {
 			probes, calls := 0, 0
-			m := &brittle{answer: func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return nil, nil }}
+			m := &fakeMetadata{answer: func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+				return nil, nil
+			}}
 			m.execute = func(ctx context.Context) error {
-				if calls++; way == "call" && calls == 1 { // the call itself is never answered
+				if calls++; way == "call" && calls == 1 { // The call itself gets no response.
 					return m.h.NewEvent().Wait(ctx)
 				}
 				probes++
 				return tt.probe(m.h, ctx)
 			}
-			virtually(t, m, CoalescerConfig{ProbeInterval: time.Second}, func(h host.Host, c *Coalescer) {
+			withCoalescer(t, m, CoalescerConfig{ProbeInterval: time.Second}, func(h host.Host, c *Coalescer) {
 				_ = h.Sleep(context.Background(), time.Minute)
 				if probes != 0 {
 					t.Errorf("%s, %s: an idle server was probed", name, way)
@@ -358,7 +388,8 @@ func TestProbes(t *testing.T) {
 				if tt.dies && (!dfs.IsKind(err, dfs.Unavailable) || spent > 4*time.Second) {
 					t.Errorf("%s, %s: %v after %v", name, way, err, spent)
 				}
-				if !tt.dies && (!dfs.IsKind(err, dfs.DeadlineExceeded) || spent != 20*time.Second || probes < 4 || probes > 5) {
+				if !tt.dies &&
+					(!dfs.IsKind(err, dfs.DeadlineExceeded) || spent != 20*time.Second || probes < 4 || probes > 5) {
 					t.Errorf("%s, %s: %v after %v and %d probes", name, way, err, spent, probes)
 				}
 			})
@@ -366,8 +397,8 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// TestIdleStreams: a stream that nobody uses is ended, the next operation opens another, and one that is in use stays, however long the
-// server takes.
+// TestIdleStreams checks that an unused stream is closed, and that a stream in use stays open
+// however slow the server is.
 func TestIdleStreams(t *testing.T) {
 	for name, tt := range map[string]struct {
 		takes, pause time.Duration
@@ -379,14 +410,14 @@ func TestIdleStreams(t *testing.T) {
 		"slow and idle": {10 * time.Second, 6 * time.Second, 1},
 	} {
 		open := 0
-		m := &brittle{}
+		m := &fakeMetadata{}
 		m.answer = func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 			if err := m.h.Sleep(ctx, tt.takes); err != nil {
 				return nil, err
 			}
 			return echo(ctx, b)
 		}
-		virtually(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+		withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 			for range 5 {
 				if _, err := c.Do(context.Background(), &Caller{}, stat("/a")); err != nil {
 					t.Errorf("%s: %v", name, err)
@@ -400,23 +431,25 @@ func TestIdleStreams(t *testing.T) {
 			}
 			_ = h.Sleep(context.Background(), 3*time.Second)
 			if m.opened != 1 || open != tt.onStream || c.stream != nil {
-				t.Errorf("%s: %d streams were opened for %d operations, want one for %d; in the end %v", name, m.opened, open, tt.onStream, c.stream)
+				t.Errorf("%s: %d streams were opened for %d operations, want one for %d; in the end %v",
+					name, m.opened, open, tt.onStream, c.stream)
 			}
 		})
 	}
 }
 
-// TestPatience: a server that answers slowly is probed less and less, and as often as at first when it has been fast for a while.
-func TestPatience(t *testing.T) {
+// TestProbeIntervalAdapts checks that a slow server is probed less often, and that the interval
+// recovers once it is fast again.
+func TestProbeIntervalAdapts(t *testing.T) {
 	probes, takes := 0, 9*time.Second
-	m := &brittle{execute: func(context.Context) error { probes++; return nil }}
+	m := &fakeMetadata{execute: func(context.Context) error { probes++; return nil }}
 	m.answer = func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		if err := m.h.Sleep(ctx, takes); err != nil {
 			return nil, err
 		}
 		return echo(ctx, b)
 	}
-	virtually(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
 		during := func(operations int) int {
 			before := probes
 			for range operations {
@@ -427,21 +460,21 @@ func TestPatience(t *testing.T) {
 			return probes - before
 		}
 		first, later := during(1), during(10)
-		if first != 3 || later > 12 { // after 1, 3 and 7 s; then about once an operation
+		if first != 3 || later > 12 { // after 1, 3 and 7 s, then about once per operation
 			t.Errorf("%d probes in the first operation, %d in ten more", first, later)
 		}
 		takes = 100 * time.Millisecond
-		if again := during(1000); again != 0 || c.patience != 1 {
-			t.Errorf("%d probes of a fast server; patience %v", again, c.patience)
+		if again := during(1000); again != 0 || c.probeScale != 1 {
+			t.Errorf("%d probes of a fast server; scale %v", again, c.probeScale)
 		}
 	})
 }
 
-// TestPatienceOfCalls: a single call that takes long, as is expected of it, does not make the coalescer slow to notice that the server is
-// gone.
-func TestPatienceOfCalls(t *testing.T) {
+// TestSlowCallKeepsProbeInterval checks that a slow Call does not delay the detection of a dead
+// server.
+func TestSlowCallKeepsProbeInterval(t *testing.T) {
 	gone, probes := false, 0
-	m := &brittle{answer: func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return nil, nil }}
+	m := &fakeMetadata{answer: func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return nil, nil }}
 	m.execute = func(ctx context.Context) error {
 		if probes++; gone {
 			return m.h.NewEvent().Wait(ctx)
@@ -451,8 +484,9 @@ func TestPatienceOfCalls(t *testing.T) {
 		}
 		return nil
 	}
-	virtually(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
-		if _, err := c.Call(context.Background(), &pb.OperationBatch{Operations: []*pb.Operation{stat("/a")}}); err != nil || probes < 5 || probes > 15 {
+	withCoalescer(t, m, CoalescerConfig{}, func(h host.Host, c *Coalescer) {
+		if _, err := c.Call(context.Background(),
+			&pb.OperationBatch{Operations: []*pb.Operation{stat("/a")}}); err != nil || probes < 5 || probes > 15 {
 			t.Errorf("a call of a minute: %v, %d probes", err, probes)
 		}
 		gone = true
@@ -464,8 +498,7 @@ func TestPatienceOfCalls(t *testing.T) {
 	})
 }
 
-// TestPageBufferShared (INV-1): holders that take and free references at once give the memory back exactly when the last one
-// is gone, and no two buffers share memory while both are held.
+// TestPageBufferShared checks that concurrent Ref and Free never let two live buffers share memory.
 func TestPageBufferShared(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 8 {
@@ -481,13 +514,13 @@ func TestPageBufferShared(t *testing.T) {
 					b.Ref()
 					held.Go(func() {
 						if b.Bytes()[0] != mark || b.Bytes()[len(b.Bytes())-1] != mark {
-							t.Error("another buffer has this memory (INV-1)")
+							t.Error("another buffer shares this memory")
 						}
 						b.Free()
 					})
 				}
 				if b.Bytes()[0] != mark {
-					t.Error("another buffer has this memory (INV-1)")
+					t.Error("another buffer shares this memory")
 				}
 				held.Wait()
 				b.Free()
@@ -498,14 +531,14 @@ func TestPageBufferShared(t *testing.T) {
 	b := NewPageBuffer(2 << 20)
 	b.Free()
 	defer func() {
-		if r := recover(); r == nil || !strings.Contains(fmt.Sprint(r), "INV-1") {
+		if r := recover(); r == nil || !strings.Contains(fmt.Sprint(r), "freed page buffer") {
 			t.Errorf("a reference to a freed buffer: %v", r)
 		}
 	}()
 	b.Ref()
 }
 
-// countingConn counts its closes.
+// countingConn counts calls to Close.
 type countingConn struct {
 	host.Conn
 	closed *int
@@ -520,7 +553,7 @@ func (c *countingConn) Close() error {
 	return nil
 }
 
-// dialer is a host that only dials.
+// dialer is a host that implements only Dial.
 type dialer struct {
 	host.Host
 	dial func(string) (host.Conn, error)
@@ -528,8 +561,8 @@ type dialer struct {
 
 func (d dialer) Dial(target string) (host.Conn, error) { return d.dial(target) }
 
-// TestPoolOwnership (INV-1): one connection for an address however many ask at once; the bound holds, Drop makes room, each
-// connection is closed once, and a closed pool gives none.
+// TestPoolOwnership checks that concurrent callers share a connection, that the limit holds, and
+// that each connection is closed once.
 func TestPoolOwnership(t *testing.T) {
 	closed, dials := 0, 0
 	d := dialer{dial: func(target string) (host.Conn, error) {
@@ -555,7 +588,7 @@ func TestPoolOwnership(t *testing.T) {
 		t.Errorf("a bad address: %v", err)
 	}
 	if _, err := p.Get("b:1"); err != nil || dials != 3 {
-		t.Errorf("a second address: %v, %d dials (a bad one takes no place)", err, dials)
+		t.Errorf("a second address: %v, %d dials (a bad address must not use a slot)", err, dials)
 	}
 	if _, err := p.Get("c:1"); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("over the bound: %v", err)
@@ -567,7 +600,7 @@ func TestPoolOwnership(t *testing.T) {
 		t.Errorf("after a drop: %v, %d closed", err, closed)
 	}
 	if err := p.Close(); err == nil || closed != 3 {
-		t.Errorf("close: %v, %d closed of 3; a failure to close is told", err, closed)
+		t.Errorf("close: %v, %d closed of 3; want an error", err, closed)
 	}
 	if err := p.Close(); err != nil || closed != 3 {
 		t.Errorf("a second close: %v, %d closed", err, closed)

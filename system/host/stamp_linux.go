@@ -1,21 +1,11 @@
 package host
 
 import (
-	"errors"
 	"io/fs"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
-// lockedElsewhere takes the file's lock, or tells that another descriptor has it.
-func lockedElsewhere(fd uintptr) bool {
-	return errors.Is(unix.Flock(int(fd), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
-}
-
-func unlock(fd uintptr) { _ = unix.Flock(int(fd), unix.LOCK_UN) }
-
-// StampOf is the stamp of a file of the machine's; false for any other.
+// StampOf returns the stamp in info. It returns false if info does not come from a real file.
 func StampOf(info fs.FileInfo) (FileStamp, bool) {
 	s, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
@@ -24,7 +14,7 @@ func StampOf(info fs.FileInfo) (FileStamp, bool) {
 	return stampOf(s), true
 }
 
-// StampAt is the stamp and the length of what a descriptor has open.
+// StampAt returns the stamp and length of the open file fd.
 func StampAt(fd int) (stamp FileStamp, length int64, ok bool) {
 	var s syscall.Stat_t
 	if syscall.Fstat(fd, &s) != nil {

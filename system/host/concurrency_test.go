@@ -17,14 +17,16 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-// stuckHealth is a service whose calls end when released, whatever their contexts say.
+// stuckHealth is a service whose calls ignore their context and block until released.
 type stuckHealth struct {
 	grpc_health_v1.UnimplementedHealthServer
 	began   chan struct{}
 	release chan struct{}
 }
 
-func (s *stuckHealth) Check(context.Context, *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
+func (s *stuckHealth) Check(
+	context.Context, *grpc_health_v1.HealthCheckRequest,
+) (*grpc_health_v1.HealthCheckResponse, error) {
 	close(s.began)
 	<-s.release
 	return &grpc_health_v1.HealthCheckResponse{}, nil
@@ -43,7 +45,7 @@ func serve(t *testing.T, service grpc_health_v1.HealthServer) (host.Server, grpc
 	return server, grpc_health_v1.NewHealthClient(conn)
 }
 
-// TestStopDoesNotHang: a call that heeds nothing does not keep a server from stopping.
+// TestStopDoesNotHang checks that a handler that ignores its context does not block Stop.
 func TestStopDoesNotHang(t *testing.T) {
 	s := &stuckHealth{began: make(chan struct{}), release: make(chan struct{})}
 	defer close(s.release)
@@ -61,7 +63,7 @@ func TestStopDoesNotHang(t *testing.T) {
 	}
 }
 
-// TestRequestsHaveDeadlines: a unary call without one is refused by the server, with what to do.
+// TestRequestsHaveDeadlines checks that the server rejects a unary call without a deadline.
 func TestRequestsHaveDeadlines(t *testing.T) {
 	server, client := serve(t, &stuckHealth{})
 	defer server.Stop(context.Background())
@@ -71,7 +73,7 @@ func TestRequestsHaveDeadlines(t *testing.T) {
 	}
 }
 
-// TestDeadlines: a context's deadline is the earlier of its own and its parent's, on either host.
+// TestDeadlines checks that a context's deadline is the earlier of its own and its parent's.
 func TestDeadlines(t *testing.T) {
 	bothHosts(t, func(t *testing.T, h host.Host) {
 		now := h.Now()
@@ -86,24 +88,25 @@ func TestDeadlines(t *testing.T) {
 		for name, tt := range map[string]struct {
 			ctx  context.Context
 			want time.Duration
-		}{"hour": {long, time.Hour}, "minute": {short, time.Minute}, "child": {child, time.Minute}, "outer wins": {longer, time.Minute}} {
+		}{"hour": {long, time.Hour}, "minute": {short, time.Minute}, "child": {child, time.Minute},
+			"outer wins": {longer, time.Minute}} {
 			deadline, ok := tt.ctx.Deadline()
 			if off := deadline.Sub(now) - tt.want; !ok || off < 0 || off > 10*time.Second {
 				t.Errorf("%s: the deadline is in %v (%v), want %v", name, deadline.Sub(now), ok, tt.want)
 			}
 		}
 		if _, ok := context.Background().Deadline(); ok {
-			t.Error("no deadline became one")
+			t.Error("the background context has a deadline")
 		}
 	})
 }
 
-// TestSemaphoreProperty (INV-1): under random acquires, releases and cancellations the capacity holds, nothing is lost,
-// and everybody who waits gets through or gives up.
+// TestSemaphoreProperty checks that random acquisitions, releases and cancellations never exceed
+// the capacity, leak weight or deadlock.
 func TestSemaphoreProperty(t *testing.T) {
 	for seed := range uint64(30) {
 		v := hosttest.NewVirtual(seed)
-		held, most := int64(0), int64(0)
+		held, peak := int64(0), int64(0)
 		s := host.NewSemaphore(v, 5)
 		err := v.Run(func() {
 			for i := range 40 {
@@ -114,7 +117,7 @@ func TestSemaphoreProperty(t *testing.T) {
 						ctx, cancel := v.WithTimeout(context.Background(), time.Duration(rnd.IntN(20))*time.Millisecond)
 						if s.Acquire(ctx, weight) == nil {
 							held += weight
-							most = max(most, held)
+							peak = max(peak, held)
 							_ = v.Sleep(context.Background(), time.Duration(rnd.IntN(5))*time.Millisecond)
 							held -= weight
 							s.Release(weight)
@@ -124,14 +127,14 @@ func TestSemaphoreProperty(t *testing.T) {
 				})
 			}
 		})
-		if err != nil || most > 5 || held != 0 || s.Held() != 0 {
-			t.Fatalf("seed %d: most %d of 5, %d and %d left, %v", seed, most, held, s.Held(), err)
+		if err != nil || peak > 5 || held != 0 || s.Held() != 0 {
+			t.Fatalf("seed %d: peak %d of 5, %d and %d left, %v", seed, peak, held, s.Held(), err)
 		}
 	}
 }
 
-// TestQueueProperty: with random senders, receivers, cancellations and a close, every item that was accepted is received
-// once or still there, and no task waits for ever (no wake-up is lost).
+// TestQueueProperty checks that with random senders, receivers and cancellations, every accepted
+// item is received exactly once and no goroutine deadlocks.
 func TestQueueProperty(t *testing.T) {
 	for seed := range uint64(60) {
 		v := hosttest.NewVirtual(seed)
@@ -176,7 +179,7 @@ func TestQueueProperty(t *testing.T) {
 	}
 }
 
-// TestGroupReused: a group whose tasks have all ended takes more, and Wait ends with its context.
+// TestGroupReused checks that a group can be reused, and that Wait and Go respect their context.
 func TestGroupReused(t *testing.T) {
 	bothHosts(t, func(t *testing.T, h host.Host) {
 		ctx := context.Background()
@@ -195,12 +198,12 @@ func TestGroupReused(t *testing.T) {
 		gate.Set()
 		check(t, g.Wait(ctx), nil)
 		if ran.Load() != 3 {
-			t.Errorf("%d tasks ran", ran.Load())
+			t.Errorf("%d goroutines ran", ran.Load())
 		}
 	})
 }
 
-// TestTickerAfterAPause: ticks missed in a pause, or across a jump of the clock, are dropped, not made up for.
+// TestTickerAfterAPause checks that missed ticks are dropped.
 func TestTickerAfterAPause(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
@@ -223,7 +226,7 @@ func TestTickerAfterAPause(t *testing.T) {
 	check(t, err, nil)
 }
 
-// TestFreePorts: the ports that are given are adjacent, free, and below the ephemeral range.
+// TestFreePorts checks that FreePorts returns adjacent free ports below the ephemeral range.
 func TestFreePorts(t *testing.T) {
 	h := host.NewReal()
 	base, err := hosttest.FreePorts(3)
@@ -235,7 +238,7 @@ func TestFreePorts(t *testing.T) {
 		s, err := h.Listen(fmt.Sprintf("127.0.0.1:%d", base+i))
 		check(t, err, nil)
 		if err == nil {
-			s.Stop(context.Background()) // it never served: only its port is given back
+			s.Stop(context.Background())
 		}
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"io/fs"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -15,7 +13,7 @@ import (
 // contained is this machine as a process sees it that cannot open the workers' files.
 type contained struct{ *host.Real }
 
-func (contained) FS() vfs.FS { return vfs.NewMem() }
+func (contained) OpenFile(string) (host.ReadOnlyFile, error) { return nil, fs.ErrPermission }
 
 func (contained) ReadFileAt(string, []byte, int64) (int, error) {
 	return 0, fs.ErrPermission

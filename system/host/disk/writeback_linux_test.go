@@ -1,4 +1,4 @@
-package host
+package disk
 
 import (
 	"bytes"
@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestWriteBack: the range has left the machine's memory, and the file has its bytes.
+// TestWriteBack checks that the range leaves the page cache and keeps its content.
 func TestWriteBack(t *testing.T) {
 	dir, data := t.TempDir(), bytes.Repeat([]byte("page"), 1<<20)
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil || fs.Type != unix.EXT4_SUPER_MAGIC && fs.Type != unix.XFS_SUPER_MAGIC {
-		t.Skipf("the temporary folder is on neither ext4 nor XFS, and may keep its pages: %v", err)
+		t.Skipf("the temporary directory is not on ext4 or XFS, and may keep its pages: %v", err)
 	}
-	f, err := NewReal().FS().OpenReadWrite(filepath.Join(dir, "f"), vfs.WriteCategoryUnspecified)
+	f, err := Real.OpenReadWrite(filepath.Join(dir, "f"), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,8 @@ func TestWriteBack(t *testing.T) {
 	}
 	defer unix.Munmap(mapped)
 	pages := make([]byte, len(data)/unix.Getpagesize())
-	_, _, no := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&mapped[0])), uintptr(len(data)), uintptr(unsafe.Pointer(&pages[0])))
+	_, _, no := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&mapped[0])), uintptr(len(data)),
+		uintptr(unsafe.Pointer(&pages[0])))
 	if kept := bytes.Count(pages, []byte{1}); no != 0 || kept > len(pages)/2 || !bytes.Equal(mapped, data) {
 		t.Errorf("%d of %d pages are in memory, or bytes are wrong: %v", kept, len(pages), no)
 	}

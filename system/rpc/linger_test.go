@@ -13,9 +13,9 @@ import (
 
 const commit = 500 * time.Microsecond
 
-// committing is a master that takes one commit's time for each batch, one after the other.
-func committing() *brittle {
-	m := &brittle{}
+// committing returns a master that handles batches sequentially, taking one commit time for each.
+func committing() *fakeMetadata {
+	m := &fakeMetadata{}
 	m.answer = func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		_ = m.h.Sleep(ctx, commit)
 		return echo(ctx, b)
@@ -23,8 +23,11 @@ func committing() *brittle {
 	return m
 }
 
-// threads has callers ask so often each, with a pause of their own after each answer. It tells how long each took in all, and the longest wait of any.
-func threads(t *testing.T, h host.Host, c *Coalescer, who *Caller, times int, pauses ...func() time.Duration) (took []time.Duration, longest time.Duration) {
+// threads runs one goroutine per pause function, each executing times operations. It returns each
+// goroutine's total time and the longest latency.
+func threads(
+	t *testing.T, h host.Host, c *Coalescer, who *Caller, times int, pauses ...func() time.Duration,
+) (took []time.Duration, longest time.Duration) {
 	t.Helper()
 	ctx, began, all := context.Background(), h.Now(), host.NewGroup(h, 0)
 	took = make([]time.Duration, len(pauses))
@@ -52,16 +55,18 @@ func upTo(h host.Host, d time.Duration) func() time.Duration {
 	return func() time.Duration { return time.Duration(h.Rand().Int64N(int64(d))) }
 }
 
-// TestThreadsShareCommits: those that come back soon travel together, if they mutate and were told to linger.
+// TestThreadsShareCommits checks that concurrent mutations share batches if, and only if, Linger is
+// set.
 func TestThreadsShareCommits(t *testing.T) {
 	for name, tt := range map[string]struct {
 		linger  time.Duration
 		session uint64
 		shared  bool
-	}{"mutations": {DefaultLinger, 1, true}, "reads": {DefaultLinger, 0, false}, "not told to": {0, 1, false}} {
+	}{"mutations": {DefaultLinger, 1, true}, "reads": {DefaultLinger, 0, false}, "linger off": {0, 1, false}} {
 		m := committing()
-		virtually(t, m, CoalescerConfig{Linger: tt.linger}, func(h host.Host, c *Coalescer) {
-			threads(t, h, c, &Caller{Session: tt.session}, 500, slices.Repeat([]func() time.Duration{upTo(h, commit)}, 8)...)
+		withCoalescer(t, m, CoalescerConfig{Linger: tt.linger}, func(h host.Host, c *Coalescer) {
+			threads(t, h, c, &Caller{Session: tt.session}, 500,
+				slices.Repeat([]func() time.Duration{upTo(h, commit)}, 8)...)
 		})
 		if each := 8 * 500 / float64(len(m.sizes)); each > 7 != tt.shared {
 			t.Errorf("%s: %.1f operations in a batch", name, each)
@@ -69,38 +74,44 @@ func TestThreadsShareCommits(t *testing.T) {
 	}
 }
 
-// TestLingeringCostsLittle: who is alone never waits, and who waits in vain does so seldom and briefly (INV-5).
+// TestLingeringCostsLittle checks that a single caller never waits, and that unsuccessful waits are
+// rare and bounded by Linger.
 func TestLingeringCostsLittle(t *testing.T) {
 	never := func() time.Duration { return 0 }
 	for name, tt := range map[string]struct {
 		others int
 		pause  time.Duration
 		slower float64
-	}{"alone": {0, 0, 1}, "beside a slow one": {1, 8 * commit, 1.25}, "beside many that come seldom": {30, 200 * commit, 1.25}} {
+	}{"alone": {0, 0, 1}, "beside a slow one": {1, 8 * commit, 1.25},
+		"beside many that come seldom": {30, 200 * commit, 1.25}} {
 		var took, longest [2]time.Duration
 		for i, linger := range []time.Duration{0, DefaultLinger} {
-			virtually(t, committing(), CoalescerConfig{Linger: linger}, func(h host.Host, c *Coalescer) {
-				pauses := append([]func() time.Duration{never}, slices.Repeat([]func() time.Duration{upTo(h, tt.pause)}, tt.others)...)
+			withCoalescer(t, committing(), CoalescerConfig{Linger: linger}, func(h host.Host, c *Coalescer) {
+				pauses := append([]func() time.Duration{never},
+					slices.Repeat([]func() time.Duration{upTo(h, tt.pause)}, tt.others)...)
 				all, wait := threads(t, h, c, &Caller{Session: 1}, 1000, pauses...)
 				took[i], longest[i] = all[0], wait
 			})
 		}
 		if float64(took[1]) > tt.slower*float64(took[0]) || longest[1] > longest[0]+DefaultLinger {
-			t.Errorf("%s: a thread takes %v in place of %v, and a mutation up to %v in place of %v", name, took[1], took[0], longest[1], longest[0])
+			t.Errorf("%s: a thread takes %v in place of %v, and a mutation up to %v in place of %v",
+				name, took[1], took[0], longest[1], longest[0])
 		}
 	}
 }
 
-// TestHeldOnesEnd: what lingers is sent when the others do not come, whether or not its caller still waits, and fails with Close.
-func TestHeldOnesEnd(t *testing.T) {
+// TestHeldBatchesFinish checks that a held batch is sent even if no others arrive or its caller
+// gives up, and that Close fails it.
+func TestHeldBatchesFinish(t *testing.T) {
 	for name, tt := range map[string]struct {
 		deadline time.Duration
 		closed   bool
 		sent     int
 		want     dfs.Kind
-	}{"nobody comes": {time.Hour, false, 1, dfs.Unknown}, "given up": {commit / 4, false, 1, dfs.DeadlineExceeded}, "closed": {time.Hour, true, 0, dfs.Canceled}} {
+	}{"no others arrive": {time.Hour, false, 1, dfs.Unknown},
+		"given up": {commit / 4, false, 1, dfs.DeadlineExceeded}, "closed": {time.Hour, true, 0, dfs.Canceled}} {
 		m := committing()
-		virtually(t, m, CoalescerConfig{Linger: DefaultLinger}, func(h host.Host, c *Coalescer) {
+		withCoalescer(t, m, CoalescerConfig{Linger: DefaultLinger}, func(h host.Host, c *Coalescer) {
 			who, pause := &Caller{Session: 1}, func() time.Duration { return commit / 10 }
 			threads(t, h, c, who, 50, pause, pause, pause)
 			before := len(m.sizes)
@@ -116,7 +127,8 @@ func TestHeldOnesEnd(t *testing.T) {
 			defer cancel()
 			_, err := c.Do(ctx, who, stat("/last"))
 			_ = h.Sleep(context.Background(), DefaultLinger)
-			if (err == nil) != (tt.want == dfs.Unknown) || dfs.KindOf(err) != tt.want || len(m.sizes)-before != tt.sent {
+			if (err == nil) != (tt.want == dfs.Unknown) || dfs.KindOf(err) != tt.want ||
+				len(m.sizes)-before != tt.sent {
 				t.Errorf("%s: %v, and %d batches", name, err, len(m.sizes)-before)
 			}
 		})

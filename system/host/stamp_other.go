@@ -4,13 +4,8 @@ package host
 
 import "io/fs"
 
-// Only Linux reads files past a mount's process.
-func lockedElsewhere(uintptr) bool { return false }
-
-func unlock(uintptr) {}
-
-// StampOf is for those.
+// StampOf always returns false on systems other than Linux.
 func StampOf(fs.FileInfo) (FileStamp, bool) { return FileStamp{}, false }
 
-// StampAt is for those, too.
+// StampAt always returns false on systems other than Linux.
 func StampAt(int) (FileStamp, int64, bool) { return FileStamp{}, 0, false }

@@ -1,0 +1,20 @@
+package disk
+
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
+
+// punchHole frees the space of a range, which then reads as zeros. The file's length is unchanged.
+func punchHole(fd uintptr, offset, length int64) error {
+	return unix.Fallocate(int(fd), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, offset, length)
+}
+
+// lockedElsewhere tries to take an exclusive flock, and reports whether another descriptor holds
+// it.
+func lockedElsewhere(fd uintptr) bool {
+	return errors.Is(unix.Flock(int(fd), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
+}
+
+func unlock(fd uintptr) { _ = unix.Flock(int(fd), unix.LOCK_UN) }

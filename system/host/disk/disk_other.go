@@ -1,0 +1,11 @@
+//go:build !linux
+
+package disk
+
+// punchHole does nothing on systems other than Linux. The space is freed with the file.
+func punchHole(uintptr, int64, int64) error { return nil }
+
+// FUSE passthrough exists only on Linux, so no file is ever locked.
+func lockedElsewhere(uintptr) bool { return false }
+
+func unlock(uintptr) {}

@@ -1,0 +1,172 @@
+package host
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"runtime"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// This file passes file descriptors to local processes that cannot open a file by path, such as
+// those of other users or in containers.
+//
+// A token has four parts of equal length: the name of an abstract Unix socket, a nonce, and the two
+// halves of an HMAC of the nonce and the path. The client sends the first half and the server
+// replies with the second, so a process that has bound the same socket name cannot substitute its
+// own file.
+
+// FDServer passes read-only file descriptors to the holders of its tokens. It is safe for
+// concurrent use.
+type FDServer interface {
+	// Token returns a token for SharedDisk.OpenWithToken. It is valid until Close, for whichever
+	// file is at path when it is used.
+	Token(path string) []byte
+	io.Closer
+}
+
+// ReadOnlyFile is a local file opened through a SharedDisk.
+type ReadOnlyFile interface {
+	io.ReaderAt
+	io.Closer
+}
+
+const (
+	tokenPart    = sha256.Size / 2
+	fdHandlers   = 8 // concurrent requests; others wait in the socket's backlog
+	fdTimeout    = time.Second
+	maxTokenPath = 4096
+)
+
+var errTokenRejected = errors.New("the descriptor token was rejected")
+
+// fdServer implements FDServer. It keeps no state per token.
+type fdServer struct {
+	name     [tokenPart]byte
+	key      [sha256.Size]byte
+	listener *net.UnixListener
+	handlers sync.WaitGroup
+}
+
+func socketOf(token []byte) *net.UnixAddr {
+	return &net.UnixAddr{Net: "unixpacket", Name: "@forebay-" + hex.EncodeToString(token[:tokenPart])}
+}
+
+// NewFDServer implements SharedDisk.
+func (*Real) NewFDServer() (_ FDServer, err error) {
+	if runtime.GOOS != "linux" {
+		return nil, errors.New("pass descriptors: only supported on Linux")
+	}
+	s := &fdServer{}
+	rand.Read(s.name[:])
+	rand.Read(s.key[:])
+	if s.listener, err = net.ListenUnix("unixpacket", socketOf(s.name[:])); err != nil {
+		return nil, fmt.Errorf("pass descriptors: %w", err)
+	}
+	for range fdHandlers {
+		s.handlers.Go(s.serve)
+	}
+	return s, nil
+}
+
+// Token implements FDServer.
+func (s *fdServer) Token(path string) []byte {
+	var nonce [tokenPart]byte
+	rand.Read(nonce[:])
+	return slices.Concat(s.name[:], nonce[:], s.sign(nonce[:], []byte(path)))
+}
+
+func (s *fdServer) sign(nonce, path []byte) []byte {
+	mac := hmac.New(sha256.New, s.key[:])
+	mac.Write(nonce)
+	mac.Write(path)
+	return mac.Sum(nil)
+}
+
+// Close implements FDServer. Descriptors that were already passed stay open.
+func (s *fdServer) Close() error {
+	defer s.handlers.Wait()
+	return s.listener.Close()
+}
+
+func (s *fdServer) serve() {
+	request := make([]byte, 2*tokenPart+maxTokenPath)
+	for {
+		conn, err := s.listener.AcceptUnix()
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			return
+		case err != nil: // probably out of descriptors
+			time.Sleep(fdTimeout / 10)
+		default:
+			s.handle(conn, request)
+		}
+	}
+}
+
+// handle serves one request. It rejects a request by closing the connection.
+func (s *fdServer) handle(conn *net.UnixConn, request []byte) {
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(fdTimeout))
+	n, err := conn.Read(request)
+	if err != nil || n < 2*tokenPart {
+		return
+	}
+	nonce, clientMAC, path := request[:tokenPart], request[tokenPart:2*tokenPart], request[2*tokenPart:n]
+	mac := s.sign(nonce, path)
+	if !hmac.Equal(clientMAC, mac[:tokenPart]) {
+		return
+	}
+	file, err := os.OpenFile(string(path), os.O_RDONLY|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return
+	}
+	defer file.Close()
+	_, _, _ = conn.WriteMsgUnix(mac[tokenPart:], syscall.UnixRights(int(file.Fd())), nil)
+}
+
+// OpenWithToken implements SharedDisk.
+func (*Real) OpenWithToken(path string, token []byte) (ReadOnlyFile, error) {
+	fd, err := receiveFD(path, token)
+	if err != nil {
+		return nil, &os.PathError{Op: "open with token", Path: path, Err: err}
+	}
+	return os.NewFile(uintptr(fd), path), nil
+}
+
+func receiveFD(path string, token []byte) (int, error) {
+	if len(token) != 4*tokenPart {
+		return 0, errTokenRejected
+	}
+	conn, err := net.DialUnix("unixpacket", nil, socketOf(token))
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(fdTimeout))
+	if _, err := conn.Write(slices.Concat(token[tokenPart:3*tokenPart], []byte(path))); err != nil {
+		return 0, err
+	}
+	serverMAC, control := make([]byte, tokenPart), make([]byte, syscall.CmsgSpace(4))
+	_, n, _, _, err := conn.ReadMsgUnix(serverMAC, control)
+	var fds []int
+	if messages, _ := syscall.ParseSocketControlMessage(control[:max(n, 0)]); len(messages) == 1 {
+		fds, _ = syscall.ParseUnixRights(&messages[0])
+	}
+	if len(fds) == 1 && hmac.Equal(serverMAC, token[3*tokenPart:]) {
+		return fds[0], nil
+	}
+	for _, fd := range fds {
+		_ = syscall.Close(fd)
+	}
+	return 0, errors.Join(errTokenRejected, err)
+}

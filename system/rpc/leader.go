@@ -1,0 +1,78 @@
+package rpc
+
+import (
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// maxHintedMasters limits how many addresses a LeaderFinder learns from hints.
+const maxHintedMasters = 16
+
+// LeaderFinder tracks which master is probably the leader. Callers send to Leader and report
+// failures with Failed, so one caller's discovery after a failover serves all. It is safe for
+// concurrent use.
+type LeaderFinder struct {
+	mu        sync.Mutex
+	addresses []string // only ever appended to
+	limit     int      // of len(addresses)
+	leader    int      // index of the presumed leader
+	// cursor is the position of the round-robin search. Hints do not move it, so that a master that
+	// keeps naming a dead leader cannot hide the other masters.
+	cursor int
+}
+
+// NewLeaderFinder returns a LeaderFinder that starts at the first of addresses, which must not be
+// empty.
+func NewLeaderFinder(addresses []string) *LeaderFinder {
+	return &LeaderFinder{addresses: slices.Clone(addresses), limit: len(addresses) + maxHintedMasters}
+}
+
+// Leader returns the address of the presumed leader.
+func (f *LeaderFinder) Leader() string {
+	addresses, leader := f.Masters()
+	return addresses[leader]
+}
+
+// Masters returns all known addresses, which the caller must not modify, and the index of the
+// presumed leader.
+func (f *LeaderFinder) Masters() (addresses []string, leader int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.addresses, f.leader
+}
+
+// Failed records that the master at address did not serve a request. The presumed leader becomes
+// hint, which may be a new address, or the next master if hint is empty. Failed does nothing unless
+// address is the presumed leader, so concurrent failures at one master count once.
+func (f *LeaderFinder) Failed(address, hint string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.addresses[f.leader] != address {
+		return
+	}
+	if hint != "" && hint != address {
+		if !slices.Contains(f.addresses, hint) && len(f.addresses) < f.limit {
+			f.addresses = append(f.addresses, hint)
+		}
+		if i := slices.Index(f.addresses, hint); i >= 0 {
+			f.leader = i
+			return
+		}
+	}
+	if f.cursor = (f.cursor + 1) % len(f.addresses); f.cursor == f.leader {
+		f.cursor = (f.cursor + 1) % len(f.addresses)
+	}
+	f.leader = f.cursor
+}
+
+// LeaderHint returns the leader's address if err names it, and "" otherwise.
+func LeaderHint(err error) string {
+	var e *dfs.Error
+	if errors.As(err, &e) {
+		return e.Leader
+	}
+	return ""
+}
