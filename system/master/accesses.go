@@ -9,27 +9,27 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Bounds of what the leader takes in of files that are read. One that is read a thousand times a second is told of a few times a day by each who
-// serves it, so that this is for the first hours of a day's work.
+// Limits on access reports. Each worker reports a file only a few times a day, so they matter
+// mainly when a large data set is first read.
 const (
 	accessesPerSecond = 8192
-	maxAccesses       = 4 * accessesPerSecond // that wait; who has more to tell keeps it
-	accessStep        = 64                    // files that are looked up while no mutation is evaluated: a few milliseconds when none of them is in memory
+	maxAccesses       = 4 * accessesPerSecond // pending reports; workers resend those that do not fit
+	accessStep        = 64                    // files looked up per evaluation, which blocks mutations for a few milliseconds
 )
 
-// accesses are notes of files that were read, on their way into the journal. A leader that falls loses those of a few seconds; the files
-// are told of again when they are read again.
+// Recorder buffers access reports and logs them. A failover loses the last few seconds of reports.
 type accesses struct {
 	l  *leadership
 	mu sync.Mutex
-	// files are at most maxAccesses, lost at most as many as there are mounts.
+	// files has at most maxAccesses entries, and lost at most one per under-store mount.
 	files []*proto.FileAccess
 	lost  []uint64
 	// former is when a worker of an older release was last heard, to the hour.
 	former time.Time
 }
 
-// reported takes in notes, and tells how many of the files. All lost mounts are taken: nobody else may forget them.
+// Report queues accesses and returns the length of the prefix of files that it accepted. lost lists
+// the under-store mounts for which the sender dropped reports, and is always accepted.
 func (a *accesses) reported(files []*proto.FileAccess, lost []uint64) (taken int) {
 	if len(files)+len(lost) == 0 {
 		return 0
@@ -46,8 +46,8 @@ func (a *accesses) reported(files []*proto.FileAccess, lost []uint64) (taken int
 	return taken
 }
 
-// log has the first of the notes logged, in steps that let mutations in between. It is called once a second and waits for nothing: the next call's
-// notes are behind these.
+// Flush proposes up to accessesPerSecond reports, in small steps so that mutations can interleave.
+// It does not wait for them to commit. The leader calls it once a second.
 func (a *accesses) log() {
 	a.mu.Lock()
 	now := a.files[:min(len(a.files), accessesPerSecond)]
@@ -59,12 +59,12 @@ func (a *accesses) log() {
 	a.lost = nil
 	a.mu.Unlock()
 	if len(lost) > 0 {
-		a.l.m.log.Warn("files were read of which nobody could tell, or workers are of an older release: policies that ask for unread files take all of these mounts for read", "mounts", lost)
+		a.l.m.log.Warn("access reports were dropped: policies will treat all files of these under-store mounts as recently read", "mounts", lost)
 	}
 	for len(now)+len(lost) > 0 {
 		n := min(len(now), accessStep)
 		if _, err := a.l.e.NoteAccess(a.l.ctx, now[:n], lost); err != nil {
-			return // the leadership is over, or its store fails
+			return // The epoch has ended, or the inode store is failing.
 		}
 		now, lost = now[n:], nil
 	}

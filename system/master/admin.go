@@ -12,13 +12,12 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// maxProblems bounds the files that a report names.
+// maxProblems limits the number of files that a report names.
 const maxProblems = 100
 
-// Report implements proto.AdminServer.
-// It is answered by followers too, since each master's disk and journal are its own matter; what only a leader knows
-// (workers, what waits to be persisted, its problems) is left out there. Nothing in it is proved: it is for people.
-// ToPersist stops counting at maxPersisting.
+// Report implements proto.AdminServer. A follower reports on its own disks and journal, and omits
+// what only the leader knows. The report is not linearizable. ToPersist is capped at
+// persister.MaxInFlight.
 func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.ReportResponse, error) {
 	j, store := m.journal.Status(), m.machine.Store()
 	stats := store.Stats()
@@ -41,13 +40,13 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 		out.ToPersist = int64(len(queue))
 		out.Problems = append(append(out.Problems, l.problems()...), l.persist.problems(maxProblems)...)
 	} else if out.Leader == "" {
-		out.Problems = append(out.Problems, "no leader is known: are a majority of the masters up and reachable from here?")
+		out.Problems = append(out.Problems, "no leader is known: check that a majority of the masters are running and reachable")
 	}
 	return out, nil
 }
 
-// leaderAddress is where clients reach the leader; "" when none is known, or when it has not led before and its first
-// entry has not come here yet.
+// leaderAddress returns the leader's client address. It returns "" if there is no leader, or if
+// this master has not yet applied the entry that announces the address.
 func (m *Master) leaderAddress() string {
 	if m.leader.Load() != nil {
 		return m.cfg.Address
@@ -58,19 +57,17 @@ func (m *Master) leaderAddress() string {
 	return ""
 }
 
-// problems is what a doctor would say of the cluster's state, each with its remedy.
-// Order is the registry's, by worker id, so that two reports can be compared. An empty list means that nothing is
-// known to be wrong.
+// Problems describes lost, registering, refused and failing workers, each with a remedy.
 func (l *leadership) problems() []string {
 	var out []string
 	workers := l.m.workers.List()
 	live := 0
 	for _, w := range workers {
-		if !w.Live && w.Decommissioning { // as it was to be
+		if !w.Live && w.Decommissioning { // It was stopped on purpose.
 			continue
 		}
 		if !w.Live {
-			out = append(out, fmt.Sprintf("worker %s at %s was lost: start it again, or ignore this if it was taken away", w.Id, w.Address))
+			out = append(out, fmt.Sprintf("worker %s at %s was lost: restart it, or decommission it if it was removed on purpose", w.Id, w.Address))
 			continue
 		}
 		live++
@@ -87,11 +84,11 @@ func (l *leadership) problems() []string {
 	out = append(out, l.m.workers.Refusals(l.m.h.Now())...)
 	for _, w := range l.leaving.tell(l.leaving.all()) {
 		if w.Problem != "" {
-			out = append(out, fmt.Sprintf("worker %s at %s is to leave, and cannot: %s", w.Id, w.Address, w.Problem))
+			out = append(out, fmt.Sprintf("worker %s at %s cannot be decommissioned: %s", w.Id, w.Address, w.Problem))
 		}
 	}
 	if v := l.m.machine.Version(); v < namespace.LatestVersion {
-		out = append(out, fmt.Sprintf("the cluster version is %d and this build knows %d, whose commands are refused: run 'forebay admin upgrade' once all masters have the new build", v, namespace.LatestVersion))
+		out = append(out, fmt.Sprintf("the cluster version is %d, but this build supports %d: run 'forebay admin upgrade' once all masters run the new build", v, namespace.LatestVersion))
 	}
 	if live == 0 {
 		out = append(out, "no worker is live: data cannot be read or written; start 'forebay worker'")
@@ -99,9 +96,8 @@ func (l *leadership) problems() []string {
 	return out
 }
 
-// Checkpoint implements proto.AdminServer.
-// Each master makes its own; nothing is agreed on, so a follower can be asked. The answer's index is what the newest
-// snapshot stands for; the journal trims its own log.
+// Checkpoint implements proto.AdminServer. Each master takes its own snapshots, so a follower
+// accepts the request too. The response has the index of the newest snapshot.
 func (m *Master) Checkpoint(ctx context.Context, _ *proto.CheckpointRequest) (*proto.CheckpointResponse, error) {
 	index, err := m.journal.Snapshot(ctx)
 	if err != nil {
@@ -110,12 +106,11 @@ func (m *Master) Checkpoint(ctx context.Context, _ *proto.CheckpointRequest) (*p
 	return &proto.CheckpointResponse{Index: index}, nil
 }
 
-// backupChunkBytes keeps a message well below gRPC's limit.
+// backupChunkBytes keeps a message well below gRPC's size limit.
 const backupChunkBytes = 256 << 10
 
-// Backup implements proto.AdminServer.
-// It proves leadership first, so that everything that was acknowledged before the call is in it. The stream is as fast as its
-// reader; a reader that is gone ends it.
+// Backup implements proto.AdminServer. The leader confirms its leadership first, so the backup
+// includes every mutation acknowledged before the call.
 func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServer) error {
 	const op = "back up"
 	ctx := stream.Context()
@@ -128,7 +123,7 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 	}
 	taker, ok := m.journal.(journal.BackupTaker)
 	if !ok {
-		return rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, m.cfg.ID, "this master's journal keeps nothing on a disk"))
+		return rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, m.cfg.ID, "this master's journal is in memory and cannot be backed up"))
 	}
 	backup, err := taker.Backup(ctx)
 	if err != nil {
@@ -136,7 +131,7 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 	}
 	defer backup.Close()
 	for {
-		buf := make([]byte, backupChunkBytes) // the message keeps it
+		buf := make([]byte, backupChunkBytes) // Send retains the buffer.
 		n, err := io.ReadFull(backup, buf)
 		if n > 0 {
 			if err := stream.Send(&proto.BackupChunk{Index: backup.Index, TotalBytes: backup.Size, Data: buf[:n]}); err != nil {

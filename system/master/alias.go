@@ -13,9 +13,10 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// This file serves files with several names (package namespace has how they are kept). What concerns a file itself goes on at the path where it lies,
-// whatever name it was asked by: so claims, under stores and workers know one path of it. Between looking that up and the evaluation the file may move,
-// upon which the evaluator answers ErrElsewhere, and it is looked up anew.
+// A file with hard links is stored at its primary link (see package namespace). Operations on the
+// file itself are redirected to that path, so path locks, under stores and workers see one path per
+// file. If the primary link changes before the evaluation, the evaluator returns ErrPrimaryMoved
+// and the path is resolved again.
 
 // itself has op name a file by the path at which it lies, and gives the file's id, when it was named by an alias; else it is op, and 0.
 // op itself is not changed, since it is used again when the file has moved meanwhile. A cluster that never had a file with several names pays
@@ -65,10 +66,11 @@ func aboutFile(op *proto.Operation) bool {
 	return false
 }
 
-// awayPause is for a name whose file is gone, and which goes itself in a moment.
+// relinkPause is the delay before a retry after ErrPrimaryMoved. The link may belong to a removed
+// file and be about to be purged.
 const awayPause = 5 * time.Millisecond
 
-// wherever runs f again each time that its file has moved to another of its names meanwhile. Where that is may not be applied yet.
+// retryOnRelink calls f until it returns something other than ErrPrimaryMoved.
 func (l *leadership) wherever(ctx context.Context, f func() (*proto.Result, error)) (*proto.Result, error) {
 	for {
 		res, err := f()
@@ -116,7 +118,9 @@ func (l *leadership) linkFast(op *proto.LinkFile) evaluated {
 	}
 }
 
-// withoutFirstNames runs f, which takes some names, until no file lies at one of them that has others. Those below leaving, which goes as well, do not count.
+// withoutPrimaryLinks calls f, which removes or replaces names. While f returns ErrPrimaryLink, it
+// moves the primary links away from names and tries again. Links below the directory removing are
+// not candidates.
 func (l *leadership) withoutFirstNames(ctx context.Context, leaving dfs.Path, f func() (*proto.Result, error), names ...dfs.Path) (*proto.Result, error) {
 	for {
 		res, err := f()
@@ -131,9 +135,8 @@ func (l *leadership) withoutFirstNames(ctx context.Context, leaving dfs.Path, f 
 	}
 }
 
-// giveWay has the file at p lie at another of its names, so that this one can go. It does nothing when there is no other.
-//
-// A caller who gives up leaves the change under way: its claim is given back when it is done, or with the leadership.
+// demotePrimary makes another link the primary link of the file at p, so that p can be removed. It
+// does nothing if the file has no other link. If ctx ends, the swap continues in the background.
 func (l *leadership) giveWay(ctx context.Context, p, leaving dfs.Path) error {
 	for {
 		swap, needed, err := l.e.PlanSwap(p, leaving)
@@ -144,7 +147,8 @@ func (l *leadership) giveWay(ctx context.Context, p, leaving dfs.Path) error {
 		if err != nil {
 			return err
 		}
-		if now, _, err := l.e.PlanSwap(p, leaving); err != nil || now != swap { // it was planned without the claim
+		if now, _, err := l.e.PlanSwap(p, leaving); err != nil || now != swap {
+			// The plan was made without the lock.
 			claim.Release()
 			if err != nil {
 				return err
@@ -160,31 +164,31 @@ func (l *leadership) giveWay(ctx context.Context, p, leaving dfs.Path) error {
 			}
 		})
 		if waited := done.Wait(ctx); waited != nil {
-			return dfs.Wrap(waited, "move a file to another of its names", string(p))
+			return dfs.Wrap(waited, "move a file to another hard link", string(p))
 		}
 		if !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
-		if err := l.sync.Fresh(ctx, p, false); err != nil { // the store has lost the file: this finds it out
+		if err := l.sync.Fresh(ctx, p, false); err != nil {
+			// The under store has lost the file; a sync removes it.
 			return err
 		}
 	}
 }
 
-// swapPause is for a store that does not say what it did.
+// swapPause is the delay before retrying an under-store rename whose outcome is unknown.
 const swapPause = time.Second
 
-// A store that is away keeps both paths claimed, and with them whoever wants to change something there. That is the price of knowing: to give up would leave a file
-// at one path here and at another one there, and the next sync would take it for removed.
-
-// swap ends a swap that was begun, in the store and then here. As long as nobody knows what the store did it asks again, and keeps the claim.
+// finishSwap completes a logged swap in the under store and then in the namespace. It retries,
+// holding the lock, for as long as the store's outcome is unknown. Giving up could leave the file
+// at different paths in the two places, and the next sync would then treat it as deleted.
 func (l *leadership) swap(claim *namespace.Claim, s namespace.Swap) error {
 	for {
 		err := l.swapInStore(s)
 		switch dfs.KindOf(err) {
 		case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable, dfs.Unknown:
 			if err != nil {
-				l.m.log.Warn("a file cannot be moved to another of its names yet", "from", s.From, "to", s.To, "error", err)
+				l.m.log.Warn("cannot move a file to another hard link; retrying", "from", s.From, "to", s.To, "error", err)
 				if err := l.m.h.Sleep(l.ctx, swapPause); err != nil {
 					return err
 				}
@@ -198,7 +202,7 @@ func (l *leadership) swap(claim *namespace.Claim, s namespace.Swap) error {
 	}
 }
 
-// swapInStore moves the store's file. It can be run again.
+// swapInStore renames the file in the under store. It is idempotent.
 func (l *leadership) swapInStore(s namespace.Swap) error {
 	n, _, _, err := l.m.machine.Peek(s.From)
 	if err != nil || n == nil {
@@ -209,17 +213,18 @@ func (l *leadership) swapInStore(s namespace.Swap) error {
 	// The store has nothing of this file at s.To, so whatever is there belongs to another program.
 	err = l.moveInStore(ctx, n, s.From, s.To, ufs.RenameOptions{NoReplace: true, Resume: true})
 	if dfs.IsKind(err, dfs.AlreadyExists) {
-		return dfs.Errorf(dfs.AlreadyExists, "move a file to its other name", string(s.From), "another program created "+
+		return dfs.Errorf(dfs.AlreadyExists, "move a file to another hard link", string(s.From), "another program created "+
 			"%s in the under store: rename or remove the hard link of that name first", s.To)
 	}
 	return err
 }
 
-// resumeSwaps ends what an earlier leader has begun. The claims are taken before anybody asks for anything.
+// resumeSwaps locks the paths of the swaps that an earlier leader left unfinished, and continues
+// each in a goroutine.
 func (l *leadership) resumeSwaps(ctx context.Context) error {
 	begun, err := l.m.machine.Swaps()
 	for _, s := range begun {
-		if s.From == "" || s.To == "" { // one of them is gone
+		if s.From == "" || s.To == "" { // One of the links no longer exists.
 			if err := l.e.CancelSwap(ctx, nil, s); err != nil {
 				return err
 			}
@@ -232,19 +237,20 @@ func (l *leadership) resumeSwaps(ctx context.Context) error {
 		l.task("resume-swap", func() {
 			defer claim.Release()
 			if err := l.swap(claim, s); err != nil && l.ctx.Err() == nil {
-				l.m.log.Warn("a file was not moved to another of its names", "from", s.From, "to", s.To, "error", err)
+				l.m.log.Warn("cannot move a file to another hard link", "from", s.From, "to", s.To, "error", err)
 			}
 		})
 	}
 	return err
 }
 
-// namedOutside are files below dir that have names elsewhere: at most limit, which may be of use to who moves them.
+// linkedOutside returns up to limit files whose primary link is below dir and that have another
+// link outside it.
 func (l *leadership) namedOutside(ctx context.Context, dir dfs.Path, limit int) (files []dfs.Path, err error) {
 	if !l.m.machine.Linked() {
 		return nil, nil
 	}
-	if err := l.e.Settle(ctx); err != nil { // names that were given a moment ago
+	if err := l.e.Settle(ctx); err != nil { // Include links that are not applied yet.
 		return nil, err
 	}
 	err = l.walk(ctx, dir, func(at dfs.Path, n walked) error {
@@ -266,13 +272,13 @@ func (l *leadership) namedOutside(ctx context.Context, dir dfs.Path, limit int) 
 	return files, err
 }
 
-// errEnough ends a walk.
+// errEnough stops a walk early.
 var errEnough = errors.New("enough")
 
-// namesAtOnce bounds the files that are moved out of a directory between two looks for more.
+// swapsPerWalk limits the files that one walk of a directory collects.
 const namesAtOnce = 10_000
 
-// moveOut has files below p, which is about to go with everything in it, lie at the names that they have elsewhere.
+// moveLinksOut moves primary links out of the tree at p, which is about to be removed.
 func (l *leadership) moveOut(ctx context.Context, p dfs.Path) error {
 	files, err := l.namedOutside(ctx, p, namesAtOnce)
 	for i := 0; i < len(files) && err == nil; i++ {

@@ -13,9 +13,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// DropMisplaced implements proto.JobsServer.
-// It goes by the block map and not by the caller's word: a copy goes only when the workers that are to have the block have told of it
-// themselves. A file that is hot keeps the workers that serve it. Unavailable while the map is being filled.
+// DropMisplaced implements proto.JobsServer. It trusts the block map, not the caller: a replica is
+// dropped only after the block's preferred workers have reported it. A hot file keeps its extra
+// replicas. It returns Unavailable while workers are registering.
 func (s *jobsServer) DropMisplaced(ctx context.Context, r *proto.DropMisplacedRequest) (*proto.DropMisplacedResponse, error) {
 	const op = "balance"
 	j, err := s.here(op)
@@ -33,18 +33,18 @@ func (s *jobsServer) DropMisplaced(ctx context.Context, r *proto.DropMisplacedRe
 	switch {
 	case err != nil:
 		return nil, rpc.ToStatus(err)
-	case n.IsDir() || n.Persist != dfs.Persisted: // INV-1 of drops
+	case n.IsDir() || n.Persist != dfs.Persisted: // Only persisted data may be dropped.
 		return &proto.DropMisplacedResponse{Settled: true}, nil
 	case j.l.starting():
-		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still telling the leader what they hold: retry"))
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still registering with the leader: retry"))
 	}
 	answer, err := j.l.shed(n, job.CapReplicas(max(r.Replicas, n.ReplicationMin, j.l.heat.copies(n.ID), 1), n.ReplicationMax))
 	return answer, rpc.ToStatus(err)
 }
 
-// shed has each block that is on all of its first workers dropped by the others, and names those blocks that cannot be yet.
-// A block that nobody has stays uncached, and one that is in no wrong place is left as it is, even with too few copies: balancing moves, and
-// does not load. Settled says that this look found nothing to do; after drops it takes another one.
+// DropMisplaced drops the extra replicas of each block of n that all of its preferred workers hold,
+// and lists the misplaced blocks that those workers still lack. It ignores blocks that are uncached
+// or merely under-replicated. The response is Settled only if there was nothing to do.
 func (l *leadership) shed(n *inodestore.Inode, copies int32) (*proto.DropMisplacedResponse, error) {
 	answer, d := &proto.DropMisplacedResponse{Replicas: copies}, drops{}
 	version, encoded := l.m.workers.Placement()

@@ -11,21 +11,19 @@ import (
 	"google.golang.org/grpc"
 )
 
-// maxRegistrations bounds the workers that send their block lists at a time, so that 3,000 of them after a failover do
-// not stall reads and heartbeats; the others wait on their streams, which costs nothing else: a worker sends no block before
-// it was admitted.
+// maxRegistrations limits the workers that send their block lists concurrently, so that thousands
+// of registrations after a failover do not stall reads and heartbeats.
 const maxRegistrations = 16
 
-// Register implements proto.BlocksServer.
-// The stream belongs to one leadership: when that ends, the next batch gets NotLeader and the worker registers with
-// the next leader.
+// Register implements proto.BlocksServer. If the epoch ends, the next batch fails with NotLeader
+// and the worker registers with the new leader.
 func (m *Master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest, proto.RegisterResponse]) error {
 	return rpc.ToStatus(m.register(stream))
 }
 
-// register takes a worker's block list in batches and answers each with the lease, so that a worker never sends faster
-// than the map takes it in. Conflict means that another registration of the same worker began, or that it was lost
-// meanwhile: it registers anew. Whatever ends the stream before the last batch ends the lease.
+// register receives a worker's block list and acknowledges each batch. It returns Conflict if the
+// worker was declared lost or started another registration meanwhile. A stream that ends before the
+// last batch invalidates the lease.
 func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest, proto.RegisterResponse]) error {
 	l := m.leader.Load()
 	if l == nil {
@@ -48,15 +46,15 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	if m.workers.Supersede(id, first.Worker.Address, m.h.Now()) {
 		l.expireWorkers()
 	}
-	// The lease first: it ends that of an earlier stream, which would go on adding what is removed here. And before the wait:
-	// a worker that waits for its turn is live, so that clients and commands reach it.
+	// Start the new lease before clearing the worker's blocks, so that an older stream cannot add
+	// them back. Start it before waiting for a slot, so that a waiting worker counts as live.
 	lease := m.workers.Begin(first.Worker, m.h.Now())
 	defer func() { m.workers.Broken(id, lease, m.h.Now()) }()
 	if err := m.registering.Acquire(stream.Context(), 1); err != nil {
 		return err
 	}
 	defer m.registering.Release(1)
-	l.persist.again(id, "the worker that was writing it registered anew")
+	l.persist.again(id, "the worker that was writing it registered again")
 	if m.blocks.Blocks(id) > 0 {
 		m.blocks.RemoveWorker(id)
 	}
@@ -65,7 +63,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 			return err
 		}
 		if msg.Last && !m.workers.Complete(id, lease, m.h.Now()) {
-			return dfs.Errorf(dfs.Conflict, "register worker", first.Worker.Id, "another registration of this worker began: is a second process using its directory?")
+			return dfs.Errorf(dfs.Conflict, "register worker", first.Worker.Id, "another registration of this worker has started: check that no second process uses its directory")
 		}
 		if err := stream.Send(&proto.RegisterResponse{Lease: lease, Decommissioning: m.workers.IsLeaving(id)}); err != nil || msg.Last {
 			return err
@@ -79,24 +77,23 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	}
 }
 
-// accept takes one batch of a registration.
-// It extends the lease: a long list is no silence.
+// AddRegistered adds one batch of a registration to the block map and extends the worker's lease.
 func (l *leadership) accept(id dfs.WorkerID, lease uint64, msg *proto.RegisterRequest) error {
 	if l.ctx.Err() != nil {
 		return l.m.notLeader("register worker")
 	}
 	if !l.m.workers.Touch(id, lease, l.m.h.Now()) {
-		return dfs.Errorf(dfs.Conflict, "register worker", string(id), "its lease ended: register anew")
+		return dfs.Errorf(dfs.Conflict, "register worker", string(id), "its lease has expired: register again")
 	}
 	return l.hold(id, msg.Files)
 }
 
-// hold records what a worker holds, and brings in line what it believes of files that changed while it was away.
-// Files that may be evicted need no word: a stale copy is found by its version, which no reader asks for any more.
-// Only copies that the worker keeps from eviction are looked at.
+// AddReported adds a worker's blocks to the block map. For files that the worker protects from
+// eviction, it resends any command that the worker missed. Stale evictable copies need no command,
+// because no reader requests their version.
 func (l *leadership) hold(id dfs.WorkerID, files []*proto.CachedFile) error {
 	if !l.m.blocks.AddList(id, blockIDs(files)) {
-		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id), "more than 65,535 workers were seen by this leader: move leadership to reset its table")
+		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id), "this leader has seen more than 65,535 workers: transfer leadership to reset its worker table")
 	}
 	for _, f := range files {
 		if f.Pinned && l.pinEnded(fileVersion(f)) {
@@ -117,12 +114,12 @@ func (l *leadership) hold(id dfs.WorkerID, files []*proto.CachedFile) error {
 func (l *leadership) pinEnded(f dfs.FileVersion) bool {
 	_, n, err := l.m.machine.PathOf(f.Inode)
 	if err != nil {
-		return dfs.IsKind(err, dfs.NotFound) // a pinned file has a location record
+		return dfs.IsKind(err, dfs.NotFound) // A pinned file would have a location record.
 	}
 	return !n.Pinned || f.Version != n.Version && !(n.Writing && f.Version == n.LastVersion)
 }
 
-// blockIDs is what a worker's message names, block by block.
+// blockIDs flattens files into a list of blocks.
 func blockIDs(files []*proto.CachedFile) []dfs.BlockID {
 	n := 0
 	for _, f := range files {
@@ -141,19 +138,17 @@ func fileVersion(f *proto.CachedFile) dfs.FileVersion {
 	return dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}
 }
 
-// reconcile tells what to do with data that a worker keeps for the only copy. Such files have a location record as long
-// as they exist.
-// A worker's word is never a reason to drop what may be the only copy: in doubt it keeps the data, at the price of its
-// place.
+// reconcile returns the command for a version that a worker holds as unpersisted. If the file's
+// state cannot be read, the worker keeps the data, because it may have the only copy.
 func (l *leadership) reconcile(f dfs.FileVersion) proto.WorkerCommand_Action {
 	_, n, err := l.m.machine.PathOf(f.Inode)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		return l.reconcileUnlocated()
 	case err != nil || n.Writing && f.Version == n.LastVersion:
-		return proto.WorkerCommand_NONE // in doubt, or still being written: keep
-	case f.Version != n.Version || n.Persist == dfs.Persisted: // a later one was never completed
-		return proto.WorkerCommand_SET_PERSISTED // evictable from now on
+		return proto.WorkerCommand_NONE // Keep it.
+	case f.Version != n.Version || n.Persist == dfs.Persisted: // It was replaced, abandoned or persisted.
+		return proto.WorkerCommand_SET_PERSISTED
 	}
 	return proto.WorkerCommand_NONE
 }
@@ -164,15 +159,14 @@ func (l *leadership) reconcileUnlocated() proto.WorkerCommand_Action {
 	return proto.WorkerCommand_SET_PERSISTED
 }
 
-// Heartbeat implements proto.BlocksServer.
-// It answers before the results of persisting are taken in, unless maxPersistResults are under way: then it waits, which
-// slows the worker down instead of gathering tasks.
+// Heartbeat implements proto.BlocksServer. Persist results are processed in the background; the
+// call blocks only while too many are pending.
 func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*proto.HeartbeatResponse, error) {
 	l := m.leader.Load()
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("heartbeat"))
 	}
-	if m.checkWorkerCall(ctx) != nil { // Identify gives the reason.
+	if m.checkWorkerCall(ctx) != nil { // Identify reports the reason.
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
 	response, ok := m.workers.Heartbeat(req, m.h.Now())
@@ -196,9 +190,8 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	return response, nil
 }
 
-// Mounts implements proto.BlocksServer.
-// It proves leadership first, since a deposed leader could name a store that was unmounted, and the worker would write
-// there. The answer holds the stores' secrets, so it is for workers alone; id 0 asks for all.
+// Mounts implements proto.BlocksServer. It confirms leadership first, because a deposed leader
+// could direct a worker to a store that was unmounted. The response includes secrets.
 func (m *Master) Mounts(ctx context.Context, req *proto.MountsRequest) (*proto.MountsResponse, error) {
 	l := m.leader.Load()
 	if l == nil {

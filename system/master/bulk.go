@@ -8,12 +8,11 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// free drops cached copies of what the under store has. Only copies go: files whose content the store does not have
-// are passed over, and so are pinned ones without force. Workers are told and drop the data when they hear of it; the
-// count is of files, cached or not.
-// It changes no metadata and logs nothing, so it can be cut off and run again at any point. A worker that is away
-// misses the command; when it registers, its copy is simply known again. It asks for the right to write p and every
-// file, since whoever frees makes others read from the store again.
+// free drops the cached copies of persisted files and returns the number of such files. It skips
+// pinned files unless op.Force is set. It needs write permission on p and on every file.
+//
+// It logs nothing, so it can be interrupted and repeated. Workers drop the data asynchronously, and
+// a worker that is offline keeps its copies.
 func (l *leadership) free(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.Free) (*proto.Result, error) {
 	if err := l.know(ctx, p); err != nil {
 		return nil, err
@@ -23,10 +22,10 @@ func (l *leadership) free(ctx context.Context, r namespace.Request, p dfs.Path, 
 		return nil, dfs.Wrap(err, "free", string(p))
 	}
 	if n.IsDir() && !op.Recursive {
-		return nil, dfs.Errorf(dfs.IsDirectory, "free", string(p), "ask for recursive to free everything below it")
+		return nil, dfs.Errorf(dfs.IsDirectory, "free", string(p), "it is a directory: free it recursively")
 	}
 	if n.Pinned && !op.Force {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "free", string(p), "it is pinned: unpin it, or force")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "free", string(p), "it is pinned: unpin it, or use force")
 	}
 	count := int64(0)
 	err = l.walkAs(ctx, &r, p, namespace.RightWrite, "free", func(_ dfs.Path, n walked) error {
@@ -34,7 +33,7 @@ func (l *leadership) free(ctx context.Context, r namespace.Request, p dfs.Path, 
 			return nil
 		}
 		if err := l.awaitHolders(ctx, n); err != nil {
-			return dfs.Errorf(dfs.KindOf(err), "free", string(p), "workers are still dropping the first %d files: repeat it, or have a job free the tree", count)
+			return dfs.Errorf(dfs.KindOf(err), "free", string(p), "workers are still dropping the first %d files: repeat the command, or submit a free job", count)
 		}
 		count++
 		l.dropCopies(n)
@@ -43,12 +42,10 @@ func (l *leadership) free(ctx context.Context, r namespace.Request, p dfs.Path, 
 	return &proto.Result{Count: count}, err
 }
 
-// requestPersist puts files that only workers have on the queue, those below p with recursive. Each is a mutation of
-// its own, without the client's sequence: a retry finds the first ones on the queue already and goes on. The count is
-// of those that were put there by this run.
-// A file below p that has no content yet is passed over, while asking for such a one by its name is Incomplete. Each
-// file's request is applied before the next is made, so an error tells how far it came: everything before it is on the
-// queue and stays there.
+// requestPersist queues cache-only files for persistence and returns how many it queued. Each file
+// is a separate mutation without the client's sequence number, so a retry continues where the first
+// attempt stopped. A file without content is skipped, unless it is p itself, which fails with
+// Incomplete.
 func (l *leadership) requestPersist(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.Persist) (*proto.Result, error) {
 	below := r
 	below.Session, below.Sequence = 0, 0
@@ -56,7 +53,7 @@ func (l *leadership) requestPersist(ctx context.Context, r namespace.Request, p 
 	err := l.walkAs(ctx, &r, p, namespace.RightWrite, "persist", func(at dfs.Path, n walked) error {
 		if n.IsDir() {
 			if !op.Recursive && at == p {
-				return dfs.Errorf(dfs.IsDirectory, "persist", string(p), "ask for recursive to persist everything below it")
+				return dfs.Errorf(dfs.IsDirectory, "persist", string(p), "it is a directory: persist it recursively")
 			}
 			return nil
 		}
@@ -70,11 +67,9 @@ func (l *leadership) requestPersist(ctx context.Context, r namespace.Request, p 
 	return &proto.Result{Count: count}, err
 }
 
-// load loads metadata from the under store, a directory at a time. The count is of what was visited: with recursive
-// everything below, otherwise p and its known descendants.
-// The directory p itself is compared by syncFor, all others as the walk meets them: the walk lists a directory after
-// it was visited, so it sees what the visit has loaded. An error of the store ends it, and what was loaded by then
-// stays.
+// load loads metadata from the under store, one directory at a time, and returns the number of
+// entries visited. The walk lists a directory after visiting it, and so sees what the visit loaded.
+// After an error, the directories loaded so far stay loaded.
 func (l *leadership) load(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.Load) (*proto.Result, error) {
 	if err := l.know(ctx, p); err != nil {
 		return nil, err

@@ -62,7 +62,7 @@ func (l *leadership) probeStores(ctx context.Context) *proto.CheckStoresResponse
 		case err == nil:
 			out.HealthyMounts = append(out.HealthyMounts, uint64(mount.ID))
 		case ctx.Err() != nil || l.outages.hung(mount.ID):
-			out.Problems = append(out.Problems, fmt.Sprintf("the under store of %s (%s) does not answer the leader: "+
+			out.Problems = append(out.Problems, fmt.Sprintf("the under store of %s (%s) does not respond to the leader: "+
 				"check its server and the network; cached files are still served", mount.Path, mount.URI))
 		default:
 			out.Problems = append(out.Problems, fmt.Sprintf("the under store of %s (%s) fails on the leader: %v", mount.Path, mount.URI, err))
@@ -79,12 +79,12 @@ func (l *leadership) probeStores(ctx context.Context) *proto.CheckStoresResponse
 	return out
 }
 
-// lostFiles names the files that no under store has and that have blocks on no live worker.
+// LostFiles describes the unpersisted files that have blocks on no live worker.
 func (l *leadership) lostFiles(ctx context.Context) (problems []string) {
 	lost, deadline := 0, l.m.h.Now().Add(lostFilesTime)
 	for from, more := dfs.InodeID(0), true; more; more = from != 0 {
 		if ctx.Err() != nil || l.m.h.Now().After(deadline) {
-			problems = append(problems, "the search for lost files ran out of time: 'forebay fs persist --status' lists those that wait to be persisted")
+			problems = append(problems, "the search for lost files timed out: 'forebay fs persist --status' lists the files that wait to be persisted")
 			break
 		}
 		files, next, err := l.m.machine.Unpersisted(from, lostFilesPage)
@@ -110,7 +110,8 @@ func (l *leadership) lostFiles(ctx context.Context) (problems []string) {
 	return problems
 }
 
-// unmappableProblems names the first under-store entries that no path can name, and counts the rest.
+// unmappableProblems describes the first under-store entries whose names are not valid in a path,
+// and counts the rest.
 func (m *Master) unmappableProblems() (problems []string) {
 	unnamed := int64(0)
 	err := m.machine.EachUnmappable(func(dir dfs.Path, list *proto.Unmappable) {
@@ -131,8 +132,9 @@ func (m *Master) unmappableProblems() (problems []string) {
 	return problems
 }
 
-// unmappableEntries returns how many under-store entries in listed directories no path can name.
+// unmappableEntries returns the number of unmappable entries in all listed directories.
 func (m *Master) unmappableEntries() (count int64) {
-	_ = m.machine.EachUnmappable(func(_ dfs.Path, u *proto.Unmappable) { count += u.Count }) // doctor reports the error
+	// Doctor reports the error.
+	_ = m.machine.EachUnmappable(func(_ dfs.Path, u *proto.Unmappable) { count += u.Count })
 	return count
 }

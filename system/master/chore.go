@@ -10,31 +10,29 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Bounds of a chore's jobs, and its pauses.
+// Size limits and backoff of system jobs.
 const (
-	choreTaskFiles  = 200              // that a task names
-	choreJobFiles   = 5000             // after so many one job begins; the next one goes on behind them
-	choreJobBytes   = 512 << 10        // and after so many bytes of paths, which are logged at once
-	chorePauseFirst = 30 * time.Second // after a job that failed; each further one doubles it
+	choreTaskFiles  = 200              // files per task
+	choreJobFiles   = 5000             // files per job
+	choreJobBytes   = 512 << 10        // bytes of paths per job, which are logged in one entry
+	chorePauseFirst = 30 * time.Second // after a failed job; doubles with each further failure
 	chorePauseLast  = 10 * time.Minute
 )
 
-// chore is something that the leader has executors do with files that it finds by itself. One job at a time: what it has done is seen in
-// the block map only once workers have told of it.
-// Nothing of it is logged but the job itself. A new leader begins without pauses, and adopts a job of its kind that is still under way.
-// Its fields belong to the one task that looks; who tells others of them copies them first (leaving.look).
+// systemJob runs jobs of one kind that the leader submits itself. It runs one at a time, because a
+// job's effect shows in the block map only after the workers' next heartbeats. A new leader adopts
+// an unfinished job of the same kind. A systemJob is not safe for concurrent use.
 type chore struct {
 	l      *leadership
 	kind   string
-	job    uint64 // the last one; 0: none
-	failed int    // jobs in a row
+	job    uint64 // the current job, or 0
+	failed int    // consecutive failures
 	rest   time.Time
-	why    string // the last one has failed; "": it has not
+	why    string // why the last job failed, or ""
 }
 
-// busy tells whether the last job is still under way, or has ended a moment ago. After one that failed nothing is begun for a while.
-// Every look begins with it. It answers true once more for a job that has just ended, so that the next look sees what workers have told by then, and
-// does not begin a second job for the same files.
+// busy reports whether no new job should start: the last one is running, has only just finished, or
+// failed recently.
 func (c *chore) busy(now time.Time) bool {
 	if c.job == 0 {
 		return now.Before(c.rest)
@@ -48,22 +46,21 @@ func (c *chore) busy(now time.Time) bool {
 		return true
 	}
 	c.job, c.why = 0, ""
-	// A job that is not known any more has ended long ago, and its record has made room for others. Whether it did its work shows in the block map.
+	// An unknown job finished long ago and was dropped from the history.
 	if last == nil || last.State == proto.JobState_JOB_DONE {
-		c.failed, c.rest = 0, now.Add(2*workerInterval) // until the workers have told what they got
+		c.failed, c.rest = 0, now.Add(2*workerInterval) // Wait for the workers to report their new blocks.
 		return true
 	}
 	c.rest = now.Add(min(chorePauseFirst<<min(c.failed, 10), chorePauseLast))
 	c.failed++
 	if c.why = last.Reason; last.Counts.Failed > 0 && len(last.Problems) > 0 && !strings.Contains(last.Problems[0], last.Reason) {
-		c.why = last.Problems[0] // the reason is only their number
+		c.why = last.Problems[0] // Reason has only the number of failures.
 	}
 	return true
 }
 
-// begin begins a job that nobody submitted, unless the leader before this one has left one.
-// The files are named one by one: they lie anywhere, and a range would have executors walk over everything between them. If the job cannot be
-// noted the leadership is over, or the next look finds the same files again.
+// submit starts a job for files, unless an earlier leader left one running. It ignores errors,
+// because the next scan finds the same files.
 func (c *chore) begin(files []namespace.ToPersist) {
 	var tasks []*proto.JobTask
 	for _, f := range files {
@@ -85,6 +82,6 @@ func (c *chore) begin(files []namespace.ToPersist) {
 		return nil
 	})
 	if err == nil {
-		c.l.m.log.Info("files have too few copies: a job makes them", "job", c.job, "kind", c.kind, "files", len(files))
+		c.l.m.log.Info("started a job for under-replicated files", "job", c.job, "kind", c.kind, "files", len(files))
 	}
 }

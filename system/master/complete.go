@@ -9,11 +9,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// completeThrough publishes a version that a worker has written to the under store, once the store confirms that it has
-// exactly this content: another writer may have replaced it meanwhile.
-// Stale means that the version is nobody's to publish any more (removed, overwritten, session expired), Conflict that
-// the store has another content than the writer's. Either way the writer writes again. The fingerprint that is logged
-// is the store's, not the client's (INV-1 of the package).
+// completeThrough publishes a version that a worker has written to the under store, after checking
+// that the store has exactly that content. It logs the store's fingerprint, not the client's.
+//
+// It returns Stale if the write was revoked by a removal, an overwrite or session expiry, and
+// Conflict if the store has other content.
 func (l *leadership) completeThrough(ctx context.Context, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
 	if op.Staged != 0 {
 		return l.completeStaged(ctx, r, op)
@@ -39,12 +39,9 @@ func (l *leadership) completeThrough(ctx context.Context, r namespace.Request, o
 	return l.finish(ctx, string(p))(l.e.Complete(ctx, r, confirmed, l.completed(confirmed)))
 }
 
-// claimFile claims the path that a file has, and the one where it was written. The file may be renamed while the claim
-// is waited for; then its new path is claimed instead. It is found through its location or its open write, at the
-// applied state: Stale when it has neither any more. The claim is the caller's to release; there is none after an
-// error.
-// It ends, since each round has waited for a rename that was applied meanwhile. The claim covers written as well,
-// because what lies there may have to be moved.
+// lockOpenFile locks the current path of the file id and the path at which it was written, and
+// returns the current path. It follows renames that happen while it waits. It returns Stale if the
+// file no longer exists. On success the caller must unlock.
 func (l *leadership) claimFile(ctx context.Context, id dfs.InodeID, written dfs.Path) (dfs.Path, *namespace.Claim, error) {
 	find := func() (dfs.Path, error) {
 		p, _, err := l.m.machine.PathOf(id)
@@ -73,11 +70,9 @@ func (l *leadership) claimFile(ctx context.Context, id dfs.InodeID, written dfs.
 	}
 }
 
-// confirmWritten makes sure that the under store has at p what the writer wrote, moving it there when the file was
-// renamed meanwhile.
-// The size is compared always, the fingerprint only where the object lies as it was written: in some stores a rename
-// is a copy, which has a fingerprint of its own. Other errors of the store leave the write open, and the client's
-// retry confirms again.
+// confirmWritten checks that the under store has the writer's object at p, and moves it there if
+// the file was renamed during the write. After a move it compares only the size, because a rename
+// changes the fingerprint in some stores.
 func (l *leadership) confirmWritten(ctx context.Context, r namespace.Request, written, p dfs.Path, op *proto.CompleteFile) (ufs.Entry, error) {
 	at, err := l.placeOf(ctx, p)
 	if err != nil {
@@ -106,18 +101,18 @@ func (l *leadership) confirmWritten(ctx context.Context, r namespace.Request, wr
 	return entry, nil
 }
 
-// followRename moves what the writer left at its old path after its file: exactly that, and only while nothing else
-// has the path. Nothing there means that an earlier try, or the rename of a directory, has moved it.
-// The object that is moved was made by this writer: its fingerprint is the one that the worker reported, and CheckLeft
-// has seen that the path belongs to no other file and that the user could have written there. Without these two a
-// client could name any path and have it moved.
+// followRename moves the writer's object from the file's old path to its new one. If the old path
+// is empty, an earlier attempt or a directory rename has already moved it.
+//
+// The old path comes from the client. Checking the fingerprint and calling CheckOldPath prevent a
+// client from having an arbitrary object moved.
 func (l *leadership) followRename(ctx context.Context, r namespace.Request, at place, written dfs.Path, rel, fingerprint string) error {
 	left, err := at.store.Stat(ctx, rel)
 	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 		return nil
 	}
 	if err != nil {
-		return dfs.Wrap(err, "complete: find what was written", string(written))
+		return dfs.Wrap(err, "complete: find the written object", string(written))
 	}
 	if left.Dir || left.Fingerprint != fingerprint {
 		return dfs.Errorf(dfs.Conflict, "complete", string(written), "another writer replaced the object in the under store meanwhile: write again")

@@ -11,43 +11,42 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Config is what a master is made of. Host, ID, Address, Store, OpenJournal, OpenStore and Superuser must be set. The
-// master closes Store and the journal when it stops.
+// Config configures a Master. Host, ID, Address, Store, OpenJournal, OpenStore and Superuser are
+// required.
 type Config struct {
 	Host    host.Host
-	ID      string // its member id in the journal
-	Address string // for clients and workers, as they reach it
-	// Store and OpenJournal: the journal is opened on the state machine that lies in the store.
+	ID      string // the journal member ID
+	Address string // the address that clients and workers dial
+	// Store holds the state machine, on which OpenJournal opens the journal. Stop closes both.
 	Store       inodestore.Store
 	OpenJournal func(journal.StateMachine) (journal.Journal, error)
 	OpenStore   OpenStore
-	Superuser   string // passes permission checks and owns the root
-	Group       string // of the root
+	Superuser   string // bypasses permission checks and owns the root directory
+	Group       string // of the root directory
 	Version     string
 	Log         *slog.Logger
-	// RootURI is mounted at / when the cluster is made; empty: nothing is.
+	// RootURI, if not empty, is mounted at / in a new cluster.
 	RootURI string
 	// RootSyncInterval is the sync interval of that mount; nil means dfs.DefaultSyncInterval.
 	RootSyncInterval *time.Duration
-	BlockSizeBytes   int64 // of files whose writers do not say; 0: dfs.DefaultBlockSizeBytes
+	BlockSizeBytes   int64 // the default for new files; 0 means dfs.DefaultBlockSizeBytes
 
-	WorkerLostAfter time.Duration // 0: DefaultWorkerLostAfter
-	SessionTimeout  time.Duration // 0: DefaultSessionTimeout
-	SafeStart       time.Duration // 0: DefaultSafeStart, and WorkerLostAfter before data is called lost
+	WorkerLostAfter time.Duration // 0 means DefaultWorkerLostAfter
+	SessionTimeout  time.Duration // 0 means DefaultSessionTimeout
+	SafeStart       time.Duration // 0 means DefaultSafeStart, and no block counts as lost within WorkerLostAfter
 	JobHistory      job.History
 
-	awaitWorkers time.Duration // see leadership.awaiting
+	awaitWorkers time.Duration // see blockmanager.Config
 }
 
-// Defaults.
+// Defaults for Config.
 const (
 	DefaultWorkerLostAfter = 30 * time.Second
 	DefaultSessionTimeout  = 10 * time.Minute
-	DefaultSafeStart       = 10 * time.Second // a new leader repairs and balances nothing before
+	DefaultSafeStart       = 10 * time.Second // how long a new leader waits before it repairs or balances replicas
 )
 
-// withDefaults fills in what was left at zero, and changes nothing else. What operators set has been checked by
-// package config before.
+// withDefaults fills in the zero fields of cfg. Package config has validated the others.
 func withDefaults(cfg Config) Config {
 	if cfg.WorkerLostAfter == 0 {
 		cfg.WorkerLostAfter = DefaultWorkerLostAfter

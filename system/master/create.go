@@ -54,11 +54,11 @@ func (l *leadership) planCreate(op *proto.CreateFile) (plan createPlan) {
 	return plan
 }
 
-// createThrough creates a file after consulting the under store. A worker writes the content later,
-// and does so exclusively if the file is unpublished, so an entry that another program creates after
-// this point is not replaced either.
+// createThrough creates a file after consulting the under store. A worker writes the content later.
+// That write is exclusive if the file is unpublished, so it cannot replace an entry that another
+// program creates after this point.
 func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.CreateFile) (*proto.Result, error) {
-	if r.Claim != nil { // only a symbolic link is resumed by a new leader
+	if r.Claim != nil { // A new leader is resuming the creation of a symbolic link.
 		return l.symlinkClaimed(ctx, r, p, op)
 	}
 	l.refreshAncestors(ctx, &r, p)
@@ -74,7 +74,7 @@ func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p d
 	if err != nil {
 		return nil, err
 	}
-	plan := l.planCreate(op) // the namespace may have learned of the path or its ancestors
+	plan := l.planCreate(op) // The sync may have loaded the path or its ancestors.
 	if plan.parents && op.Recursive {
 		if err := l.makeMissingParents(ctx, r, p); err != nil {
 			return nil, err
@@ -88,7 +88,7 @@ func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p d
 	}
 	return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		at, err := l.placeOf(ctx, p)
-		if err == nil && l.e.CheckCreate(r, p, op) == nil { // Create reports a refusal
+		if err == nil && l.e.CheckCreate(r, p, op) == nil { // Otherwise Create returns the error.
 			err = l.persistAncestors(ctx, r.Claim, at, p)
 		}
 		if err != nil {
@@ -98,7 +98,8 @@ func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p d
 	}, p)
 }
 
-// symlinkClaimed creates a symbolic link in the under store and then in the namespace.
+// symlinkLocked creates a symbolic link in the under store and then in the namespace. The caller
+// holds the path lock.
 func (l *leadership) symlinkClaimed(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.CreateFile) (*proto.Result, error) {
 	const what = "create symbolic link"
 	if err := l.e.FindIntent(&r); err != nil {
@@ -106,7 +107,8 @@ func (l *leadership) symlinkClaimed(ctx context.Context, r namespace.Request, p 
 	}
 	resumed := r.Intended
 	if n, _, _, _ := l.m.machine.Peek(p); resumed && n != nil && n.Type == dfs.TypeSymlink && n.Target == op.Symlink {
-		return l.finish(ctx, op.Path)(l.e.Acknowledge(ctx, r, p)) // a sync loaded what the first attempt made
+		// A sync has loaded the first attempt's link.
+		return l.finish(ctx, op.Path)(l.e.Acknowledge(ctx, r, p))
 	}
 	if err := l.e.CheckCreate(r, p, op); err != nil {
 		return nil, err
@@ -116,7 +118,7 @@ func (l *leadership) symlinkClaimed(ctx context.Context, r namespace.Request, p 
 		return nil, err
 	}
 	if at.store == nil || !at.mount.POSIX {
-		return nil, dfs.Errorf(dfs.Conflict, what, string(p), "its mount changed at the same time: try again")
+		return nil, dfs.Errorf(dfs.Conflict, what, string(p), "its under-store mount changed concurrently: try again")
 	}
 	err = l.changeStore(ctx, &r, func() error {
 		if err := l.persistAncestors(ctx, r.Claim, at, p); err != nil {
@@ -143,8 +145,9 @@ func (l *leadership) symlinkClaimed(ctx context.Context, r namespace.Request, p 
 	return l.finish(ctx, op.Path)(l.e.Create(ctx, r, p, op))
 }
 
-// mayHideEntry reports whether the namespace has nothing at the path although another program may
-// have created something there. A mount that never syncs is assumed to have no other writers.
+// MayHideEntry reports whether the namespace has nothing at the path although another program may
+// have created something there. An under-store mount that never syncs is assumed to have no other
+// writers.
 func (l *leadership) mayHideEntry(text string) bool {
 	p, err := dfs.ParsePath(text)
 	if err != nil {
@@ -158,8 +161,8 @@ func (l *leadership) mayHideEntry(text string) bool {
 	return err == nil && n == nil
 }
 
-// discover is like know for a path that is about to be created. It also distrusts a complete listing
-// of the parent, however recent.
+// Discover is LoadIfUnknown for a path that is about to be created. It does not trust even a recent
+// listing of the parent.
 func (l *leadership) discover(ctx context.Context, p dfs.Path) error {
 	if !l.inMemory(string(p)) {
 		return l.sync.Path(ctx, p)
@@ -175,9 +178,10 @@ func (l *leadership) discover(ctx context.Context, p dfs.Path) error {
 	return nil
 }
 
-// syncIfReachable syncs p if the store's entry at probe, which is p or an ancestor, differs from the
-// namespace's. It gives up silently if the store fails or hangs: asynchronous writes must continue
-// during an outage, and the conditional write that follows protects other programs' entries anyway.
+// SyncIfReachable syncs p if the under store's entry at probe, which is p or an ancestor, differs
+// from the namespace's. It gives up silently if the store fails or hangs, because asynchronous
+// writes must continue during an outage. The conditional write that follows still protects other
+// programs' entries.
 func (l *leadership) syncIfReachable(ctx context.Context, probe, p dfs.Path) {
 	mount, _ := l.m.machine.Mounts().Resolve(probe)
 	if mount == nil {

@@ -12,32 +12,31 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// follower answers statuses and listings at a master that does not lead, as linearizably as the leader does (raft dissertation section
-// 6.4). The leader's part is one call for all reads that wait here.
+// Follower serves GetStatus and ListStatus linearizably on a master that is not the leader
+// (Ongaro's dissertation, section 6.4). Concurrent reads share one ReadIndex call.
 //
-// INV-1: a read sees at least the index that the leader gave for a question asked after the read came.
-// INV-2: a read is answered only when the leader has given an index at least as high as what it saw. Clients that keep statuses have heard
-// of all changes up to such an index; of a later one they may not have, and would contradict the answer.
-//
-// Without INV-2 this could happen: the leader gives index 7; entry 8 changes a file, and the leader begins to tell a mount; this follower
-// applies 8 and shows the change; a program that has seen it asks the mount, which has not heard yet, and gets the status before it.
+// A read waits until the follower has applied an index that the leader returned after the read
+// arrived. The reply also waits until the leader has returned an index at least as high as the
+// state that the read saw. Otherwise the follower could reveal a change that a caching client has
+// not yet invalidated, and a later read from that client's cache would go back in time.
 type follower struct {
 	reader
-	rounds   rounds
-	leaders  *rpc.Pool
-	leader   atomic.Pointer[string] // its address, as the last batch found it: a round may outlive the store that has it
-	answered atomic.Int64           // reads
+	rounds  rounds
+	leaders *rpc.Pool
+	// The leader's address as of the last batch; a round can outlive the inode store.
+	leader   atomic.Pointer[string]
+	answered atomic.Int64 // the number of reads served
 }
 
-// execute answers what it can of a batch. The other operations get NotLeader.
-// The whole batch gets Unavailable when the leader cannot be asked, or ctx ends before this master has caught up. As at the leader, reads are
-// taken in chunks so that Apply gets its turn, and two reads of one batch may see different states.
+// Execute runs a batch. Operations that need the leader fail with NotLeader. The whole batch fails
+// with Unavailable if the leader cannot be reached, or if ctx ends before this master has caught
+// up. Two reads of one batch may see different states.
 func (f *follower) execute(ctx context.Context, req namespace.Request, ops []*proto.Operation) *proto.ResultBatch {
 	leader := f.m.leaderAddress()
 	f.leader.Store(&leader)
 	index, err := f.rounds.join(ctx, f.m.h, f.askLeader)
 	if err == nil {
-		err = f.m.machine.WaitApplied(ctx, index) // INV-1
+		err = f.m.machine.WaitApplied(ctx, index)
 	}
 	if err != nil {
 		return f.refuse(err)
@@ -49,13 +48,13 @@ func (f *follower) execute(ctx context.Context, req namespace.Request, ops []*pr
 			for _, op := range some {
 				results = append(results, f.read(r, &req, op))
 			}
-			return namespace.CheckVersion(f.m.machine.Version()) // a snapshot may have brought any state
+			return namespace.CheckVersion(f.m.machine.Version()) // A snapshot may have a newer version.
 		})
 		if err != nil {
 			return f.refuse(err)
 		}
 	}
-	if seen > index { // INV-2: what is applied here is committed, so the next index covers it
+	if seen > index { // Applied entries are committed, so the next index covers them.
 		if _, err := f.rounds.join(ctx, f.m.h, f.askLeader); err != nil {
 			return f.refuse(err)
 		}
@@ -63,9 +62,9 @@ func (f *follower) execute(ctx context.Context, req namespace.Request, ops []*pr
 	return &proto.ResultBatch{Results: results}
 }
 
-// refuse is Unavailable whatever the cause, since the leader may do better.
+// unavailable rejects a batch with Unavailable, so that the client tries the leader.
 func (f *follower) refuse(cause error) *proto.ResultBatch {
-	return refuse(dfs.Errorf(dfs.Unavailable, "read at a follower", f.m.cfg.Address, "%v; ask the leader", cause))
+	return refuse(dfs.Errorf(dfs.Unavailable, "read at a follower", f.m.cfg.Address, "%v; send the request to the leader", cause))
 }
 
 // read is called inside View. Looking at under stores is the leader's work, since what is found there is logged.
@@ -89,11 +88,11 @@ func (f *follower) read(r inodestore.Reader, req *namespace.Request, op *proto.O
 	return res
 }
 
-// askLeader is one round.
+// fetchReadIndex calls ReadIndex on the leader.
 func (f *follower) askLeader() (uint64, error) {
 	address := *f.leader.Load()
 	if address == "" {
-		return 0, dfs.Errorf(dfs.Unavailable, "ask for the read index", "", "no leader is known")
+		return 0, dfs.Errorf(dfs.Unavailable, "get the read index", "", "no leader is known")
 	}
 	conn, err := f.leaders.Get(address)
 	if err != nil {
@@ -102,23 +101,23 @@ func (f *follower) askLeader() (uint64, error) {
 	ctx, cancel := f.m.h.WithTimeout(f.m.ctx, readProofTimeout)
 	defer cancel()
 	answer, err := proto.NewFollowersClient(conn).ReadIndex(ctx, &proto.ReadIndexRequest{})
-	return answer.GetIndex(), dfs.Wrap(rpc.FromStatus(err), "ask for the read index", address)
+	return answer.GetIndex(), dfs.Wrap(rpc.FromStatus(err), "get the read index", address)
 }
 
-// ReadIndex implements proto.FollowersServer.
-// The leader does not know which paths the follower will read, so it waits for all recalls that are under way and not for those of some
-// places. A mount that died while it was being told of a change thus holds up all reads at followers for up to promiseLease; clients go to the
-// leader before that is over.
+// ReadIndex implements proto.FollowersServer. The leader does not know which paths the follower
+// will read, so it waits for all pending invalidations. A caching client that dies can therefore
+// delay follower reads by one lease; clients fall back to the leader sooner than that.
 func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
 	l := m.leader.Load()
 	if l == nil {
-		return nil, rpc.ToStatus(m.notLeader("give the read index"))
+		return nil, rpc.ToStatus(m.notLeader("get the read index"))
 	}
 	if err := l.reads.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
 	answer := &proto.ReadIndexResponse{}
-	_ = m.machine.View(func(inodestore.Reader) error { // an Apply that has moved the index has begun its recalls by now
+	// The lock ensures that this index's invalidations have started.
+	_ = m.machine.View(func(inodestore.Reader) error {
 		answer.Index = m.machine.AppliedIndex()
 		return nil
 	})

@@ -14,23 +14,21 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// heat lets further workers serve the files that are read most, as far as policies allow it, and takes that back when they have cooled. It
-// tells readers how many workers there are with the status of such a file; each reader takes one of them by chance, and that worker
-// fetches the file when it is first asked. So nothing is copied that nobody reads, and nothing of it is logged.
+// HotFiles raises the number of workers that serve frequently read files, within the limits of the
+// policies, and lowers it again when they cool down. A file's status carries that number. Each
+// reader picks one of the workers at random, and the worker fetches the file on first use.
 //
-// mu is taken before the namespace's lock, which answers are made under: these look at served.
-// A new leader knows of no heat: hot files are served by one worker again until the others' counts have come in, and the copies that were made
-// stay for as long as eviction leaves them.
+// Nothing is logged, so a new leader starts with no hot files. mu is acquired before the state
+// machine's lock.
 type heat struct {
 	l      *leadership
-	served atomic.Pointer[map[dfs.InodeID]int32] // workers of each hot file; not changed
+	served atomic.Pointer[map[dfs.InodeID]int32] // the replica count of each hot file; the map is immutable
 	mu     sync.Mutex
 	files  job.Hotness
-	held   map[dfs.InodeID]int // copies that a hot file had before, which somebody may have wanted
+	held   map[dfs.InodeID]int // the replica count that each file had before it became hot
 }
 
-// reported takes in what a worker has counted.
-// It is called with each heartbeat, and so by many tasks at once. Most workers have nothing to tell.
+// Report adds the read counts of a heartbeat.
 func (h *heat) reported(files []*proto.FileReads) {
 	if len(files) == 0 {
 		return
@@ -40,8 +38,8 @@ func (h *heat) reported(files []*proto.FileReads) {
 	h.mu.Unlock()
 }
 
-// copies is how many workers serve a file now; 0: as always.
-// It is asked for every status that is answered, under the lock that changes are applied under, and so takes none of its own.
+// Replicas returns the number of workers that serve a hot file, or 0 for other files. It takes no
+// lock, because it is called for every status while the state machine is locked.
 func (h *heat) copies(id dfs.InodeID) int32 {
 	if served := h.served.Load(); served != nil {
 		return (*served)[id]
@@ -49,8 +47,8 @@ func (h *heat) copies(id dfs.InodeID) int32 {
 	return 0
 }
 
-// look decides anew. It costs nothing while no file is read much.
-// It is called once a second. The policies are read anew each time, so that one that was removed is heeded within that.
+// Update recomputes the replica counts from the read rates and the current policies. The leader
+// calls it once a second.
 func (h *heat) look() {
 	h.mu.Lock()
 	watched := h.files.Len()
@@ -64,7 +62,7 @@ func (h *heat) look() {
 		return nil
 	})
 	if err != nil {
-		return // the leadership is over, or the next look does it
+		return // The next call tries again.
 	}
 	now, live := h.l.m.h.Now(), int32(h.l.m.stayingWorkers())
 	least := job.MinHotReads(policies)
@@ -73,11 +71,11 @@ func (h *heat) look() {
 	changed := h.files.Update(now, least, func(w job.HotFile) (int32, float64) {
 		n, p := h.find(w.FileReads)
 		if n == nil || n.Persist != dfs.Persisted {
-			// A file that only workers have cannot be fetched by others, and one that is gone needs no copies.
+			// Other workers cannot fetch an unpersisted file.
 			return 1, 1
 		}
 		s := rpc.StatusFromProto(namespace.ToProto(n, p, h.l.m.machine.Mounts()))
-		s.AccessTime = now // else it would not be asked about
+		s.AccessTime = now // The file is being read now.
 		most, each := job.HotRule(policies, s, now)
 		return min(most, live), each
 	})
@@ -85,17 +83,17 @@ func (h *heat) look() {
 		return
 	}
 	served := h.files.Replicas()
-	h.served.Store(&served) // before copies are dropped, so that new readers do not bring them back
+	h.served.Store(&served) // Store first, so that new readers do not refetch dropped replicas.
 	for _, w := range changed {
 		h.change(w)
 	}
 }
 
-// change does what a new number of workers means for the copies that are there. The caller holds mu.
-// A file that cools falls back to what it had before it was hot, and never below the copies that somebody has asked for.
+// change applies a new replica count. A cooling file keeps the replicas that it had before it
+// became hot, and at least its ReplicationMin. The caller holds mu.
 func (h *heat) change(w job.HotFile) {
 	n, p := h.find(w.FileReads)
-	h.l.m.log.Info("a file is served by another number of workers, since its heat has changed", "path", p, "reads_per_second", int(w.PerSecond), "workers", w.Replicas)
+	h.l.m.log.Info("changed the replica count of a hot file", "path", p, "reads_per_second", int(w.PerSecond), "workers", w.Replicas)
 	if n != nil {
 		h.l.hotter(n)
 	}
@@ -116,8 +114,8 @@ func (h *heat) change(w job.HotFile) {
 	}
 }
 
-// find is the file that a worker has told of, if it is still there. Workers know where its under store has it.
-// Where another inode lies at its path by now, the heat was not that one's. A path is given as far as it is known, for the log.
+// find returns the inode and path of a reported file. The inode is nil if the file no longer exists
+// at that path.
 func (h *heat) find(f *proto.FileReads) (*inodestore.Inode, dfs.Path) {
 	mount := h.l.m.machine.Mounts().ByID(dfs.MountID(f.MountId))
 	if mount == nil {
@@ -134,9 +132,8 @@ func (h *heat) find(f *proto.FileReads) (*inodestore.Inode, dfs.Path) {
 	return n, p
 }
 
-// trim has those workers drop a file that are not among the first copies for any of its blocks. What others hold beyond that is left to
-// eviction, as everything is that is read no more.
-// The command is an advice: a worker that misses it keeps a copy that is as right as before, and takes room until it is evicted.
+// trim frees the file on every worker that is not among the first copies preferred workers of any
+// of its blocks. Other extra blocks are left to eviction.
 func (h *heat) trim(n *inodestore.Inode, copies int) {
 	version, encoded := h.l.m.workers.Placement()
 	wanted := map[dfs.WorkerID]bool{}

@@ -13,7 +13,8 @@ import (
 // Cluster returns the identity of the cluster, or the zero value until this master has applied it.
 func (m *Master) Cluster() dfs.Cluster { return m.machine.Cluster() }
 
-// establishIdentity makes the state carry the journal's identity before a leadership serves anything.
+// establishIdentity copies the journal's cluster identity into the state before an epoch serves
+// requests.
 func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) error {
 	have, want := m.machine.Cluster(), m.journal.Status().Cluster
 	switch {
@@ -103,7 +104,7 @@ func (l *leadership) diverged(ctx context.Context, seen *proto.HistoryPosition) 
 	if ok, err := l.m.machine.Contains(p); ok || err != nil {
 		return false, err
 	}
-	// A deposed leader lacks its successor's entries too, so prove leadership and check again.
+	// A deposed leader lacks its successor's entries too, so confirm leadership and check again.
 	if err := l.reads.Wait(ctx); err != nil {
 		return false, err
 	}
@@ -127,7 +128,7 @@ func (m *Master) journalProblems(ctx context.Context, status journal.Status, pro
 		out = append(out, "this master has stopped: "+status.Failure.Error())
 	}
 	if status.Waiting != nil {
-		out = append(out, "this master is empty and waits: "+dfs.DetailOf(status.Waiting))
+		out = append(out, "this master has no data and is waiting: "+dfs.DetailOf(status.Waiting))
 	}
 	if inspector, ok := m.journal.(journal.Inspector); ok && probe {
 		out = append(out, inspector.Problems(ctx)...)
@@ -135,5 +136,6 @@ func (m *Master) journalProblems(ctx context.Context, status journal.Status, pro
 	return out
 }
 
-// Healthy returns an error if this master has stopped for good, and needs an operator or a restart.
+// Healthy returns an error if this master has failed permanently and needs an operator or a
+// restart.
 func (m *Master) Healthy() error { return m.journal.Status().Failure }

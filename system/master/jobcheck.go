@@ -19,11 +19,9 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
-// This file is what the leader looks at before it takes a job or a policy.
-
-// check looks at a job's paths as its owner sees them, before anything is done, and tells what the walk for it goes over.
-// A path that exists is taken as it is, whatever signs it has; only one that does not is read as a pattern. Paths are compared with their under
-// store, so that a job may name what was put there a moment ago. Nothing is held afterwards: what goes before the walk comes is the job's to meet.
+// CheckJob validates a job as its owner and returns the roots of its walk. A path is treated as a
+// pattern only if it does not exist literally. Paths are synced first, so a job can name what was
+// just added to the under store.
 func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Identity) ([]*proto.JobRoot, error) {
 	if err := job.Check(spec); err != nil {
 		return nil, err
@@ -40,27 +38,30 @@ func (j *jobs) check(ctx context.Context, spec *proto.JobSpec, owner *proto.Iden
 	if roots = job.Distinct(roots); spec.Target == "" {
 		return roots, nil
 	}
-	if err := j.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 { // the job before it may make room
+	if err := j.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 {
+		// The preceding job may free space.
 		return roots, err
 	}
-	if !j.mayWrite(owner, dfs.MustPath(spec.Target)) { // nothing is written for him; his tasks tell which files are refused
+	if !j.mayWrite(owner, dfs.MustPath(spec.Target)) { // The tasks will report the permission errors.
 		return roots, nil
 	}
-	if err := j.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.NoSpace) && !spec.Delete { // which may make room
-		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target, "its under store takes no file, so nothing was begun: %s", dfs.DetailOf(err))
+	if err := j.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.NoSpace) && !spec.Delete {
+		// Deleting may free space.
+		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target, "its under store rejects writes, so the job was not started: %s", dfs.DetailOf(err))
 	}
-	return roots, nil // what else failed may pass, and tasks are tried again
+	return roots, nil // Other errors may be temporary, and tasks are retried.
 }
 
-// rootOf is the walk for one of a job's paths. Behind another job it need not be there yet: that one may make it.
+// rootOf returns the root of the walk for one of a job's paths. The path need not exist yet if the
+// job waits for another job.
 func (j *jobs) rootOf(ctx context.Context, spec *proto.JobSpec, text string, owner *proto.Identity) (*proto.JobRoot, error) {
 	interval := time.Duration(0)
-	if spec.Kind == job.Consistency { // a look at the store would mend what is to be found
+	if spec.Kind == job.Consistency { // A sync would repair the differences that the job looks for.
 		interval = metasync.Never
 	}
 	root := &proto.JobRoot{Path: cleaned(text)}
 	_, err := j.status(ctx, text, owner, interval)
-	if dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text) && spec.Target == "" { // no name has these signs by accident
+	if dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text) && spec.Target == "" {
 		if root, err = job.RootOf(text); err == nil {
 			_, err = j.status(ctx, root.Path, owner, interval)
 		}
@@ -71,21 +72,21 @@ func (j *jobs) rootOf(ctx context.Context, spec *proto.JobSpec, text string, own
 	return root, err
 }
 
-// mayWrite tells whether who may write to p, or to the nearest directory above it that is known.
+// mayWrite reports whether who may write to p or, if p is unknown, to its deepest known ancestor.
 func (j *jobs) mayWrite(who *proto.Identity, p dfs.Path) bool {
 	n, above, _, err := j.l.m.machine.Peek(p)
 	r := namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: j.l.m.cfg.Superuser}
 	return err == nil && namespace.Demand(&r, cmp.Or(n, above), namespace.RightWrite, "probe", p) == nil
 }
 
-// Bounds of a probe. It is larger than what file systems keep in an inode.
+// A write probe is larger than the data that file systems can store inside an inode.
 const (
 	probeBytes   = 64 << 10
 	probeTimeout = 2 * time.Second
 )
 
-// probe writes an object that no listing shows to the store of a path, and removes it: object stores tell that they are full in no other way.
-// That there is room for it does not say that there is for a whole job, whose size nobody knows before its walk.
+// probe writes and removes a hidden object in the under store of target. That is the only way to
+// detect a full object store. Success does not guarantee space for the whole job.
 func (j *jobs) probe(ctx context.Context, target dfs.Path) error {
 	ctx, cancel := j.l.m.h.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -103,46 +104,46 @@ func (j *jobs) probe(ctx context.Context, target dfs.Path) error {
 		return err
 	}
 	_, err = w.Commit(ctx)
-	tidying, done := j.l.m.h.WithTimeout(j.l.ctx, probeTimeout) // also when the time is up, or the caller gone
+	tidying, done := j.l.m.h.WithTimeout(j.l.ctx, probeTimeout) // Clean up even if ctx has ended.
 	defer done()
 	return cmp.Or(err, removeLeft(tidying, at.store, name))
 }
 
-// checkTarget refuses a target that could not be written, and a move out of a mount that keeps everything.
-// It also refuses two paths that are the same files by way of two mounts.
+// checkTarget rejects an unwritable target, a move out of a read-only under store, and a source and
+// target that are the same files seen through two under-store mounts.
 func (j *jobs) checkTarget(ctx context.Context, op string, spec *proto.JobSpec, owner *proto.Identity) error {
 	target, source := dfs.MustPath(spec.Target), dfs.MustPath(spec.Paths[0])
 	mounts := j.l.m.machine.Mounts()
 	m, _ := mounts.Resolve(target)
 	if m == nil {
-		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "it lies in no mount, so nothing would keep the copies: mount an under store first")
+		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "no under store is mounted there to hold the copies: mount one first")
 	}
 	if m.ReadOnly && !spec.DryRun {
 		return dfs.Errorf(dfs.ReadOnly, op, spec.Target, "the mount at %s is read-only: choose a target in another one", m.Path)
 	}
 	if spec.Kind != job.Copy && !spec.DryRun {
 		if m, _ := mounts.Resolve(source); m != nil && m.ReadOnly {
-			return dfs.Errorf(dfs.ReadOnly, op, string(source), "the mount at %s is read-only, so nothing can leave it: copy instead", m.Path)
+			return dfs.Errorf(dfs.ReadOnly, op, string(source), "the mount at %s is read-only, so files cannot be moved out of it: copy them instead", m.Path)
 		}
 		if spec.Kind == job.Move && (mounts.At(source) != nil || len(mounts.Below(source)) > 0) {
-			return dfs.Errorf(dfs.InvalidArgument, op, string(source), "a mount begins at it or below it, and would stay: move what lies in it, or copy")
+			return dfs.Errorf(dfs.InvalidArgument, op, string(source), "it is or contains a mount point: move its contents, or copy it")
 		}
 	}
 	if from, to := shared(mounts, source, target, exactly); from != "" {
-		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "%s and %s have the same files, since their mounts share an under store: a copy would replace its own source; choose another target", from, to)
+		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "%s and %s are the same files in a shared under store, so a copy would overwrite its source: choose another target", from, to)
 	}
 	if from, to := shared(mounts, source, target, byName); spec.Kind != job.Copy && from != "" {
-		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "the buckets of %s and %s have one name: were they one bucket, reached by two endpoints, "+
-			"its files would be lost; copy them, look at the copies, and remove the source yourself", from, to)
+		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "the buckets of %s and %s have the same name; if the two endpoints lead to one bucket, "+
+			"a move would lose its files: copy them, verify the copies, and then remove the source", from, to)
 	}
-	if spec.After != 0 { // the job before it may change all that follows
+	if spec.After != 0 { // The preceding job may change the paths.
 		return nil
 	}
 	return j.checkPlace(ctx, op, source, target, owner, spec.Kind == job.Enforce)
 }
 
-// checkPlace refuses a target without a directory, and one that is a file where the source is a directory, or the other way round. With into the target
-// is a directory for files of any source.
+// checkTargetType rejects a target whose parent is missing or whose type does not match the
+// source's. If into is set, the target must be a directory.
 func (j *jobs) checkPlace(ctx context.Context, op string, source, target dfs.Path, owner *proto.Identity, into bool) error {
 	parent, err := j.status(ctx, string(target.Parent()), owner, 0)
 	if err == nil && !parent.IsDir() {
@@ -153,19 +154,20 @@ func (j *jobs) checkPlace(ctx context.Context, op string, source, target dfs.Pat
 	}
 	to, err := j.status(ctx, string(target), owner, metasync.Never)
 	if err != nil {
-		return nil // it is to be made; what else is wrong the tasks meet
+		return nil // The job will create it.
 	}
 	from, err := j.status(ctx, string(source), owner, metasync.Never)
 	switch dir := into || err == nil && from.IsDir(); {
 	case dir && !to.IsDir():
-		return dfs.Errorf(dfs.NotDirectory, op, string(target), "a file or a link is where a directory has to be: remove it, or choose another target")
+		return dfs.Errorf(dfs.NotDirectory, op, string(target), "the target must be a directory, but is a file or a link: remove it, or choose another target")
 	case !dir && err == nil && to.IsDir():
-		return dfs.Errorf(dfs.IsDirectory, op, string(target), "it is a directory, and the source is none: name the file, as in %s", target.Join(source.Name()))
+		return dfs.Errorf(dfs.IsDirectory, op, string(target), "the target is a directory, but the source is not: include the file name, as in %s", target.Join(source.Name()))
 	}
 	return nil
 }
 
-// checkPolicy refuses a rule that moves files to where nothing keeps them, or removes them from where nothing can go. What it is about need not be there yet.
+// CheckPolicy rejects a policy that moves files to an unsuitable target or expires files in a
+// read-only under store. The paths that it matches need not exist yet.
 func (j *jobs) checkPolicy(ctx context.Context, p *proto.Policy, owner *proto.Identity) error {
 	if err := job.CheckPolicy(p); err != nil {
 		return err
@@ -176,7 +178,7 @@ func (j *jobs) checkPolicy(ctx context.Context, p *proto.Policy, owner *proto.Id
 	}
 	mounts := j.l.m.machine.Mounts()
 	if m, _ := mounts.Resolve(dfs.Path(root.Path)); p.GetExpire() && m != nil && m.ReadOnly && len(mounts.Below(dfs.Path(root.Path))) == 0 {
-		return dfs.Errorf(dfs.ReadOnly, "add policy", p.Name, "the mount at %s is read-only, so nothing can expire there: have the files freed instead", m.Path)
+		return dfs.Errorf(dfs.ReadOnly, "add policy", p.Name, "the mount at %s is read-only, so its files cannot expire: free them instead", m.Path)
 	}
 	if p.MoveTo == "" {
 		return nil
@@ -184,8 +186,9 @@ func (j *jobs) checkPolicy(ctx context.Context, p *proto.Policy, owner *proto.Id
 	return j.checkTarget(ctx, "add policy", &proto.JobSpec{Kind: job.Enforce, Paths: []string{root.Path}, Target: p.MoveTo}, owner)
 }
 
-// shared finds a place in the tree at a that a place in the tree at b shares files with, although their paths differ: a store can be mounted
-// more than once, and also a directory of one that is mounted already. "": there is none.
+// Overlap returns a path in the tree at a and one in the tree at b that share files in an under
+// store, or two empty paths. Trees can overlap because a store, or a directory in it, can be
+// mounted more than once. where is Address or AddressWithoutEndpoint.
 func shared(mounts *mounttable.Table, a, b dfs.Path, where func(*mounttable.Mount) string) (inA, inB dfs.Path) {
 	for at, from := range places(mounts, a, where) {
 		for other, to := range places(mounts, b, where) {
@@ -197,13 +200,13 @@ func shared(mounts *mounttable.Table, a, b dfs.Path, where func(*mounttable.Moun
 	return "", ""
 }
 
-// exactly is where a mount's store lies.
+// Address returns the canonical location of a mount's under store.
 func exactly(m *mounttable.Mount) string { return drivers.Location(m.URI, m.Options) }
 
-// byName is exactly without the endpoint, of which one server may have several.
+// AddressWithoutEndpoint is Address without the endpoint, because one server can have several.
 func byName(m *mounttable.Mount) string { return drivers.Location(m.URI, nil) }
 
-// places yields where a tree lies in under stores: its own root, and that of each mount below it.
+// treeAddresses yields the under-store address of p and of each mount point below it.
 func places(mounts *mounttable.Table, p dfs.Path, where func(*mounttable.Mount) string) iter.Seq2[dfs.Path, string] {
 	return func(yield func(dfs.Path, string) bool) {
 		if m, rel := mounts.Resolve(p); m != nil && !yield(p, strings.TrimSuffix(where(m)+"/"+rel, "/")) {

@@ -11,34 +11,34 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// jobs is the leader's half of the job service: package job's scheduler, its records in the journal, and the executors
-// that wait for tasks. It reads its records when it is first asked, so that they do not make a failover longer.
+// Service runs a job.Scheduler on the leader, logs its changes in the journal, and queues executors
+// that wait for tasks. It loads the scheduler on first use, so that job records do not slow down a
+// failover.
 //
-// INV-1: records are put in the order in which the scheduler changed them: lock is held from one to the other. What the
-// scheduler knows beyond the journal is lost with the leadership, and only then.
-// INV-2: while there is a task to give out, an executor that waits is awake or about to be.
+// Changes are proposed under lock, in the order in which the scheduler made them. Whenever a task
+// is available, some waiting executor is awake or about to be woken.
 type jobs struct {
 	l    *leadership
 	lock *host.Mutex
 
-	// lock guards what follows.
-	scheduler *job.Scheduler // nil before the first question
-	waiting   []host.Event   // one for each executor that waits, the longest first
+	// lock guards the following fields.
+	scheduler *job.Scheduler // nil until first used
+	waiting   []host.Event   // one per waiting executor, oldest first
 	closed    bool
-	logged    func(context.Context) error // waits for the scheduler's last change; nil: there was none
-	ended     []*proto.Job                // in the step under way
+	logged    func(context.Context) error // waits for the last proposed change; nil if there was none
+	ended     []*proto.Job                // jobs that ended during the current call of With
 }
 
-// maxLeaseWait bounds how long an executor's question for a task is left open.
+// maxLeaseWait limits how long an executor's request waits for a task.
 const maxLeaseWait = time.Minute
 
 func newJobs(l *leadership) *jobs { return &jobs{l: l, lock: host.NewMutex(l.m.h)} }
 
-// with calls f with the scheduler and logs what it changed. It returns once that is applied, with f's error too. What f has
-// changed stays changed, whatever becomes of ctx.
+// With calls f with the scheduler, logs the resulting changes, and waits until they are applied.
+// The changes take effect even if ctx ends.
 //
-// It waits for others' changes too, which f has seen. The next leader gives the numbers of jobs and tasks out again that were not committed:
-// who had been given one of them would report another job's work as done.
+// It also waits for earlier changes, which f may have seen. A new leader reuses uncommitted job and
+// task IDs, so an executor that held one could report another job's task as done.
 func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler) error) error {
 	if err := j.lock.Lock(ctx); err != nil {
 		return err
@@ -49,7 +49,7 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 		j.scheduler.ExpireHistory(now)
 		err = f(now, j.scheduler)
 		for _, changes := range j.scheduler.Changes() {
-			ticket, failed := j.l.e.PutJobs(j.l.ctx, changes) // not ctx: the scheduler has them already
+			ticket, failed := j.l.e.PutJobs(j.l.ctx, changes) // Not ctx: the scheduler has already changed.
 			if failed != nil {
 				j.lock.Unlock()
 				return failed
@@ -66,17 +66,17 @@ func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler)
 	if wait == nil {
 		return err
 	}
-	for _, e := range ended { // before the wait, which the caller may give up. Should the entry fail, the next leader tells of its own end
-		j.l.m.log.Info("a job has ended", "job", e.Id, "kind", e.Spec.GetKind(), "state", e.State.String(), "reason", e.Reason,
+	for _, e := range ended { // Log before waiting, because the caller may give up.
+		j.l.m.log.Info("job ended", "job", e.Id, "kind", e.Spec.GetKind(), "state", e.State.String(), "reason", e.Reason,
 			"done", e.Counts.Done, "failed", e.Counts.Failed, "bytes", e.Counts.Bytes)
 	}
 	return cmp.Or(wait(ctx), err)
 }
 
-// load makes the scheduler from the records, once. The caller holds lock.
+// load restores the scheduler on first use. The caller holds lock.
 func (j *jobs) load() error {
 	if j.closed || j.l.ctx.Err() != nil {
-		return j.l.m.notLeader("ask for jobs")
+		return j.l.m.notLeader("access jobs")
 	}
 	if j.scheduler != nil {
 		return nil
@@ -92,8 +92,8 @@ func (j *jobs) load() error {
 	return err
 }
 
-// wakeLocked takes the first executor that waits, if there is something for it. It will take one task and wake the next. The
-// caller holds lock, and sets the event without it.
+// wakeLocked dequeues the first waiting executor if there is work, and returns its event for the
+// caller to set after unlocking. That executor wakes the next one in turn.
 func (j *jobs) wakeLocked() host.Event {
 	if len(j.waiting) == 0 || j.scheduler == nil || !j.closed && !j.scheduler.HasWork() {
 		return nil
@@ -103,9 +103,8 @@ func (j *jobs) wakeLocked() host.Event {
 	return e
 }
 
-// lease gives an executor a task, waiting for one up to wait. An answer without a task says that there was none.
-// The executor joins those that wait in the same step in which it finds nothing, so that no task can come in between unnoticed. It wakes
-// by itself, too, when the scheduler says that something becomes due by time alone.
+// Lease assigns a task to an executor, waiting up to wait for one. The response has no task if none
+// became available.
 func (j *jobs) lease(ctx context.Context, r *proto.LeaseTaskRequest, wait time.Duration) (*proto.LeaseTaskResponse, error) {
 	h := j.l.m.h
 	until := h.Now().Add(min(max(wait, 0), maxLeaseWait))
@@ -144,9 +143,10 @@ func (j *jobs) lease(ctx context.Context, r *proto.LeaseTaskRequest, wait time.D
 	}
 }
 
-// leave takes an executor that waits no more out of the list. One that was woken and goes away passes that on.
+// leave dequeues an executor that has stopped waiting. If it had been woken, the next one is woken
+// instead.
 func (j *jobs) leave(e host.Event) {
-	_ = j.lock.Lock(context.Background()) // it is never held for long
+	_ = j.lock.Lock(context.Background()) // The lock is never held for long.
 	found := false
 	for i := range j.waiting {
 		if found = j.waiting[i] == e; found {
@@ -164,7 +164,7 @@ func (j *jobs) leave(e host.Event) {
 	}
 }
 
-// stats tells how much there is to do. Before the first question to this leader it is nothing.
+// Stats returns the scheduler's statistics, or zeros if it has not been loaded.
 func (j *jobs) stats(ctx context.Context) (out job.Stats) {
 	if j.lock.Lock(ctx) == nil {
 		if j.scheduler != nil {
@@ -183,7 +183,7 @@ func (m *Master) jobStats() job.Stats {
 	return job.Stats{}
 }
 
-// close sends the executors that wait away: the master stops, or leads no more.
+// Close makes all waiting and future calls return NotLeader.
 func (j *jobs) close() {
 	_ = j.lock.Lock(context.Background())
 	j.closed = true

@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// maxListedJobs bounds one page of a list of jobs.
+// maxListedJobs is the maximum page size of List.
 const maxListedJobs = 1000
 
 // errorOf is the error of a batch with one operation.
@@ -21,15 +21,16 @@ func errorOf(b *proto.ResultBatch) error {
 	return rpc.ErrorFromProto(b.Results[0].Error)
 }
 
-// jobsServer is the master as the Jobs service. It has a type of its own, since Admin has a Report too.
-// Answers that only tell something wait for a proof of leadership first (reads.Wait): a master that was deposed without knowing it would tell of
-// the past. Changes need none, since they hold once they are logged, and a deposed master cannot log.
+// jobsServer implements the Jobs service. It is separate from Master because the Admin service also
+// has a Report method.
+//
+// Reads confirm leadership first. Mutations need not, because a deposed leader cannot commit them.
 type jobsServer struct {
 	proto.UnimplementedJobsServer
 	m *Master
 }
 
-// here are the jobs of this moment's leadership; NotLeader names the leader.
+// leader returns the current leader state, or a NotLeader status.
 func (s *jobsServer) here(op string) (*jobs, error) {
 	if l := s.m.leader.Load(); l != nil {
 		return l.jobs, nil
@@ -37,11 +38,10 @@ func (s *jobsServer) here(op string) (*jobs, error) {
 	return nil, rpc.ToStatus(s.m.notLeader(op))
 }
 
-// Submit implements proto.JobsServer.
-// Everything that can be known to go wrong is refused before the job exists. One that comes again is not looked at anew: its job may have
-// moved its source away by now.
-// The paths are looked at between two holds of the scheduler's lock: that may ask under stores, and nobody else should wait for it. Of two
-// requests with one nonce that pass each other there, the scheduler makes one job.
+// Submit implements proto.JobsServer. It validates the job before creating it. A retry is not
+// validated again, because the job may already have moved its source. Validation can contact under
+// stores and so runs outside the scheduler's lock; the scheduler deduplicates concurrent retries by
+// nonce.
 func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*proto.Job, error) {
 	j, err := s.here("submit job")
 	if err != nil {
@@ -60,8 +60,8 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 		return nil, rpc.ToStatus(err)
 	}
 	err = j.with(ctx, func(now time.Time, all *job.Scheduler) (err error) {
-		if r.Spec.After != 0 { // how that one ends is not for everybody to know
-			if _, err := s.m.visible(all, "submit job behind another", r.Spec.After, r.Identity); err != nil {
+		if r.Spec.After != 0 { // Waiting for a job reveals its outcome.
+			if _, err := s.m.visible(all, "submit a job after another", r.Spec.After, r.Identity); err != nil {
 				return err
 			}
 		}
@@ -69,19 +69,18 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 		return err
 	})
 	if err == nil {
-		s.m.log.Info("a job was submitted", "job", made.Id, "kind", r.Spec.Kind, "user", r.Identity.GetUser(), "paths", len(roots))
+		s.m.log.Info("job submitted", "job", made.Id, "kind", r.Spec.Kind, "user", r.Identity.GetUser(), "paths", len(roots))
 	}
 	return made, rpc.ToStatus(err)
 }
 
-// maySee tells whether who may look at a job and control it: its owner, and the superuser.
-// Groups do not count. A job's problems name paths, which others may not be allowed to know.
+// maySee reports whether who may view and control j. Only the owner and the superuser may, because
+// a job's errors contain paths.
 func (m *Master) maySee(who *proto.Identity, j *proto.Job) bool {
 	return rpc.IdentityFromProto(who).Superuser(m.cfg.Superuser) || who.GetUser() == j.Owner.GetUser()
 }
 
-// List implements proto.JobsServer.
-// Jobs that the caller may not see are passed over and take no place in the page.
+// List implements proto.JobsServer. It omits jobs that the caller may not see.
 func (s *jobsServer) List(ctx context.Context, r *proto.ListJobsRequest) (*proto.ListJobsResponse, error) {
 	j, err := s.here("list jobs")
 	if err != nil {
@@ -120,20 +119,20 @@ func (s *jobsServer) Get(ctx context.Context, r *proto.GetJobRequest) (*proto.Jo
 	return found, rpc.ToStatus(err)
 }
 
-// visible finds a job for somebody who may see it.
+// visible returns a job if who may see it.
 func (m *Master) visible(all *job.Scheduler, op string, id uint64, who *proto.Identity) (*proto.Job, error) {
 	found := all.Get(id)
 	switch {
 	case found == nil:
 		return nil, job.ErrUnknown(op, id)
 	case !m.maySee(who, found):
-		return nil, dfs.Errorf(dfs.PermissionDenied, op, "", "job %d is %s's: ask them, or the superuser", id, found.Owner.GetUser())
+		return nil, dfs.Errorf(dfs.PermissionDenied, op, "", "job %d belongs to %s: only that user or the superuser may access it", id, found.Owner.GetUser())
 	}
 	return found, nil
 }
 
-// Control implements proto.JobsServer.
-// A job that has ended cannot be changed: the scheduler says Conflict. Executors hear of it with the answer to their next report.
+// Control implements proto.JobsServer. It returns Conflict for a finished job. Executors learn of
+// the change from the response to their next report.
 func (s *jobsServer) Control(ctx context.Context, r *proto.ControlJobRequest) (*proto.Job, error) {
 	const op = "control job"
 	j, err := s.here(op)
@@ -149,13 +148,13 @@ func (s *jobsServer) Control(ctx context.Context, r *proto.ControlJobRequest) (*
 		return err
 	})
 	if err == nil {
-		s.m.log.Info("a job was controlled", "job", r.Id, "action", r.Action.String(), "user", r.Identity.GetUser())
+		s.m.log.Info("job state changed", "job", r.Id, "action", r.Action.String(), "user", r.Identity.GetUser())
 	}
 	return after, rpc.ToStatus(err)
 }
 
-// Lease implements proto.JobsServer.
-// Executors are called by themselves and not by a user, and get tasks of everybody's jobs. Each task says on whose behalf it is done.
+// Lease implements proto.JobsServer. An executor receives tasks of all users; each task carries its
+// owner's identity.
 func (s *jobsServer) Lease(ctx context.Context, r *proto.LeaseTaskRequest) (*proto.LeaseTaskResponse, error) {
 	j, err := s.here("lease task")
 	if err != nil {
@@ -165,9 +164,8 @@ func (s *jobsServer) Lease(ctx context.Context, r *proto.LeaseTaskRequest) (*pro
 	return given, rpc.ToStatus(err)
 }
 
-// Report implements proto.JobsServer.
-// An executor reports while it works, which keeps its lease, and once when it is done. Revoked tells it to drop the task, which somebody else may
-// have by now; what it had done is done again, and harmless. Its share of the job's limits comes with every answer.
+// Report implements proto.JobsServer. Reports renew an executor's lease. Revoked in the response
+// means that the executor must abandon the task, which may have been reassigned.
 func (s *jobsServer) Report(ctx context.Context, r *proto.ReportTaskRequest) (*proto.ReportTaskResponse, error) {
 	j, err := s.here("report task")
 	if err != nil {
@@ -182,9 +180,8 @@ func (s *jobsServer) Report(ctx context.Context, r *proto.ReportTaskRequest) (*p
 	return answer, rpc.ToStatus(err)
 }
 
-// Policies implements proto.JobsServer.
-// Whoever may look at files may know what is done to them; only the superuser changes it, since it holds for everybody's files.
-// The answer has all policies as they are after the change, so that a caller need not ask again.
+// Policies implements proto.JobsServer. Any user may list the policies, but only the superuser may
+// change them. The response has all policies after the change.
 func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*proto.PoliciesResponse, error) {
 	const op = "change policies"
 	j, err := s.here(op)
@@ -192,7 +189,7 @@ func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*p
 		return nil, err
 	}
 	if changes := r.Put != nil || r.Remove != "" || r.Run; changes && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
-		return nil, rpc.ToStatus(dfs.Errorf(dfs.PermissionDenied, op, r.Put.GetName()+r.Remove, "only the superuser may: they hold for everybody's files"))
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.PermissionDenied, op, r.Put.GetName()+r.Remove, "only the superuser may change policies, because they apply to all users' files"))
 	}
 	if err := j.l.reads.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)

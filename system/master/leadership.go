@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 )
 
-// Pace of a new leader and of one whose disk refuses.
+// Timeouts and retry intervals for starting an epoch.
 const (
 	barrierTimeout = 10 * time.Second
 	retryLeading   = 100 * time.Millisecond
@@ -64,10 +64,9 @@ const maxSeen = 400_000
 // maxSlowOperations bounds the operations that wait for an under store; fast ones do not queue behind them.
 const maxSlowOperations = 256
 
-// followLeadership starts and ends leaderships as the journal says. Two tasks can want to: this one, and the watch of a
-// leadership whose entry was refused. They take turns (m.leading), and m.term, which this one sets first, tells the other
-// that its term is over. So there is never more than one leadership, and never one of a term that the journal has ended.
-// It returns when the master stops. A term of 0 means that this master does not lead.
+// followLeadership starts and ends epochs as the journal's leadership changes, until the master
+// stops. restartOnFailure does so too; m.leading serializes the two, and m.term lets
+// restartOnFailure notice that its term has ended.
 func (m *Master) followLeadership() {
 	for {
 		term, err := m.journal.Leadership(m.ctx)
@@ -89,8 +88,8 @@ func (m *Master) followLeadership() {
 	}
 }
 
-// lead starts a leadership, trying again while the journal says that this master leads this term. m.leading is held.
-// It returns when a leadership has begun, when the journal names another, or when the master stops.
+// lead starts an epoch, retrying for as long as this master is the journal's leader for term. The
+// caller holds m.leading.
 func (m *Master) lead(term uint64) {
 	for m.ctx.Err() == nil && m.term.Load() == term {
 		failed := m.h.NewEvent()
@@ -105,7 +104,7 @@ func (m *Master) lead(term uint64) {
 			l.task("watch-leadership", func() { m.watch(l, failed) })
 			return
 		}
-		m.log.Warn("cannot lead yet", "term", term, "error", err)
+		m.log.Warn("cannot start serving as the leader yet", "term", term, "error", err)
 		m.noteTrouble(err)
 		if m.journal.Leader() != m.cfg.ID || m.h.Sleep(m.ctx, retryLeading) != nil {
 			return
@@ -113,35 +112,32 @@ func (m *Master) lead(term uint64) {
 	}
 }
 
-// trouble is why a leadership of this master ended or did not begin, other than by another's election. The term's next
-// leadership does not clear it; time does (troubleLasts).
+// leaderError records why an epoch failed, other than by an election.
 type trouble struct {
 	err error
 	at  time.Time
 }
 
-// troubleLasts is how long a reason is worth telling. It outlives a leadership that begins and fails again: on a full disk
-// a small entry may fit where a large one does not.
+// leaderErrorLifetime is how long a leaderError is reported. A new epoch does not clear it, because
+// a nearly full disk can accept small entries and reject large ones.
 const troubleLasts = 30 * time.Second
 
-// noteTrouble keeps the reason for clients that ask this master next: "does not lead" is no help on a full disk. A lost
-// election is no trouble; the new leader is named instead.
+// setLastError records err for inclusion in NotLeader errors. It ignores lost elections.
 func (m *Master) noteTrouble(err error) {
 	if !dfs.IsKind(err, dfs.NotLeader) {
 		m.trouble.Store(&trouble{err, m.h.Now()})
 	}
 }
 
-// watch replaces a failed leadership (a full disk refused an entry) while its term goes on. It waits a moment before
-// it leads again, so that a disk which refuses every entry is not asked without pause. m.leading is held all the
-// while, so the journal's next word waits for it.
+// restartOnFailure replaces an epoch that has failed within its term, for example because a full
+// disk rejected an entry. It pauses first, to avoid a busy loop.
 func (m *Master) watch(l *leadership, failed host.Event) {
 	if failed.Wait(l.ctx) != nil || m.leading.Lock(m.ctx) != nil {
 		return
 	}
 	defer m.leading.Unlock()
 	if !m.leader.CompareAndSwap(l, nil) {
-		return // the journal was first
+		return // followLeadership has already ended it.
 	}
 	l.end()
 	if m.h.Sleep(m.ctx, retryLeading) == nil && m.journal.Leader() == m.cfg.ID {

@@ -16,40 +16,39 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Pace of the look at what workers that leave have alone.
+// Pacing of the decommissioning scan.
 const (
-	leavingStep  = 100 * time.Millisecond // of each second
-	leavingPause = 10 * time.Second       // after a round that found nothing, or as long as ten such rounds
+	leavingStep  = 100 * time.Millisecond // the scan's time budget per second
+	leavingPause = 10 * time.Second       // the minimum pause after a round that found nothing to do
 )
 
-// leaving sees to it that workers can be stopped for good: what only workers have gets as many copies on those that stay as its writer has
-// asked for. It looks through the block map in rounds, a part at a time.
+// Decommissioner drains workers. It scans the block map in rounds, and re-replicates unpersisted
+// blocks to in-service workers until each has ReplicationDurable replicas there.
 //
-// INV-1: a worker is called ready after a whole round that began when it took no writes any more, and found every block that it holds and
-// that the under store does not have on enough others; and only while no worker was lost since, or has registered.
-// INV-2: nothing is taken from a worker that leaves. Until it is stopped it serves as the others do, though it is asked last.
+// A worker is ready to stop only after a complete round that began after it stopped accepting
+// writes and found nothing to copy, and only while no worker has registered or been lost since. A
+// decommissioning worker keeps its blocks and serves reads until it is stopped.
 type leaving struct {
 	chore
-	round *leavingRound // of the task that looks, alone, like the next
-	met   uint64        // moves at the last look
+	round *leavingRound // used only by Scan
+	met   uint64        // the registry's generation at the last Scan
 
 	mu      sync.Mutex
-	moves   uint64                           // that found belongs to
-	found   map[dfs.WorkerID]*leavingFinding // by the last whole round
-	working uint64                           // the job under way; 0: none
-	problem string                           // why the last one failed
+	moves   uint64                           // the registry's generation to which found applies
+	found   map[dfs.WorkerID]*leavingFinding // the results of the last complete round
+	working uint64                           // the running job, or 0
+	problem string                           // why the last job failed
 }
 
-// leavingFinding is what a round has found of a worker.
-// Files count once for each worker that has their first block which was met, and so in sum more than there are.
+// drainStatus is the result of a round for one worker. A file is counted for the holders of the
+// first of its blocks that the round found.
 type leavingFinding struct {
 	ready          bool
 	files, writing int64
 }
 
-// leavingRound is a round under way.
-// It is dropped as soon as workers come, go, or are told something else (moves): what it has seen by then may not be so any more, and a worker that is
-// called ready is stopped by people who rely on it.
+// drainRound is a round in progress. It is discarded when the set of workers changes, because its
+// results may no longer hold.
 type leavingRound struct {
 	began   time.Time
 	moves   uint64
@@ -57,19 +56,18 @@ type leavingRound struct {
 	found   map[dfs.WorkerID]*leavingFinding
 	part    int
 	short   []namespace.ToPersist
-	bytes   int                  // of paths in short
-	seen    map[dfs.InodeID]bool // in short, or being written
+	bytes   int                  // the total length of the paths in underReplicated
+	seen    map[dfs.InodeID]bool // files already counted
 }
 
-// look goes on with the round, and has copies made of what it finds. Without a worker that leaves it costs nothing.
-// It is called once a second, takes leavingStep of that at most, and goes on where it was. While a job copies what was found it waits: the same files
-// would be found again.
+// Scan continues the current round for at most scanBudget, and starts a job for the files that it
+// found. It does nothing while that job runs. The leader calls it once a second.
 func (v *leaving) look() {
 	workers, moves := v.l.m.workers.LeavingNow()
 	if v.round != nil && v.round.moves != moves {
 		v.round = nil
 	}
-	if v.met != moves { // with other workers there may be room
+	if v.met != moves { // New workers may have free space, so end the backoff.
 		v.met, v.rest = moves, time.Time{}
 	}
 	now := v.l.m.h.Now()
@@ -93,7 +91,7 @@ func (v *leaving) look() {
 		}
 		for _, b := range v.l.m.blocks.HeldBy(r.part, r.workers) {
 			if err := v.judge(r, b); err != nil {
-				v.l.m.log.Warn("cannot look at what the workers that leave have", "error", err)
+				v.l.m.log.Warn("cannot scan the blocks of decommissioning workers", "error", err)
 				return
 			}
 		}
@@ -108,8 +106,7 @@ func (v *leaving) look() {
 	}
 }
 
-// newLeavingRound takes the workers as they are at its beginning. One that has not closed yet cannot come out of it ready, whatever is found: a write may
-// be on its way to it.
+// newDrainRound starts a round. A worker that still accepts writes cannot become ready in it.
 func newLeavingRound(now time.Time, workers []workerregistry.Leaving, moves uint64) *leavingRound {
 	r := &leavingRound{began: now, moves: moves, found: map[dfs.WorkerID]*leavingFinding{}, seen: map[dfs.InodeID]bool{}}
 	for _, w := range workers {
@@ -119,13 +116,12 @@ func newLeavingRound(now time.Time, workers []workerregistry.Leaving, moves uint
 	return r
 }
 
-// judge looks at one block that a worker holds which leaves. What is still being written has to be waited for: its writer knows where its
-// blocks are, and nobody else does.
-// Three sorts of blocks do not count: those of files that the under store has, of versions that were replaced, and of files that are gone, which the
-// workers have not been told yet. An error is one of reading the state, and ends the look.
+// checkBlock records whether b keeps its decommissioning holders from being ready. Blocks of
+// persisted, replaced and removed files do not. Blocks of open writes do, but cannot be copied
+// until the write completes.
 func (v *leaving) judge(r *leavingRound, b dfs.BlockID) error {
 	p, n, err := v.l.m.machine.PathOf(b.File.Inode)
-	if dfs.IsKind(err, dfs.NotFound) { // the under store has it, or it was removed
+	if dfs.IsKind(err, dfs.NotFound) { // The file is persisted or removed.
 		return nil
 	}
 	if err != nil {
@@ -146,7 +142,7 @@ func (v *leaving) judge(r *leavingRound, b dfs.BlockID) error {
 			continue
 		}
 		f.ready = false
-		if r.seen[n.ID] { // counted once, for those that have the first block which was met
+		if r.seen[n.ID] {
 			continue
 		}
 		if writing {
@@ -163,16 +159,15 @@ func (v *leaving) judge(r *leavingRound, b dfs.BlockID) error {
 	return nil
 }
 
-// end makes a round's findings known. The next one begins soon while there is something to do, and late otherwise: it looks whether copies
-// were lost by disks that failed.
-// A round that found everything in order is repeated all the same, for as long as the worker is not stopped: a disk of one that stays may fail.
+// finishRound publishes the results of r and schedules the next round. Rounds continue even after
+// all workers are ready, because a disk of an in-service worker may still fail.
 func (v *leaving) end(r *leavingRound) {
 	now := v.l.m.h.Now()
 	took, idle := now.Sub(r.began), true
 	for id, f := range r.found {
 		idle = idle && f.ready
 		if f.ready {
-			v.l.m.log.Info("a worker can be stopped: nothing is lost with it", "worker", id)
+			v.l.m.log.Info("decommissioned worker can be stopped", "worker", id)
 		}
 	}
 	if idle {
@@ -185,8 +180,7 @@ func (v *leaving) end(r *leavingRound) {
 	v.moves, v.found, v.round = r.moves, r.found, nil
 }
 
-// staying counts those workers that are not to be stopped.
-// It is for workers that hold something. Those of them that are lost are no longer in the block map, and so not in the list.
+// CountInService returns how many of workers are not being decommissioned.
 func (m *Master) staying(workers []dfs.WorkerID) (n int) {
 	for _, id := range workers {
 		if !m.workers.IsLeaving(id) {
@@ -196,7 +190,8 @@ func (m *Master) staying(workers []dfs.WorkerID) (n int) {
 	return n
 }
 
-// stayingWorkers is RegisteredWorkers without those that are to be stopped: on so many a file can have copies.
+// InServiceWorkers returns the number of live, registered workers that are not being
+// decommissioned.
 func (m *Master) stayingWorkers() (n int) {
 	for _, w := range m.workers.List() {
 		if w.Live && w.Registered && !w.Decommissioning {
@@ -206,8 +201,7 @@ func (m *Master) stayingWorkers() (n int) {
 	return n
 }
 
-// all lists the live workers that leave, for reports.
-// One that was stopped is done with, and no report need name it.
+// Workers returns the live workers that are being decommissioned.
 func (v *leaving) all() (all []*proto.DecommissioningWorker) {
 	for _, w := range v.l.m.workers.List() {
 		if w.Live && w.Decommissioning {
@@ -217,8 +211,8 @@ func (v *leaving) all() (all []*proto.DecommissioningWorker) {
 	return all
 }
 
-// tell adds to the list of workers that leave how far each of them is.
-// Findings are told only if no worker has come or gone since, which is the last part of INV-1. Until the next round is through nobody is ready then.
+// Status returns a copy of all with each worker's progress. If the set of workers has changed since
+// the last round, no worker is ready.
 func (v *leaving) tell(all []*proto.DecommissioningWorker) []*proto.DecommissioningWorker {
 	_, moves := v.l.m.workers.LeavingNow()
 	v.mu.Lock()
@@ -251,10 +245,8 @@ func (m *Master) leavingWorkers(ready bool) (n int) {
 	return n
 }
 
-// Decommission implements proto.JobsServer.
-// Whoever may look at workers may know which of them leave; only the superuser changes it. A worker that is named wrongly keeps the others
-// from being changed too.
-// A request without names changes nothing, and is how commands look at who leaves.
+// Decommission implements proto.JobsServer. Only the superuser may change the list. A request
+// without workers only returns it.
 func (s *jobsServer) Decommission(ctx context.Context, r *proto.DecommissionRequest) (*proto.DecommissionResponse, error) {
 	const op = "decommission"
 	j, err := s.here(op)
@@ -262,7 +254,7 @@ func (s *jobsServer) Decommission(ctx context.Context, r *proto.DecommissionRequ
 		return nil, err
 	}
 	if len(r.Workers) > 0 && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
-		return nil, rpc.ToStatus(dfs.Errorf(dfs.PermissionDenied, op, r.Workers[0], "only the superuser may"))
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.PermissionDenied, op, r.Workers[0], "only the superuser may decommission workers"))
 	}
 	if err := j.l.reads.Wait(ctx); err != nil {
 		return nil, rpc.ToStatus(err)
@@ -279,7 +271,7 @@ func (s *jobsServer) Decommission(ctx context.Context, r *proto.DecommissionRequ
 			} else if err := scheduler.Decommission(now, named); err != nil {
 				return err
 			}
-			// Under the scheduler's lock, so that the registry has what was decided last.
+			// Update the registry under the scheduler's lock, so that the last change wins in both.
 			s.m.setLeaving(scheduler.Decommissioning())
 		}
 		all = scheduler.Decommissioning()
@@ -291,7 +283,7 @@ func (s *jobsServer) Decommission(ctx context.Context, r *proto.DecommissionRequ
 	return &proto.DecommissionResponse{Workers: j.l.leaving.tell(all)}, nil
 }
 
-// idsOf is what the scheduler and the registry know workers by; addresses can change.
+// idsOf returns the IDs of workers.
 func idsOf(workers []*proto.DecommissioningWorker) (ids []string) {
 	for _, w := range workers {
 		ids = append(ids, w.Id)
@@ -299,8 +291,7 @@ func idsOf(workers []*proto.DecommissioningWorker) (ids []string) {
 	return ids
 }
 
-// setLeaving tells the registry who leaves.
-// It is called with the whole list each time, also by a new leader that has just read it.
+// SetDecommissioning replaces the registry's list of decommissioning workers.
 func (m *Master) setLeaving(all []*proto.DecommissioningWorker) {
 	var ids []dfs.WorkerID
 	for _, w := range all {
@@ -309,9 +300,9 @@ func (m *Master) setLeaving(all []*proto.DecommissioningWorker) {
 	m.workers.SetLeaving(ids)
 }
 
-// named finds workers by id or address. Of several at one address the live one is meant. A worker that leaves may be stopped and forgotten
-// by the registry, and is found all the same.
-// Names come back in the order in which they were given. One that is not found refuses all, so that a slip of the pen changes nothing.
+// FindWorkers looks up workers by ID or address, preferring a live worker if several have the
+// address. It also searches the roster and leaving, which may include workers that the registry has
+// forgotten. It fails if any name is unknown.
 func (m *Master) named(op string, names []string, leaving []*proto.DecommissioningWorker) (found []*proto.DecommissioningWorker, err error) {
 	known := m.workers.List()
 	absent, err := m.absentWorkers(known)
@@ -329,7 +320,7 @@ func (m *Master) named(op string, names []string, leaving []*proto.Decommissioni
 		} else if i := slices.IndexFunc(leaving, func(w *proto.DecommissioningWorker) bool { return w.Id == name || w.Address == name }); i >= 0 {
 			one = leaving[i]
 		} else {
-			return nil, dfs.Errorf(dfs.NotFound, op, name, "no worker has this id or address: see `forebay worker ls`")
+			return nil, dfs.Errorf(dfs.NotFound, op, name, "no worker has this ID or address: see 'forebay worker ls'")
 		}
 		found = append(found, one)
 	}

@@ -10,11 +10,11 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// maxLocateBlocks bounds one LocateBlocks.
+// MaxLocateBlocks limits the blocks in one request or response.
 const maxLocateBlocks = 16_384
 
-// cachedBytes is how much of a file any worker holds, in bytes of the file: the last block counts as long as it is.
-// It is a look into the block map for each block, so it costs more for larger files: callers do it only when asked.
+// CachedBytes returns how many bytes of n are on some worker. Its cost is proportional to the
+// number of blocks.
 func (l *leadership) cachedBytes(n *inodestore.Inode) int64 {
 	total := int64(0)
 	for i := range blocksOf(n) {
@@ -25,12 +25,11 @@ func (l *leadership) cachedBytes(n *inodestore.Inode) int64 {
 	return total
 }
 
-// locate lists the holders of a file's blocks. A path is judged by its permissions and bounded by the file's length;
-// an inode and version, which workers use, are taken as they are, and while workers are still registering a block that
-// nobody holds yet is Unavailable instead of lost. A count of 0 means all that are left, of a path.
-// An empty list of workers for a path means that nobody has the block now, and the reader fetches it from the store;
-// of an unpersisted file it means that the only copies are away. Unavailable asks to try again in a moment,
-// InvalidArgument to ask otherwise.
+// locateBlocks returns the workers that hold a range of a file's blocks.
+//
+// A request by path needs read permission and is clipped to the file's length; a count of 0 means
+// the rest of the file. A request by inode and version is not checked. It returns Unavailable for a
+// block without replicas while workers may still report one.
 func (l *leadership) locate(r inodestore.Reader, req *namespace.Request, op *proto.LocateBlocks) (*proto.Result, error) {
 	file := dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
 	count := op.Count
@@ -52,10 +51,10 @@ func (l *leadership) locate(r inodestore.Reader, req *namespace.Request, op *pro
 		}
 	}
 	if uint64(op.First)+uint64(count) > math.MaxUint32 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "locate blocks", op.Path, "blocks %d and %d after it: no file has so many", op.First, count)
+		return nil, dfs.Errorf(dfs.InvalidArgument, "locate blocks", op.Path, "the range from block %d with %d blocks is out of bounds", op.First, count)
 	}
 	if count > maxLocateBlocks {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "locate blocks", op.Path, "%d blocks, the limit is %d: ask in parts", count, maxLocateBlocks)
+		return nil, dfs.Errorf(dfs.InvalidArgument, "locate blocks", op.Path, "%d blocks exceed the limit of %d: split the request", count, maxLocateBlocks)
 	}
 	res := &proto.Result{}
 	for i := range count {
@@ -68,7 +67,7 @@ func (l *leadership) locate(r inodestore.Reader, req *namespace.Request, op *pro
 	return res, nil
 }
 
-// locateBlock is who has one block, in the order of their reports; lost workers are not in the map any more.
+// Locate returns the live workers that hold b, in the order in which they reported it.
 func (l *leadership) locateBlock(b dfs.BlockID) *proto.BlockLocations {
 	out := &proto.BlockLocations{Index: b.Index}
 	for _, w := range l.m.blocks.Locate(b) {
@@ -77,14 +76,15 @@ func (l *leadership) locateBlock(b dfs.BlockID) *proto.BlockLocations {
 	return out
 }
 
-// starting tells whether the block map is still being filled: what it lacks may yet be reported. It lasts for
-// SafeStart, and longer while any live worker has not sent all of its blocks.
+// Starting reports whether the block map is still incomplete, because the epoch is younger than
+// SafeStart or a live worker is still registering.
 func (l *leadership) starting() bool {
 	return l.young() || !l.m.workers.Settled()
 }
 
-// awaiting tells whether it is too early to call a block lost. A worker that this leader has never heard of has as long as one that fell silent,
-// from the election on, and again from when it is known to have taken a write.
+// Awaiting reports whether it is too early to declare a block lost. An unknown worker gets
+// AwaitWorkers to register, measured from the start of the epoch or from the last write that named
+// such a worker.
 func (l *leadership) awaiting() bool {
 	return l.starting() || l.m.h.Now().Sub(l.since) < time.Duration(l.awaitedFrom.Load())+l.m.cfg.awaitWorkers
 }

@@ -14,25 +14,25 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// maxLockLease is after how long a silence a client has lost its locks. Its session lives longer: what it was writing does nobody harm, and a lock may
-// stop everybody. Clients that have locks say a word more often, and count a little less than this.
+// MaxLockLease is how long a silent client keeps its file locks. It is shorter than the session
+// timeout, because an abandoned lock can block other clients.
 const maxLockLease = 30 * time.Second
 
 func (l *leadership) lockLease() time.Duration { return min(maxLockLease, l.m.cfg.SessionTimeout) }
 
-// Bounds of lockWaits. Who is not noted asks again by itself, only later.
+// Limits on lockWaiters. A client that is not recorded falls back to polling.
 const (
 	maxFilesWaited    = 65536
 	maxWaitingForFile = 256
 )
 
-// lockWaits are the sessions that were refused a lock and wait for it. They are told when others' locks of the file change.
+// lockWaiters records the sessions to notify when a file's locks change.
 type lockWaits struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID][]dfs.SessionID
 }
 
-// add notes that a session is to be told when a file's locks change. Beyond the bounds nobody is noted: who waits asks again by himself, only later.
+// add records a waiter, unless a limit has been reached.
 func (w *lockWaits) add(id dfs.InodeID, session dfs.SessionID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -45,7 +45,7 @@ func (w *lockWaits) add(id dfs.InodeID, session dfs.SessionID) {
 	}
 }
 
-// take gives those who are to be told, and forgets them: they ask again, and are noted anew if they still have to wait.
+// take removes and returns the waiters for a file.
 func (w *lockWaits) take(id dfs.InodeID) []dfs.SessionID {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -54,7 +54,7 @@ func (w *lockWaits) take(id dfs.InodeID) []dfs.SessionID {
 	return waiting
 }
 
-// waited are the files for whose locks somebody waits.
+// files returns the files that have waiters, in ascending order.
 func (w *lockWaits) waited() []dfs.InodeID {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -88,9 +88,8 @@ func (l *leadership) lockFile(op *proto.LockFile) evaluated {
 	}
 }
 
-// expireLocks ends the locks of clients that were silent for a lease. As with sessions, silence is counted by this leader alone.
-//
-// Who waits for a file whose locks have ended without a word of their holder, by this or with the file or the session, is told here.
+// ExpireLocks releases the locks of clients that have been silent for a lock lease. It also
+// notifies the waiters for files whose locks ended without an unlock request.
 func (l *leadership) expireLocks() {
 	for _, id := range l.e.Lockers() {
 		silent := func() bool { return l.silence(id) > l.lockLease() }
@@ -102,7 +101,7 @@ func (l *leadership) expireLocks() {
 			return
 		}
 		if lost {
-			l.m.log.Warn("a silent client has lost its locks", "session", uint64(id), "silent", l.silence(id))
+			l.m.log.Warn("released the locks of an unresponsive client", "session", uint64(id), "silent", l.silence(id))
 		}
 	}
 	for _, id := range l.e.Unlocked(l.locks.waited()) {
@@ -112,7 +111,7 @@ func (l *leadership) expireLocks() {
 	}
 }
 
-// silence is for how long this leader has heard nothing of a session.
+// silence returns the time since the session's last request in this epoch.
 func (l *leadership) silence(id dfs.SessionID) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,7 +122,7 @@ func (l *leadership) silence(id dfs.SessionID) time.Duration {
 	return l.m.h.Now().Sub(at)
 }
 
-// listLocks answers who holds locks of a file.
+// listLocks returns the locks held on a file.
 func (l *leadership) listLocks(r inodestore.Reader, req *namespace.Request, op *proto.ListLocks) (*proto.Result, error) {
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {

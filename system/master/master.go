@@ -20,10 +20,10 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Master is one master process.
-// leader is read without a lock by every request: nil while this master does not lead. A request keeps what it has
-// read, so a leadership may end under it; everything in a leadership fails from then on instead of acting on a state
-// that is another's. Fields up to started are set by New and never change.
+// Master is a master process. The fields up to started are immutable.
+//
+// Each request loads leader once, without a lock; it is nil on a follower. The epoch can end while
+// a request still uses it, and all of its operations then fail.
 type Master struct {
 	proto.UnimplementedMetadataServer
 	proto.UnimplementedBlocksServer
@@ -40,24 +40,23 @@ type Master struct {
 	workers  *workerregistry.Registry
 	follower *follower
 	started  time.Time
-	// promised is counted over all leaderships of this process.
+	// leaseCounters accumulates over all epochs of this process.
 	promised promise.Counts
-	// jobTotals are, too.
+	// jobTotals does too.
 	jobTotals job.Totals
 
 	registering *host.Semaphore
 	leader      atomic.Pointer[leadership]
 	trouble     atomic.Pointer[trouble]
-	leading     *host.Mutex   // held while a leadership starts or ends
-	term        atomic.Uint64 // what the journal said last; 0: another leads
+	leading     *host.Mutex   // held while an epoch starts or ends
+	term        atomic.Uint64 // the term for which this master is the journal's leader, or 0
 	ctx         context.Context
 	cancel      context.CancelFunc
 	tasks       *host.Group
 }
 
-// New opens the state and joins the journal. Call RegisterServices, then serve; the master works until Stop.
-// The order is the state first and then the journal, which replays into it. The error says which of the two could not
-// be opened; nothing runs then, and the store stays the caller's to close.
+// New opens the state machine and the journal, which replays into it. Call RegisterServices and
+// Start next. After an error the caller must close cfg.Store.
 func New(cfg Config) (*Master, error) {
 	cfg = withDefaults(cfg)
 	machine, err := namespace.NewMachine(cfg.Host, cfg.Store)
@@ -81,8 +80,8 @@ func New(cfg Config) (*Master, error) {
 	return m, nil
 }
 
-// RegisterServices adds the master's services to s.
-// Requests that come before Start get NotLeader.
+// RegisterServices adds the master's gRPC services to s. Until Start is called they return
+// NotLeader.
 func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
 	proto.RegisterMetadataServer(s, m)
 	proto.RegisterBlocksServer(s, m)
@@ -93,39 +92,36 @@ func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
 	proto.RegisterCallbacksServer(checked, &watchesServer{m: m})
 }
 
-// Start begins to follow the journal's leadership. It returns at once; Serving tells when this master leads. Start is
-// called once.
+// Start makes the master serve requests whenever it is the journal's leader. It does not block, and
+// must be called only once.
 func (m *Master) Start() error {
 	return m.tasks.Go(m.ctx, "leadership", func() error { m.followLeadership(); return nil })
 }
 
-// Stop hands leadership over, ends every task and closes journal and store. It waits for tasks as long as ctx lasts,
-// and closes what they read in any case: a task that hangs in a store then gets an error from it. The first error is
-// returned.
-// The order matters: no new work, then the tasks, then the journal, so that nothing is applied any more when the store
-// is closed last. ctx bounds the wait for tasks alone. Stop is called once.
+// Stop ends the current epoch, waits for background goroutines until ctx ends, and then closes the
+// journal and the stores. It returns the first error. It must be called only once.
 func (m *Master) Stop(ctx context.Context) error {
 	m.cancel()
 	if l := m.leader.Swap(nil); l != nil {
 		l.end()
 	}
 	err := m.tasks.Wait(ctx)
-	if l := m.leader.Swap(nil); l != nil { // one that started while the first was ended
+	if l := m.leader.Swap(nil); l != nil { // An epoch may have started concurrently.
 		l.end()
 	}
 	if e := m.journal.Close(); err == nil {
 		err = e
 	}
 	m.stores.close()
-	_ = m.follower.leaders.Close() // it has no state to lose
+	_ = m.follower.leaders.Close()
 	if e := m.cfg.Store.Close(); err == nil {
 		err = e
 	}
 	return err
 }
 
-// Ready tells whether requests can be answered through this master, by itself or by naming the leader. A master that
-// follows is ready: it redirects clients to the leader. A master whose disk is full is not.
+// Ready returns nil if this master is healthy and either is the leader or can redirect clients to
+// one.
 func (m *Master) Ready() error {
 	status := m.journal.Status()
 	if err := cmp.Or(status.Failure, status.Fault, status.Waiting); err != nil {
@@ -134,28 +130,26 @@ func (m *Master) Ready() error {
 	if m.leader.Load() != nil || m.journal.Leader() != "" {
 		return nil
 	}
-	return dfs.Errorf(dfs.Unavailable, "check readiness", m.cfg.Address, "no leader is known: are a majority of the masters up?")
+	return dfs.Errorf(dfs.Unavailable, "check readiness", m.cfg.Address, "no leader is known: check that a majority of the masters are running")
 }
 
-// Serving tells whether this master leads and has passed its barrier.
+// Serving reports whether this master is the leader and accepts requests.
 func (m *Master) Serving() bool { return m.leader.Load() != nil }
 
-// notLeader is the answer of a master that does not lead; it names the leader where it can.
-// A leader that never led before has no known address until its first entry is applied here; Leader is "" then, and
-// the client tries the next master of its list.
+// notLeader returns a NotLeader error for op. It includes the leader's address if that is known,
+// and otherwise any reason why this master cannot lead.
 func (m *Master) notLeader(op string) *dfs.Error {
-	err := dfs.Errorf(dfs.NotLeader, op, "", "this master does not lead")
+	err := dfs.Errorf(dfs.NotLeader, op, "", "this master is not the leader")
 	if id := m.journal.Leader(); id != "" && id != m.cfg.ID {
 		err.Leader = m.machine.Address(id)
 		return err
 	}
-	// Nobody leads that this master knows of: what keeps it from leading is what the client needs to hear.
 	if status := m.journal.Status(); status.Fault != nil {
 		err.Detail += "; its journal cannot be written: " + status.Fault.Error()
 	} else if reason := cmp.Or(status.Failure, status.Waiting); reason != nil {
 		err.Detail += "; " + dfs.DetailOf(reason)
 	} else if t := m.trouble.Load(); t != nil && m.h.Now().Sub(t.at) < troubleLasts {
-		err.Detail += "; it could not: " + t.err.Error()
+		err.Detail += "; its last attempt to lead failed: " + t.err.Error()
 	}
 	return err
 }

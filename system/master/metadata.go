@@ -10,32 +10,30 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Bounds of one client's stream and of one batch.
+// Limits on a client's stream.
 const (
 	maxBatchesInFlight   = 16
 	maxOperationsInBatch = 4096
 	readsInView          = 64 // Apply waits for a view: a batch of long listings must not hold it for all of them
 )
 
-// Execute implements proto.MetadataServer.
-// It never fails as a call: what went wrong is in the batch's error or in its results, in the form that keeps kinds
-// and the leader's address.
+// Execute implements proto.MetadataServer. It reports errors in the ResultBatch, never as a gRPC
+// status.
 func (m *Master) Execute(ctx context.Context, b *proto.OperationBatch) (*proto.ResultBatch, error) {
 	answer := m.execute(ctx, b)
 	answer.BatchId = b.BatchId
 	return answer, nil
 }
 
-// Stream implements proto.MetadataServer.
-// Batches of one stream run beside each other, at most maxBatchesInFlight; a client that sends more waits for its own
-// answers. A master that another one leads ends the stream after its answer: clients go there and need this one no more, and tens of
-// thousands of streams that nobody uses would be a gigabyte of waiting tasks here and there.
+// Stream implements proto.MetadataServer. Up to maxBatchesInFlight batches of a stream run
+// concurrently.
 func (m *Master) Stream(stream rpc.OperationStream) error {
 	return rpc.ServeStream(m.h, &leadersStream{OperationStream: stream, m: m}, maxBatchesInFlight, m.execute)
 }
 
-// leadersStream is a stream of which the batch that comes while another master leads is the last, unless it is for any master. Without a leader it stays: whoever
-// asks again is to hear why there is none.
+// leaderOnlyStream ends a stream after the first batch that this master must redirect to another
+// leader. Tens of thousands of abandoned streams would otherwise occupy about a gigabyte. While
+// there is no leader the stream stays open, so that clients learn the reason.
 type leadersStream struct {
 	rpc.OperationStream
 	m    *Master
@@ -55,9 +53,8 @@ func (s *leadersStream) Recv() (*proto.OperationBatch, error) {
 	return b, err
 }
 
-// execute runs a batch at the leadership of this moment. An error of the whole batch means that none of it was tried.
-// The number of results is that of the operations, in their order. It is safe to send a batch again to any master:
-// mutations carry their sequence, reads change nothing.
+// execute runs a batch. If the whole batch fails, none of its operations was attempted. Resending a
+// batch to any master is safe, because mutations carry sequence numbers.
 func (m *Master) execute(ctx context.Context, b *proto.OperationBatch) *proto.ResultBatch {
 	if err := m.checkCluster(rpc.ClusterFromProto(b.Cluster)); err != nil {
 		return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
@@ -76,7 +73,7 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 	case l == nil && !b.AnyMaster:
 		return refuse(m.notLeader("execute batch"))
 	case len(b.Operations) > maxOperationsInBatch:
-		return refuse(dfs.Errorf(dfs.InvalidArgument, "execute batch", "", "%d operations, the limit is %d", len(b.Operations), maxOperationsInBatch))
+		return refuse(dfs.Errorf(dfs.InvalidArgument, "execute batch", "", "%d operations exceed the limit of %d", len(b.Operations), maxOperationsInBatch))
 	}
 	req := namespace.Request{
 		Identity: rpc.IdentityFromProto(b.Identity), Superuser: m.cfg.Superuser,
@@ -91,16 +88,17 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 	return &proto.ResultBatch{Results: x.results, WorkersVersion: l.workersVersion()}
 }
 
-// refuse is the answer to a batch of which nothing was tried.
+// reject returns the reply to a batch that was not attempted.
 func refuse(err *dfs.Error) *proto.ResultBatch {
 	return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 }
 
-// errorResult is one operation's error; the others of its batch have their own results.
+// errorResult returns the result of a failed operation.
 func errorResult(err error) *proto.Result { return &proto.Result{Error: rpc.ErrorToProto(err)} }
 
-// settle makes an error worth telling: what it was judged on is applied, and this master still leads (INV-3 of package
-// namespace).
+// Barrier waits until everything evaluated so far is applied, and then confirms leadership. An
+// error from the evaluator may depend on uncommitted proposals, and must not be returned to a
+// client before a Barrier.
 func (l *leadership) settle(ctx context.Context) error {
 	if err := l.e.Settle(ctx); err != nil {
 		return err

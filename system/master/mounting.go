@@ -12,13 +12,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// mount looks at the store's root through a handle of its own, which it closes, and logs the mount under a claim on p.
-// Nothing is read from the store here: the directory is loaded when somebody asks.
-// A store that cannot be opened or whose root cannot be seen is refused here, with its own error: a mount that never
-// worked would otherwise be found by its first reader. What is mounted may still go away later; reads then answer from
-// what is known (readSynced).
+// mount checks that the under store is reachable and logs the mount. Its contents are loaded on
+// demand.
 func (l *leadership) mount(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.MountUfs) (*proto.Result, error) {
-	if !r.Identity.Superuser(l.m.cfg.Superuser) { // before the store is opened: its answers are not everybody's to see
+	if !r.Identity.Superuser(l.m.cfg.Superuser) {
+		// Check first, because the store's errors may be confidential.
 		return nil, dfs.Errorf(dfs.PermissionDenied, "mount", string(p), "only the superuser may mount")
 	}
 	m := mounttable.Mount{Path: p, URI: op.Uri, ReadOnly: op.ReadOnly, Shared: op.Shared, Options: op.Options, SyncInterval: duration(op.SyncInterval)}
@@ -43,7 +41,7 @@ func (l *leadership) inspectStore(ctx context.Context, m *mounttable.Mount) (ufs
 	if err != nil {
 		return ufs.Entry{}, dfs.Wrap(err, op, m.URI)
 	}
-	defer func() { _ = store.Close() }() // the mount opens its own handle when it is used
+	defer func() { _ = store.Close() }() // The mount opens its own handle on first use.
 	root, err := store.Stat(ctx, "")
 	if err != nil {
 		return root, dfs.Wrap(err, op, m.URI)
@@ -74,7 +72,7 @@ func (l *leadership) updateMount(ctx context.Context, r namespace.Request, p dfs
 	}
 	old := l.m.machine.Mounts().At(p)
 	if old == nil {
-		return nil, dfs.Errorf(dfs.NotFound, op, string(p), "no mount begins here: see 'forebay fs mounts'")
+		return nil, dfs.Errorf(dfs.NotFound, op, string(p), "it is not a mount point: see 'forebay fs mounts'")
 	}
 	m := *old
 	m.Options = map[string]string{}
@@ -123,13 +121,14 @@ func (l *leadership) updateMount(ctx context.Context, r namespace.Request, p dfs
 	return plainAnswer(out.Ticket)
 }
 
-// unmount refuses while files below p wait to be persisted and, unless forced, while files exist only
-// in the cache. The only copy of their content would go with the metadata.
+// unmount removes an under-store mount. It fails while files below p wait to be persisted and,
+// unless forced, while any exist only in the cache, because their only copy would be lost.
 func (l *leadership) unmount(ctx context.Context, r namespace.Request, p dfs.Path, force bool) (*proto.Result, error) {
 	return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) { return l.unmountClaimed(ctx, r, p, force) }, p)
 }
 
-// unmountClaimed is unmount once p is claimed, so that no file joins the queue between the look and the entry.
+// unmountLocked is unmount under the path lock, which keeps new files from joining the persist
+// queue.
 func (l *leadership) unmountClaimed(ctx context.Context, r namespace.Request, p dfs.Path, force bool) (*proto.Result, error) {
 	if err := l.nothingWaits(p, "unmount"); err != nil {
 		return nil, err
@@ -158,8 +157,9 @@ func (l *leadership) unmountClaimed(ctx context.Context, r namespace.Request, p 
 	return plainAnswer(out.Ticket)
 }
 
-// changeMount refuses to swap mounts while files below one of them wait to be persisted: workers were told where to write them. Those of a mount
-// that becomes read-only are persisted all the same.
+// changeMount updates an under-store mount, makes it read-only or writable, or swaps it with
+// another. A swap fails while files in either mount wait to be persisted, because workers already
+// have their destinations.
 func (l *leadership) changeMount(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.ChangeMount) (*proto.Result, error) {
 	if op.Update != nil {
 		return l.updateMount(ctx, r, p, op.Update)
@@ -181,14 +181,14 @@ func (l *leadership) changeMount(ctx context.Context, r namespace.Request, p dfs
 	}
 	return l.onParsed(op.Swap, func(swap dfs.Path) (*proto.Result, error) {
 		if p == swap || p.Contains(swap) || swap.Contains(p) {
-			return nil, dfs.Errorf(dfs.InvalidArgument, "change mount", string(p), "%q is not another place beside it", swap)
+			return nil, dfs.Errorf(dfs.InvalidArgument, "change mount", string(p), "cannot swap with %q, because one path contains the other", swap)
 		}
 		return change(swap, p, swap)
 	})
 }
 
-// nothingWaits refuses with Conflict when a file below p waits to be persisted. It looks through all of the queue, a page
-// at a time: whatever the length, one file that was overlooked would be lost.
+// checkNoPendingPersists returns Conflict if a file below p waits to be persisted. It scans the
+// whole queue.
 func (l *leadership) nothingWaits(p dfs.Path, what string) error {
 	for from, more := dfs.InodeID(0), true; more; {
 		waiting, err := l.m.machine.PersistQueue(from, persistPage)
@@ -197,7 +197,7 @@ func (l *leadership) nothingWaits(p dfs.Path, what string) error {
 		}
 		for _, w := range waiting {
 			if p.Contains(w.Path) {
-				return dfs.Errorf(dfs.Conflict, what, string(p), "%q still waits to be persisted: wait for it, or remove it", w.Path)
+				return dfs.Errorf(dfs.Conflict, what, string(p), "%q is still waiting to be persisted: wait for it, or remove it", w.Path)
 			}
 			from = w.Inode.ID + 1
 		}

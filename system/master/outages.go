@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// storePatience is how long a request waits before the leader probes the store, and how long a
+	// hangThreshold is how long a request waits before the leader probes the store, and how long a
 	// probe may take before the store counts as hung.
 	storePatience = time.Second
 	// rootProbeTimeout is when a probe is abandoned for a new one.
 	rootProbeTimeout = 5 * time.Second
-	// staleReadLimit is how long a read waits for a sync with a working store, such as the listing of a
-	// huge directory, before it is answered from the namespace. The sync continues.
+	// StaleReadLimit is how long a read waits for a sync with a working store, such as the listing
+	// of a huge directory, before it is served from the namespace. The sync continues.
 	staleReadLimit = 3 * time.Second
-	// staleLogInterval limits the warnings about such answers.
+	// staleLogInterval limits the warnings about such reads.
 	staleLogInterval = 10 * time.Second
 )
 
@@ -27,10 +27,10 @@ const (
 // counts as hung for as long as a probe of its root has gone unanswered for storePatience.
 type outages struct {
 	l     *leadership
-	slots *host.Semaphore // bounds the tasks of bound, which can outlive their callers
+	slots *host.Semaphore // limits the goroutines of Try, which can outlive their callers
 
 	mu      sync.Mutex
-	probes  map[dfs.MountID]*probe // the running ones
+	probes  map[dfs.MountID]*probe // the running probes
 	lastLog time.Time
 }
 
@@ -44,11 +44,12 @@ func newOutages(l *leadership) *outages {
 }
 
 func errHung(mount *mounttable.Mount) error {
-	return dfs.Errorf(dfs.UnderStore, "reach the under store of", string(mount.Path), "it does not answer: see 'forebay admin doctor'")
+	return dfs.Errorf(dfs.UnderStore, "reach the under store of", string(mount.Path), "it does not respond: see 'forebay admin doctor'")
 }
 
-// bound runs f and returns its result. It returns an error early if mount's store hangs, in which case
-// it cancels f, or if limit is positive and has passed, in which case f continues.
+// Try runs f for a caller that can do without the under store. It returns an error early if mount's
+// store hangs, in which case it cancels f, or if limit is positive and has passed, in which case f
+// continues. A store counts as hung while a probe of its root has been pending for hangThreshold.
 func (o *outages) bound(ctx context.Context, mount *mounttable.Mount, limit time.Duration, f func(context.Context) error) error {
 	if o.hung(mount.ID) {
 		return errHung(mount)
@@ -83,7 +84,7 @@ func (o *outages) bound(ctx context.Context, mount *mounttable.Mount, limit time
 	return result
 }
 
-// wait reports whether e is set within storePatience.
+// wait reports whether e is set within hangThreshold.
 func (o *outages) wait(ctx context.Context, e host.Event) bool {
 	ctx, cancel := o.l.m.h.WithTimeout(ctx, storePatience)
 	defer cancel()
@@ -97,8 +98,8 @@ func (o *outages) hung(id dfs.MountID) bool {
 	return p != nil && o.l.m.h.Now().Sub(p.began) >= storePatience
 }
 
-// probe returns the running probe of mount's store, starting one if necessary. A probe ends when the
-// store answers, even with an error.
+// probe returns the running probe of mount's store, starting one if necessary. A probe ends when
+// the store responds, even with an error.
 func (o *outages) probe(mount *mounttable.Mount) *probe {
 	o.mu.Lock()
 	p, running := o.probes[mount.ID]
@@ -112,7 +113,7 @@ func (o *outages) probe(mount *mounttable.Mount) *probe {
 	}
 	o.l.task("probe-store", func() {
 		for timedOut := true; timedOut && o.l.ctx.Err() == nil; {
-			current := o.l.m.machine.Mounts().ByID(mount.ID) // its options may be updated meanwhile
+			current := o.l.m.machine.Mounts().ByID(mount.ID) // Its options may have been updated.
 			if current == nil {
 				break
 			}
@@ -137,7 +138,7 @@ func (l *leadership) statRoot(ctx context.Context, mount *mounttable.Mount) erro
 	return err
 }
 
-// logStale logs, at a bounded rate, that a read was answered without the under store.
+// LogStale logs, at a limited rate, that a read was served without the under store.
 func (o *outages) logStale(mount *mounttable.Mount, err error) {
 	o.mu.Lock()
 	now := o.l.m.h.Now()
@@ -147,6 +148,6 @@ func (o *outages) logStale(mount *mounttable.Mount, err error) {
 	}
 	o.mu.Unlock()
 	if due {
-		o.l.m.log.Warn("answering reads from the namespace because the under store is failing or slow", "mount", mount.Path, "error", err)
+		o.l.m.log.Warn("serving reads from the namespace because the under store is failing or slow", "mount", mount.Path, "error", err)
 	}
 }

@@ -10,11 +10,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// This file gives entries in POSIX under stores the owners and modes that they have in the namespace.
-// A driver would create missing ancestors as the server's user with mode 0755, so the master creates
-// them itself before anything is written below them.
-
-// path returns the namespace path of a place inside a mount.
+// Path returns the namespace path of a location inside an under-store mount.
 func (at place) path() dfs.Path {
 	if at.rel == "" {
 		return at.mount.Path
@@ -22,7 +18,8 @@ func (at place) path() dfs.Path {
 	return at.mount.Path.Join(at.rel)
 }
 
-// storedEntry returns the entry at a place in a POSIX store, or nil for other stores and on errors.
+// StoredEntry returns the entry at a location in a POSIX store, or nil for other stores and on
+// errors.
 func (at place) storedEntry(ctx context.Context) *ufs.Entry {
 	if !at.mount.POSIX {
 		return nil
@@ -47,10 +44,10 @@ func (l *leadership) newAttributes(r *namespace.Request, p dfs.Path, mode uint32
 func (l *leadership) makeMissingParents(ctx context.Context, r namespace.Request, p dfs.Path) error {
 	_, deepest, missing, err := l.m.machine.Peek(p)
 	if err != nil || missing <= 1 {
-		return nil // the caller's own evaluation reports the error
+		return nil // The caller's evaluation reports the error.
 	}
 	op := &proto.MakeDirectory{Path: string(p.Parent()), Mode: 0o755, Recursive: true}
-	if dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) != nil { // it takes the place of the umask
+	if dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
 		op.Mode = 0o777
 	}
 	r.Session, r.Sequence, r.Operation, r.Intended = 0, 0, nil, false
@@ -58,8 +55,9 @@ func (l *leadership) makeMissingParents(ctx context.Context, r namespace.Request
 	return err
 }
 
-// persistAncestors creates in a POSIX store the directories above p that only the namespace has. at
-// is any place in p's mount, and claim covers p.
+// PersistAncestors creates, in a POSIX store, the directories above p that exist only in the
+// namespace. Otherwise the driver would create them as the server's user with mode 0755. at is any
+// location in p's mount, and lock covers p.
 func (l *leadership) persistAncestors(ctx context.Context, claim *namespace.Claim, at place, p dfs.Path) error {
 	if at.store == nil || !at.mount.POSIX || p == at.mount.Path {
 		return nil
@@ -79,8 +77,9 @@ func (l *leadership) persistAncestors(ctx context.Context, claim *namespace.Clai
 	return l.e.SetDirectoryPersisted(ctx, claim, dir, at.storedEntry(ctx))
 }
 
-// applyAttributes gives the file that Forebay has just written at this place the mode of n and, if the
-// server may chown, its ownership. entry is the file's current entry; the result is its new one.
+// ApplyAttributes gives the file that Forebay has just written at this location the mode of n and,
+// if the server may chown, its ownership. entry is the file's current entry; the result is its new
+// one.
 func (at place) applyAttributes(ctx context.Context, n *inodestore.Inode, entry ufs.Entry) (ufs.Entry, error) {
 	const op = "set attributes in the under store"
 	want := namespace.PlainAttributes(n)
@@ -110,7 +109,7 @@ func (at place) applyAttributes(ctx context.Context, n *inodestore.Inode, entry 
 	if err := setter.SetAttr(ctx, at.rel, &want.Mode, owner, group, nil); err != nil {
 		return entry, dfs.Wrap(err, op, at.rel)
 	}
-	now, err := at.store.Stat(ctx, at.rel) // some file systems ignore chmod
+	now, err := at.store.Stat(ctx, at.rel) // Some file systems ignore chmod.
 	entry.Mode = now.Mode
 	return entry, dfs.Wrap(err, op, at.rel)
 }
@@ -120,9 +119,9 @@ const (
 	modeSetGID = 0o2000
 )
 
-// setIDPrincipals returns the owner and group that ufs.AttrSetter needs in order to store the setuid
-// and setgid bits of mode. Each is nil unless mode has the bit and the stored file really belongs to
-// n's owner or group.
+// SetIDPrincipals returns the owner and group that ufs.AttrSetter needs in order to store the
+// setuid and setgid bits of mode. Each is nil unless mode has the bit and the stored file really
+// belongs to n's owner or group.
 func setIDPrincipals(n *inodestore.Inode, mode uint32, stored ufs.Attributes) (owner, group *string) {
 	if mode&modeSetUID != 0 && !n.IsDir() && stored.Owner == n.Owner {
 		owner = &n.Owner

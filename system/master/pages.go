@@ -8,15 +8,15 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// maxPages bounds the pages of listings that are remembered, of at most a thousand entries or so each.
+// maxPages limits the number of cached pages.
 const maxPages = 64
 
-// pages remembers pages of listings for as long as nothing is applied. A training job begins with thousands of clients that
-// list the same directories: the first of them costs a status for each file, the others a look here. Who asks is part of the
-// key, so that a page is found only by those for whom it was made. What is in a page is shared by answers and never changed.
+// pageCache caches pages of directory listings until the next entry is applied. It helps when
+// thousands of clients list the same directories at the start of a training job. The key includes
+// the caller's identity. Cached pages are shared and immutable.
 type pages struct {
-	mu    sync.Mutex // of memory only
-	index uint64     // of the applied state that all of known are from
+	mu    sync.Mutex
+	index uint64 // the applied index at which all pages were read
 	known map[pageKey]page
 }
 
@@ -36,8 +36,7 @@ func keyOf(req *namespace.Request, op *proto.ListStatus) pageKey {
 	return pageKey{op.Path, op.StartAfter, int32(op.Limit), req.Identity.User, strings.Join(req.Identity.Groups, "\x00"), req.Identity.Gateway}
 }
 
-// get finds a page of the state at index.
-// The index stands for all that an answer is made of but for where blocks are, and listings that ask for that are not kept.
+// get returns the cached page for the state at index.
 func (s *pages) get(index uint64, key pageKey) (page, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,7 +47,7 @@ func (s *pages) get(index uint64, key pageKey) (page, bool) {
 	return p, ok
 }
 
-// put remembers a page, and forgets those of other states, or at the bound all.
+// put caches a page. It empties the cache first if the cache is full or belongs to another index.
 func (s *pages) put(index uint64, key pageKey, p page) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,61 +13,58 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-var pathSmallPage = host.NewBuggify("a page of the queue of files to persist has one")
+var pathSmallPage = host.NewBuggify("the persist queue is read one file at a time")
 
-// Bounds and pace of asynchronous persistence.
+// Limits and timing of asynchronous persistence.
 const (
-	maxPersisting     = 1000 // files that workers were told to write and have not reported
+	maxPersisting     = 1000 // PERSIST commands without a result
 	persistPage       = 512
-	persistLease      = 5 * time.Minute // told again after this without a report
+	persistLease      = 5 * time.Minute // a command without a result is reissued after this
 	persistBackoffMin = time.Second
 	persistBackoffMax = time.Minute
-	maxPersistResults = 64 // reports handled at a time
+	maxPersistResults = 64 // results processed concurrently
 	emptyPause        = time.Second
-	emptyPauseMax     = 10 * time.Second // of one that is touched, or written to, all the time
+	emptyPauseMax     = 10 * time.Second // the longest delay for an empty file that keeps changing
 )
 
-// persister sees to it that ASYNC_THROUGH files reach their under store. The queue itself is logged (TablePersist); what
-// is here is who was told what, and it starts anew with each leader.
+// Persister writes ASYNC_THROUGH files to their under stores by sending PERSIST commands to
+// workers. The queue is in the journal; the Persister holds only the state of the commands, and
+// starts empty in each epoch.
 //
-// INV-1: a file leaves the queue only with the entry that says that it is persisted, or that it is gone (the evaluator's
-// reindex and drop). Losing everything here costs a second write of the same content, never a file.
-// INV-2: workers write staged objects, and the leader alone gives one the path of its file, while the file is there with
-// the version that was written: what is late is removed (publish), and never replaces what came after it.
-// INV-3: at most maxPersisting commands are out; files that cannot be written now wait in the logged queue alone.
+// A file leaves the queue only in the entry that marks it persisted or removes it, so a failover
+// can repeat a write but cannot lose one. Workers write staged objects. Only the leader renames one
+// to its file's path, and only if that version is still current, so a late write never replaces
+// newer content.
 type persister struct {
 	l       *leadership
 	results *host.Semaphore
-	nonce   uint64 // in the names of what is staged: other leaders, and other clusters on the same store, have others
+	nonce   uint64 // makes staged names unique among leaders and clusters
 
 	mu     sync.Mutex
-	tries  uint64 // commands: none of them writes to what another one has staged
+	tries  uint64 // counts commands, so that each gets its own staged name
 	cursor dfs.InodeID
 	round  uint64
-	told   map[dfs.InodeID]*persisting // of files in the queue: begin forgets the others
+	told   map[dfs.InodeID]*persisting // queued files; startPage drops the others
 }
 
-// persisting is what was told about one version of one file, and how it went.
+// attempt is the state of persisting one file version.
 type persisting struct {
 	version  uint32
-	worker   dfs.WorkerID // "" when waiting for the next try
-	until    time.Time    // of the lease, or of the backoff
+	worker   dfs.WorkerID // "" between attempts
+	until    time.Time    // the end of the lease or of the backoff
 	failures int
-	met      time.Time // first
-	round    uint64    // through the queue, when it was last met there
-	problem  string    // of the last failure, for the report
+	met      time.Time // when the version was first seen in the queue
+	round    uint64    // the last pass over the queue that saw it
+	problem  string    // why it is not persisted yet
 }
 
-// newPersister starts with nothing told: a new leader tells workers again what a former one had told them, which costs
-// a second write and no file.
+// New returns a Persister with no outstanding commands.
 func newPersister(l *leadership) *persister {
 	return &persister{l: l, results: host.NewSemaphore(l.m.h, maxPersistResults), nonce: l.m.h.Rand().Uint64(), told: map[dfs.InodeID]*persisting{}}
 }
 
-// schedule tells workers about a page of the queue. It runs as one task, so a page is not told twice. The cursor goes
-// round through the queue: what comes in behind it waits for the next round.
-// It costs one page of the queue for each run, however long the queue is. A file is met at least once in each round,
-// so a backoff is never longer than itself and a round.
+// Schedule issues commands for the next page of the queue, wrapping around at the end. It must not
+// be called concurrently.
 func (p *persister) schedule() {
 	from, busy := p.begin()
 	page := pathSmallPage.Bound(p.l.m.h, persistPage, 1)
@@ -82,7 +79,7 @@ func (p *persister) schedule() {
 	}
 	for _, file := range queue {
 		if busy >= maxPersisting {
-			next = file.Inode.ID // goes on here when workers have reported
+			next = file.Inode.ID // Resume here after workers have reported.
 			break
 		}
 		if p.tell(file) {
@@ -94,9 +91,9 @@ func (p *persister) schedule() {
 	p.mu.Unlock()
 }
 
-// begin tells where the queue goes on and how many commands are out. Files that cannot be persisted now do not count:
-// a thousand of them at the head must not stop all others. With each round through the queue, what was not met in the
-// round before is forgotten: its file is gone, or was persisted by another way.
+// startPage returns the queue position and the number of outstanding commands. Files in backoff do
+// not count, so they cannot starve the rest. It forgets files that the last pass over the queue did
+// not see.
 func (p *persister) begin() (from dfs.InodeID, busy int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -115,10 +112,9 @@ func (p *persister) begin() (from dfs.InodeID, busy int) {
 	return p.cursor, busy
 }
 
-// tell gives one file to a worker that holds its first block. It returns true when a new command went out.
-// A state of an older version is thrown away with its failures and backoff: the new content has done nothing wrong.
-// The mount is resolved now, under no claim: the worker may write to a path that a rename is leaving, and publish
-// finds out.
+// assign sends a PERSIST command for file if one is due, and reports whether it did. A new version
+// resets the backoff. The destination is resolved without a path lock; publish detects a concurrent
+// rename.
 func (p *persister) tell(file namespace.ToPersist) bool {
 	now := p.l.m.h.Now()
 	p.mu.Lock()
@@ -141,7 +137,7 @@ func (p *persister) tell(file namespace.ToPersist) bool {
 	worker := p.choose(file)
 	switch {
 	case mount == nil:
-		state.problem = "it lies in no mount: move it into one, or remove it"
+		state.problem = "it is outside all under-store mounts: move it into one, or remove it"
 	case worker == "" && p.l.awaiting():
 		state.problem = "waiting for workers to register"
 	case worker == "" && file.Inode.Length > 0:
@@ -162,15 +158,15 @@ func (p *persister) tell(file namespace.ToPersist) bool {
 	return true
 }
 
-// early tells whether to leave a file alone for now: an empty one is mostly about to be written, renamed or removed, and what the under store
-// does not have by then costs nothing there. Nothing can be lost of it meanwhile.
+// tooEarly reports whether to postpone an empty file. New empty files are usually about to be
+// written, renamed or removed, which is cheaper before the under store has them.
 func early(n *inodestore.Inode, now time.Time) bool {
-	age := now.Sub(n.ModTime) // of a time that somebody has set to what they like
+	age := now.Sub(n.ModTime) // Users can set any time, so this may be negative.
 	return n.Length == 0 && (n.Writing || age >= 0 && age < emptyPause)
 }
 
-// choose picks a live worker that holds the first block. An empty file has no block, so anyone can write it. "" when
-// nobody live does: the file waits, and the report says so.
+// choose returns a live worker that holds the file's first block, or any live worker for an empty
+// file. It returns "" if there is none.
 func (p *persister) choose(file namespace.ToPersist) dfs.WorkerID {
 	for _, w := range p.l.m.blocks.Locate(dfs.BlockID{File: fileOf(file.Inode, file.Inode.Version)}) {
 		if p.l.m.workers.Live(w) {
@@ -188,8 +184,8 @@ func (p *persister) choose(file namespace.ToPersist) dfs.WorkerID {
 	return ""
 }
 
-// again makes what a worker was told to persist due again: it is lost, or registers, perhaps in a new life that knows nothing
-// of it. One that is writing takes a second command for the first. Failures stay as they were: this is not the file's.
+// Requeue makes the files assigned to a worker due again, after it was lost or has registered
+// again. It does not count as a failure.
 func (p *persister) again(id dfs.WorkerID, problem string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -201,9 +197,7 @@ func (p *persister) again(id dfs.WorkerID, problem string) {
 	}
 }
 
-// problems lists up to limit files that could not be persisted so far, with the reason.
-// It looks through the head of the queue alone, and at most maxPersisting files: the report is for a person, who needs
-// the first reasons and not all of them.
+// Problems describes up to limit files near the head of the queue that could not be persisted.
 func (p *persister) problems(limit int) []string {
 	queue, err := p.l.m.machine.PersistQueue(0, maxPersisting)
 	if err != nil {

@@ -14,11 +14,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-var stateLatePersist = host.NewProbe("a file is persisted too late, and the object is removed")
+var stateLatePersist = host.NewProbe("a stale persist result is discarded")
 
-// reported handles a worker's results beside its heartbeat, a bounded number at a time.
-// The error is ctx's: results that were not taken in by then are lost, and their files are told again when their lease
-// runs out. They use the context of the leadership and not the heartbeat's, whose end must not cut a claim short.
+// Report processes a worker's results in the background. It blocks while maxPersistResults are
+// being processed, and fails only if ctx ends. The files of unprocessed results are reassigned when
+// their leases expire.
 func (p *persister) reported(ctx context.Context, results []*proto.PersistResult) error {
 	for _, res := range results {
 		if err := p.results.Acquire(ctx, 1); err != nil {
@@ -32,10 +32,8 @@ func (p *persister) reported(ctx context.Context, results []*proto.PersistResult
 	return nil
 }
 
-// finish takes one result in. A failure is kept with its reason for the report and told again later, at first after a
-// second and at last every minute: a store that is full may get room, and nothing is ever dropped silently.
-// Only the state of the same version is touched: the file may have been overwritten while the worker wrote, and its
-// new version was told to somebody else.
+// finish publishes a successful result, or records a failure and schedules a retry with exponential
+// backoff. Retries never stop, because a full store may get space again.
 func (p *persister) finish(res *proto.PersistResult) {
 	id := dfs.InodeID(res.Inode)
 	err := rpc.ErrorFromProto(res.Error)
@@ -46,7 +44,7 @@ func (p *persister) finish(res *proto.PersistResult) {
 	defer p.mu.Unlock()
 	state := p.told[id]
 	if state == nil || state.version != res.Version {
-		return // a report of an older version says nothing of what was told since
+		return // The result is for an older version.
 	}
 	if err == nil {
 		delete(p.told, id)
@@ -56,22 +54,23 @@ func (p *persister) finish(res *proto.PersistResult) {
 	state.worker, state.problem = "", err.Error()
 	backoff := min(persistBackoffMin<<min(state.failures-1, 10), persistBackoffMax)
 	state.until = p.l.m.h.Now().Add(backoff)
-	p.l.m.log.Warn("persisting failed and will be tried again", "inode", res.Inode, "path", res.UfsPath, "failures", state.failures, "error", err)
+	p.l.m.log.Warn("cannot persist a file; will retry", "inode", res.Inode, "path", res.UfsPath, "failures", state.failures, "error", err)
 }
 
-// publish gives a staged object the path of its file and records the file as persisted, or removes the object when the
-// file is no longer what was written. The claim keeps the file from being overwritten, renamed or removed from the look to
-// the entry, and leadership is proved under it: a leader that was deposed would not know of what came since. A death
-// between the rename and the entry leaves the file on the queue, with its own content at its path.
-// An error other than of the state is tried again by finish's backoff.
+// publish renames a staged object to its file's path and marks the file persisted. If the file has
+// changed since the command, it removes the object instead.
+//
+// It confirms leadership under the path lock, because a deposed leader could be unaware of a newer
+// version. A crash between the rename and the journal entry leaves the file queued, so it is
+// written again.
 func (p *persister) publish(res *proto.PersistResult) error {
 	l := p.l
 	mount := l.m.machine.Mounts().ByID(dfs.MountID(res.MountId))
 	if mount == nil {
-		return nil // unmounted meanwhile: the store is no longer ours to change
+		return nil // The store was unmounted and must not be changed.
 	}
 	if !ufs.IsStaged(res.Staged) {
-		return dfs.Errorf(dfs.InvalidArgument, "publish", res.UfsPath, "the worker names %q, which is no staged object", res.Staged)
+		return dfs.Errorf(dfs.InvalidArgument, "publish", res.UfsPath, "the worker reported %q, which is not a staged object", res.Staged)
 	}
 	path, err := dfs.ParsePath(string(mount.Path) + "/" + res.UfsPath)
 	if err != nil {
@@ -93,7 +92,7 @@ func (p *persister) publish(res *proto.PersistResult) error {
 	n, err := l.e.CheckPersisted(path, dfs.InodeID(res.Inode), res.Version)
 	if dfs.IsKind(err, dfs.Stale) || err == nil && n.Persist == dfs.Persisted {
 		stateLatePersist.Reached(l.m.h)
-		if err == nil { // reported twice, or written twice: the worker need not keep it
+		if err == nil { // A duplicate result; the worker may evict the file.
 			l.tell(n, res.Version, persistedCommand(res))
 		}
 		return removeLeft(l.ctx, at.store, staged)
@@ -114,7 +113,7 @@ func (p *persister) publish(res *proto.PersistResult) error {
 	return nil
 }
 
-// place renames a staged object to the path of n and returns its entry there. It returns
+// install renames a staged object to the path of n and returns its entry there. It returns
 // AlreadyExists instead of replacing what another program has written there since n was created or
 // overwritten.
 func (p *persister) place(claim *namespace.Claim, at place, staged string, n *inodestore.Inode) (ufs.Entry, error) {
@@ -143,8 +142,8 @@ func (p *persister) place(claim *namespace.Claim, at place, staged string, n *in
 }
 
 // conflict handles an unpublished file whose path another program has taken in the under store. An
-// empty file gives way to the store's entry, which loses no data. Any other file stays in the queue,
-// and the returned error reaches the operator.
+// empty file is replaced by the store's entry, which loses no data. Any other file stays in the
+// queue, and the returned error reaches the operator.
 func (p *persister) conflict(claim *namespace.Claim, at place, n *inodestore.Inode) error {
 	l, path := p.l, at.path()
 	if n.Length > 0 || n.Writing {

@@ -12,17 +12,17 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// PersistStatus implements proto.JobsServer.
-// A call looks at one page of the queue, however little of it is below the path or for the caller to see. The queue is logged, and
-// the reasons are not: after a failover a file waits until it has failed again.
+// PersistStatus implements proto.JobsServer. Each call examines one page of the queue, so a
+// response can be empty without being the last. Failure reasons are not logged and are lost in a
+// failover.
 func (s *jobsServer) PersistStatus(ctx context.Context, r *proto.PersistStatusRequest) (*proto.PersistStatusResponse, error) {
-	const op = "list what is to be persisted"
+	const op = "list files waiting to be persisted"
 	j, err := s.here(op)
 	if err != nil {
 		return nil, err
 	}
 	below, err := dfs.ParsePath(r.Path)
-	if err == nil { // this proves the leadership, too. Its store may be down: that is when people ask
+	if err == nil { // This confirms leadership. It does not sync, because the store may be down.
 		_, err = j.status(ctx, r.Path, r.Identity, metasync.Never)
 	}
 	if err != nil {
@@ -32,12 +32,13 @@ func (s *jobsServer) PersistStatus(ctx context.Context, r *proto.PersistStatusRe
 	return page, rpc.ToStatus(err)
 }
 
-// asking is a request without a session, by which somebody's rights are judged.
+// RequestFor returns a request without a session, for checking who's permissions.
 func (m *Master) asking(who *proto.Identity) *namespace.Request {
 	return &namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: m.cfg.Superuser}
 }
 
-// permitted finds a path's inode for somebody who has these rights to it, and tells where it lies: at p, unless that is one more name of it.
+// Authorize returns the inode at p and the path of its primary link, provided that who has the
+// permissions perm on it.
 func (m *Master) permitted(who *namespace.Request, rights uint32, op string, p dfs.Path) (n *inodestore.Inode, at dfs.Path, err error) {
 	err = m.machine.View(func(r inodestore.Reader) error {
 		if n, at, err = m.machine.Status(r, who, p); err != nil {
@@ -48,8 +49,9 @@ func (m *Master) permitted(who *namespace.Request, rights uint32, op string, p d
 	return n, at, err
 }
 
-// status tells of the files in one page of the queue that who would find by listing everything below a path. A path that who may not read
-// is an error: an empty answer would say that all is safe.
+// Status lists the files in one page of the queue that who could find by listing below recursively.
+// It fails if who may not read below, because an empty list would suggest that everything is
+// persisted.
 func (p *persister) status(who *namespace.Request, below dfs.Path, from dfs.InodeID) (*proto.PersistStatusResponse, error) {
 	_, below, err := p.l.m.permitted(who, namespace.RightRead, "list", below)
 	if err != nil {
@@ -77,7 +79,7 @@ func (p *persister) status(who *namespace.Request, below dfs.Path, from dfs.Inod
 	return page, nil
 }
 
-// mayFind asks for the right to list each directory from top down to p, which lies in it.
+// checkListable checks that who may list every directory from top down to p's parent.
 func (m *Master) mayFind(who *namespace.Request, top, p dfs.Path) (err error) {
 	for p != top && err == nil {
 		p = p.Parent()
@@ -86,8 +88,8 @@ func (m *Master) mayFind(who *namespace.Request, top, p dfs.Path) (err error) {
 	return err
 }
 
-// pending tells how it is with one file of the queue. Nothing is called lost while workers may still tell what they hold.
-// LOST is what the block map says at this moment and no verdict: the file stays in the queue, and is persisted if its worker comes back.
+// pending describes a queued file. LOST is not final: the file stays queued, and is persisted if
+// its worker returns.
 func (p *persister) pending(file namespace.ToPersist, starting bool) *proto.PendingFile {
 	n := file.Inode
 	out := &proto.PendingFile{Path: string(file.Path), Length: n.Length}
@@ -100,7 +102,7 @@ func (p *persister) pending(file namespace.ToPersist, starting bool) *proto.Pend
 	switch away := n.Length - p.l.cachedBytes(n); {
 	case away > 0 && !starting:
 		out.State = proto.PendingFile_LOST
-		out.Reason = fmt.Sprintf("%d of its bytes are on no live worker: start the workers that held them, or write it anew, or remove it", away)
+		out.Reason = fmt.Sprintf("%d of its bytes are on no live worker: start the workers that held them, or rewrite or remove the file", away)
 	case out.Failures > 0 || mount == nil:
 		out.State = proto.PendingFile_FAILING
 	}

@@ -16,15 +16,15 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// promiseLease is for how long a client that keeps statuses may do so without a word from the leader. A change of what a dead one was
-// promised takes so much longer, once; and so does a failover, if such a client dies with the leader.
+// StreamLease is how long a client may use its cache after a ping. When a caching client dies, the
+// next change to something that it cached is delayed by up to this long, and so is a simultaneous
+// failover.
 const promiseLease = time.Second
 
-// maxPromised bounds a promise whose mount sets no bound.
+// MaxLease limits a cache lease in an under-store mount without a sync interval.
 const maxPromised = time.Hour
 
-// watchesServer is the master as the Watches service.
-// Clients of former versions do not know it, and ask for each status; masters of former versions answer UnsupportedFeature, and clients do the same.
+// callbacksServer implements the Callbacks service.
 type watchesServer struct {
 	proto.UnimplementedCallbacksServer
 	m *Master
@@ -35,7 +35,7 @@ type watchStream = grpc.BidiStreamingServer[proto.CallbackRequest, proto.Callbac
 // Watch implements proto.CallbacksServer.
 func (s *watchesServer) Open(stream watchStream) error { return s.serve(stream, (*leadership).watch) }
 
-// serve has the leadership of this moment serve a stream, and names the next leader when that ends.
+// serve passes a stream to the current epoch, and redirects the client when the epoch ends.
 func (s *watchesServer) serve(stream watchStream, how func(*leadership, watchStream) error) error {
 	l := s.m.leader.Load()
 	if l == nil {
@@ -48,9 +48,7 @@ func (s *watchesServer) serve(stream watchStream, how func(*leadership, watchStr
 	return rpc.ToStatus(err)
 }
 
-// watch serves one client until it goes or the leadership ends.
-// The client counts on three things: the first response has the watch's id and the length of a lease; everything that a response breaks was true until
-// then; and the end of the stream is the end of all promises, whatever the reason.
+// Serve serves one client's callback stream until the client disconnects or the epoch ends.
 func (l *leadership) watch(stream watchStream) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()
@@ -77,17 +75,17 @@ func (l *leadership) watch(stream watchStream) error {
 	}
 }
 
-// openWatch begins a session's watch; endWatch must follow. The session is marked before anything is promised in it, and for as long as the
-// client may go by that.
+// openStream opens a session's callback stream, which the caller must pass to closeStream. The
+// session is marked in the journal before it gets any lease, so that the next leader waits for it.
 func (l *leadership) openWatch(ctx context.Context, id dfs.SessionID) (*promise.Watch, error) {
 	if _, err := l.keepSession(ctx, namespace.Request{Session: id}); err != nil {
 		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, err // its client may have another by now, which this one would end
+		return nil, err // The client may have opened a newer stream, which Open would close.
 	}
 	w := l.promises.Open(id)
-	// A client that opens a watch has forgotten everything of the one before, also of one with another leader.
+	// A client empties its cache before it opens a stream.
 	l.former.returned(id)
 	if err := l.e.Watched(ctx, id, func() bool { return true }); err != nil {
 		l.endWatch(w)
@@ -96,19 +94,21 @@ func (l *leadership) openWatch(ctx context.Context, id dfs.SessionID) (*promise.
 	return w, nil
 }
 
-// endWatch does not wait.
+// closeStream closes a stream, and unmarks its session in the background once its lease has
+// expired.
 func (l *leadership) endWatch(w *promise.Watch) {
 	l.task("end-watch", func() {
 		w.Close()
 		if w.Gone(l.ctx) == nil {
-			_ = l.e.Watched(l.ctx, w.Session, func() bool { return l.promises.Watched(w.Session) }) // a mark that stays costs the next failover a lease
+			// A leftover mark only delays the next failover by one lease.
+			_ = l.e.Watched(l.ctx, w.Session, func() bool { return l.promises.Watched(w.Session) })
 		}
 	})
 }
 
-// hear takes in what a client acknowledges, and answers its pings. It returns when the stream ends, or leadership cannot be proved.
-// The proof comes after the ping was received, so that the lease begins at a moment at which this master led. A later leader waits for one lease from
-// its beginning on, which covers it.
+// receive processes a client's acknowledgments and pings until the stream or the epoch ends. It
+// confirms leadership after receiving each ping, so the lease starts before any later leader's
+// grace period does.
 func (l *leadership) hear(ctx context.Context, stream watchStream, w *promise.Watch) {
 	for {
 		r, err := stream.Recv()
@@ -127,9 +127,9 @@ func (l *leadership) hear(ctx context.Context, stream watchStream, w *promise.Wa
 	}
 }
 
-// promise promises a watch the status of n, which is at p, and tells for how long: until the under store has to be asked again. It is called
-// inside View, after the status was found to need no look there.
-// Not promised is what is not in the table of inodes: where a file is cached, and what the store would say now.
+// Grant grants a cache lease on n, the inode at p, and returns its duration, or 0 if it is refused.
+// The lease ends when the next sync is due. Block locations cannot be leased, because they are not
+// in the inode. Call Grant inside the View that read n.
 func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n *inodestore.Inode) time.Duration {
 	if op.Locations || op.SyncOverride {
 		return 0
@@ -154,19 +154,21 @@ func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Pat
 	return rest
 }
 
-// A directory whose entries changed within busyDirectory is likely to change again. Its times are
-// not promised, or every create in it would wait for an invalidation at every client that uses it.
-// Clients cache its status for busyDirectoryTTL instead, which bounds how stale those times can be.
+// A directory whose entries changed within busyDirectory is likely to change again. The lease does
+// not cover its times, or every create in it would wait for an invalidation at every client that
+// uses it. Clients cache its status for busyDirectoryTTL instead, which bounds how stale those
+// times can be.
 const (
 	busyDirectory    = time.Second
 	busyDirectoryTTL = 250 * time.Millisecond
 )
 
-// maxFiltered is how many names a directory may have whose filter is given: they are read while nothing can be applied, in about a millisecond.
+// maxFilteredNames is the size of the largest directory that gets a name filter. Reading that many
+// names blocks Apply for about a millisecond.
 const maxFiltered = 4096
 
-// promiseNames adds the filter of the directory in which p is not to an answer, if the watch can be promised that. It is called as promise is. Only who may list
-// a directory gets it, and only until the directory is due to be compared with its under store.
+// GrantNames adds a name filter for the parent of the missing path p to res, if the caller may list
+// that directory and it is not due for a sync. Call it inside the View that looked up p.
 func (l *leadership) promiseNames(r inodestore.Reader, req *namespace.Request, op *proto.GetStatus, p dfs.Path, res *proto.Result) {
 	parent := p.Parent()
 	dir, _, err := l.m.machine.Status(r, req, parent)
@@ -240,10 +242,9 @@ func (l *leadership) hotter(n *inodestore.Inode) {
 	l.promises.Changed([]promise.Change{{Place: promise.Place{Parent: n.Parent, Name: n.Name}}})
 }
 
-// former are the sessions that may still go by what an earlier leader promised them. Until all have come back, which they do without
-// what they knew, or their leases have ended, nobody is answered: it would be news to them.
-// It is why a failover is as fast as ever in clusters without such clients, and takes up to promiseLease longer when one of them has died with the
-// leader.
+// gracePeriod tracks the sessions that may still hold cache leases from an earlier leader. A new
+// leader sends no replies until they have all reconnected with empty caches, or StreamLease has
+// passed.
 type former struct {
 	over host.Event
 
@@ -251,8 +252,8 @@ type former struct {
 	missing map[dfs.SessionID]bool
 }
 
-// newFormer takes the marks of the state. A new leader that finds none answers at once.
-// Marks of sessions that did not come back are taken away after the wait, so that they cost no further failover anything.
+// startGracePeriod starts the grace period for the sessions marked in the journal. Afterwards it
+// unmarks those that did not reconnect, so that they do not delay later failovers.
 func newFormer(l *leadership) (*former, error) {
 	ids, err := l.m.machine.WatchedSessions()
 	if err != nil {
@@ -283,7 +284,7 @@ func newFormer(l *leadership) (*former, error) {
 	return f, nil
 }
 
-// returned notes that a session watches here, and has nothing left of before.
+// returned records that a session has reconnected.
 func (f *former) returned(id dfs.SessionID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,18 +10,16 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Quorum implements proto.AdminServer.
-// Any member answers, from the membership that its own journal has applied; the leader named may be former by a
-// moment.
+// Membership implements proto.AdminServer. Any master can serve it, but a follower's list may be
+// out of date.
 func (m *Master) Membership(ctx context.Context, _ *proto.MembershipRequest) (*proto.MembershipResponse, error) {
 	return m.quorum(ctx)
 }
 
-// quorum lists the members as the journal has them at this moment. Only the leader knows who has been added a moment ago; others may tell an older list.
 func (m *Master) quorum(ctx context.Context) (*proto.MembershipResponse, error) {
 	members, err := m.journal.Members(ctx)
 	if err != nil {
-		return nil, rpc.ToStatus(dfs.Wrap(err, "list the quorum", ""))
+		return nil, rpc.ToStatus(dfs.Wrap(err, "list the masters", ""))
 	}
 	out := &proto.MembershipResponse{Term: m.journal.Status().Term, Leader: m.leaderAddress()}
 	for _, member := range members {
@@ -30,28 +28,26 @@ func (m *Master) quorum(ctx context.Context) (*proto.MembershipResponse, error) 
 	return out, nil
 }
 
-// ChangeQuorum implements proto.AdminServer.
-// It returns once the change is committed, with the membership after it. The error's kind says what to do:
-// InvalidArgument to ask otherwise, Unavailable to look at the members and ask again, which does no harm. A master
-// that is added must be running: it counts for the majority once it has caught up.
+// ChangeMembership implements proto.AdminServer. It returns the new membership once the change is
+// committed. After Unavailable it is safe to repeat the request. A master must be running before it
+// is added, and votes once it has caught up.
 func (m *Master) ChangeMembership(ctx context.Context, req *proto.ChangeMembershipRequest) (*proto.MembershipResponse, error) {
 	if m.leader.Load() == nil {
-		return nil, rpc.ToStatus(m.notLeader("change the quorum"))
+		return nil, rpc.ToStatus(m.notLeader("change the membership"))
 	}
 	if err := m.changeQuorum(ctx, req); err != nil {
-		return nil, rpc.ToStatus(dfs.Wrap(err, "change the quorum", ""))
+		return nil, rpc.ToStatus(dfs.Wrap(err, "change the membership", ""))
 	}
 	return m.quorum(ctx)
 }
 
-// changeQuorum does one change. The journal's own errors say what it refuses, such as removing a member that is not
-// there.
-// One member at a time is what the journal changes safely; replacing a master is an add and then a remove.
+// changeMembership applies one change. To replace a master, add the new one and then remove the old
+// one.
 func (m *Master) changeQuorum(ctx context.Context, req *proto.ChangeMembershipRequest) error {
 	switch change := req.Change.(type) {
 	case *proto.ChangeMembershipRequest_Add:
 		if change.Add.GetId() == "" || change.Add.GetAddress() == "" {
-			return dfs.Errorf(dfs.InvalidArgument, "add a master", "", "give its id and its journal address")
+			return dfs.Errorf(dfs.InvalidArgument, "add a master", "", "the ID and the journal address are required")
 		}
 		ctx, cancel := m.h.WithTimeout(ctx, catchUpWithin)
 		defer cancel()
@@ -61,21 +57,21 @@ func (m *Master) changeQuorum(ctx context.Context, req *proto.ChangeMembershipRe
 	case *proto.ChangeMembershipRequest_Transfer:
 		return m.transfer(ctx, change.Transfer)
 	}
-	return dfs.Errorf(dfs.InvalidArgument, "change the quorum", "", "say what to add, remove or transfer")
+	return dfs.Errorf(dfs.InvalidArgument, "change the membership", "", "the request specifies no change")
 }
 
-// catchUpWithin is how long a caller waits for a new master to catch up, before it is told to ask again: less than a client's default
-// patience, which would end without a reason.
+// catchUpTimeout is how long a request waits for a new master to catch up. It is shorter than a
+// client's default timeout, so that the client receives a meaningful error.
 const catchUpWithin = 20 * time.Second
 
-// resignTimeout bounds how long a master that stops waits for another to take over.
+// resignTimeout limits how long Resign waits for another master to take over.
 const resignTimeout = time.Second
 
-// Resign hands leadership over, if this master leads and there is anybody to take it, and returns when another leads. It is for a
-// master that is about to stop: clients that ask it until then are told where to go. A failure costs them an election.
+// Resign transfers leadership to another master, if this one is the leader. Calling it before Stop
+// spares clients an election timeout.
 func (m *Master) Resign(ctx context.Context) {
 	if l := m.leader.Load(); l != nil {
-		l.jobs.close() // the server would wait for executors that wait
+		l.jobs.close() // Release waiting executors, which would delay the server's shutdown.
 	}
 	members, err := m.journal.Members(ctx)
 	if err != nil || len(members) < 2 || m.leader.Load() == nil {
@@ -84,20 +80,18 @@ func (m *Master) Resign(ctx context.Context) {
 	ctx, cancel := m.h.WithTimeout(ctx, resignTimeout)
 	defer cancel()
 	if err := m.transfer(ctx, ""); err != nil {
-		m.log.Warn("leadership was not handed over", "error", err)
+		m.log.Warn("cannot transfer leadership", "error", err)
 	}
 }
 
-// Pace of a transfer: a member that was just added is not up to date yet, loses its election, and is asked again.
+// Timing of a leadership transfer.
 const (
 	transferSettle = time.Second
 	transferPoll   = 20 * time.Millisecond
 )
 
-// transfer hands leadership over and makes sure that it went there.
-// It asks again for as long as ctx lasts and this master leads, since the journal refuses with Unavailable while the
-// target lags. "any", or no name, leaves the choice to the journal. Other refusals, such as a target that is no
-// member, are told at once.
+// transfer makes id the leader, or any other master if id is "any" or empty. It retries until ctx
+// ends while the target is still catching up.
 func (m *Master) transfer(ctx context.Context, id string) error {
 	if id == m.cfg.ID {
 		return m.journal.VerifyLeader(ctx)
@@ -115,13 +109,13 @@ func (m *Master) transfer(ctx context.Context, id string) error {
 			return nil
 		}
 		if ctx.Err() != nil || m.journal.Leader() != m.cfg.ID {
-			return dfs.Errorf(dfs.Unavailable, "transfer leadership", id, "it did not take over in time: see whether it is up and has caught up ('forebay admin report')")
+			return dfs.Errorf(dfs.Unavailable, "transfer leadership", id, "it did not take over in time: check with 'forebay admin report' that it is running and has caught up")
 		}
 	}
 }
 
-// transferred waits for a moment until another member leads: target, or any.
-// It polls, since the journal tells only its own member of changes.
+// transferred polls for up to transferWait, and reports whether target became the leader. An empty
+// target matches any other master.
 func (m *Master) transferred(ctx context.Context, target string) bool {
 	ctx, cancel := m.h.WithTimeout(ctx, transferSettle)
 	defer cancel()

@@ -11,26 +11,27 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// readProofTimeout bounds one round; a leader that cannot reach a quorum in this time answers Unavailable.
+// CheckTimeout limits one leadership check.
 const readProofTimeout = 3 * time.Second
 
-// readIndex makes reads linearizable (contract C1, raft dissertation section 6.4): each round notes the commit index,
-// proves leadership once for all reads that wait, and waits until that index is applied.
+// ReadIndex makes reads linearizable (Ongaro's dissertation, section 6.4). Concurrent reads share
+// one round, which notes the commit index, confirms leadership with a quorum, and waits until that
+// index is applied.
 type readIndex struct {
 	h host.Host
 	j journal.Journal
 	m *namespace.Machine
 
 	rounds
-	proved time.Time // when the newest proof that succeeded began; guarded by mu
+	proved time.Time // when the last successful check began; guarded by mu
 }
 
-// leaseAge is how old a proof may be for reads that are content with a lease. A leader gives up by itself after twice that without a
-// quorum.
+// leaseAge is the maximum age of the leadership check behind a LEASE read. A leader without a
+// quorum steps down after twice that.
 const leaseAge = 100 * time.Millisecond
 
-// Await returns when the applied state may be read with a consistency. Whatever this leader has acknowledged is in the applied state, so
-// that only a proof may be missing. A consistency that is not known is the strictest.
+// Await blocks until the applied state may be read with the given consistency. It treats an unknown
+// consistency as LINEARIZABLE.
 func (r *readIndex) Await(ctx context.Context, consistency proto.Consistency) error {
 	switch consistency {
 	case proto.Consistency_STALE:
@@ -39,36 +40,38 @@ func (r *readIndex) Await(ctx context.Context, consistency proto.Consistency) er
 		r.mu.Lock()
 		age := r.h.Now().Sub(r.proved)
 		r.mu.Unlock()
-		if age >= 0 && age < leaseAge { // a clock that was set back proves nothing
+		if age >= 0 && age < leaseAge { // The age is negative if the clock was set back.
 			return ctx.Err()
 		}
 	}
 	return r.Wait(ctx)
 }
 
-// readRound is one proof and the readers who wait for it; index and err are written once, before done is set.
+// round is one shared call. index and err are valid once done is set.
 type readRound struct {
 	done  host.Event
 	index uint64
 	err   error
 }
 
-// Wait returns when the applied state may be read. The error is ctx's, or why leadership could not be proved: then
-// nothing may be answered from here.
+// Wait blocks until the applied state may be read linearizably. After an error the caller must not
+// serve the read.
 func (r *readIndex) Wait(ctx context.Context) error {
 	_, err := r.join(ctx, r.h, func() (uint64, error) { return 0, r.prove() })
 	return err
 }
 
-// rounds has all reads that wait share one proof. A read joins the next round, never one under way, whose proof may be older than the read.
+// Rounds lets concurrent callers share calls of one function. Unlike with a singleflight, a caller
+// never joins a call that has already started, whose result might predate the caller. The zero
+// value is ready to use.
 type rounds struct {
 	mu      sync.Mutex
 	next    *readRound
 	running bool
 }
 
-// join returns what a call of prove returns that begins after this one has. All callers give the same prove.
-// prove runs in a task of its own and has to bound its own time: a caller whose ctx ends leaves, and the round goes on for the others.
+// Join returns the result of a call of f that starts after Join was called. All callers must pass
+// the same f. It runs in its own goroutine and must enforce its own timeout.
 func (r *rounds) join(ctx context.Context, h host.Host, prove func() (uint64, error)) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {
@@ -86,8 +89,8 @@ func (r *rounds) join(ctx context.Context, h host.Host, prove func() (uint64, er
 	return round.index, round.err
 }
 
-// run serves rounds until nobody waits. One task at a time runs (INV: running is true exactly while it does), so that
-// under load rounds grow instead of proofs piling up.
+// run executes rounds until no caller is waiting. Only one goroutine runs it at a time, so rounds
+// get larger under load instead of piling up.
 func (r *rounds) run(prove func() (uint64, error)) {
 	for {
 		r.mu.Lock()
@@ -103,9 +106,7 @@ func (r *rounds) run(prove func() (uint64, error)) {
 	}
 }
 
-// prove notes the commit index before it asks the quorum: an entry that commits after the proof began need not be seen
-// by reads that began before, one that was committed before must be. The context is the round's own, since the round
-// serves many callers; each of them waits with its own deadline.
+// check performs one round. It uses its own context, because it serves many callers.
 func (r *readIndex) prove() error {
 	ctx, cancel := r.h.WithTimeout(context.Background(), readProofTimeout)
 	defer cancel()

@@ -96,7 +96,7 @@ func (rd *reader) statusByID(r inodestore.Reader, req *namespace.Request, id dfs
 	return res, false, err
 }
 
-// addAccess adds when a file was last read to its status. Directories have no such time.
+// addAccessTime sets the access time in the status of a file.
 func (rd *reader) addAccess(r inodestore.Reader, n *inodestore.Inode, s *proto.FileStatus) error {
 	if n.IsDir() {
 		return nil
@@ -106,8 +106,8 @@ func (rd *reader) addAccess(r inodestore.Reader, n *inodestore.Inode, s *proto.F
 	return err
 }
 
-// statusFor is an inode as req may see it. Its extended attributes are content as much as its bytes are (xattr(7)): who may not
-// read these does not get them.
+// statusFor returns the status of n as req may see it. Extended attributes need read permission, as
+// in xattr(7).
 func statusFor(r inodestore.Reader, req *namespace.Request, n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.FileStatus {
 	s := namespace.ToProto(n, p, mounts)
 	if n.IsDir() {
@@ -157,9 +157,8 @@ func (rd *reader) list(r inodestore.Reader, req *namespace.Request, op *proto.Li
 	return res, sync, err
 }
 
-// page is what list answers of the entries of dir, which is at p.
-// A further name is listed with its file's status under its own path, and left out when that file is gone: a page may be shorter than its
-// limit, or empty, without being the last.
+// readPage reads one page of the directory dir at p. It omits hard links whose file is gone, so a
+// short or empty page need not be the last.
 func (rd *reader) page(r inodestore.Reader, req *namespace.Request, p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus) (page, error) {
 	entries, next, err := rd.m.machine.List(r, req, p, op.StartAfter, int(op.Limit))
 	if err != nil {
@@ -191,10 +190,9 @@ func (rd *reader) page(r inodestore.Reader, req *namespace.Request, p dfs.Path, 
 	return out, nil
 }
 
-// mounts lists the mounts that req's user may see: all for the superuser and with req nil, the shared ones for others.
-// Only workers, who open the stores, get the options with secrets.
-// Order is the table's, by path. Options may hold access keys: they are redacted for everybody but workers, also in
-// the operator's report, which ends in tickets and logs.
+// ListMounts returns the under-store mounts that req's user may see, ordered by path: all of them
+// for the superuser or a nil req, and the shared ones for other users. Secret options are redacted
+// unless secrets is set.
 func (m *Master) mounts(req *namespace.Request, secrets bool) []*proto.Mount {
 	var out []*proto.Mount
 	for _, mount := range m.machine.Mounts().All() {
@@ -211,8 +209,8 @@ func (m *Master) mounts(req *namespace.Request, secrets bool) []*proto.Mount {
 	return out
 }
 
-// listWorkers answers with all that is known of workers, or with the placement, of which the version alone is told when the
-// caller has this one.
+// ListWorkers returns either the details of all workers or the placement. It omits the placement if
+// the caller has the current version.
 func (l *leadership) listWorkers(op *proto.ListWorkers) *proto.Result {
 	if !op.Placement {
 		return &proto.Result{Workers: l.m.workerInfos(), WorkersVersion: l.m.workers.Version()}
@@ -224,11 +222,11 @@ func (l *leadership) listWorkers(op *proto.ListWorkers) *proto.Result {
 	return &proto.Result{Placement: placement, WorkersVersion: version, WorkersPartial: l.young()}
 }
 
-// young tells whether workers may not have found this leader yet: what it does not know of may live all the same.
+// inSafeStart reports whether live workers may not have found this leader yet.
 func (l *leadership) young() bool { return l.m.h.Now().Sub(l.since) < l.m.cfg.SafeStart }
 
-// workersVersion is what answers tell of the placement. A young leader tells nothing: its registry begins empty, and clients
-// that heard of that would give up lists that are better than its own.
+// PlacementVersion returns the version of the placement, or 0 during the safe start, when clients
+// know more workers than the leader does.
 func (l *leadership) workersVersion() uint64 {
 	if l.young() {
 		return 0
@@ -236,9 +234,7 @@ func (l *leadership) workersVersion() uint64 {
 	return l.m.workers.Version()
 }
 
-// workerInfos is the registry's list with the number of blocks that the map has of each. The two are read one after
-// the other, so a worker that registers meanwhile may show fewer blocks than it has. Lost workers are listed too,
-// until the registry forgets them.
+// WorkerInfos returns all workers in the registry, including lost ones, with their block counts.
 func (m *Master) workerInfos() []*proto.WorkerInfo {
 	infos := m.workers.List()
 	for _, w := range infos {

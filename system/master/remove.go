@@ -10,11 +10,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// remove takes an entry out of the store and then out of the namespace (INV-3 of the package). With CacheOnly the
-// store keeps what it has, and the next sync brings it back.
-// The store goes first: a file that is gone there and still known here is found by the next look, while one that is
-// gone here and not there would come back. NotEmpty, IsDirectory and PermissionDenied are told before anything is
-// removed anywhere.
+// removeThrough removes p from the under store, unless op.CacheOnly is set, and then from the
+// namespace. The opposite order would let a sync restore the entry after a crash. All checks
+// precede the first deletion.
 func (l *leadership) remove(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
 	onlyVersion(&r, op.Inode, op.Version)
 	if !op.CacheOnly {
@@ -35,10 +33,11 @@ func (l *leadership) remove(ctx context.Context, r namespace.Request, p dfs.Path
 	}
 }
 
-// errNamedOutside keeps a directory until files below it that have names elsewhere lie there.
-var errNamedOutside = errors.New("files below it have names elsewhere")
+// errLinkedOutside postpones a recursive removal until primary links have been moved out of the
+// tree.
+var errNamedOutside = errors.New("files in the tree have hard links outside it")
 
-// onlyVersion holds a request to the content that its caller has seen; inode 0: to none.
+// onlyVersion makes r conditional on an inode and version, unless inode is 0.
 func onlyVersion(r *namespace.Request, inode uint64, version uint32) {
 	if inode != 0 {
 		r.OnlyIf = func(n *inodestore.Inode) bool {
@@ -47,17 +46,15 @@ func onlyVersion(r *namespace.Request, inode uint64, version uint32) {
 	}
 }
 
-// removeClaimed is remove once p is claimed. The rights on everything below are looked at before anything goes, so
-// that a removal that is refused takes nothing with it.
-// The claim covers everything below p, so nobody makes, renames or syncs entries there while the store's tree is taken
-// down. Workers that are persisting files below it hold no claim while they write; treeRemoval meets what they leave,
-// and publish takes back what comes even later.
+// removeLocked is removeThrough under the path lock, which covers the whole tree. Workers that are
+// persisting files hold no lock; TreeRemoval and the persister clean up what they write
+// concurrently.
 func (l *leadership) removeClaimed(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
 	if err := l.e.FindIntent(&r); err != nil {
 		return nil, err
 	}
 	n, err := l.e.CheckRemove(r, p, op)
-	if r.Intended && dfs.IsKind(err, dfs.NotFound) { // a sync saw what the first try did to the store
+	if r.Intended && dfs.IsKind(err, dfs.NotFound) { // A sync has seen the first attempt's deletion.
 		return l.finish(ctx, string(p))(l.e.Acknowledge(ctx, r, p))
 	}
 	if err != nil {
@@ -75,7 +72,7 @@ func (l *leadership) removeClaimed(ctx context.Context, r namespace.Request, p d
 			return nil, err
 		case len(files) > 0 && op.CacheOnly:
 			return nil, dfs.Errorf(dfs.InvalidArgument, "remove", string(p),
-				"%q below it has other names elsewhere, which its under store does not know: remove these first", files[0])
+				"%q has hard links outside the tree, which the under store does not have: remove those first", files[0])
 		case len(files) > 0:
 			return nil, errNamedOutside
 		}
@@ -99,7 +96,8 @@ func (l *leadership) removeInStore(ctx context.Context, r *namespace.Request, p 
 	remove := func() error { return at.store.Remove(ctx, at.rel) }
 	if n.IsDir() {
 		entry, err := at.store.Stat(ctx, at.rel)
-		if absentInStore(err) || err == nil && !entry.Dir { // a file or link there belongs to another program
+		if absentInStore(err) || err == nil && !entry.Dir {
+			// A file or link there belongs to another program.
 			return nil
 		} else if err != nil {
 			return dfs.Wrap(err, "remove from the under store", string(p))
@@ -120,15 +118,13 @@ func (l *leadership) removeInStore(ctx context.Context, r *namespace.Request, p 
 	})
 	if dfs.IsKind(err, dfs.DeadlineExceeded) {
 		return dfs.Errorf(dfs.DeadlineExceeded, "remove from the under store", string(p),
-			"part of it is removed: run the same command again to go on")
+			"the removal is incomplete: run the same command again to continue")
 	}
 	return dfs.Wrap(err, "remove from the under store", string(p))
 }
 
-// mayRemoveBelow demands the right to take entries out of every directory at p and below that has any, as a removal one
-// by one would.
-// An empty directory needs no right of its own, as in unlink(2): removing it asks its parent. The walk sees what is
-// known here; entries that only the store has go with their directory, whose rights were asked.
+// checkRemoveBelow checks that r may remove entries from every non-empty directory in the tree at
+// p. It sees only what the namespace has loaded.
 func (l *leadership) mayRemoveBelow(ctx context.Context, r *namespace.Request, p dfs.Path) error {
 	return l.walk(ctx, p, func(at dfs.Path, n walked) error {
 		if !n.IsDir() {

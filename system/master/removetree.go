@@ -10,24 +10,24 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// A directory can gain entries while it is emptied, because a write that began earlier commits
-// without a claim. The removal lists it again up to removeTries times.
+// A directory can gain entries while it is being emptied, because a write that began earlier
+// commits without a path lock. The removal lists it again up to removeAttempts times.
 const (
 	removeTries = 100
 	removePause = 50 * time.Millisecond
 )
 
-// treeRemoval removes one directory tree from an under store. It never descends through a symbolic
-// link. The caller holds a claim on the tree, so the namespace below it does not change.
+// TreeRemoval removes one directory tree from an under store. It never descends through a symbolic
+// link. The caller holds a path lock on the tree, so the namespace below it does not change.
 type treeRemoval struct {
 	l     *leadership
 	r     *namespace.Request
 	store ufs.Store
-	top   dfs.Path // for errors
+	top   dfs.Path // the tree's namespace path, for errors
 	force bool
 }
 
-// check lists the whole tree and returns an error if the removal must be refused, so that a refused
+// Check lists the whole tree and returns an error if the removal must be refused, so that a refused
 // removal deletes nothing. dir is the directory's path in the store, stored its entry there, and n
 // its inode or nil.
 func (t *treeRemoval) check(ctx context.Context, dir string, n *inodestore.Inode, stored ufs.Entry) error {
@@ -45,7 +45,7 @@ func (t *treeRemoval) check(ctx context.Context, dir string, n *inodestore.Inode
 	})
 }
 
-// remove deletes the tree depth first. It can be repeated after a failure.
+// Remove deletes the tree depth first. It can be repeated after a failure.
 func (t *treeRemoval) remove(ctx context.Context, dir string, n *inodestore.Inode) error {
 	for try := 1; ; try++ {
 		err := t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {

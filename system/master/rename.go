@@ -12,10 +12,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// renameThrough renames in the store and then here, under one claim on both paths. The checks come before the store is
-// touched, so that a rename which the namespace refuses has not happened there.
-// Both paths are loaded first, since the checks need to know what lies at the target. The claim is taken on both at
-// once, in one step, so two renames that cross each other cannot wait for each other.
+// renameThrough renames in the under store and then in the namespace, under one lock on both paths.
+// All checks precede the change to the store.
 func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op *proto.Rename) (*proto.Result, error) {
 	from, err := dfs.ParsePath(op.Source)
 	if err != nil {
@@ -25,9 +23,10 @@ func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op 
 	if err != nil {
 		return nil, err
 	}
-	if l.aliased(op.Source, op.Target) { // CrossMount would make mv copy the file onto itself and remove it
+	if l.aliased(op.Source, op.Target) {
+		// CrossMount would make mv copy the file onto itself and then remove it.
 		return nil, dfs.Errorf(dfs.InvalidArgument, "rename", string(from),
-			"%q is the same place in the under store, or lies above or below it, by way of another mount: choose another target", to)
+			"%q overlaps the source in the under store, through another mount: choose another target", to)
 	}
 	onlyVersion(&r, op.Inode, op.Version)
 	if err := l.e.FindIntent(&r); err != nil {
@@ -38,7 +37,7 @@ func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op 
 			return nil, err
 		}
 	}
-	if !r.Intended { // otherwise the entry at the target may be this rename's own
+	if !r.Intended { // Otherwise the entry at the target may be this rename's own.
 		if err := l.discover(ctx, to); err != nil {
 			return nil, err
 		}
@@ -48,7 +47,7 @@ func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op 
 	}, from, to)
 }
 
-// aliased reports whether two paths in different mounts overlap in the under store.
+// overlapInStore reports whether two paths in different mounts overlap in the under store.
 func (l *leadership) aliased(source, target string) bool {
 	mounts := l.m.machine.Mounts()
 	from, to := dfs.Path(cleaned(source)), dfs.Path(cleaned(target))
@@ -60,21 +59,23 @@ func (l *leadership) aliased(source, target string) bool {
 	return overlap != ""
 }
 
-// renameClaimed is renameThrough under the claim.
+// renameLocked is renameThrough under the path lock.
 func (l *leadership) renameClaimed(ctx context.Context, r namespace.Request, from, to dfs.Path, op *proto.Rename) (*proto.Result, error) {
 	if err := l.e.FindIntent(&r); err != nil {
 		return nil, err
 	}
 	light := r
-	light.Unstored = true // now that it is known what lies at the target
+	light.Unstored = true // Now that both paths are loaded, the store may not be needed.
 	if out, err := l.e.Rename(ctx, light, from, to, op, l.forget); !errors.Is(err, namespace.ErrNeedsStore) {
 		return l.finish(ctx, string(to))(out, err)
 	}
 	source, err := l.e.CheckRename(r, from, to, op.NoReplace)
-	if r.Intended && dfs.IsKind(err, dfs.NotFound) && l.known(to) { // a sync saw what the first try did to the store
+	if r.Intended && dfs.IsKind(err, dfs.NotFound) && l.known(to) {
+		// A sync has seen the first attempt's rename.
 		return l.finish(ctx, string(to))(l.e.Acknowledge(ctx, r, to))
 	}
-	if r.Intended && dfs.IsKind(err, dfs.AlreadyExists) && l.goneFromStore(ctx, from) { // a sync saw only the target
+	if r.Intended && dfs.IsKind(err, dfs.AlreadyExists) && l.goneFromStore(ctx, from) {
+		// A sync has seen only the target.
 		return l.finish(ctx, string(to))(l.e.Remove(ctx, r, from, &proto.Remove{}, l.forget))
 	}
 	if mount, _ := l.m.machine.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() && mount != nil && !mount.POSIX {
@@ -103,10 +104,12 @@ func (l *leadership) goneFromStore(ctx context.Context, p dfs.Path) bool {
 	return absentInStore(err)
 }
 
-// overtaken tells whether the store has no source any more, and another content than the source's at the target. A claim ends when the store fails without saying what it did, so
-// somebody may write the target between a rename in the store and its retry. The rename has taken place then, and what is left of it is to take
-// the source's name away: to move its inode would describe the later content by the earlier one's length.
-// A file with further names is not judged so, since those would go with it. Errors count as no: the rename meets them again.
+// targetOverwritten reports whether the under store has no source any more and has other content at
+// the target. That happens if an attempt with an unknown outcome was applied, and the target was
+// then overwritten before the retry. Only the source's name remains to be removed: moving its inode
+// would give the new content the old length.
+//
+// It returns false on errors, and for a file with hard links, which would be removed too.
 func (l *leadership) overtaken(ctx context.Context, source *inodestore.Inode, from, to dfs.Path) bool {
 	src, err := l.placeOf(ctx, from)
 	if err != nil || src.store == nil || source.IsDir() || source.Persist != dfs.Persisted || namespace.Aliases(source) > 0 {
@@ -120,11 +123,8 @@ func (l *leadership) overtaken(ctx context.Context, source *inodestore.Inode, fr
 	return err == nil && !there.Dir && there.Size != source.Length
 }
 
-// renameInStore does the store's half of a rename. A source that the store has lost, while the target is there, is
-// what an earlier try left (INV-2 of the package); one that is at neither place is an error, and nothing is renamed
-// here.
-// It is safe to run again after any failure: the store's rename either happened or did not, and both are recognised.
-// Both paths lie in one mount, which CheckRename has made sure of, so one store does it in one step.
+// renameInStore logs an intent and renames source in the under store. It can be repeated after any
+// failure. CheckRename has ensured that both paths are in one mount.
 func (l *leadership) renameInStore(ctx context.Context, r *namespace.Request, source *inodestore.Inode, from, to dfs.Path, noReplace bool) error {
 	at, err := l.placeOf(ctx, to)
 	if err != nil || at.store == nil {
@@ -183,18 +183,18 @@ func renamedDespite(ctx context.Context, err error, src place, target string, so
 		o.Resume && (o.Replaces == "" || there.Fingerprint != o.Replaces)
 }
 
-// known tells whether the namespace has something at p.
+// exists reports whether the namespace has an entry at p.
 func (l *leadership) known(p dfs.Path) bool {
 	n, _, _, err := l.m.machine.Peek(p)
 	return err == nil && n != nil
 }
 
-// renameUnpersisted is for a source that the under store need not have. What it has at the target is replaced and must
-// not come back, nor must what an earlier version left at the source.
+// renameUnpersisted renames a source that the under store may not have. It removes the store's
+// target, and any older version at the source, so that a sync cannot restore them.
 //
-// A directory's target is cleared first, since a store may refuse to rename onto it. A file's target
-// is cleared last, so that a rename that fails leaves it in place. If the leader crashes after that
-// step, the next leader finishes the rename.
+// A directory's target is cleared first, because a store may refuse to rename onto it. A file's
+// target is cleared last, so that a failed rename leaves it in place. If the leader crashes after
+// that step, the next leader finishes the rename.
 func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *inodestore.Inode, from, to dfs.Path, rel string, o ufs.RenameOptions) error {
 	if !source.IsDir() && mayBeInStore(source) {
 		if err := removeLeft(ctx, src.store, src.rel); err != nil {
@@ -203,7 +203,8 @@ func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *i
 	}
 	if !o.NoReplace {
 		err := l.removeReplaced(ctx, src.store, rel)
-		filled := o.Resume && source.IsDir() && dfs.IsKind(err, dfs.NotEmpty) // by the earlier attempt
+		// The earlier attempt filled it.
+		filled := o.Resume && source.IsDir() && dfs.IsKind(err, dfs.NotEmpty)
 		if err != nil && !filled {
 			return dfs.Wrap(err, "rename: remove the replaced target from the under store", string(to))
 		}
@@ -211,7 +212,7 @@ func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *i
 	if !source.IsDir() {
 		return nil
 	}
-	err := src.store.Rename(ctx, src.rel, rel, o) // with what a persisted file's driver made in it
+	err := src.store.Rename(ctx, src.rel, rel, o) // It may contain persisted files.
 	if absentInStore(err) || err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
 		return nil
 	}
@@ -220,12 +221,12 @@ func (l *leadership) renameUnpersisted(ctx context.Context, src place, source *i
 
 // removeReplaced removes the target of a rename from a store. A removal that returns an error may
 // have been applied, and reporting that error would leave the target deleted by a failed rename. So
-// removeReplaced asks the store for the outcome until the store answers or ctx ends.
+// removeReplaced polls for the outcome until the store responds or ctx ends.
 func (l *leadership) removeReplaced(ctx context.Context, store ufs.Store, rel string) error {
 	if _, err := store.Stat(ctx, rel); absentInStore(err) {
 		return nil
 	} else if err != nil {
-		return err // the store is down, and nothing has changed
+		return err // The store is down, and nothing has changed.
 	}
 	err := removeLeft(ctx, store, rel)
 	for err != nil {
@@ -240,13 +241,12 @@ func (l *leadership) removeReplaced(ctx context.Context, store ufs.Store, rel st
 	return err
 }
 
-// absentInStore reports whether err says that a store has nothing at a path.
+// IsAbsent reports whether err means that a store has nothing at a path.
 func absentInStore(err error) bool {
 	return dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory)
 }
 
-// removeLeft removes what a store may have at a path; nothing there is what was wanted.
-// NotDirectory means that a name on the way is a file there, so the path cannot exist either.
+// RemoveIfExists removes a path from a store, and succeeds if it does not exist.
 func removeLeft(ctx context.Context, store ufs.Store, rel string) error {
 	err := store.Remove(ctx, rel)
 	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
@@ -255,8 +255,9 @@ func removeLeft(ctx context.Context, store ufs.Store, rel string) error {
 	return err
 }
 
-// mayBeInStore tells whether a store may have something at an inode's path: its content, that of an earlier version, what
-// a worker has persisted and not reported yet, or a directory that a driver made for one of these.
+// mayBeInStore reports whether the under store may have something at n's path: its content, an
+// older version, a write that a worker has not reported yet, or a directory created for one of
+// these.
 func mayBeInStore(n *inodestore.Inode) bool {
 	return n.IsDir() || !n.Unpublished && (n.Persist != dfs.NotPersisted || n.LastVersion > 1)
 }

@@ -15,9 +15,9 @@ import (
 )
 
 // An object store renames a directory by copying and deleting each object, which can take long and
-// can be interrupted. The leader logs such a rename before it starts and keeps both paths claimed
+// can be interrupted. The leader logs such a rename before it starts and keeps both paths locked
 // until the store has either finished or undone it, whatever happens to the client. A new leader
-// takes the claims again before it serves requests.
+// reacquires the locks before it serves requests.
 
 // Pauses between the attempts to continue an interrupted rename.
 const (
@@ -25,7 +25,7 @@ const (
 	renameBackoffMax = 10 * time.Second
 )
 
-// renames holds the last error of each interrupted rename, for doctor.
+// renameErrors holds the last error of each interrupted rename, for doctor.
 type renames struct {
 	mu     sync.Mutex
 	errors map[dfs.InodeID]error
@@ -42,10 +42,10 @@ func (r *renames) setError(id dfs.InodeID, err error) {
 	}
 }
 
-// renameDirectory renames source in an object store and then in the namespace. The caller has checked
-// the rename and holds r.Claim on both paths.
+// renameDirectory renames source in an object store and then in the namespace. The caller has
+// checked the rename and holds r.Lock on both paths.
 func (l *leadership) renameDirectory(ctx context.Context, r namespace.Request, source *inodestore.Inode, rename namespace.Rename) (*proto.Result, error) {
-	// During an outage, fail now instead of starting something that would have to wait for its end.
+	// During an outage, fail now instead of holding the locks until it ends.
 	at, err := l.placeOf(ctx, rename.From)
 	if err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (l *leadership) renameDirectory(ctx context.Context, r namespace.Request, s
 	return l.finishRename(r, source, rename, resume)
 }
 
-// finishRename drives a logged rename to its end. Only the end of the leadership interrupts it.
+// finishRename drives a logged rename to completion. Only the end of the epoch interrupts it.
 func (l *leadership) finishRename(r namespace.Request, source *inodestore.Inode, rename namespace.Rename, resume bool) (*proto.Result, error) {
 	defer l.renames.setError(rename.Directory, nil)
 	var storeErr error
@@ -90,7 +90,7 @@ func (l *leadership) finishRename(r namespace.Request, source *inodestore.Inode,
 
 	op := &proto.Rename{Source: string(rename.From), Target: string(rename.To), NoReplace: rename.NoReplace}
 	out, err := l.e.Rename(l.ctx, r, rename.From, rename.To, op, l.forget)
-	if err != nil && r.Session != 0 { // the client has given up or is gone, but the store has changed
+	if err != nil && r.Session != 0 { // The client has given up or is gone, but the store has changed.
 		own := l.own()
 		own.Claim = r.Claim
 		out, err = l.e.Rename(l.ctx, own, rename.From, rename.To, op, l.forget)
@@ -108,8 +108,9 @@ func (l *leadership) finishRename(r namespace.Request, source *inodestore.Inode,
 	return nil, errors.Join(storeErr, err)
 }
 
-// resumeRenames claims the paths of the renames that an earlier leader left unfinished, and continues
-// each in a task. The client's retry joins that task or finds its answer.
+// resumeRenames locks the paths of the renames that an earlier leader left unfinished, and
+// continues each in a goroutine. The client's retry joins that goroutine or gets the recorded
+// result.
 func (l *leadership) resumeRenames(ctx context.Context) error {
 	unfinished, err := l.m.machine.Renames()
 	if err != nil {
@@ -146,7 +147,7 @@ func (l *leadership) resumeRenames(ctx context.Context) error {
 	return nil
 }
 
-// renameProblems describes the unfinished renames.
+// RenameProblems describes the unfinished directory renames.
 func (l *leadership) renameProblems() (problems []string) {
 	unfinished, err := l.m.machine.Renames()
 	if err != nil {
@@ -157,7 +158,7 @@ func (l *leadership) renameProblems() (problems []string) {
 	for _, rename := range unfinished {
 		state := "it is still copying or deleting objects: wait for it"
 		if err := l.renames.errors[rename.Directory]; err != nil {
-			state = "it continues by itself once this error is fixed: " + err.Error()
+			state = "it will continue once this error is fixed: " + err.Error()
 		}
 		problems = append(problems, fmt.Sprintf("the rename of %s to %s, begun at %s, is unfinished and blocks changes to both; %s",
 			rename.From, rename.To, rename.Began.Format(time.RFC3339), state))

@@ -6,22 +6,22 @@ import (
 	"github.com/forebay/forebay/system/master/namespace"
 )
 
-// Pace and bounds of the look for missing copies.
+// Limits on one repair scan.
 const (
-	replicaPage  = 1000 // files looked at under one view of the state
-	replicaPages = 20   // in one look, of which there is one a second
+	replicaPage  = 1000 // files read under one lock
+	replicaPages = 20   // pages per scan
 )
 
-// replicas sees to it that files have the copies that they are to have at least. It goes round through the table of such
-// files and submits a job for those that have too few, whatever took them: a worker that died, an eviction, a higher number.
-// Those that it meets with more than they may have lose the rest (surplus.go).
+// Repairer enforces the replication bounds of files. It scans the files that have bounds, submits a
+// repair job for the under-replicated ones, and drops the excess replicas of the over-replicated
+// ones.
 type replicas struct {
 	chore
 	cursor dfs.InodeID
 }
 
-// look goes on through the table, and begins a repair when something was found. It does nothing while workers may still tell what
-// they hold. Without such files it costs one look into the store.
+// Scan continues from where the last scan stopped. It does nothing while workers are registering or
+// a repair job is running. It must not be called concurrently.
 func (r *replicas) look() {
 	now := r.l.m.h.Now()
 	if r.l.starting() || r.busy(now) {
@@ -32,7 +32,7 @@ func (r *replicas) look() {
 	for page := 0; page < replicaPages && len(short) < choreJobFiles && bytes < choreJobBytes; page++ {
 		files, err := r.l.m.machine.Replicated(r.cursor, replicaPage)
 		if err != nil {
-			r.l.m.log.Warn("cannot look for missing copies", "error", err)
+			r.l.m.log.Warn("cannot scan for under-replicated files", "error", err)
 			return
 		}
 		if live == 0 && len(files) > 0 {
@@ -50,7 +50,7 @@ func (r *replicas) look() {
 			}
 		}
 		if len(files) < replicaPage && bytes < choreJobBytes {
-			r.cursor = 0 // from the beginning, with the next look
+			r.cursor = 0 // The next scan starts over.
 			break
 		}
 	}
@@ -59,8 +59,8 @@ func (r *replicas) look() {
 	}
 }
 
-// short tells whether some block of a file is on fewer workers than it should be, and could be on more. What the under store does
-// not have yet only its holders could copy: it is persisted first.
+// underReplicated reports whether a block of n has fewer replicas than required and possible. It
+// ignores unpersisted files, which other workers cannot fetch.
 func (r *replicas) short(n *inodestore.Inode, live int) bool {
 	if n.Persist != dfs.Persisted {
 		return false

@@ -10,19 +10,18 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var pathNoWait = host.NewBuggify("a call is given up before its entry is applied")
+var pathNoWait = host.NewBuggify("a call is abandoned before its entry is applied")
 
-// plainAnswer is for mutations whose inode is gone afterwards: there is no status to tell.
+// countReply is the reply builder for mutations that return no status.
 func plainAnswer(t *namespace.Ticket) (*proto.Result, error) {
 	_, _, count := t.Answer()
 	return &proto.Result{Count: count}, nil
 }
 
-// statusAnswer tells the status of the inode that a mutation made or changed. In a replay the inode is looked up by the
-// id that the session remembers; if it is gone since, id and version alone are told.
-// The status is of the inode as this mutation proposed it, although others may have changed it since: a reply
-// describes its own mutation, and reads tell what is true now. Users' attributes are left out: they are for who may read the file, and
-// who changes it need not.
+// statusReply returns a reply builder for a mutation that returns the status of its inode, as the
+// mutation proposed it. For a replayed mutation it looks the inode up by ID; if that fails, the
+// status has only the ID and version. Extended attributes are omitted, because a writer may lack
+// read permission.
 func (l *leadership) statusAnswer(out namespace.Outcome, text string) answering {
 	return func(t *namespace.Ticket) (*proto.Result, error) {
 		id, version, count := t.Answer()
@@ -49,10 +48,9 @@ func (l *leadership) statusAnswer(out namespace.Outcome, text string) answering 
 	}
 }
 
-// completed notes where a published version lies, and lets go of the one before it. The client says where; names of
-// workers that are not live here would stay in the block map for ever, and so would blocks that a worker has dropped since (Claim).
-// It runs once the version is applied and before the client hears of it (evaluator's after), so a reader who learns of
-// the version finds its blocks. Indexes beyond the file's end are passed over.
+// OnComplete returns the callback for an applied CompleteFile. The callback adds the writer's block
+// locations to the block map as provisional, and makes the previous version evictable. It runs
+// before the client gets its reply, so any reader that sees the version can find its blocks.
 func (l *leadership) completed(op *proto.CompleteFile) func(before, after *inodestore.Inode) {
 	return func(before, after *inodestore.Inode) {
 		for _, b := range op.Blocks {
@@ -60,7 +58,7 @@ func (l *leadership) completed(op *proto.CompleteFile) func(before, after *inode
 				if b.Index >= blocksOf(after) {
 					continue
 				}
-				if !l.m.workers.Live(dfs.WorkerID(w)) { // it has yet to register, or is another by now: whoever took the block will tell
+				if !l.m.workers.Live(dfs.WorkerID(w)) { // The worker will report the block when it registers.
 					l.awaitedFrom.Store(int64(l.m.h.Now().Sub(l.since)))
 					continue
 				}
@@ -68,14 +66,14 @@ func (l *leadership) completed(op *proto.CompleteFile) func(before, after *inode
 			}
 		}
 		if before.Version != 0 && before.Persist != dfs.Persisted {
-			// Readers that are open keep the old version while it is cached; nothing keeps it from eviction now.
+			// Open readers can use the old version until it is evicted.
 			l.tell(before, before.Version, &proto.WorkerCommand{Action: proto.WorkerCommand_SET_PERSISTED, Inode: uint64(before.ID), Version: before.Version})
 		}
 	}
 }
 
-// attributesChanged passes pins on to the workers that hold the file.
-// A pin that nobody holds a block for is metadata alone until then.
+// OnSetAttribute returns the callback for an applied SetAttribute, which forwards a change of the
+// pin to the file's workers. It returns nil if op does not change the pin.
 func (l *leadership) attributesChanged(op *proto.SetAttribute) func(*inodestore.Inode) {
 	if op.Pinned == nil {
 		return nil

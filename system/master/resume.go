@@ -11,23 +11,23 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var stateResumed = host.NewProbe("a leader finishes a change of the under store that another has begun")
+var stateResumed = host.NewProbe("a new leader resumes an under-store change")
 
-// A leader that goes between the store's step of a mutation and the namespace's leaves the store ahead. To wait for the client's retry is not
-// enough: others may come first, and would rename a directory whose files are half removed, or write over the target of a rename. So an intent
-// carries its plan for as long as its claim is held (INV-3 of namespace/intent.go), and the next leader takes the claim again before it
-// serves anybody, and does the rest. The retry joins that run, or finds its answer.
+// A leader that fails between changing the under store and logging the change leaves the store
+// ahead of the namespace. Waiting for the client's retry is not enough, because other clients could
+// meanwhile rename a half-removed directory or overwrite the target of a rename. So an intent
+// carries a redo record for as long as its path lock is held. The next leader reacquires the lock
+// before it serves requests, and finishes the mutation.
 
-// plan is what another leader needs to finish a mutation. Persistent, as JSON.
+// redoRecord is what a new leader needs to finish a mutation. It is stored as JSON.
 type plan struct {
 	Identity  dfs.Identity
-	Paths     []dfs.Path // that are claimed
-	Operation []byte     // a proto.Operation
+	Paths     []dfs.Path // the locked paths
+	Operation []byte     // an encoded proto.Operation
 	Began     time.Time
 }
 
-// planOf is empty for the leader's own requests, and in a cluster of an older version: one of its leaders would let others change the
-// paths and leave the plan for its successor to carry out.
+// redoRecordOf encodes the redo record of r. The leader's own requests have none.
 func (l *leadership) planOf(r *namespace.Request) ([]byte, error) {
 	if r.Operation == nil {
 		return nil, nil
@@ -39,7 +39,8 @@ func (l *leadership) planOf(r *namespace.Request) ([]byte, error) {
 	return json.Marshal(plan{Identity: r.Identity, Paths: r.Claim.Paths(), Operation: op, Began: l.m.h.Now().UTC()})
 }
 
-// resumeIntents starts a run for each plan that is still current, and leaves the other intents to their clients.
+// resumeIntents resumes each intent with a current redo record, and leaves the others to their
+// clients' retries.
 func (l *leadership) resumeIntents(ctx context.Context) error {
 	planned, err := l.m.machine.Planned()
 	for _, intent := range planned {
@@ -51,13 +52,15 @@ func (l *leadership) resumeIntents(ctx context.Context) error {
 	return err
 }
 
-// current tells whether the store can be taken to be as the plan left it. After a long outage others have used it; and a plan that
-// comes from a backup was carried out long ago, so that a second removal would take what was written since.
+// current reports whether p may still be executed. After a long outage, other programs may have
+// changed the store. A record from a backup was executed long ago, and repeating a removal could
+// delete newer data.
 func (l *leadership) current(p plan) bool {
 	return l.since.Sub(p.Began) < slowLimit && (!l.m.journal.Status().Restored || p.Began.After(l.m.started))
 }
 
-// resume never waits, since nobody is served meanwhile; nor does it have to, as all plans had their claims at the same time.
+// resume restarts a mutation in a goroutine and reports whether it did. It does not wait for the
+// path lock: all redo records held theirs at the same time, so they cannot conflict.
 func (l *leadership) resume(r namespace.Request, logged []byte) bool {
 	p, op := plan{}, &proto.Operation{}
 	if json.Unmarshal(logged, &p) != nil || op.UnmarshalVT(p.Operation) != nil || !l.current(p) {
@@ -82,7 +85,8 @@ func (l *leadership) resume(r namespace.Request, logged []byte) bool {
 	return true
 }
 
-// release gives r's claim back. A mutation that has failed loses its plan first, unless it was this leadership's end that cut it off.
+// unlock releases r's path lock. It first clears the redo record of a failed mutation, unless the
+// epoch has ended and the next leader needs it.
 func (l *leadership) release(r namespace.Request) {
 	if l.ctx.Err() == nil {
 		l.e.SuspendIntent(l.ctx, r)

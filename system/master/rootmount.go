@@ -5,11 +5,10 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// mountRoot mounts the configured under store at / if the cluster has no mounts. It waits up to
-// mountRootWait for the first attempt, so that the first write to a new cluster finds the mount, and
-// retries in the background for as long as this master leads.
-//
-// A root that already has files is left alone, since the mount would hide them.
+// MountRoot mounts an under store at / if the cluster has no mounts. It waits up to mountRootWait
+// for the first attempt, so that the first write to a new cluster finds the mount, and retries in
+// the background until the epoch ends. It leaves a non-empty root alone, because the mount would
+// hide its files.
 func (l *leadership) mountRoot() {
 	if len(l.m.machine.Mounts().All()) > 0 {
 		return
@@ -24,7 +23,7 @@ func (l *leadership) mountRoot() {
 				return
 			}
 			attempted.Set()
-			l.m.log.Warn("cannot mount the root's under store; trying again", "uri", l.m.cfg.RootURI, "error", err)
+			l.m.log.Warn("cannot mount the root's under store; will retry", "uri", l.m.cfg.RootURI, "error", err)
 			if l.m.h.Sleep(l.ctx, mountRootRetry) != nil {
 				return
 			}
@@ -32,5 +31,5 @@ func (l *leadership) mountRoot() {
 	})
 	ctx, cancel := l.m.h.WithTimeout(l.ctx, mountRootWait)
 	defer cancel()
-	_ = attempted.Wait(ctx) // the master serves without the mount meanwhile
+	_ = attempted.Wait(ctx) // After a timeout the master serves without the mount.
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// The worker registry starts empty in each leadership. The roster is its durable outline, from which a
-// new leader learns of workers that died before it took over.
+// The worker registry starts empty in each epoch. The roster is a durable list of workers, from
+// which a new leader learns of those that died before it took over.
 const (
 	// rosterLifetime is how long a lost worker stays in the roster.
 	rosterLifetime = 24 * time.Hour
@@ -20,7 +20,8 @@ const (
 	rosterRecheck = time.Minute
 )
 
-// maintainRoster returns the periodic task that keeps the roster in step with the registry.
+// MaintainRoster returns a function, to be called periodically, that updates the roster from the
+// registry.
 func (l *leadership) maintainRoster() func() {
 	var version uint64
 	var checked time.Time
@@ -97,7 +98,7 @@ func (m *Master) absentWorkers(registered []*proto.WorkerInfo) (absent []namespa
 	return absent, err
 }
 
-// rosterProblems describes the workers that were lost before this leadership began.
+// rosterProblems describes the workers that were lost before this epoch began.
 func (l *leadership) rosterProblems(registered []*proto.WorkerInfo) (out []string) {
 	absent, err := l.m.absentWorkers(registered)
 	if err != nil {
@@ -106,7 +107,7 @@ func (l *leadership) rosterProblems(registered []*proto.WorkerInfo) (out []strin
 	for _, e := range absent {
 		if !e.LostAt.IsZero() || l.workersOverdue(l.m.h.Now()) {
 			out = append(out, fmt.Sprintf("worker %s at %s has not registered with this leader: start it again, or run "+
-				"'forebay worker decommission %s' if it was taken away", e.ID, e.Address, e.ID))
+				"'forebay worker decommission %s' if it was removed on purpose", e.ID, e.Address, e.ID))
 		}
 	}
 	return out

@@ -11,11 +11,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// setAttribute changes p, and with recursive everything below it first, so that a retry finds the same tree.
-// The count is of the paths that were changed, p included. Paths that were removed while the walk was on its way are
-// passed over. Any other error ends it with the part below changed and p not: the client's retry goes through the same
-// tree again, and setting an attribute twice does no harm. Only p's own change carries the client's sequence, so its
-// remembered answer means that all of it was done; a replay then tells p's status and its own count alone.
+// setAttributeThrough changes p and, if op.Recursive is set, its descendants. The count is the
+// number of paths changed; paths removed during the walk are skipped.
+//
+// p is changed last, and only that mutation carries the client's sequence number. A retry after a
+// failure therefore repeats the whole walk, which is harmless.
 func (l *leadership) setAttribute(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.SetAttribute) (*proto.Result, error) {
 	if err := l.know(ctx, p); err != nil {
 		return nil, err
@@ -51,14 +51,11 @@ func (l *leadership) setAttribute(ctx context.Context, r namespace.Request, p df
 	return res, err
 }
 
-// setOne changes one path, in the store first where that has the file and keeps such an attribute. Pins, TTLs and
-// replication are Forebay's own and never reach a store.
-// Each path has a claim of its own, so a recursive change of a large tree holds up nobody for long, and is not one
-// step for those who look. The rights are checked here before the store is touched; a refusal changes nothing in
-// either tree.
+// setOne changes the attributes of one path. Each path is locked separately, so a recursive change
+// is not atomic and does not block other clients for long.
 func (l *leadership) setOne(ctx context.Context, r namespace.Request, name dfs.Path, op *proto.SetAttribute) (*proto.Result, error) {
 	find := l.wherever
-	if r.File != 0 { // the caller has found it, and finds it anew
+	if r.File != 0 { // The caller has resolved the primary link and retries itself.
 		find = func(_ context.Context, f func() (*proto.Result, error)) (*proto.Result, error) { return f() }
 	}
 	return find(ctx, func() (*proto.Result, error) {
@@ -73,14 +70,14 @@ func (l *leadership) setOne(ctx context.Context, r namespace.Request, name dfs.P
 	})
 }
 
-// seeChanges syncs a persisted entry before its attributes change in the under store. Setting a time
-// would hide another program's change of the content, and the permission check must be about the
-// entry that the store has now.
+// syncBeforeSetAttribute syncs a persisted entry before its attributes change in the under store.
+// Setting a time would hide another program's change of the content, and the permission check must
+// apply to the entry that the store has now.
 func (l *leadership) seeChanges(ctx context.Context, p dfs.Path, op *proto.SetAttribute) error {
 	n, _, _, err := l.m.machine.Peek(p)
 	mount, _ := l.m.machine.Mounts().Resolve(p)
 	if err != nil || n == nil || mount == nil || n.Persist != dfs.Persisted {
-		return nil // the evaluation reports what is wrong
+		return nil // The evaluation reports any error.
 	}
 	if op.ModTime != nil && !n.IsDir() || mount.POSIX && !mount.ReadOnly && (op.Mode != nil || op.Owner != nil || op.Group != nil) {
 		return l.sync.Fresh(ctx, p, false)
@@ -88,7 +85,8 @@ func (l *leadership) seeChanges(ctx context.Context, p dfs.Path, op *proto.SetAt
 	return nil
 }
 
-// setItself is setOne of a path at which the file itself lies.
+// setPrimary changes the attributes at the primary link p, first in the under store if that keeps
+// them. Pins, TTLs and replication bounds exist only in the namespace.
 func (l *leadership) setItself(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.SetAttribute) (*proto.Result, error) {
 	return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		n, err := l.e.CheckSetAttribute(r, p, op)

@@ -10,20 +10,19 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Mutations that wait for an under store take two steps, the store's and the namespace's, and a client may give up and
-// ask again between them. Three rules keep the answer the first one's (contract C2) and the two trees alike:
+// A write-through mutation changes the under store and then the namespace, and its client may time
+// out and retry between the two steps. Three rules make it take effect exactly once:
 //
-//   - One run at a time for each (session, sequence): a second asker waits for the first run and gets its result. Without
-//     this it would find the source already renamed and answer NotFound.
-//   - A run that changes a store goes on when its caller gives up, and keeps its claim until its entry is applied or the
-//     leadership ends. Nobody sees, or syncs, the store changed and the namespace not.
-//   - A run that begins anew looks for its remembered answer first.
+//   - Only one attempt per session and sequence number runs at a time. A retry waits for the
+//     running attempt and shares its result.
+//   - An attempt that changes the store continues after its caller gives up, and keeps its path
+//     lock until its entry is applied or the epoch ends.
+//   - A new attempt first looks for a recorded result.
 //
-// What remains is a leader that dies between the steps. It has logged an intent before the first (namespace/intent.go), so
-// that the next leader goes on from the changed store (resume.go).
+// intent.go handles a leader that fails between the steps.
 
-// slowLimit bounds a run whose caller is gone. A store that hangs must not keep a slot and a claim for ever; the removal
-// of a large tree may take minutes.
+// OperationTimeout limits an under-store operation that has no caller waiting, so that a hung store
+// cannot hold a slot and a path lock forever. Removing a large tree can take minutes.
 const slowLimit = 10 * time.Minute
 
 type runKey struct {
@@ -31,7 +30,7 @@ type runKey struct {
 	sequence uint64
 }
 
-// slowRun is one under way; res is valid once done.
+// run is a running attempt. res is valid once done is set.
 type slowRun struct {
 	done host.Event
 	res  *proto.Result
@@ -60,20 +59,21 @@ func (l *leadership) runSlow(ctx context.Context, r namespace.Request, op *proto
 	}
 }
 
-// gaveUp tells whether a run ended since its caller did: whoever joined it still wants an answer.
+// abandoned reports whether an attempt ended because its own caller gave up.
 func gaveUp(res *proto.Result) bool {
 	k := dfs.Kind(res.GetError().GetKind())
 	return k == dfs.Canceled || k == dfs.DeadlineExceeded
 }
 
-// runs tells whether an earlier try of a mutation is under way. Then a later one must not be refused by itself: that one may still succeed.
+// isRunning reports whether an earlier attempt of r is running, and so may still succeed.
 func (l *leadership) runs(r namespace.Request) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.running[runKey{r.Session, r.Sequence}] != nil
 }
 
-// enter finds the run of this mutation, or registers a new one. Requests without a sequence are never retried.
+// enter returns the running attempt of r, or registers a new one that the caller must finish with
+// leave.
 func (l *leadership) enter(r namespace.Request) (run *slowRun, mine bool) {
 	run = &slowRun{done: l.m.h.NewEvent()}
 	if r.Session == 0 || r.Sequence == 0 {
@@ -129,8 +129,7 @@ func outlives(op *proto.Operation) bool {
 	return false
 }
 
-// leave ends a run: later tries of the mutation begin anew, and find the remembered answer. The result is set before
-// those who joined are woken.
+// leave publishes the result of an attempt and unregisters it.
 func (l *leadership) leave(r namespace.Request, run *slowRun, res *proto.Result) {
 	l.mu.Lock()
 	if key := (runKey{r.Session, r.Sequence}); l.running[key] == run {

@@ -15,7 +15,7 @@ import (
 // A write-through overwrite never writes to the file's own path in the under store. By the time its
 // last byte arrives, the file may have been overwritten, replaced or removed, and committing the
 // object would undo that acknowledged change. The worker writes a staged object instead, and the
-// leader renames it under a claim after checking that the write is still current.
+// leader renames it under a path lock after checking that the write is still current.
 
 // completeStaged publishes a staged overwrite. It returns Stale if the write is no longer current,
 // or if it is conditional and another program has changed the object in the store.
@@ -30,7 +30,8 @@ func (l *leadership) completeStaged(ctx context.Context, r namespace.Request, op
 		dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.PermissionDenied) {
 		// A deposed leader could refuse a write that its successor is about to publish.
 		if at, failed := l.placeOf(ctx, written); failed == nil && at.store != nil && l.settle(ctx) == nil {
-			_ = removeLeft(ctx, ufs.Writable(at.store), at.findStaged(ctx, staged, at.rel)) // a leftover is hidden from listings
+			// A leftover object is hidden from listings.
+			_ = removeLeft(ctx, ufs.Writable(at.store), at.findStaged(ctx, staged, at.rel))
 		}
 	}
 	return res, err
@@ -40,7 +41,7 @@ func (l *leadership) publishStaged(ctx context.Context, r namespace.Request, wri
 	op *proto.CompleteFile) (*proto.Result, error) {
 	var p dfs.Path
 	var err error
-	if r.Claim != nil { // resumed from an intent
+	if r.Claim != nil { // A new leader is resuming the intent.
 		p = r.Claim.Paths()[0]
 	} else {
 		if p, r.Claim, err = l.claimFile(ctx, dfs.InodeID(op.Inode), written); err != nil {
@@ -74,7 +75,7 @@ func (l *leadership) publishStaged(ctx context.Context, r namespace.Request, wri
 	if entry.Dir || entry.Size != op.Length {
 		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p), "another writer replaced the object in the under store: write again")
 	}
-	if n.Persist != dfs.Persisted { // a chmod or chown has not reached the store
+	if n.Persist != dfs.Persisted { // An earlier chmod or chown has not reached the store.
 		if entry, err = at.applyAttributes(ctx, n, entry); err != nil {
 			return nil, err
 		}
@@ -91,7 +92,8 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 	entry, err := at.store.Stat(ctx, staged)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound) && r.Intended:
-		return confirmReplaced(ctx, at, n.Fingerprint, op.Fingerprint) // the intent was logged after the object had been seen
+		// The intent was logged after the object had been seen.
+		return confirmReplaced(ctx, at, n.Fingerprint, op.Fingerprint)
 	case dfs.IsKind(err, dfs.NotFound), err == nil && (entry.Size != op.Length || entry.Fingerprint != op.Fingerprint):
 		return dfs.Errorf(dfs.Conflict, "find the staged object", staged, "the under store does not have what was written: write again")
 	case err != nil:
@@ -102,7 +104,7 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 		return err
 	}
 	exists := err == nil
-	mayBeOurs := r.Intended && exists && before.Size == op.Length // copied by an earlier attempt
+	mayBeOurs := r.Intended && exists && before.Size == op.Length // An earlier attempt may have copied it.
 	if op.Conditional && !mayBeOurs && n.Persist == dfs.Persisted &&
 		(!exists || before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length)) {
 		return dfs.Errorf(dfs.Stale, "compare with the under store", at.rel, "another program has changed or removed the object")
@@ -130,8 +132,8 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 	})
 }
 
-// findStaged returns the path at which a worker created the staged object name for one of targets. It
-// returns name if the object is not found, which the caller's next request then reports.
+// FindStaged returns the path at which a worker created the staged object name for one of targets.
+// It returns name if the object is not found, which the caller's next request then reports.
 func (at place) findStaged(ctx context.Context, name string, targets ...string) string {
 	if at.mount == nil || !at.mount.POSIX {
 		return name
@@ -156,9 +158,9 @@ func confirmReplaced(ctx context.Context, at place, old, staged string) error {
 	return err
 }
 
-// renameStaged moves a staged object to the path of n, where the store had an object with the
-// fingerprint replaces, or nothing. The caller has seen nothing there if n is unpublished, and gets
-// AlreadyExists if another program has created something since.
+// RenameStaged moves a staged object to the path of n, where the store had an object with the
+// fingerprint replaces, or nothing. If n is unpublished, it returns AlreadyExists instead of
+// replacing anything.
 func (l *leadership) renameStaged(ctx context.Context, claim *namespace.Claim, at place, staged string, n *inodestore.Inode, replaces string) error {
 	if err := l.persistAncestors(ctx, claim, at, at.path()); err != nil {
 		return err
@@ -186,7 +188,8 @@ func withFingerprint(op *proto.CompleteFile, fingerprint string) *proto.Complete
 	}
 }
 
-// slowLimitOf is slowLimit plus the time that an object store may need to copy a staged object.
+// timeoutOf returns the timeout of a detached operation, including the time that an object store
+// may need to copy a staged object.
 func slowLimitOf(op *proto.Operation) time.Duration {
 	if complete := op.GetCompleteFile(); complete.GetStaged() != 0 {
 		return slowLimit + ufs.RenameTime(complete.Length)

@@ -11,28 +11,29 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// OpenStore opens an under store.
-// It may wait for a server as long as ctx lasts. Wrappers for retries and metrics are the opener's to add. What it
-// gives is closed by whoever asked: the handle of a mount when the mount is gone, or when the master stops.
+// OpenFunc opens an under store, including any wrappers for retries and metrics. It may block until
+// ctx ends. The caller closes the store.
 type OpenStore func(ctx context.Context, uri string, options map[string]string) (ufs.Store, error)
 
-// stores keeps one open handle for each mount, and replaces it when the mount's options change.
+// Handles keeps one open store per under-store mount, and reopens it when the mount's options
+// change. It is safe for concurrent use, and outlives epochs.
 type stores struct {
 	h    host.Host
 	open OpenStore
 
-	mu   sync.Mutex // never held while waiting
+	mu   sync.Mutex // never held while blocking
 	byID map[dfs.MountID]*storeHandle
 }
 
-// storeHandle is the handle of one mount. stores.mu guards store and options.
+// storeHandle is the handle of one mount. Handles.mu guards store and options.
 type storeHandle struct {
-	opening *host.Mutex // held while the store is opened, which may wait for its server
+	opening *host.Mutex // held while the store is being opened
 	store   ufs.Store   // nil until the first successful open
 	options map[string]string
 }
 
-// newStores opens nothing: a mount whose store is away must not keep a leader from starting.
+// NewHandles returns an empty set of handles. Stores are opened on first use, so an unreachable one
+// cannot keep a leader from starting.
 func newStores(h host.Host, open OpenStore) *stores {
 	return &stores{h: h, open: open, byID: map[dfs.MountID]*storeHandle{}}
 }
@@ -52,7 +53,7 @@ func (s *stores) lookup(m *mounttable.Mount) (*storeHandle, ufs.Store) {
 	return handle, handle.store
 }
 
-// get returns a mount's store, opening it if necessary. A failure to open is not cached.
+// Get returns a mount's store, opening it if necessary. A failure to open is not cached.
 func (s *stores) get(ctx context.Context, m *mounttable.Mount) (ufs.Store, error) {
 	handle, store := s.lookup(m)
 	if store != nil {
@@ -74,13 +75,12 @@ func (s *stores) get(ctx context.Context, m *mounttable.Mount) (ufs.Store, error
 	handle.store, handle.options = store, m.Options
 	s.mu.Unlock()
 	if old != nil {
-		_ = old.Close() // running operations continue; Close releases only idle resources
+		_ = old.Close() // Running operations continue; Close releases only idle resources.
 	}
 	return store, nil
 }
 
-// retain closes the stores of mounts that are gone. An operation that still uses such a handle gets the store's error:
-// its mount is gone.
+// Retain closes the stores of all mounts that are not in t.
 func (s *stores) retain(t *mounttable.Table) {
 	s.mu.Lock()
 	var gone []ufs.Store
@@ -94,9 +94,9 @@ func (s *stores) retain(t *mounttable.Table) {
 	}
 	s.mu.Unlock()
 	for _, store := range gone {
-		_ = store.Close() // nothing is being written through it
+		_ = store.Close()
 	}
 }
 
-// close closes every handle. Callers that come later open anew, so it comes when nobody does any more.
+// Close closes all stores. A later Get would open them again.
 func (s *stores) close() { s.retain(mounttable.New(nil)) }

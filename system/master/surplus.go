@@ -10,16 +10,15 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// maxDropBlocks bounds the blocks that one command names. The next look finds the rest.
+// maxDropBlocks limits the blocks in one DROP command. The next scan finds the rest.
 const maxDropBlocks = 256
 
-// drops are the blocks of one file that each worker is to give up.
-//
-// INV-1: only what the under store has is dropped, which the worker checks again. So a command that is late, or goes by a block map that is,
-// costs a fetch and never data.
+// drops maps workers to the blocks of one file that they should drop. Only persisted blocks are
+// dropped, which the worker checks again, so a stale command can cause a cache miss but not data
+// loss.
 type drops map[dfs.WorkerID][]uint32
 
-// add has workers give up a block, as far as their commands have room.
+// add adds a block to the commands for workers, up to maxDropBlocks each.
 func (d drops) add(index uint32, workers []dfs.WorkerID) {
 	for _, id := range workers {
 		if len(d[id]) < maxDropBlocks {
@@ -28,18 +27,18 @@ func (d drops) add(index uint32, workers []dfs.WorkerID) {
 	}
 }
 
-// drop tells the workers. Nothing is remembered of it: who needs the copies gone looks at the block map again.
+// sendDrops queues the DROP commands. They may be lost; the next scan repeats them.
 func (l *leadership) drop(n *inodestore.Inode, d drops) {
 	for _, id := range slices.Sorted(maps.Keys(d)) {
 		l.m.workers.Advise(id, &proto.WorkerCommand{Action: proto.WorkerCommand_DROP, Inode: uint64(n.ID), Version: n.Version, Blocks: d[id]})
 	}
 }
 
-// dropSurplus brings each block of a file down to the most copies that it may have, which the namespace keeps at or above the least.
-// Those stay that readers ask first, who would else fetch them again; workers that leave are asked last.
+// dropExcess reduces each block of n to ReplicationMax replicas. It keeps the replicas that readers
+// try first, which they would otherwise fetch again.
 func (l *leadership) dropSurplus(n *inodestore.Inode) {
 	most := int(n.ReplicationMax)
-	if most == 0 || n.Persist != dfs.Persisted { // INV-1
+	if most == 0 || n.Persist != dfs.Persisted {
 		return
 	}
 	d := drops{}

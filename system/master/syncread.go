@@ -82,7 +82,7 @@ func (l *leadership) readSynced(ctx context.Context, req namespace.Request, op *
 	return res
 }
 
-// mayServeStale reports whether known, the namespace's answer to a read of p, may be returned
+// mayServeStale reports whether known, the namespace's result for a read of p, may be returned
 // without the under store's confirmation.
 func (l *leadership) mayServeStale(p dfs.Path, known *proto.Result, every time.Duration) bool {
 	switch dfs.Kind(known.GetError().GetKind()) {
@@ -95,7 +95,7 @@ func (l *leadership) mayServeStale(p dfs.Path, known *proto.Result, every time.D
 	return known.Error == nil && known.Status != nil
 }
 
-// syncNow compares p, or its children, with the under store. With interval 0 it does not share a
+// SyncNow compares p, or its children, with the under store. With interval 0 it does not share a
 // comparison that is already running, which may have missed a change that the reader knows about.
 func (l *leadership) syncNow(ctx context.Context, p dfs.Path, children bool, every time.Duration) error {
 	// Ancestors follow the mount's interval, or a job's walk would compare them once per entry. If
@@ -109,10 +109,8 @@ func (l *leadership) syncNow(ctx context.Context, p dfs.Path, children bool, eve
 	return l.syncFor(ctx, string(p), children)
 }
 
-// syncFor compares a path, or with children the entries of a directory, which is found first when it is not known. A
-// file has no entries: it is compared itself.
-// A path that neither the namespace nor the store has is no error here: reading again says NotFound with its reason.
-// Every wait ends with ctx.
+// Sync compares a path with the under store. If children is set and the path is a directory, it
+// compares the directory's entries instead. A path that exists nowhere is not an error.
 func (l *leadership) syncFor(ctx context.Context, text string, children bool) error {
 	p, err := dfs.ParsePath(text)
 	if err != nil {
@@ -139,8 +137,7 @@ func (l *leadership) syncFor(ctx context.Context, text string, children bool) er
 	return l.sync.Children(ctx, p)
 }
 
-// interval is the request's sync interval; nil leaves it to the mount.
-// 0 is an interval like any other, "compare each time", so the request needs a flag to say that it names one.
+// interval returns a request's sync interval, or nil if the mount's applies.
 func interval(override bool, ns int64) *time.Duration {
 	if !override {
 		return nil
@@ -149,12 +146,11 @@ func interval(override bool, ns int64) *time.Duration {
 	return &d
 }
 
-// mustSync tells whether the under store is to be asked about p: it is unknown and could be there, or seen too long
-// ago. It is called inside View, so it asks memory alone. n is nil when err says why. What only Forebay has is never
-// compared, and a mount's root always exists here.
-// It errs on the side of asking when the namespace does not know, and on the side of not asking for what the store
-// cannot know better: files that are not persisted, the root of a bucket, paths outside of mounts. A denied path is
-// compared only in a POSIX store, whose owner may have changed a directory's mode.
+// mustSync reports whether the result of looking up p, which is n or err, needs a sync first: p is
+// unknown and may exist in the under store, or was last synced too long ago.
+//
+// Unpersisted files, the root of an object store and paths outside mounts are never synced. A
+// permission error causes a sync only in a POSIX store, where a directory's mode may have changed.
 func (rd *reader) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *time.Duration, children bool) bool {
 	mount, rel := rd.m.machine.Mounts().Resolve(p)
 	if mount == nil {
@@ -167,7 +163,7 @@ func (rd *reader) mustSync(p dfs.Path, n *inodestore.Inode, err error, override 
 	if err != nil && !absentInStore(err) {
 		return dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX && rd.due(p, false, every)
 	}
-	if dfs.IsKind(err, dfs.NotDirectory) { // the file on the way may be a directory by now
+	if dfs.IsKind(err, dfs.NotDirectory) { // The file in the path may have become a directory.
 		return rel != "" && rd.due(p, false, every)
 	}
 	if n == nil {
@@ -176,13 +172,15 @@ func (rd *reader) mustSync(p dfs.Path, n *inodestore.Inode, err error, override 
 	if children && n.IsDir() && !n.Loaded {
 		return true
 	}
-	if n.Persist != dfs.Persisted && !(children && n.IsDir()) { // another program may create the same directory
+	if n.Persist != dfs.Persisted && !(children && n.IsDir()) {
+		// Another program may have created the same directory.
 		return false
 	}
 	return (rel != "" || children || mount.POSIX) && rd.due(p, children, every)
 }
 
-// due is metasync's Due. A follower does not know when the leader has looked, so to it every interval is over.
+// due reports whether p's sync interval has passed. A follower does not know when the leader last
+// synced, and assumes that it has.
 func (rd *reader) due(p dfs.Path, children bool, every time.Duration) bool {
 	if rd.leading == nil {
 		return every >= 0
@@ -190,8 +188,7 @@ func (rd *reader) due(p dfs.Path, children bool, every time.Duration) bool {
 	return rd.leading.sync.Due(p, children, every)
 }
 
-// absenceKnown tells whether p's deepest existing ancestor was wholly listed, so that what it lacks is absent.
-// An error counts as "not known": the store is asked, and the error comes up again there if it lasts.
+// absenceKnown reports whether p's deepest existing ancestor has been listed completely.
 func (rd *reader) absenceKnown(p dfs.Path) bool {
 	_, known, _, err := rd.m.machine.PeekLocked(p)
 	return err == nil && known != nil && known.Loaded

@@ -10,19 +10,15 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// This file holds mutations that change an under store first and the namespace after, under a claim on the paths. If the
-// leader dies in between, the next one finds the store changed already and goes on from there (resume.go).
-
-// place is a path in a mount's store. store and mount are both nil outside of mounts.
+// Location is a path in an under store. It is the zero value outside all mounts.
 type place struct {
 	mount *mounttable.Mount
 	store ufs.Store
 	rel   string
 }
 
-// placeOf opens the store that p lies in; store is nil outside of mounts.
-// Opening may wait for the store's server, as long as ctx lasts; an error means that the store could not be opened,
-// not that p is missing there. rel is "" for the mount's root.
+// Locate returns the location of p, opening its under store if necessary. It does not check that p
+// exists. Rel is "" for a mount point.
 func (l *leadership) placeOf(ctx context.Context, p dfs.Path) (place, error) {
 	mount, rel := l.m.machine.Mounts().Resolve(p)
 	if mount == nil {
@@ -32,8 +28,7 @@ func (l *leadership) placeOf(ctx context.Context, p dfs.Path) (place, error) {
 	return place{mount, store, rel}, err
 }
 
-// know loads p from the under store if the namespace does not know whether it exists. A path that the store does not
-// have either is no error: the evaluation says NotFound, or makes it.
+// LoadIfUnknown syncs p unless Known(p). A path that does not exist is not an error.
 func (l *leadership) know(ctx context.Context, p dfs.Path) error {
 	if l.inMemory(string(p)) {
 		return nil
@@ -41,9 +36,10 @@ func (l *leadership) know(ctx context.Context, p dfs.Path) error {
 	return l.sync.Path(ctx, p)
 }
 
-// refreshBeforeUnlink compares the entry at p with the under store before r removes, moves or replaces
-// it, so that conditions and permission checks apply to what the store has now. In an object store,
-// where this costs a request, it does so only for conditional requests and unpersisted overwrites.
+// RefreshBeforeUnlink compares the entry at p with the under store before r removes, moves or
+// replaces it, so that conditions and permission checks apply to what the store has now. In an
+// object store, where this costs a request, it does so only for conditional requests and
+// unpersisted overwrites.
 func (l *leadership) refreshBeforeUnlink(ctx context.Context, r *namespace.Request, p dfs.Path) error {
 	n, _, _, _ := l.m.machine.Peek(p)
 	mount, _ := l.m.machine.Mounts().Resolve(p)
@@ -62,8 +58,8 @@ func (l *leadership) refreshBeforeUnlink(ctx context.Context, r *namespace.Reque
 	return nil
 }
 
-// refreshAncestors updates the owners and modes of the directories above p from a POSIX store, unless
-// r's user is exempt from them. During an outage it gives up, and the known ones apply.
+// RefreshAncestors updates the owners and modes of the directories above p from a POSIX store,
+// unless r's user is exempt from them. During an outage it gives up, and the known ones apply.
 func (l *leadership) refreshAncestors(ctx context.Context, r *namespace.Request, p dfs.Path) {
 	mount, _ := l.m.machine.Mounts().Resolve(p)
 	if mount != nil && mount.POSIX && mount.SyncInterval >= 0 && !r.Identity.Superuser(l.m.cfg.Superuser) {
@@ -95,9 +91,8 @@ func (l *leadership) disownSuperseded(ctx context.Context, p dfs.Path) error {
 	return nil
 }
 
-// underClaim runs f, which checks, changes the store and then the namespace, while nobody else syncs or changes paths,
-// nor what lies above or below them (INV-2 of the package). f's request carries the claim: evaluating with another one
-// would wait for it for ever. The claim is given back however f ends, so f must not leave work behind that needs it.
+// withLock calls f while holding a lock on paths, which excludes mutations and syncs at, above and
+// below them. f must evaluate with the request that it is given, or it deadlocks on its own lock.
 func (l *leadership) underClaim(ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path) (*proto.Result, error) {
 	claim, err := l.e.Claim(ctx, paths...)
 	if err != nil {
@@ -108,10 +103,10 @@ func (l *leadership) underClaim(ctx context.Context, r namespace.Request, f func
 	return f(r)
 }
 
-// knownUnderClaim is underClaim for paths that the namespace must know first. They are loaded before the claim is taken,
-// since loading takes claims of its own.
+// loadAndLock is withLock for paths that may be unknown. It loads them first, because loading takes
+// path locks of its own.
 func (l *leadership) knownUnderClaim(ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path) (*proto.Result, error) {
-	if r.Claim != nil { // resumed: the first try has loaded them
+	if r.Claim != nil { // A resumed intent already has its lock.
 		return f(r)
 	}
 	for _, p := range paths {
@@ -122,8 +117,8 @@ func (l *leadership) knownUnderClaim(ctx context.Context, r namespace.Request, f
 	return l.underClaim(ctx, r, f, paths...)
 }
 
-// changeStore logs that this mutation is about to change the store, and changes it. When the store refuses, the intent goes
-// again; when nobody knows what it did, the intent stays for the retry.
+// changeStore logs an intent and then calls change. If the store definitely rejects the change, the
+// intent is dropped. If the outcome is unknown, it stays for the retry.
 func (l *leadership) changeStore(ctx context.Context, r *namespace.Request, change func() error) error {
 	plan, err := l.planOf(r)
 	if err != nil {
@@ -151,7 +146,7 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 	if err != nil {
 		return nil, err
 	}
-	if r.Claim == nil && !op.MustCache { // with a claim, this resumes a run that has done the following
+	if r.Claim == nil && !op.MustCache { // A resumed intent, which has a lock, has already done this.
 		l.refreshAncestors(ctx, &r, p)
 		if err := l.discover(ctx, p); err != nil {
 			return nil, err
@@ -167,7 +162,8 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 			return nil, err
 		}
 		exists, err := l.e.CheckMakeDirectory(r, p, op)
-		if r.Intended && (exists || dfs.IsKind(err, dfs.AlreadyExists)) { // it came from the store, where the first try made it
+		if r.Intended && (exists || dfs.IsKind(err, dfs.AlreadyExists)) {
+			// A sync has loaded the first attempt's directory.
 			return l.finish(ctx, string(p))(l.e.AdoptDirectory(ctx, r, p, op))
 		}
 		if err != nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Upgrade implements proto.AdminServer. Members without a vote count too: they apply what the others do.
-// The caller says what each build knows, since the leader has no address for clients of a member that has never led. A member that knows more
-// than the leader is refused as well: the operator wants its version, and would be told that all is done. Asking again does no harm.
+// Upgrade implements proto.AdminServer. It is idempotent. Every member, including non-voters, must
+// support exactly the leader's latest version. The caller collects the members' versions, because
+// the leader does not know the client address of a member that has never led.
 func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto.UpgradeResponse, error) {
 	const op = "upgrade the cluster"
 	l := m.leader.Load()
@@ -27,10 +27,10 @@ func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto
 		switch latest, heard := req.LatestVersions[member.ID]; {
 		case !heard:
 			return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, "",
-				"master %s did not answer: name all masters with -m, and start this one or remove it from the quorum", member.ID))
+				"master %s did not respond: list all masters with -m, and start this one or remove it from the cluster", member.ID))
 		case latest != answer.To:
 			return nil, rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, "",
-				"the build of master %s knows cluster versions up to %d, that of the leader %s up to %d: restart all masters with the new build first",
+				"master %s supports cluster versions up to %d, but the leader %s up to %d: restart all masters with the new build first",
 				member.ID, latest, m.cfg.ID, answer.To))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var pathSmallGarbage = host.NewBuggify("a step of collecting garbage has one inode")
+var pathSmallGarbage = host.NewBuggify("removed directories are purged one inode at a time")
 
 // Pace of the leader's upkeep.
 const (
@@ -42,8 +42,8 @@ func (l *leadership) startUpkeep() {
 	l.every("close-stores", workerInterval, func() { l.m.stores.retain(l.m.machine.Mounts()) })
 }
 
-// every runs f again and again until the leadership ends. A run that takes longer than the interval delays the next;
-// it is never made up for.
+// Every calls f periodically in its own goroutine until the epoch ends. A slow call delays the next
+// one.
 func (l *leadership) every(name string, interval time.Duration, f func()) {
 	l.task(name, func() {
 		ticker := host.NewTicker(l.m.h, interval)
@@ -53,8 +53,8 @@ func (l *leadership) every(name string, interval time.Duration, f func()) {
 	})
 }
 
-// collectGarbage empties removed directories until none are left, in steps that let mutations in between. An error
-// ends the round: the next one goes on, or the leadership is over.
+// Purge deletes the contents of removed directories in steps, so that mutations can interleave. It
+// returns when none are left or after an error.
 func (l *leadership) collectGarbage() {
 	for l.await(l.ctx, l.m.workers.AnyBehind) == nil {
 		n, err := l.e.CollectGarbage(l.ctx, pathSmallGarbage.Bound(l.m.h, garbageStep, 1), l.forget)
@@ -64,44 +64,42 @@ func (l *leadership) collectGarbage() {
 	}
 }
 
-// behindPause is between two looks at workers that have much to hear.
+// backlogPoll is the interval for checking the command backlog of workers.
 const behindPause = 20 * time.Millisecond
 
-// await returns when workers are not behind, or with ctx's error.
+// waitWhile blocks while behind returns true, or until ctx ends.
 func (l *leadership) await(ctx context.Context, behind func() bool) error {
 	for ctx.Err() == nil && behind() {
-		_ = l.m.h.Sleep(ctx, behindPause) // its error is ctx's
+		_ = l.m.h.Sleep(ctx, behindPause)
 	}
 	return ctx.Err()
 }
 
-// awaitHolders is await for those who hold a file.
+// AwaitHolders blocks while a worker that holds n has a full command backlog.
 func (l *leadership) awaitHolders(ctx context.Context, n *inodestore.Inode) error {
 	return l.await(ctx, func() bool {
 		return slices.ContainsFunc(l.m.blocks.Holders(fileOf(n, n.Version), blocksOf(n)), l.m.workers.Behind)
 	})
 }
 
-// forget tells the workers that hold a removed file to drop it.
-// The command goes with the worker's next heartbeat. Losing it does no harm: nobody asks for a version that the
-// namespace does not name, and eviction takes it.
+// FreeFile frees all versions of a removed file on its workers. Losing a FREE command wastes cache
+// space but cannot cause a stale read, because version numbers are never reused.
 func (l *leadership) forget(n *inodestore.Inode) {
 	l.tell(n, n.Version, &proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID)})
 }
 
-// dropCopies tells the workers that hold a file's version to drop it. The file stays, and may have a newer version by the time
-// that they hear of it, of which theirs may be the only copies: so it is the version that is named.
+// FreeVersion frees n's current version on its workers. The command names the version because, by
+// the time it arrives, a worker may hold the only copy of a newer one.
 func (l *leadership) dropCopies(n *inodestore.Inode) {
 	l.tell(n, n.Version, &proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID), Version: n.Version})
 }
 
-// unreported bounds the blocks in a row that no worker has told of yet while one behind them is known: a writer goes from worker
-// to worker, and each tells within a heartbeat.
+// maxUnreportedBlocks is the longest run of unreported blocks that FreeUnfinished searches past.
 const unreported = 64
 
-// unfinished has workers drop what they hold of a version that was being written and never will be complete. They keep what is
-// not persisted from eviction, so it would take their room until they register anew. How many blocks there are no inode says.
-// Those that are told of later may be evicted by then (reconcile).
+// FreeUnfinished frees the blocks of a version whose write will never complete. They are not
+// evictable, and would otherwise stay until the worker registers again. The version's length is
+// unknown, so it searches the block map from the first block on.
 func (l *leadership) unfinished(f dfs.FileVersion) {
 	var told []dfs.WorkerID
 	for index, missing := uint32(0), 0; missing < unreported && index < namespace.MaxFileBlocks; index++ {
@@ -118,34 +116,31 @@ func (l *leadership) unfinished(f dfs.FileVersion) {
 	}
 }
 
-// tell queues a command for every worker that holds a block of the file's version.
-// Workers that hold none of it hear nothing; those that are lost are not in the block map.
+// Send queues a command for every live worker that holds a block of the given version of n.
 func (l *leadership) tell(n *inodestore.Inode, version uint32, c *proto.WorkerCommand) {
 	for _, w := range l.m.blocks.Holders(fileOf(n, version), blocksOf(n)) {
 		l.m.workers.Tell(w, c)
 	}
 }
 
-// fileOf names one version of a file, as workers and the block map know it.
+// FileVersion returns the cache key of a version of n.
 func fileOf(n *inodestore.Inode, version uint32) dfs.FileVersion {
 	return dfs.FileVersion{Inode: n.ID, Version: version}
 }
 
-// blocksOf is how many blocks a file has; the last may be short. It is within MaxFileBlocks whatever the inode says,
-// since callers loop over it.
+// BlockCount returns the number of blocks of n, capped at namespace.MaxFileBlocks.
 func blocksOf(n *inodestore.Inode) uint32 {
 	if n.BlockSize <= 0 {
 		return 0
 	}
-	blocks := n.Length / n.BlockSize // no sum with the length: a hostile one would overflow
+	blocks := n.Length / n.BlockSize // Rounding up by addition could overflow.
 	if n.Length%n.BlockSize > 0 {
 		blocks++
 	}
 	return uint32(min(max(blocks, 0), namespace.MaxFileBlocks))
 }
 
-// own is the leader's own authority.
-// It carries no session, so nothing of it is remembered: what upkeep does is done again if need be.
+// SystemRequest returns a superuser request without a session, for the leader's own mutations.
 func (l *leadership) own() namespace.Request {
 	return namespace.Request{Identity: dfs.Identity{User: l.m.cfg.Superuser}, Superuser: l.m.cfg.Superuser}
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/forebay/forebay/system/master/namespace"
 )
 
-// walkPage is how many entries of a directory a walk holds for each level.
+// walkPage is the number of entries that a walk reads at a time.
 const walkPage = 512
 
 // walked is one inode on the way of a walk.
 type walked = *inodestore.Inode
 
-// timeOf is the time of a request's field, in nanoseconds since 1970; nil when the field is absent.
+// timeOf converts optional Unix nanoseconds to a time.
 func timeOf(ns *int64) *time.Time {
 	if ns == nil {
 		return nil
@@ -27,11 +27,11 @@ func timeOf(ns *int64) *time.Time {
 // duration is a request's field in nanoseconds.
 func duration(ns int64) time.Duration { return time.Duration(ns) }
 
-// walk visits p and everything known below it, parents first, in pages: the tree may change meanwhile, and what comes or
-// goes then may or may not be visited.
-// It holds no lock and no claim between two pages, and visit may change what it visits: names already passed do not
-// come again, since the next page begins after the last name. Entries that the store has and the namespace has not
-// loaded are not visited.
+// Walk calls visit for p and each of its descendants in the namespace, parents first. It does not
+// load anything from the under store. It stops at the first error.
+//
+// Walk holds no lock between pages, so visit may change the tree. Entries that are added or removed
+// concurrently may or may not be visited.
 func (l *leadership) walk(ctx context.Context, p dfs.Path, visit func(dfs.Path, walked) error) error {
 	n, _, _, err := l.m.machine.Peek(p)
 	if err != nil {
@@ -43,10 +43,8 @@ func (l *leadership) walk(ctx context.Context, p dfs.Path, visit func(dfs.Path, 
 	return l.walkFrom(ctx, p, n, visit)
 }
 
-// walkFrom is walk from an inode that was found at p. An error of visit ends it and is returned; so does the end of
-// ctx. Memory is one page for each level.
-// n is as it was when its page was read. A directory that was removed or renamed since is walked to its end under its
-// former path; visit must look again before it changes anything (the evaluator does).
+// walkFrom walks the tree of n, which was at p when its page was read. A directory that has been
+// renamed or removed since is still walked under its old path.
 func (l *leadership) walkFrom(ctx context.Context, p dfs.Path, n walked, visit func(dfs.Path, walked) error) error {
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, "walk", string(p))
@@ -76,16 +74,15 @@ func (l *leadership) walkFrom(ctx context.Context, p dfs.Path, n walked, visit f
 	return nil
 }
 
-// walkAs is walk for somebody who needs the right to list every directory on the way, and want on every file. Files are visited where they lie: one with several
-// names is met by each.
-// The first refusal ends the walk: a command on a tree that passed over what it may not see would report success for a
-// part.
+// WalkAs is Walk with permission checks: r must be able to list every directory, and must have the
+// permissions want on every file. The first denial ends the walk, so that a partial result is not
+// reported as success. A file is visited once per hard link, always at its primary path.
 func (l *leadership) walkAs(ctx context.Context, r *namespace.Request, p dfs.Path, want uint32, op string, visit func(dfs.Path, walked) error) error {
 	return l.walk(ctx, p, func(at dfs.Path, n walked) error {
 		if l.m.machine.Linked() {
 			_ = l.m.machine.View(func(r inodestore.Reader) error { n, at = l.m.machine.Itself(r, n, at); return nil })
 			if n == nil {
-				return nil // a name whose file is gone
+				return nil // The link's file is gone.
 			}
 		}
 		need := want

@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// maxChannels bounds the watches on one stream.
+// maxChannels limits the callback streams multiplexed on one gRPC stream.
 const maxChannels = 1 << 16
 
 // WatchMany implements proto.CallbacksServer.
@@ -21,26 +21,28 @@ func (s *watchesServer) OpenMany(stream watchStream) error {
 	return s.serve(stream, (*leadership).watchMany)
 }
 
-// channels are the watches of several clients on one stream. Three tasks serve all of them: one receives, one proves leadership, one sends. So a
-// watch that is quiet costs its records, and no stack.
+// multiplexer serves many callback streams on one gRPC stream with three goroutines: one receives,
+// one confirms leadership, and one sends. An idle client therefore needs no goroutine.
 //
-// INV-1: a channel is in news once at most, and in open until its last response is sent: news has room for it.
-// INV-2: each watch that was opened is ended once: by who takes its channel out of open, or by begin when the stream has ended before.
+// A channel is in ready at most once, so that queue never overflows. Each callback stream is closed
+// exactly once: by the function that removes its channel from open, or by begin if the gRPC stream
+// has already ended.
 type channels struct {
 	l     *leadership
 	pings *host.Queue[ping]
-	news  *host.Queue[*channel] // those that have a response to send
+	news  *host.Queue[*channel] // channels that have a response to send
 
-	mu   sync.Mutex          // taken before the lock of the promises
-	open map[uint64]*channel // nil once the stream has ended
+	mu   sync.Mutex          // acquired before the lease table's lock
+	open map[uint64]*channel // nil once the gRPC stream has ended
 }
 
-// channel is one client's. The mu of its channels guards it until it is in news for the first time.
+// channel is one client's callback stream. multiplexer.mu guards it until it is first added to
+// ready.
 type channel struct {
 	number  uint64
-	watch   *promise.Watch // nil: it is being opened, or was refused
+	watch   *promise.Watch // nil while it is being opened, or if that failed
 	refusal error
-	giveUp  context.CancelFunc // the opening
+	giveUp  context.CancelFunc // cancels the opening
 }
 
 type ping struct {
@@ -48,14 +50,15 @@ type ping struct {
 	number uint64
 }
 
-// watchMany is watch for each channel of a stream. What ends one watch is told in its channel; the end of the leadership ends the stream.
+// ServeMany is Serve for multiplexed callback streams. An error in one of them ends only its
+// channel.
 func (l *leadership) watchMany(stream watchStream) error {
 	h := l.m.h
 	ctx, cancel := h.WithCancel(stream.Context())
 	defer cancel()
 	c := &channels{l: l, pings: host.NewQueue[ping](h, maxChannels), news: host.NewQueue[*channel](h, maxChannels), open: map[uint64]*channel{}}
 	defer c.close()
-	ends := host.NewQueue[error](h, 1) // the first reason
+	ends := host.NewQueue[error](h, 1) // holds the first error
 	h.Go("watch-requests", func() { ends.TrySend(c.receive(ctx, stream)); cancel() })
 	h.Go("watch-pings", func() { ends.TrySend(c.renew(ctx)); cancel() })
 	ends.TrySend(c.send(ctx, stream))
@@ -63,7 +66,8 @@ func (l *leadership) watchMany(stream watchStream) error {
 	return err
 }
 
-// receive waits neither for the journal nor for a proof: changes wait for the acknowledgements that come behind.
+// receive processes requests. It never waits for the journal, because mutations may be waiting for
+// the acknowledgments that follow.
 func (c *channels) receive(ctx context.Context, stream watchStream) error {
 	for {
 		r, err := stream.Recv()
@@ -76,15 +80,15 @@ func (c *channels) receive(ctx context.Context, stream watchStream) error {
 	}
 }
 
-// take does what one request says. An error ends the stream.
+// handle processes one request. An error ends the gRPC stream.
 func (c *channels) take(ctx context.Context, r *proto.CallbackRequest) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ch := c.open[r.Channel]
 	switch {
-	case c.open == nil, ch == nil && r.Session == 0: // it has ended, and its client is about to hear so
+	case c.open == nil, ch == nil && r.Session == 0: // The channel has ended.
 	case ch == nil && len(c.open) >= maxChannels:
-		return dfs.Errorf(dfs.ResourceExhausted, "watch", "", "%d watches are on one stream: have fewer clients share it", maxChannels)
+		return dfs.Errorf(dfs.ResourceExhausted, "watch", "", "the connection already has %d callback streams: share it among fewer clients", maxChannels)
 	case ch == nil:
 		ctx, giveUp := c.l.m.h.WithCancel(ctx)
 		ch = &channel{number: r.Channel, giveUp: giveUp}
@@ -99,13 +103,14 @@ func (c *channels) take(ctx context.Context, r *proto.CallbackRequest) error {
 	default:
 		ch.watch.Acknowledge(r.Acknowledged)
 		if r.Ping != 0 {
-			c.pings.TrySend(ping{ch.watch, r.Ping}) // a client has one under way; of more it hears nothing, and has no lease
+			// A client has one ping outstanding, so the queue has space.
+			c.pings.TrySend(ping{ch.watch, r.Ping})
 		}
 	}
 	return nil
 }
 
-// begin opens a channel's watch, which takes an entry of the journal.
+// begin opens a channel's callback stream, which waits for a journal entry.
 func (c *channels) begin(ctx context.Context, ch *channel, session dfs.SessionID) {
 	defer ch.giveUp()
 	w, err := c.l.openWatch(ctx, session)
@@ -125,7 +130,7 @@ func (c *channels) begin(ctx context.Context, ch *channel, session dfs.SessionID
 	}
 }
 
-// renew answers pings. One proof serves all that were received before it was asked for, and no later one (see hear).
+// renew responds to pings. One leadership check serves all pings received before it began.
 func (c *channels) renew(ctx context.Context) error {
 	for {
 		first, err := c.pings.Recv(ctx)
@@ -147,7 +152,7 @@ func (c *channels) renew(ctx context.Context) error {
 	}
 }
 
-// send sends each channel's responses in their order.
+// send sends each channel's responses in order.
 func (c *channels) send(ctx context.Context, stream watchStream) error {
 	for {
 		ch, err := c.news.Recv(ctx)
@@ -156,7 +161,7 @@ func (c *channels) send(ctx context.Context, stream watchStream) error {
 		}
 		var out *proto.CallbackResponse
 		if err = ch.refusal; err == nil {
-			out, err = ch.watch.Next(ctx) // at once
+			out, err = ch.watch.Next(ctx) // This does not block.
 		}
 		if dfs.IsKind(err, dfs.NotLeader) {
 			return err
@@ -180,7 +185,7 @@ func (c *channels) endLocked(ch *channel) {
 	}
 }
 
-// close ends all watches, in an order that a simulation can repeat.
+// close closes all channels, in a deterministic order.
 func (c *channels) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

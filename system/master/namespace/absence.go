@@ -7,39 +7,38 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Bounds of what is remembered of directories' names.
+// Limits on nameCache.
 const (
-	maxNames          = 4 << 20 // hashes in all; beyond it everything is forgotten and learnt anew
-	learnAfterMisses  = 128     // lookups in vain before a directory's names are read
-	maxLearnedEntries = 20_000  // a directory with more is left to the store's filters
-	dirWeight         = 8       // what an empty set costs, in hashes
+	maxNames          = 4 << 20 // hashes in total; the cache is cleared when it exceeds this
+	learnAfterMisses  = 128     // failed lookups before a directory's names are loaded
+	maxLearnedEntries = 20_000  // larger directories rely on the inode store's Bloom filters
+	dirWeight         = 8       // the cost of an empty set, in hashes
 )
 
-// absence answers the question that every create asks, whether a name is free, without asking the store: a random read
-// there costs more than all the rest of a create (61–76 thousand creates a second against 283–559 thousand without). It
-// holds hashes of all names of a directory, for directories made in this leadership and for those that were asked often.
-// It errs on one side only: what it calls absent is absent. The leader alone changes the tree, so nothing comes in
-// unseen. Evaluator.mu guards it.
+// nameCache is a negative lookup cache. It holds the hashes of all names in directories that were
+// created in this epoch or had many failed lookups. Without it, the inode store lookup would cost
+// more than the rest of a create.
+//
+// It has no false negatives, because only the leader changes the tree. Evaluator.mu guards it.
 type absence struct {
 	dirs  map[dfs.InodeID]*nameSet
-	total int // hashes, and dirWeight for each directory: a million directories with no name are not free either
+	total int // hashes, plus dirWeight per directory
 }
 
-// nameSet is the hashes of a directory's names; nil hashes while the names are not known.
-// Names that go are not taken out: their hashes then cost a lookup, and never an answer that is wrong.
+// nameSet holds the name hashes of one directory; hashes is nil until they are loaded. Removed
+// names stay in the set, which only costs a lookup.
 type nameSet struct {
 	hashes map[uint64]struct{}
 	misses int
-	refuse bool // too large to learn
+	refuse bool // the directory is too large to load
 }
 
-// newAbsence knows nothing: every question is the store's until directories are made or learned.
 func newAbsence() *absence { return &absence{dirs: map[dfs.InodeID]*nameSet{}} }
 
-// made notes a directory that is empty since it is new.
+// addEmpty adds a newly created directory.
 func (a *absence) made(dir dfs.InodeID) { a.add(dir, &nameSet{hashes: map[uint64]struct{}{}}) }
 
-// add counts a directory in; at the bound everything is forgotten, which costs lookups and no truth.
+// add adds a directory, clearing the cache first if it is full.
 func (a *absence) add(dir dfs.InodeID, s *nameSet) {
 	if a.total+dirWeight > maxNames {
 		*a = *newAbsence()
@@ -49,8 +48,7 @@ func (a *absence) add(dir dfs.InodeID, s *nameSet) {
 	a.total += dirWeight
 }
 
-// put notes a name.
-// It must be called when a name is proposed and not when it is applied: from then on a second create must not find it free.
+// put adds a name. It must be called when the name is proposed, not when it is applied.
 func (a *absence) put(dir dfs.InodeID, name string) {
 	s := a.dirs[dir]
 	if s == nil || s.hashes == nil {
@@ -64,7 +62,7 @@ func (a *absence) put(dir dfs.InodeID, name string) {
 	}
 }
 
-// drop forgets a directory that was removed.
+// drop removes a directory.
 func (a *absence) drop(dir dfs.InodeID) {
 	if s := a.dirs[dir]; s != nil {
 		a.total -= len(s.hashes) + dirWeight
@@ -72,7 +70,7 @@ func (a *absence) drop(dir dfs.InodeID) {
 	}
 }
 
-// absent tells that a directory surely has no such name.
+// absent reports whether dir definitely has no such name.
 func (a *absence) absent(dir dfs.InodeID, name string) bool {
 	s := a.dirs[dir]
 	if s == nil || s.hashes == nil {
@@ -82,9 +80,8 @@ func (a *absence) absent(dir dfs.InodeID, name string) bool {
 	return !may
 }
 
-// missed notes that the store was asked in vain, and learns the names of a directory where that happens often. pending
-// holds names that are proposed and not in the store yet. A directory that is too large to learn is left to the store
-// for good. The bound on the total is kept by the next add or put.
+// missed records a failed lookup, and loads the directory's names after enough of them. pending
+// holds the directory's proposed entries.
 func (a *absence) missed(base inodestore.Reader, dir dfs.InodeID, pending map[string]pendingInode) error {
 	s := a.dirs[dir]
 	if s == nil {

@@ -11,21 +11,23 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// This file keeps when files were last read: in records beside the inodes, so that a reading changes no inode, and breaks no promise of its status.
+// Access times are kept in TableAccess rather than in inodes, so that reading a file invalidates no
+// cached status. They have a resolution of one hour, and one is logged only if the known time is
+// older than access.Logged.
 //
-// A record is an hour. One is made only when nothing else says that the file was in use not long ago (access.Logged): its modification, an earlier
-// record, or that of its mount. Ids of mounts are no inode's, so both lie in one table; the record of id 0 is of all files. These two are raised when it
-// is not known what was read: before the cluster began to record it, before a store was mounted, and where notes were lost.
+// The table also has a record per under-store mount, and one for all files. These are lower bounds
+// for the files that they cover. They are raised whenever individual reads are unknown: when the
+// cluster is created or restored, when a store is mounted, and when reports were dropped.
 
-// everything is the id under which TableAccess has what counts for all files.
+// allFiles is the key in TableAccess of the record that covers all files.
 const everything = 0
 
-// accessValue is the value of TableAccess.
+// accessValue encodes a value of TableAccess.
 func accessValue(at time.Time) []byte {
 	return binary.AppendUvarint(nil, uint64(max(at.Unix(), 0)/3600))
 }
 
-// accessRecord is what TableAccess has of an id; the zero time when that is nothing. A value that no version wrote counts as none.
+// accessRecord returns the time recorded for id, or the zero time if there is no valid record.
 func accessRecord(record recordReader, id uint64) (time.Time, error) {
 	value, err := record(inodestore.TableAccess, idKey(id))
 	hours, n := binary.Uvarint(value)
@@ -35,7 +37,8 @@ func accessRecord(record recordReader, id uint64) (time.Time, error) {
 	return time.Unix(int64(hours)*3600, 0), nil
 }
 
-// lastAccess is what counts as the last access of a file in a mount (0: in none): no reading was later by more than access.Slack.
+// lastAccess returns the access time of a file in mount, which is 0 outside all mounts. No read was
+// more than access.Slack later.
 func lastAccess(record recordReader, n *inodestore.Inode, mount dfs.MountID) (time.Time, error) {
 	last := n.ModTime
 	for _, id := range []uint64{uint64(n.ID), uint64(mount), everything} {
@@ -50,14 +53,14 @@ func lastAccess(record recordReader, n *inodestore.Inode, mount dfs.MountID) (ti
 	return last, nil
 }
 
-// LastAccess is lastAccess in the applied state. Call it inside View.
+// LastAccess returns the access time of a file in the applied state. Call it inside View.
 func LastAccess(r inodestore.Reader, n *inodestore.Inode, mount dfs.MountID) (time.Time, error) {
 	return lastAccess(r.Record, n, mount)
 }
 
-// NoteAccess logs that files were read just now, and that files of some mounts may have been (id 0: any file). It looks every file up under the
-// evaluator's lock, so callers give it few at a time. Files that are gone are left out, and so are those of which a late enough access is known: then
-// there is nothing to wait for.
+// NoteAccess logs the current time as the access time of files, and of all files in the mounts
+// listed in lost. It skips files that are gone or whose time is recent enough. It looks up every
+// file under the evaluator's lock, so callers should pass few at a time.
 func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, lost []uint64) (*Ticket, error) {
 	return e.do(ctx, Request{}, nil, func(t *txn) error {
 		now := e.now()
@@ -86,8 +89,8 @@ func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, l
 	})
 }
 
-// accessed finds the file that a note is about; nil when it is gone, or was moved since it was opened: whoever reads it opens it again some day. What
-// no under store has is found by its id. e.mu is held.
+// accessed returns the inode that f refers to, or nil if it was removed or renamed. The caller
+// holds e.mu.
 func (e *Evaluator) accessed(f *proto.FileAccess) (*inodestore.Inode, error) {
 	if mount := e.m.Mounts().ByID(dfs.MountID(f.MountId)); mount != nil {
 		if p, err := dfs.ParsePath(string(mount.Path) + "/" + f.UfsPath); err == nil {
@@ -103,7 +106,8 @@ func (e *Evaluator) accessed(f *proto.FileAccess) (*inodestore.Inode, error) {
 	return located(e.view, e.view.record, dfs.InodeID(f.Inode))
 }
 
-// readOfLate tells whether all files of dir's mount count as read not long ago, as those of a new mount do.
+// recentlyRead reports whether all files in dir's mount count as recently read, as they do in a new
+// mount.
 func (t *txn) readOfLate(dir dfs.Path) (bool, error) {
 	ids := []uint64{everything}
 	if mount, _ := t.e.m.Mounts().Resolve(dir); mount != nil {
@@ -118,8 +122,8 @@ func (t *txn) readOfLate(dir dfs.Path) (bool, error) {
 	return false, nil
 }
 
-// inUse keeps a file from looking unread since before at, although its modification time was set to an earlier one, as programs do that unpack or copy
-// files.
+// keepAccessTime raises n's access time to at if its modification time is much older, as it is
+// after unpacking an archive. The file would otherwise look unused.
 func (t *txn) inUse(n *inodestore.Inode, at time.Time) error {
 	if n.IsDir() || at.Sub(n.ModTime) <= access.Logged {
 		return nil

@@ -8,12 +8,12 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Access control lists are attributes, so that files without one pay nothing, and whatever carries attributes carries them. They are
-// checked here for every door. A file's list always has the rights of its mode, and one that says no more than that is not kept.
+// POSIX ACLs are stored as extended attributes, and are enforced here for every interface. A file's
+// ACL always agrees with its mode, and an ACL that is equivalent to the mode is not stored.
 
-// setACL is SetXattr for either list. To remove one that is not there is no error, as on Linux.
+// setACL sets or removes an access or default ACL. As on Linux, removing a missing one succeeds.
 func (e *Evaluator) setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
-	const what = "set access control list"
+	const what = "set ACL"
 	if err := demandOwner(r, n, what, p); err != nil {
 		return err
 	}
@@ -32,13 +32,13 @@ func (e *Evaluator) setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, 
 		mode := n.Mode&^0o777 | a.Mode()
 		n.Mode = ModeAfter(r, n, &proto.SetAttribute{Mode: &mode})
 	case !n.IsDir():
-		return dfs.Errorf(dfs.NotDirectory, what, string(p), "only a directory has a default list")
+		return dfs.Errorf(dfs.NotDirectory, what, string(p), "only a directory can have a default ACL")
 	}
 	putACL(n, op.Name, a)
 	return nil
 }
 
-// putACL makes a new map, since the stored inode shares its own with readers.
+// putACL stores an ACL in a copy of n.Xattr, because readers share the original map.
 func putACL(n *inodestore.Inode, name string, a dfs.ACL) {
 	all := map[string][]byte{}
 	maps.Copy(all, n.Xattr)
@@ -48,7 +48,7 @@ func putACL(n *inodestore.Inode, name string, a dfs.ACL) {
 	n.Xattr = all
 }
 
-// chmod keeps n's list in step with its mode.
+// chmod sets n's mode and updates its ACL to match.
 func chmod(n *inodestore.Inode, mode uint32) {
 	n.Mode = mode
 	if a := dfs.ACLIn(n.Xattr, dfs.ACLXattr); a != nil {
@@ -56,7 +56,7 @@ func chmod(n *inodestore.Inode, mode uint32) {
 	}
 }
 
-// inherit gives what is being made its directory's default list, less what its own mode denies. Symbolic links have no rights.
+// inherit gives the new inode n its parent's default ACL, limited by n's mode.
 func inherit(n, parent *inodestore.Inode) {
 	a := dfs.ACLIn(parent.Xattr, dfs.DefaultACLXattr)
 	if a == nil || n.Type == dfs.TypeSymlink {
@@ -69,7 +69,8 @@ func inherit(n, parent *inodestore.Inode) {
 	}
 }
 
-// PublicXattrs are the attributes that go with a status for who may not read the file: what it is, and who may.
+// PublicXattrs returns the attributes that a user without read permission may see, which are the
+// ACLs.
 func PublicXattrs(all map[string][]byte) map[string][]byte {
 	public := maps.Clone(all)
 	maps.DeleteFunc(public, func(name string, _ []byte) bool {

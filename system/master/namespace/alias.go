@@ -12,34 +12,37 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 )
 
-// Hard links. A file's inode, and its content in the under store, lie at one of its names. Each of the others is an alias: an entry with an inode of its
-// own, which has nothing but the file's id. To all who ask by path an alias is the file (Itself).
+// Hard links. A file's inode, and its content in the under store, are at its primary link. Every
+// other link is a secondary link: an inode that holds only the file's ID. Lookups resolve a
+// secondary link to its file.
 //
-// The name at which a file lies can go, and be renamed, only when there is no other (ErrFirstName). Before, the file and one of its aliases change places: for all who look
-// nothing changes by that. The under store has the file moved first; a record tells the next leader of a move that was begun, which ends it before anything else
-// happens at the two paths.
+// The primary link cannot be removed or renamed while the file has other links (ErrPrimaryLink). It
+// must first be swapped with a secondary link, which clients cannot observe.
 //
-// INV-9: an alias leads to a file of its own mount, which counts it, and which is found by its id. When the file is gone, so are its aliases soon.
+// A secondary link is always in its file's under-store mount. The file counts its secondary links
+// and has a location record. When the file is removed, its secondary links are purged soon after.
 
-// Attributes that make aliases. They are the namespace's own: no status has them, and nobody sets them.
+// Internal attributes of hard links. Clients can neither see nor set them.
 const (
-	aliasXattr   = "forebay.alias"   // of an alias: its file's id
-	aliasesXattr = "forebay.aliases" // of a file: how many there are
+	aliasXattr   = "forebay.alias"   // on a secondary link: the file's ID
+	aliasesXattr = "forebay.aliases" // on a file: the number of its secondary links
 )
 
-// maxAliases bounds what is looked through to find one of them.
+// maxSecondaryLinks limits the links that a swap has to search.
 const maxAliases = 8000
 
-// ErrElsewhere is the answer to a request about a file that lies at another path by now. Nothing was evaluated: the caller finds it again.
-var ErrElsewhere = errors.New("the file has moved to another of its names")
+// ErrPrimaryMoved means that the file's primary link is no longer at the request's path. Nothing
+// was evaluated; the caller must resolve the path again.
+var ErrElsewhere = errors.New("the file's primary link has moved")
 
-// ErrFirstName is the answer to a request that would take the name at which a file lies, while it has others: it has to change places first (Swap).
-var ErrFirstName = errors.New("the file lies at this name, and has others")
+// ErrPrimaryLink means that the request would remove or rename the primary link of a file that has
+// other links. The caller must perform a Swap first.
+var ErrFirstName = errors.New("the path is the primary link of a file with other hard links")
 
-// aliasOf is the file that an entry is one more name of; 0: it is none.
+// linkedFile returns the ID of the file that n is a secondary link to, or 0 if n is not one.
 func aliasOf(n *inodestore.Inode) dfs.InodeID { return dfs.InodeID(keyID(n.Xattr[aliasXattr])) }
 
-// fileID is the id by which all names of a file are one.
+// fileID returns the ID that all links of a file have in common.
 func fileID(n *inodestore.Inode) dfs.InodeID {
 	if id := aliasOf(n); id != 0 {
 		return id
@@ -47,20 +50,19 @@ func fileID(n *inodestore.Inode) dfs.InodeID {
 	return n.ID
 }
 
-// aliases is how many names a file has besides the one where it lies.
 func aliases(n *inodestore.Inode) int {
 	count, _ := binary.Uvarint(n.Xattr[aliasesXattr])
 	return int(count)
 }
 
-// Aliases tells how many names a file has besides the one where it lies.
+// SecondaryLinks returns the number of links that n has in addition to its primary link.
 func Aliases(n *inodestore.Inode) int { return aliases(n) }
 
-// everLinked tells whether a file has, or had, other names. It is found by its id from then on: who asks again whether his removal took place is told where the
-// file is.
+// everLinked reports whether n has, or once had, secondary links. Such a file keeps its location
+// record, so that a retried unlink can return its status.
 func everLinked(n *inodestore.Inode) bool { return n.Xattr[aliasesXattr] != nil }
 
-// withAliases is a copy of a file that counts so many.
+// withSecondaryLinks returns a copy of n with the given count of secondary links.
 func withAliases(n *inodestore.Inode, count int) *inodestore.Inode {
 	counts := *n
 	counts.Xattr = maps.Clone(n.Xattr)
@@ -71,7 +73,8 @@ func withAliases(n *inodestore.Inode, count int) *inodestore.Inode {
 	return &counts
 }
 
-// withoutAliases copies attributes, but for the number of aliases; nil when none are left.
+// withoutLinkCount returns a copy of the attributes without the link count, or nil if it would be
+// empty.
 func withoutAliases(all map[string][]byte) map[string][]byte {
 	rest := maps.Clone(all)
 	delete(rest, aliasesXattr)
@@ -86,8 +89,8 @@ func aliasKey(file, alias dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(file)), uint64(alias))
 }
 
-// Link gives the file at from one more name. AlreadyExists when something has it, CrossMount when it lies in another mount, PermissionDenied for
-// directories, and NoSpace when the file has as many as it may.
+// Link creates a hard link at to for the file at from. Its errors follow link(2): AlreadyExists,
+// CrossMount, ReadOnly, PermissionDenied for a directory, and NoSpace for too many links.
 func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Outcome, error) {
 	const what = "link"
 	var out Outcome
@@ -104,7 +107,7 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 		t.putInode(alias)
 		t.reindex(&inodestore.Inode{ID: alias.ID}, alias)
 		t.putRecord(inodestore.TableHardLink, aliasKey(file.ID, alias.ID), []byte{})
-		e.m.linked.Store(true) // who is evaluated next must look for names, also before this is applied
+		e.m.linked.Store(true) // Later evaluations must resolve links even before this entry is applied.
 		out.Inode = t.count(file, aliases(file)+1)
 		t.answer.inode, t.answer.version = file.ID, file.Version
 		out.Path, err = pathOf(e.view, e.view.record, file)
@@ -113,9 +116,7 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 	return out, err
 }
 
-// planLink finds the file and the directory that gets its new name. e.mu is held.
-// from may be a further name itself. The refusals follow link(2): PermissionDenied for a directory, AlreadyExists, NotFound for a missing
-// parent, CrossMount, ReadOnly, and NoSpace at the limit of names. It changes nothing.
+// planLink checks a Link and returns the file and the new link's directory. The caller holds e.mu.
 func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inodestore.Inode, err error) {
 	const what = "link"
 	src, err := lookup(e.view, r, from)
@@ -136,28 +137,29 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 	b, rel := e.m.Mounts().Resolve(to)
 	switch {
 	case file.IsDir():
-		return nil, nil, dfs.Errorf(dfs.PermissionDenied, what, string(from), "a directory has one name: use a symbolic link")
+		return nil, nil, dfs.Errorf(dfs.PermissionDenied, what, string(from), "a directory cannot have hard links: use a symbolic link")
 	case dst.inode != nil:
 		return nil, nil, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists: remove it first")
 	case dst.missing > 1:
 		return nil, nil, dst.mustExist(what, to)
 	case a != b:
-		return nil, nil, dfs.Errorf(dfs.CrossMount, what, string(from), "%q lies on another mount: copy it, or use a symbolic link", to)
+		return nil, nil, dfs.Errorf(dfs.CrossMount, what, string(from), "%q is in another under-store mount: copy the file, or use a symbolic link", to)
 	case a != nil && a.ReadOnly:
 		return nil, nil, dfs.Errorf(dfs.ReadOnly, what, string(to), "the mount at %s is read-only", a.Path)
 	case aliases(file) >= maxAliases:
-		return nil, nil, dfs.Errorf(dfs.NoSpace, what, string(from), "it has %d names, the limit: copy it", maxAliases+1)
+		return nil, nil, dfs.Errorf(dfs.NoSpace, what, string(from), "it already has the maximum of %d hard links: copy it", maxAliases+1)
 	}
 	if err = demand(r, dst.deepest, permWrite|permExecute, what, to); err == nil {
 		err = checkName(what, to, rel)
 	}
 	if err == nil && !r.super() && r.Identity.User != file.Owner && (isLink(file) || file.Mode&(modeSetUID|modeSetGID) != 0 || !allowed(r, file, permRead|permWrite)) {
-		err = dfs.Errorf(dfs.PermissionDenied, what, string(from), "user %q may not give names to a file of %q that he cannot read and write", r.Identity.User, file.Owner)
+		err = dfs.Errorf(dfs.PermissionDenied, what, string(from), "user %q may link a file owned by %q only with read and write permission on it", r.Identity.User, file.Owner)
 	}
 	return file, dst.deepest, err
 }
 
-// itself is the file that an entry names; another entry than an alias names itself. NotFound: the file is gone, and its names go in a moment. e.mu is held.
+// resolve returns the file that n links to, or n itself if it is not a secondary link. It returns
+// NotFound if the file is gone. The caller holds e.mu.
 func (e *Evaluator) itself(n *inodestore.Inode) (*inodestore.Inode, error) {
 	id := aliasOf(n)
 	if id == 0 {
@@ -165,12 +167,13 @@ func (e *Evaluator) itself(n *inodestore.Inode) (*inodestore.Inode, error) {
 	}
 	file, err := located(e.view, e.view.record, id)
 	if err == nil && file == nil {
-		err = dfs.Errorf(dfs.NotFound, "find a file by its other name", n.Name, "inode %d is gone: remove the name", id)
+		err = dfs.Errorf(dfs.NotFound, "resolve hard link", n.Name, "inode %d no longer exists: remove the link", id)
 	}
 	return file, err
 }
 
-// orAlone is itself for who takes or replaces the entry: the name of a file that is gone can go. e.mu is held.
+// resolveOrSelf is like resolve, but returns a dangling link itself, so that it can be removed or
+// replaced.
 func (e *Evaluator) orAlone(n *inodestore.Inode) (*inodestore.Inode, error) {
 	file, err := e.itself(n)
 	if dfs.IsKind(err, dfs.NotFound) {
@@ -179,13 +182,13 @@ func (e *Evaluator) orAlone(n *inodestore.Inode) (*inodestore.Inode, error) {
 	return file, err
 }
 
-// gone tells whether a file is gone whose aliases may still be there.
+// fileRemoved reports whether a file with secondary links has been removed.
 func (t *txn) gone(file dfs.InodeID) bool {
 	n, err := located(t.e.view, t.e.view.record, file)
 	return err == nil && n == nil
 }
 
-// count has a file count so many aliases, and remembers that for others that this txn drops.
+// setLinkCount sets the number of a file's secondary links, and returns the updated inode.
 func (t *txn) count(file *inodestore.Inode, n int) *inodestore.Inode {
 	counts := withAliases(file, n)
 	t.putInode(counts)
@@ -194,7 +197,7 @@ func (t *txn) count(file *inodestore.Inode, n int) *inodestore.Inode {
 	return counts
 }
 
-// counted notes what becomes of a file with aliases in this txn; nil: it goes.
+// trackLinked records the state of a linked file within this transaction; nil means removed.
 func (t *txn) counted(id dfs.InodeID, n *inodestore.Inode) {
 	if t.files == nil {
 		t.files = map[dfs.InodeID]*inodestore.Inode{}
@@ -202,7 +205,7 @@ func (t *txn) counted(id dfs.InodeID, n *inodestore.Inode) {
 	t.files[id] = n
 }
 
-// dropAlias takes an alias that goes from its file.
+// dropLink updates the records and the file of a secondary link that is being removed.
 func (t *txn) dropAlias(n *inodestore.Inode) {
 	id := aliasOf(n)
 	t.deleteRecord(inodestore.TableHardLink, aliasKey(id, n.ID))
@@ -218,13 +221,14 @@ func (t *txn) dropAlias(n *inodestore.Inode) {
 	}
 }
 
-// forgetAlias deletes the records of an alias whose entry goes.
+// deleteLinkRecords deletes the records of a secondary link.
 func (t *txn) forgetAlias(file, alias dfs.InodeID) {
 	t.deleteRecord(inodestore.TableHardLink, aliasKey(file, alias))
 	t.deleteRecord(inodestore.TableLocation, idKey(uint64(alias)))
 }
 
-// collectAlias takes one of the names of a file that is gone. In a mount its directory counts as not loaded: the under store may have moved the file there.
+// purgeLink deletes a secondary link of a removed file. Inside an under-store mount it marks the
+// link's directory as not loaded, because the file may have been moved there in the store.
 func (t *txn) collectAlias(file, id dfs.InodeID) error {
 	t.forgetAlias(file, id)
 	alias, err := located(t.e.view, t.e.view.record, id)
@@ -237,7 +241,7 @@ func (t *txn) collectAlias(file, id dfs.InodeID) error {
 		return err
 	}
 	p, err := pathOf(t.e.view, t.e.view.record, dir)
-	if dfs.IsKind(err, dfs.NotFound) { // it was removed
+	if dfs.IsKind(err, dfs.NotFound) { // The directory was removed.
 		return nil
 	}
 	if mount, _ := t.e.m.Mounts().Resolve(p); err != nil || mount == nil {
@@ -249,10 +253,8 @@ func (t *txn) collectAlias(file, id dfs.InodeID) error {
 	return nil
 }
 
-// The records are in the order of the aliases' ids, which is that of their making: every leader finds the same heir, and a retry of a swap the one that was
-// begun.
-
-// aliasesOf lists the aliases of a file, applied and proposed, the oldest first. e.mu is held.
+// linksOf returns the applied and proposed secondary links of a file, oldest first. Every leader
+// therefore picks the same next primary link. The caller holds e.mu.
 func (e *Evaluator) aliasesOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 	prefix := idKey(uint64(file))
 	found := map[dfs.InodeID]bool{}
@@ -269,8 +271,9 @@ func (e *Evaluator) aliasesOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 	return slices.Sorted(maps.Keys(found)), err
 }
 
-// heir is the alias that a file changes places with when the name at which it lies goes, and its path; nil: it has none outside of leaving, a directory that
-// goes as well ("" for none). e.mu is held.
+// nextPrimary returns the secondary link that should become the file's primary link, and its path.
+// It ignores links below the directory removing, unless that is empty. It returns nil if there is
+// no candidate. The caller holds e.mu.
 func (e *Evaluator) heir(file *inodestore.Inode, leaving dfs.Path) (*inodestore.Inode, dfs.Path, error) {
 	if aliases(file) == 0 {
 		return nil, "", nil
@@ -288,14 +291,14 @@ func (e *Evaluator) heir(file *inodestore.Inode, leaving dfs.Path) (*inodestore.
 		switch {
 		case err == nil && (leaving == "" || !leaving.Contains(p)):
 			return alias, p, nil
-		case err != nil && !dfs.IsKind(err, dfs.NotFound): // else its directory was removed
+		case err != nil && !dfs.IsKind(err, dfs.NotFound): // NotFound means that its directory was removed.
 			return nil, "", err
 		}
 	}
 	return nil, "", err
 }
 
-// demandLastName refuses to take the name at which a file lies while it has others. e.mu is held.
+// checkLastLink returns ErrPrimaryLink if n has a link outside removing. The caller holds e.mu.
 func (e *Evaluator) demandLastName(n *inodestore.Inode, leaving dfs.Path) error {
 	heir, _, err := e.heir(n, leaving)
 	if err == nil && heir != nil {
@@ -304,17 +307,18 @@ func (e *Evaluator) demandLastName(n *inodestore.Inode, leaving dfs.Path) error 
 	return err
 }
 
-// Swap is a file and one of its aliases that change places.
+// Swap exchanges the positions of a file's primary link and one of its secondary links.
 type Swap struct {
 	File, Alias dfs.InodeID
-	From, To    dfs.Path // where the file lies before and after
+	From, To    dfs.Path // the primary link's path before and after
 }
 
-// A swap has three steps, each an entry of its own: the record, the under store's rename, and the exchange. Whoever looks between them finds the file by all of its
-// names, since readers are led to its content by its id and version; only who reads from the store at that moment may have to ask twice.
+// A swap has three steps: BeginSwap, the rename in the under store, and EndSwap. All links stay
+// valid throughout. A read from the under store at that moment may need a retry.
 
-// PlanSwap tells which alias the file at p is to change places with; false: it does not lie there, or has no other name outside of leaving. It stays so for who
-// has claimed both paths.
+// PlanSwap returns the swap that would make p a secondary link. It returns false if p is not a
+// primary link, or has no other link outside removing. The plan stays valid while the caller holds
+// a lock on both paths.
 func (e *Evaluator) PlanSwap(p, leaving dfs.Path) (Swap, bool, error) {
 	if !e.m.Linked() {
 		return Swap{}, false, nil
@@ -323,7 +327,7 @@ func (e *Evaluator) PlanSwap(p, leaving dfs.Path) (Swap, bool, error) {
 	defer e.mu.Unlock()
 	f, err := lookup(e.view, &Request{Identity: dfs.Identity{User: "root"}}, p)
 	if err != nil || f.inode == nil {
-		return Swap{}, false, nil // who asks next is told why
+		return Swap{}, false, nil // The caller's next evaluation reports the error.
 	}
 	alias, to, err := e.heir(f.inode, leaving)
 	if err != nil || alias == nil {
@@ -332,7 +336,7 @@ func (e *Evaluator) PlanSwap(p, leaving dfs.Path) (Swap, bool, error) {
 	return Swap{f.inode.ID, alias.ID, p, to}, true, nil
 }
 
-// BeginSwap logs that the under store is about to have the file at its new place, and returns when that is applied.
+// BeginSwap logs s, so that a new leader finishes it, and waits until that is applied.
 func (e *Evaluator) BeginSwap(ctx context.Context, claim *Claim, s Swap) error {
 	return e.ofSwap(ctx, claim, s, func(t *txn) error {
 		t.putRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)), idKey(uint64(s.Alias)))
@@ -340,14 +344,13 @@ func (e *Evaluator) BeginSwap(ctx context.Context, claim *Claim, s Swap) error {
 	})
 }
 
-// CancelSwap is for one that the under store has refused.
+// CancelSwap removes the record of a swap that the under store rejected.
 func (e *Evaluator) CancelSwap(ctx context.Context, claim *Claim, s Swap) error {
 	return e.ofSwap(ctx, claim, s, func(*txn) error { return nil })
 }
 
-// EndSwap has the file and its alias change places. Their records follow: the location of each, and the open write of a file that is being written, whose
-// writer knows it by its id and notices nothing.
-// One of them may be gone: then there is nothing to be done.
+// EndSwap exchanges the two inodes and updates their records, including that of an open write. It
+// does nothing if either link is gone.
 func (e *Evaluator) EndSwap(ctx context.Context, claim *Claim, s Swap) error {
 	return e.ofSwap(ctx, claim, s, func(t *txn) error {
 		file, err := located(e.view, e.view.record, s.File)
@@ -372,7 +375,8 @@ func (e *Evaluator) EndSwap(ctx context.Context, claim *Claim, s Swap) error {
 	})
 }
 
-// ofSwap evaluates a step of a swap under its claim, and waits for it. Only BeginSwap's leaves the record.
+// swapStep clears the record of s, evaluates step under lock, and waits until the result is
+// applied.
 func (e *Evaluator) ofSwap(ctx context.Context, claim *Claim, s Swap, step func(*txn) error) error {
 	t, err := e.do(ctx, Request{Claim: claim, Identity: dfs.Identity{User: "root"}}, []dfs.Path{s.From, s.To}, func(t *txn) error {
 		t.deleteRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)))
@@ -384,7 +388,7 @@ func (e *Evaluator) ofSwap(ctx context.Context, claim *Claim, s Swap, step func(
 	return t.Wait(ctx)
 }
 
-// Swaps are those that an earlier leader has begun and not ended.
+// Swaps returns the unfinished swaps.
 func (m *Machine) Swaps() (begun []Swap, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
@@ -401,11 +405,13 @@ func (m *Machine) Swaps() (begun []Swap, err error) {
 	return begun, err
 }
 
-// Linked tells whether any file of this state has, or had, a second name: most namespaces have none, and need not look for them.
+// HasHardLinks reports whether the namespace may contain hard links. If it does not, callers can
+// skip resolving them.
 func (m *Machine) Linked() bool { return m.linked.Load() }
 
-// Itself is the file that an entry at p names, and where it lies: an alias leads elsewhere, everything else is itself. It is nil for an alias whose file
-// is gone, or cannot be read. Call it inside View.
+// Resolve returns the file that the entry n at p links to, and the path of its primary link. It
+// returns n and p if n is not a secondary link, and nil if the file is gone or unreadable. Call it
+// inside View.
 func (m *Machine) Itself(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (*inodestore.Inode, dfs.Path) {
 	file, at, err := named(r, n, p)
 	if err != nil {
@@ -414,7 +420,7 @@ func (m *Machine) Itself(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (
 	return file, at
 }
 
-// named is Itself for who tells a file that is gone from one that cannot be read.
+// resolveLink is Resolve with an error for a failed read.
 func named(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (file *inodestore.Inode, at dfs.Path, err error) {
 	id := aliasOf(n)
 	if id == 0 {
@@ -424,14 +430,15 @@ func named(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (file *inodesto
 		return nil, "", err
 	}
 	at, err = pathOf(r, r.Record, file)
-	if dfs.IsKind(err, dfs.NotFound) { // its directory was removed
+	if dfs.IsKind(err, dfs.NotFound) { // Its directory was removed.
 		return nil, "", nil
 	}
 	return file, at, err
 }
 
-// FileAt is the path at which the file lies that p names, and its id, when p is an alias that req may look up; p and 0 otherwise. Whoever may come by one
-// name of a file need not be able to come by the others.
+// PrimaryPath returns the primary path and ID of the file that p links to, if p is a secondary link
+// that req may look up. Otherwise it returns p and 0. The caller needs no search permission on the
+// primary path.
 func (m *Machine) FileAt(req *Request, p dfs.Path) (at dfs.Path, id dfs.InodeID) {
 	if !m.Linked() {
 		return p, 0
@@ -440,7 +447,7 @@ func (m *Machine) FileAt(req *Request, p dfs.Path) (at dfs.Path, id dfs.InodeID)
 	_ = m.View(func(r inodestore.Reader) error {
 		f, err := lookup(r, req, p)
 		if err != nil || f.inode == nil || aliasOf(f.inode) == 0 {
-			return err // who goes on with p finds out why
+			return err // The caller's own lookup reports the error.
 		}
 		if file, to := m.Itself(r, f.inode, p); file != nil {
 			at, id = to, file.ID
@@ -450,7 +457,7 @@ func (m *Machine) FileAt(req *Request, p dfs.Path) (at dfs.Path, id dfs.InodeID)
 	return at, id
 }
 
-// pathByID is where an inode lies that is found by its id; "" when that is nowhere any more.
+// pathByID returns the path of an inode with a location record, or "" if it is unreachable.
 func pathByID(r inodestore.Reader, id dfs.InodeID) (dfs.Path, error) {
 	n, err := located(r, r.Record, id)
 	if err != nil || n == nil {
@@ -463,7 +470,8 @@ func pathByID(r inodestore.Reader, id dfs.InodeID) (dfs.Path, error) {
 	return p, err
 }
 
-// WayToFile adds the way to a file to the way to one of its other names. Call it inside View.
+// AppendPrimaryDentries appends the dentries of the primary link if way ends at a secondary link.
+// Call it inside View.
 func (m *Machine) WayToFile(r inodestore.Reader, way []promise.Place) ([]promise.Place, error) {
 	last := way[len(way)-1]
 	n, err := r.Child(last.Parent, last.Name)

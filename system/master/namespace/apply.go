@@ -8,13 +8,12 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Apply implements journal.StateMachine: one atomic step of the store for the whole group. answers has an error for
-// each entry that was refused (INV-2) or that this version cannot read; such an entry has no effect, nor have
-// those after it in its epoch. Entries at or below the applied index are passed over: a journal may hand over again what a crash
-// left in doubt.
-// It is called by the journal alone, one call at a time. Readers wait while the batch goes into the store's memory; no
-// disk is waited for, unless the store has to (see inodestore's Apply). A refused entry still moves the applied index,
-// or a replay would refuse it again and again.
+// Apply implements journal.StateMachine. It applies all entries to the inode store in one atomic
+// step, and skips those at or below the applied index.
+//
+// It returns an error for each entry that is undecodable or follows a gap in its epoch. Such an
+// entry has no effect, but still advances the applied index. Apply panics if the inode store cannot
+// be written.
 func (m *Machine) Apply(entries []journal.Entry) []error {
 	if len(entries) == 0 {
 		return nil
@@ -53,8 +52,8 @@ func (m *Machine) Apply(entries []journal.Entry) []error {
 		err = m.reloadMounts()
 	}
 	if err != nil {
-		// The log says that this entry took effect, and this replica cannot follow: it must not go on and serve.
-		panic(dfs.Wrap(err, "apply journal entry to the inode store", "").Error() + ": this master stops; repair its disk, or delete its data so that it joins anew")
+		// The entry is committed, so a replica that cannot apply it must stop serving.
+		panic(dfs.Wrap(err, "apply journal entry to the inode store", "").Error() + ": this master stops; repair its disk, or delete its data so that it rejoins the cluster")
 	}
 	if t := m.promises.Load(); t != nil && t.Busy() {
 		for _, effects := range accepted {
@@ -65,7 +64,8 @@ func (m *Machine) Apply(entries []journal.Entry) []error {
 	return answers
 }
 
-// forgetDecoded lets go of the entries of one Apply, and of a list that catching up has made long. m.mu is held for writing.
+// releaseDecoded clears the decoding buffer, and frees it if catching up made it large. The caller
+// holds m.mu for writing.
 func (m *Machine) forgetDecoded() {
 	clear(m.decoded)
 	if m.decoded = m.decoded[:0]; cap(m.decoded) > maxInFlight*maxBatchEffects {
@@ -73,11 +73,9 @@ func (m *Machine) forgetDecoded() {
 	}
 }
 
-// admit decodes an entry and holds INV-2. The effects of an entry that this process proposed are taken from memory:
-// decoding them again would cost as much as the rest of applying. m.mu is held for writing.
-// An epoch begins with its entry 1, whatever came before: a leader that took over without having seen the last entries
-// of the former one refuses nothing of its own. The epoch that it replaces can never go on, since its sequence would
-// have to be 1 again.
+// admit checks that entry follows its predecessor without a gap, and returns its effects. The
+// effects of this process's own proposals come from memory instead of being decoded. A new epoch
+// starts at sequence 1 and ends the previous epoch for good. The caller holds m.mu for writing.
 func (m *Machine) admit(entry journal.Entry) ([]effect, error) {
 	h, err := decodeHeader(entry.Data)
 	if err != nil {
@@ -106,9 +104,8 @@ func (m *Machine) admit(entry journal.Entry) ([]effect, error) {
 	return effects, nil
 }
 
-// applyEffects puts effects into the store's batch and keeps the session table in step. It tells whether the mount table has to be derived
-// anew, which can only be done once the batch is in the store.
-// m.mu is held for writing.
+// applyEffects adds effects to b and updates the session table. It reports whether the mount table
+// must be reloaded afterwards. The caller holds m.mu for writing.
 func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChanged bool) {
 	for i := range effects {
 		e := &effects[i]
@@ -141,9 +138,8 @@ func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChan
 	return mountsChanged
 }
 
-// observeSession follows a set or a deletion of a session's head record. A session's end deletes its answer records
-// too: nothing refers to them any more.
-// A head record that is set again for a session that is there begins it anew, which no Evaluator proposes.
+// observeSession updates the session table for a change to a session's head record. Deleting the
+// head also deletes the session's results.
 func (m *Machine) observeSession(b inodestore.Batch, e *effect) {
 	id := dfs.SessionID(keyID(e.key))
 	if s := m.sessions.byID[id]; s != nil && e.value == nil {
@@ -152,6 +148,6 @@ func (m *Machine) observeSession(b inodestore.Batch, e *effect) {
 		}
 	}
 	if err := m.sessions.observe(e.key, e.value); err != nil {
-		panic(err) // only well-formed session heads are proposed
+		panic(err) // Only well-formed records are proposed.
 	}
 }

@@ -9,10 +9,12 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// SetAttribute changes what op has present, on p alone. onApplied is called on the leader, with the inode as it is
-// then. Nothing is changed when any part is refused. The under store is the caller's to change first.
-// InvalidArgument for numbers out of range, PermissionDenied as chmod(2) and chown(2) have it, NotFound when p does
-// not exist.
+// SetAttribute atomically sets the fields that are present in op on p, ignoring op.Recursive. The
+// caller must change the under store first. onApplied, if not nil, is called on the leader with the
+// new inode.
+//
+// It returns InvalidArgument for values out of range, and PermissionDenied by the rules of chmod(2)
+// and chown(2).
 func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op *proto.SetAttribute, onApplied func(*inodestore.Inode)) (Outcome, error) {
 	const what = "set attribute"
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
@@ -31,9 +33,9 @@ func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op 
 	}, onApplied)
 }
 
-// ModeAfter is the mode that n has once r's change is made. A file that gets another owner or group loses its set-id bits, or it
-// would lend its new owner's rights to who wrote it; and nobody lends those of a group that he is not in (chown(2), chmod(2)).
-// What an under store is told must be this, too.
+// ModeAfter returns the mode that n will have after op. As in chown(2) and chmod(2), changing a
+// file's owner or group clears its set-ID bits, and only a member of the group can set the setgid
+// bit.
 func ModeAfter(r *Request, n *inodestore.Inode, op *proto.SetAttribute) uint32 {
 	mode, group := n.Mode, n.Group
 	if !n.IsDir() && (op.Owner != nil || op.Group != nil) {
@@ -51,8 +53,8 @@ func ModeAfter(r *Request, n *inodestore.Inode, op *proto.SetAttribute) uint32 {
 	return mode
 }
 
-// withoutSetID is a file's mode without the bits that lend its owner's and its group's rights. Set-gid without the right to
-// execute lends nothing, and stays for members.
+// withoutSetID returns n's mode without its set-ID bits. A setgid bit without group execute
+// permission is harmless, and stays for members of the group.
 func withoutSetID(r *Request, n *inodestore.Inode) uint32 {
 	mode := n.Mode &^ modeSetUID
 	if mode&(permExecute<<3) != 0 || !r.super() && !r.Identity.MemberOf(n.Group) {
@@ -61,11 +63,9 @@ func withoutSetID(r *Request, n *inodestore.Inode) uint32 {
 	return mode
 }
 
-// demandChange checks that r may apply op to n. Only the owner may change the mode, owner or group.
-// Other attributes need write permission, except that the owner may always set the modification
-// time, as in utimensat(2).
-// A group may be given away to any group that the user is a member of, as in chown(2). An owner or group that stays
-// what it is asks for nothing more than the owner's right, so that tools which set everything work.
+// checkChange checks that r may apply op to n. Only the owner may change the mode or group, and
+// only the superuser the owner. Other attributes need write permission, except that the owner may
+// always set the modification time, as in utimensat(2).
 func demandChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	const what = "set attribute"
 	if op.IfInode != 0 && op.IfInode != uint64(n.ID) {
@@ -87,10 +87,8 @@ func demandChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs
 	return demand(r, n, permWrite, what, p)
 }
 
-// setAttributes puts what op has present into n, which is a copy. Numbers are checked before they are narrowed. An
-// error leaves n half changed: the copy is thrown away.
-// The time of modification is what the request says and no clock's, so that copies keep the time of their source. No
-// attribute moves it by itself.
+// setAttributes validates op and applies it to n. n must be a copy, because an error can leave it
+// partly changed.
 func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	if op.Mode != nil {
 		if *op.Mode > 0o7777 {
@@ -112,7 +110,7 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 	}
 	if op.TtlAction != nil {
 		if uint32(*op.TtlAction) > uint32(dfs.TTLFree) {
-			return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "TTL action %d: this master knows 0 to %d", *op.TtlAction, dfs.TTLFree)
+			return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "unknown TTL action %d: want 0 to %d", *op.TtlAction, dfs.TTLFree)
 		}
 		n.TTLAction = dfs.TTLAction(*op.TtlAction)
 	}
@@ -128,9 +126,9 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 	return setTTL(n, op, p)
 }
 
-// setTTL applies the TTL of op to a file. Directories have no TTL, because their modification time
-// does not reflect changes deeper in the tree; a recursive change skips them.
-// A TTL counts from the time of modification; the record of when it runs out is reindex's.
+// setTTL applies the TTL of op to a file. A TTL counts from the modification time. Directories have
+// none, because their modification time does not reflect changes deeper in the tree; a recursive
+// change skips them.
 func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	switch {
 	case op.Ttl == nil:
@@ -138,18 +136,16 @@ func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	case *op.Ttl < 0:
 		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "TTL %d: want 0 (none) or more", *op.Ttl)
 	case n.IsDir() && !op.Recursive && *op.Ttl > 0:
-		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "a directory has no TTL: set it on its files, with recursive")
+		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "a directory cannot have a TTL: set it recursively on its files")
 	case !n.IsDir():
 		n.TTL = time.Duration(*op.Ttl)
 	}
 	return nil
 }
 
-// change edits a copy of p's inode and logs it. edit must not keep n, and must replace maps instead of changing them:
-// the stored inode shares them. onApplied may be nil.
-// The answer's count is 1: one inode was changed. An edit that changes nothing is logged all the same, since its
-// answer has to be remembered. onApplied runs once the entry is applied, on this leader alone; a failover loses it,
-// which callers must be able to bear.
+// change edits a copy of p's inode and logs it. edit must replace the inode's maps instead of
+// modifying them. onApplied, if not nil, runs on this leader after the entry is applied, and is
+// lost in a failover.
 func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string, edit func(*txn, *inodestore.Inode) error,
 	onApplied func(*inodestore.Inode)) (Outcome, error) {
 	var out Outcome
@@ -189,9 +185,8 @@ func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string
 	return out, err
 }
 
-// CheckSetAttribute tells whether SetAttribute would be allowed, and finds the inode.
-// Without a field set in op, it asks for the right to write. Its errors are SetAttribute's but for those about the
-// values themselves.
+// CheckSetAttribute returns the inode at p if r has the permissions for op. An empty op needs write
+// permission. It does not validate the values.
 func (e *Evaluator) CheckSetAttribute(r Request, p dfs.Path, op *proto.SetAttribute) (*inodestore.Inode, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -9,37 +9,38 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// batch is one entry in the making.
+// batch collects the effects of one journal entry.
 type batch struct {
 	sequence uint64
-	bytes    int // about what the effects take
+	bytes    int // the approximate encoded size of effects
 	effects  []effect
 	answers  map[dfs.SessionID]*sessionAnswers
 	nonces   []uint64
-	after    []func()   // the leader's soft state, once applied
-	due      host.Event // set when it is to be proposed, which it never is while it is empty
+	after    []func()   // run on the leader after the entry is applied
+	due      host.Event // set when the batch should be proposed; never set while it is empty
 	done     host.Event
-	err      error  // valid once done
-	index    uint64 // in the journal; valid once done without an error
+	err      error  // valid once done is set
+	index    uint64 // the journal index; valid once done is set without an error
 }
 
 func (b *batch) empty() bool { return len(b.effects) == 0 && len(b.answers) == 0 }
 
-// Ticket is a mutation that was evaluated: its answer holds once Wait returns nil.
+// Proposal is an evaluated mutation. Its result is valid once Wait returns nil.
 type Ticket struct {
-	// Replayed tells that this mutation had been evaluated before and its first answer is given again.
+	// Replayed is set if the mutation is a retry and gets its recorded result.
 	Replayed bool
 	batch    *batch
 	answer   answer
-	// e knows whom the mutation concerns; first and end are its effects in the batch. nil: nobody is to be waited for.
+	// first and end delimit the mutation's effects in the batch. They select the invalidations that
+	// Wait waits for; it waits for none if e is nil.
 	e          *Evaluator
 	first, end int
 	touched    []*proto.DirectoryTime
 }
 
-// Wait returns once the mutation is applied, or why it may not have been. After an error of ctx the mutation may still
-// take effect; after NotLeader or Unavailable it is the next leader's to say, when the same sequence is sent again.
-// It waits as well for clients that were promised to hear of such a change first (told).
+// Wait blocks until the mutation is applied and all affected caching clients have acknowledged
+// their invalidations. After any error the outcome is unknown, and the client must retry with the
+// same sequence number.
 func (t *Ticket) Wait(ctx context.Context) error {
 	if err := t.applied(ctx); err != nil {
 		return err
@@ -47,11 +48,11 @@ func (t *Ticket) Wait(ctx context.Context) error {
 	return t.told(ctx)
 }
 
-// placeBits of a position are for the place in an entry, which is closed long before it has so many effects.
+// offsetBits is the number of low bits of a position that hold the offset within an entry.
 const placeBits = 16
 
-// Position orders mutations as the journal does: by their entry, and then by their first effect in it. It may be asked once Wait has
-// returned nil. It is 0 for a replay, whose place nobody remembers, and for what needed no entry.
+// Position returns a number that orders mutations as the journal does. It is valid after Wait
+// returns nil, and is 0 for a replayed mutation or one that needed no entry.
 func (t *Ticket) Position() uint64 {
 	if t.batch == nil || t.Replayed {
 		return 0
@@ -59,14 +60,15 @@ func (t *Ticket) Position() uint64 {
 	return t.batch.index<<placeBits | uint64(min(t.first, 1<<placeBits-1))
 }
 
-// Propose sends the mutation on its way without waiting for it, with all that were evaluated before it. Only requests with More need it.
+// Propose proposes the mutation's batch without waiting. It is needed only for requests with More
+// set.
 func (t *Ticket) Propose() {
 	if t.batch != nil {
 		t.batch.due.Set()
 	}
 }
 
-// applied is Wait for what no status tells of.
+// applied is Wait without waiting for invalidations.
 func (t *Ticket) applied(ctx context.Context) error {
 	if t.batch == nil {
 		return nil
@@ -74,9 +76,7 @@ func (t *Ticket) applied(ctx context.Context) error {
 	return t.batch.wait(ctx)
 }
 
-// wait returns when the batch is applied, with the error of the leadership's end when it may not be. A ctx that ends
-// tells nothing of the batch: it goes on.
-// Whoever waits makes the batch due, so that nobody waits for a caller who holds it back (Request.More).
+// wait makes the batch due and blocks until it is applied or the epoch ends.
 func (b *batch) wait(ctx context.Context) error {
 	b.due.Set()
 	if err := b.done.Wait(ctx); err != nil {
@@ -85,16 +85,15 @@ func (b *batch) wait(ctx context.Context) error {
 	return b.err
 }
 
-// Settle waits until everything evaluated so far is applied: what an error answer must do that may stem from a pending
-// proposal (INV-3). It returns the leadership's error when that has ended meanwhile: then the verdict is worth nothing
-// and must not be given.
+// AwaitApplied blocks until everything evaluated so far is applied. It returns an error if the
+// epoch has ended.
 func (e *Evaluator) Settle(ctx context.Context) error {
 	e.mu.Lock()
 	b := e.open
 	empty := b.empty()
 	idle := empty && e.idleLocked()
 	if empty && !idle {
-		// Nothing is open, but earlier entries are under way: an empty one behind them marks the end.
+		// Propose a no-op entry behind those in flight, and wait for that.
 		b.effects = append(b.effects, e.markEffect())
 	}
 	failed := e.failed
@@ -110,15 +109,13 @@ func (e *Evaluator) Settle(ctx context.Context) error {
 	return (&Ticket{e: e}).told(ctx)
 }
 
-// idleLocked tells whether nothing is proposed and not yet applied. Batches in flight count, also one of answers
-// alone, which leaves nothing in the overlay. e.mu is held.
+// idleLocked reports whether every proposal has been applied. The caller holds e.mu.
 func (e *Evaluator) idleLocked() bool {
 	return len(e.view.dirs) == 0 && len(e.view.records) == 0 && len(e.flying) == 0
 }
 
-// markEffect changes nothing: it gives an entry something to carry. Settle's mark and commit's mark end in the same kind of
-// entry: without any effect there would be no entry to wait for, and an answer must not be given before what it rests on
-// is applied.
+// noopEffect returns an effect that changes nothing, for an entry that exists only to be waited
+// for.
 func (e *Evaluator) markEffect() effect {
 	return effect{kind: effectPutRecord, table: inodestore.TableMeta, key: metaNextID, value: idKey(e.reserved)}
 }

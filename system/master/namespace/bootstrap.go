@@ -9,10 +9,9 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Bootstrap makes the root if there is none, and announces the leader's address for clients. It is the first entry of
-// an epoch, and returns when that is applied: from then on whatever an earlier epoch still has under way is refused
-// (INV-2). The address replaces what the member announced before.
-// The root is there once and keeps its owner and mode, whoever leads later.
+// Bootstrap logs the first entry of an epoch and waits until it is applied. From then on, entries
+// of earlier epochs are rejected. The entry announces the leader's client address, and creates the
+// root directory if there is none.
 func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address string) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		root, err := e.view.Child(0, "")
@@ -29,7 +28,7 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 		}
 		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))
 		since, err := e.view.record(inodestore.TableAccess, idKey(everything))
-		if err == nil && since == nil { // nobody has recorded accesses so far: any file may have been read until now
+		if err == nil && since == nil { // No accesses have been recorded yet, so any file may have been read.
 			t.putRecord(inodestore.TableAccess, idKey(everything), accessValue(e.now()))
 		}
 		return err
@@ -40,23 +39,22 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 	return t.Wait(ctx)
 }
 
-// Numbers after a restore. They follow the clock, so that a cluster that is restored twice from one backup does not repeat itself
-// either: ids rise by at most idsPerSecond, and a file's versions by versionsPerMinute, as long as no one writes faster.
+// IDs and versions after a restore are derived from the clock, so that restoring one backup twice
+// does not repeat them. That assumes that they normally grow no faster than these rates.
 const (
-	idsPerSecond      = 1 << 22 // keeps ids below 2^53, which JSON readers can take, until 2038
+	idsPerSecond      = 1 << 22 // keeps IDs below 2^53, the limit of many JSON parsers, until 2038
 	versionsPerMinute = 64
 	// versionsPerRestore is the least step of the version base. It keeps the base above the versions
 	// in a backup that was taken shortly after an earlier restore, when the clock has hardly moved.
 	versionsPerRestore = 1 << 16
 )
 
-// versionsSince is the beginning of versions' minutes: 2020.
+// versionsSince is the origin of the clock for versions.
 var versionsSince = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Renumber lifts what is given out from now on above all that the cluster gave out after the backup that this state comes from.
-// Workers and clients still have those numbers, and know contents and sessions by nothing else: an id or a version that came again
-// would be read as the old content (contract C4). What was read since the backup is not known, and any file may have been. It returns once the
-// entry is applied.
+// Renumber raises future IDs and versions above all that the cluster may have assigned after its
+// backup was taken, and waits until that is applied. Workers still cache data under those numbers,
+// so reusing one would serve the wrong content.
 func (e *Evaluator) Renumber(ctx context.Context) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		now := e.now()
@@ -78,5 +76,5 @@ func (e *Evaluator) Renumber(ctx context.Context) error {
 	return t.Wait(ctx)
 }
 
-// nextVersion is the version behind last that a file's new content gets. e.mu is held.
+// nextVersion returns the version that follows last. The caller holds e.mu.
 func (e *Evaluator) nextVersion(last uint32) uint32 { return max(last, e.versions) + 1 }

@@ -5,41 +5,40 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Bounds of a file's block size, which is a multiple of a page since pages are what workers check and exchange.
+// Limits on a new file. The block size must be a multiple of the page size.
 const (
 	maxBlockSizeBytes = 4 << 30
 	minBlockSizeBytes = dfs.PageSizeBytes
 	maxSpecialBytes   = 64
 )
 
-// checkCreate refuses numbers that mean nothing. They are checked before they are narrowed: 256 would become 0, which
-// means something else.
+// checkCreate validates op. It checks enum values before they are narrowed to a byte.
 func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 	const what = "create"
 	switch {
 	case uint32(op.WriteType) > uint32(dfs.WriteAsyncThrough):
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "write type %d: this master knows 0 to %d", op.WriteType, dfs.WriteAsyncThrough)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown write type %d: want 0 to %d", op.WriteType, dfs.WriteAsyncThrough)
 	case uint32(op.TtlAction) > uint32(dfs.TTLFree):
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "TTL action %d: this master knows 0 to %d", op.TtlAction, dfs.TTLFree)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown TTL action %d: want 0 to %d", op.TtlAction, dfs.TTLFree)
 	case op.Ttl < 0:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "TTL %d: want 0 (none) or more", op.Ttl)
 	case len(op.Symlink) >= dfs.MaxLinkBytes:
 		return dfs.Errorf(dfs.NameTooLong, what, string(p), "the link's target has %d bytes: want fewer than %d", len(op.Symlink), dfs.MaxLinkBytes)
 	case len(op.Special) > maxSpecialBytes || op.Special != "" && op.Symlink != "":
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a special file is described in at most %d bytes, and is no link", maxSpecialBytes)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a special file needs a description of at most %d bytes, and cannot be a symbolic link", maxSpecialBytes)
 	case op.Symlink+op.Special != "" && op.Overwrite:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link or special file cannot replace anything")
 	case op.WriteType != proto.WriteType(dfs.WriteMustCache) && (op.Special != "" || op.Symlink != "" && !op.Empty):
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link has no content, and a special file exists only in the namespace (MUST_CACHE)")
 	case op.Empty && op.Overwrite:
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "an empty file that is complete at once replaces nothing: truncate the one that is there")
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "an empty file cannot be created with overwrite: truncate the existing file")
 	case op.ReplicationDurable < 0:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "durable replicas %d: want 0 or more", op.ReplicationDurable)
 	}
 	return checkReplication(op.ReplicationMin, op.ReplicationMax, what, p)
 }
 
-// checkReplication refuses replica bounds that nothing could meet. A max of 0 is no bound.
+// checkReplication validates replication bounds. A maximum of 0 means no limit.
 func checkReplication(low, high int32, op string, p dfs.Path) error {
 	if low < 0 || high < 0 {
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "replication min %d, max %d: want 0 or more", low, high)
@@ -50,11 +49,11 @@ func checkReplication(low, high int32, op string, p dfs.Path) error {
 	return nil
 }
 
-// MaxFileBlocks bounds a file's blocks, since some walks over them are not in steps: 64 TiB at 64 MiB, 4 PiB at 4 GiB.
+// MaxFileBlocks limits the blocks of a file, because some loops over them cannot be interrupted. It
+// allows 64 TiB with 64 MiB blocks.
 const MaxFileBlocks = 1 << 20
 
-// checkLength refuses lengths that no file can have, before anything multiplies with them. path is for the error
-// alone.
+// checkLength rejects a negative length, or one that needs more than MaxFileBlocks.
 func checkLength(length, blockSize int64, op, path string) error {
 	if length < 0 {
 		return dfs.Errorf(dfs.InvalidArgument, op, path, "length %d", length)

@@ -7,21 +7,20 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Claim keeps other mutations off some paths, with all above and below them, while the under store is asked. Fast
-// mutations take none; they only check. While a claim is held nothing comes, goes or is renamed by path. Ends of
-// writes (Complete, Abandon, a session's end) name an inode and no path, and are not stopped: whoever holds a claim
-// must leave what is being written alone, as SyncChildren does.
-// Claims are the leader's alone and end with it; those that must go on are named by intents and swaps. A claim that is held by a task whose store
-// hangs is bounded by that task's own deadline (slowLimit of package master).
+// PathLock keeps other mutations and syncs away from some paths, their ancestors and their
+// descendants while the under store is being changed. Metadata-only mutations wait for conflicting
+// locks but take none.
+//
+// Complete, Abandon and CloseSession identify files by ID and ignore path locks, so a lock holder
+// must leave open writes alone. Locks are not logged and end with the epoch.
 type Claim struct {
 	e     *Evaluator
 	paths []dfs.Path
-	last  *batch // that has what was proposed under the claim; nil: nothing was
+	last  *batch // the last batch with a proposal under this lock, or nil
 }
 
-// Claim waits until no other claim stands in the way and takes the paths, all at once, so that claims cannot deadlock.
-// It has no order of waiting: whoever looks first after a release gets it. The errors are ctx's and the leadership's
-// end; there is nothing to release then.
+// LockPaths blocks until no other lock conflicts with paths, and then locks them all at once, so
+// locks cannot deadlock. Waiters are not served in order. It fails only if ctx or the epoch ends.
 func (e *Evaluator) Claim(ctx context.Context, paths ...dfs.Path) (*Claim, error) {
 	c := &Claim{e: e, paths: paths}
 	for {
@@ -43,18 +42,18 @@ func (e *Evaluator) Claim(ctx context.Context, paths ...dfs.Path) (*Claim, error
 	}
 }
 
-// Paths are what is claimed.
+// Paths returns the locked paths.
 func (c *Claim) Paths() []dfs.Path { return c.paths }
 
-// hold notes what was proposed under a claim, if there is one. e.mu is held.
+// track records a proposal made under c, which may be nil. The caller holds e.mu.
 func (c *Claim) hold(t *Ticket) {
 	if c != nil && t != nil && t.batch != nil {
 		c.last = t.batch
 	}
 }
 
-// Release gives the paths back, once what was proposed under the claim is applied. A caller that was cut off does not wait for that, and whoever
-// claims next goes by what is applied: it would find a directory where it was before a rename, and the store's files where they are after it.
+// Unlock releases the lock as soon as everything proposed under it is applied. It does not block.
+// Releasing earlier would let the next holder see a namespace that lags behind the under store.
 func (c *Claim) Release() {
 	c.e.mu.Lock()
 	last := c.last
@@ -64,12 +63,12 @@ func (c *Claim) Release() {
 		return
 	}
 	c.e.h.Go("release-claim", func() {
-		_ = last.wait(context.Background()) // it returns at the latest when the leadership ends
+		_ = last.wait(context.Background()) // It returns when the epoch ends, at the latest.
 		c.release()
 	})
 }
 
-// release has everybody who waits for any claim look again. Releasing twice does no harm.
+// release removes the lock and wakes all waiters. It is idempotent.
 func (c *Claim) release() {
 	c.e.mu.Lock()
 	for i, x := range c.e.claims {
@@ -86,12 +85,9 @@ func (c *Claim) release() {
 	}
 }
 
-// conflict returns an event to wait for when another claim stands in the way of paths; nil when none does. All that
-// wait share one event, which the next release of any claim sets: a claim that is held for long (its store hangs)
-// while clients retry and give up must not gather an event for each of them. A claim on a directory stands in the way
-// of everything below it, and one on a file of every directory above it: a rename of these would move the claimed path
-// away. e.mu is held.
-// It compares with every claim. There are as many as slow operations, whose number package master bounds.
+// conflict returns an event to wait for if a lock other than own conflicts with paths, and nil
+// otherwise. All waiters share one event, so abandoned waiters use no memory. The scan is linear,
+// but the master limits the number of locks. The caller holds e.mu.
 func (e *Evaluator) conflict(own *Claim, paths []dfs.Path) host.Event {
 	for _, c := range e.claims {
 		if c == own {

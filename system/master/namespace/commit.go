@@ -10,17 +10,14 @@ import (
 	"github.com/forebay/forebay/system/journal"
 )
 
-// lateEntry is longer than the pause before a client's first retry.
+// lateEntry is a delay that outlasts the pause before a client's first retry.
 const lateEntry = 100 * time.Millisecond
 
-var pathLateEntry = host.NewBuggify("an entry of the journal is proposed late")
+var pathLateEntry = host.NewBuggify("a journal entry is proposed late")
 
-// commitLoop proposes one batch after the other; order of proposals is the order of sequences. It waits for a place
-// before it closes a batch, not after: while three entries are under way the open batch goes on growing, and that is
-// what makes batches large under load. It ends with e.ctx.
-// Proposing does not wait for the quorum; await does, in a task of its own for each batch, of which there are at most
-// maxInFlight. The effects are kept for this process's own Apply before the entry is proposed, so that they are there
-// whenever it comes. The buffer is used again, so what is proposed is a copy.
+// commitLoop proposes batches in sequence order until the epoch ends. It waits for a free slot
+// before it closes a batch, so the open batch keeps growing while maxInFlight entries are pending.
+// That is what makes batches large under load.
 func (e *Evaluator) commitLoop() {
 	defer e.stopped.Set()
 	buf := make([]byte, 0, initialEntryBuffer)
@@ -32,7 +29,7 @@ func (e *Evaluator) commitLoop() {
 			return
 		}
 		if pathLateEntry.Taken(e.h) {
-			_ = e.h.Sleep(e.ctx, lateEntry) // its end is met by the next wait
+			_ = e.h.Sleep(e.ctx, lateEntry)
 		}
 		b, header, ok := e.closeBatch()
 		if !ok {
@@ -45,10 +42,8 @@ func (e *Evaluator) commitLoop() {
 	}
 }
 
-// closeBatch takes the open batch and starts the next. Both happen under the lock, so the sequences of batches are the
-// order in which their operations were evaluated, which is what INV-2 rests on. The answers of each session become one
-// effect, in the order of session ids, so that equal batches have equal entries. ok is false when the
-// leadership has ended.
+// closeBatch returns the open batch and starts the next one. It appends one effect with the results
+// of each session, in a deterministic order. It returns false if the epoch has ended.
 func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -65,9 +60,8 @@ func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 	return b, entryHeader{epoch: e.epoch, sequence: b.sequence, timeNs: e.lastTime}, true
 }
 
-// await answers a batch. Batches may be noticed out of order, since each has its own task; they are applied in order, and
-// the overlay lets go of a value only by the entry that proposed it last, so the order of noticing does not matter. What a
-// batch does to the leader's soft state (after) comes before its callers are woken: they see it done.
+// await waits for a batch to be applied, runs its callbacks, and then wakes its callers. Batches
+// may complete here out of order, which the overlay tolerates.
 func (e *Evaluator) await(b *batch, pending journal.Pending) {
 	index, err := pending.Wait(e.ctx)
 	e.slots.Release(1)
@@ -77,7 +71,7 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 		return
 	}
 	e.mu.Lock()
-	if e.flying[b.sequence] == nil { // fail was first, and has answered
+	if e.flying[b.sequence] == nil { // fail has already completed it.
 		e.mu.Unlock()
 		return
 	}
@@ -91,9 +85,8 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 	b.done.Set()
 }
 
-// settleLocked takes an applied batch out of the overlay. A retry from here on finds its answer in the session table,
-// which Apply has filled before. e.mu is held.
-// From here on the applied state tells what the overlay told; nobody can see neither, since both are read under e.mu.
+// retireLocked removes an applied batch from the overlay and the pending results, both of which the
+// applied state now has. The caller holds e.mu.
 func (e *Evaluator) settleLocked(b *batch) {
 	for i := range b.effects {
 		e.view.forget(&b.effects[i], b.sequence)
@@ -108,24 +101,22 @@ func (e *Evaluator) settleLocked(b *batch) {
 	}
 }
 
-// fail ends the leadership: the open batch and every later one is refused by its gap (INV-2), so all that wait are
-// told that the outcome is for the next leader to say. Only the first error is kept and told. Claims that are waited
-// for are woken too, so that their callers see the end. e.mu is taken, and let go before anybody is woken.
-// It is safe to call from any task and any number of times, also while the commit loop runs: that ends with the
-// context.
+// fail ends the epoch, because the journal rejects every entry after a lost one. It wakes
+// everything that waits for a batch or a path lock. Only the first error is kept. It is safe to
+// call repeatedly and concurrently.
 func (e *Evaluator) fail(err error) {
 	e.mu.Lock()
 	first := e.failed == nil
 	if first {
 		e.failed = failure(err)
 	}
-	var doomed []*batch // in order, so that a simulation wakes those that wait in the same order each time
+	var doomed []*batch // in order, to keep simulations deterministic
 	for _, sequence := range slices.Sorted(maps.Keys(e.flying)) {
 		doomed = append(doomed, e.flying[sequence])
 	}
 	doomed = append(doomed, e.open)
 	for _, b := range doomed {
-		if b.err == nil { // else it was told before, and its callers read it without a lock
+		if b.err == nil { // Otherwise callers may already be reading it without a lock.
 			b.err = e.failed
 		}
 	}
@@ -145,9 +136,8 @@ func (e *Evaluator) fail(err error) {
 	}
 }
 
-// failure is how an evaluator's end reads for its callers. NotLeader sends a client to the leader that the error
-// names; everything else (a full disk, a lost quorum) is Unavailable with its reason, since this master may lead again
-// in a moment.
+// failure converts the error that ended an epoch for its callers. Anything but NotLeader becomes
+// Unavailable, because this master may start a new epoch shortly.
 func failure(err error) error {
 	if dfs.IsKind(err, dfs.NotLeader) {
 		return err

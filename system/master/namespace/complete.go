@@ -10,12 +10,12 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Complete publishes the version that the session was writing. When NeedsStore says so, the caller has made sure that
-// the under store has it. onApplied is called on the leader with the inode before and after, once both are applied;
-// before's version may still be cached and pinned as the only copy. Stale when the version is not being written any
-// more, PermissionDenied for another session or user, NotFound when the file went.
-// What the client says of locations and of the store is not looked at here; the fingerprint in op is the caller's, who
-// has asked the store. A file's time of modification is when it was completed, by the leader's clock, unless the client knows better.
+// Complete publishes the version that the session was writing. If NeedsStore is true, the caller
+// must have verified op's fingerprint with the under store. onApplied, if not nil, is called on the
+// leader with the inode before and after.
+//
+// It returns Stale if the version is no longer being written, PermissionDenied for another session
+// or user, and NotFound if the file was removed.
 func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteFile, onApplied func(before, after *inodestore.Inode)) (Outcome, error) {
 	var out Outcome
 	var err error
@@ -30,7 +30,7 @@ func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteF
 			n.ModTime = time.Unix(0, *op.ModTime)
 		}
 		if op.WrittenTime != 0 && dfs.UnixNanos(before.ModTime) != op.BaseModTime && before.ChangeTime.After(time.Unix(0, op.WrittenTime)) {
-			n.ModTime = before.ModTime // another client set it after the last buffered write
+			n.ModTime = before.ModTime // Another client set it after the last buffered write.
 		}
 		n.Fingerprint, n.Writing = op.Fingerprint, false
 		n.Persist = persistAfter(open.writeType)
@@ -67,7 +67,7 @@ func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (*inodestor
 	return n, err
 }
 
-// planComplete checks a completion without effects. e.mu is held.
+// planComplete checks a completion without effects. The caller holds e.mu.
 func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestore.Inode, openWrite, error) {
 	const what = "complete"
 	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), dfs.InodeID(op.Inode), op.Version, what, op.Path)
@@ -80,8 +80,8 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestor
 	return n, open, err
 }
 
-// checkStillWritable refuses what was begun before its mount became read-only: whoever copies the mount's files then has them all. It goes by
-// the path that the writer names, which costs no walk; one who names another may end what he was allowed to begin.
+// checkStillWritable rejects a write whose under-store mount became read-only after it began, so
+// that a migration of the mount misses no file. It trusts the writer's path, to avoid a lookup.
 func (e *Evaluator) checkStillWritable(op, path string) error {
 	p, err := dfs.ParsePath(path)
 	if err != nil {
@@ -93,8 +93,7 @@ func (e *Evaluator) checkStillWritable(op, path string) error {
 	return nil
 }
 
-// persistAfter is what a file counts as once a write of this type is complete. Writes through the store are confirmed
-// by the caller first, so they are Persisted from the start.
+// persistAfter returns the state of a file after a completed write of type w.
 func persistAfter(w dfs.WriteType) dfs.PersistState {
 	switch w {
 	case dfs.WriteMustCache:
@@ -105,23 +104,21 @@ func persistAfter(w dfs.WriteType) dfs.PersistState {
 	return dfs.Persisted
 }
 
-// NeedsStore tells whether a version is written through to an under store, so that Complete must be confirmed there. It
-// asks what the writer said when it began: what it says at the end could talk unconfirmed content into the namespace.
-// The answer may be old by the time Complete is evaluated; then the version is not being written any more and Complete
-// says Stale.
+// NeedsStore reports whether a version is being written through to an under store, so that its
+// completion must be verified there. It uses the write type from the create request, so that a
+// client cannot skip the verification by naming another type later.
 func (e *Evaluator) NeedsStore(id dfs.InodeID, version uint32) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	open, found, err := openWriteOf(e.view.record, id)
 	if err != nil || !found || open.version != version {
-		return false // Complete says what is wrong
+		return false // Complete reports the error.
 	}
 	return persistAfter(open.writeType) == dfs.Persisted
 }
 
-// writing finds the inode whose version r is writing. A version belongs to the session that began it and, since session
-// ids are no secret, to a user who may write the file.
-// The owner may always finish what it began, whatever the mode says by now, as with an open file descriptor.
+// writing returns the inode and open write of a version that session is writing. Session IDs are
+// not secret, so r's user must also own the file or have write permission.
 func (e *Evaluator) writing(r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
 	n, open, err := e.openVersion(id, version, op, path)
 	if err != nil {
@@ -136,9 +133,9 @@ func (e *Evaluator) writing(r *Request, session dfs.SessionID, id dfs.InodeID, v
 	return n, open, err
 }
 
-// CheckLeft tells whether r, who was writing at p in the under store, may take what lies there now, after its file was
-// renamed. p comes from the client, so it must not name another file, known or unknown. Conflict when any other file
-// has p by now; PermissionDenied when r could not have written there.
+// CheckOldPath checks that r may move the object at p, the path at which it wrote a file that has
+// since been renamed. p comes from the client. It returns Conflict if another file has that path,
+// and PermissionDenied if r could not have written there.
 func (e *Evaluator) CheckLeft(r Request, p dfs.Path, op string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -147,15 +144,15 @@ func (e *Evaluator) CheckLeft(r Request, p dfs.Path, op string) error {
 	case err != nil:
 		return dfs.Wrap(err, op, string(p))
 	case f.inode != nil:
-		return dfs.Errorf(dfs.Conflict, op, string(p), "another file has the path where this one was written: write again")
+		return dfs.Errorf(dfs.Conflict, op, string(p), "another file now has the path at which this one was written: write again")
 	case f.missing > 1 && f.deepest.Loaded:
-		return nil // its directory went: all that can lie there is what this writer left
+		return nil // Its directory is gone, so only this writer can have put anything there.
 	}
 	return demand(&r, f.deepest, permWrite|permExecute, op, p)
 }
 
-// openVersion finds an open write, whoever it belongs to.
-// e.mu is held. The three ways to lose a version have one answer, since what the writer does next is the same.
+// openVersion returns the inode and open write of a version, regardless of its session. The caller
+// holds e.mu.
 func (e *Evaluator) openVersion(id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
 	open, found, err := openWriteOf(e.view.record, id)
 	if err != nil {
@@ -172,15 +169,15 @@ func (e *Evaluator) openVersion(id dfs.InodeID, version uint32, op, path string)
 	return n, open, err
 }
 
-// publish replaces before by n, keeping the records in step with it.
+// publish replaces before with n and updates the records.
 func (t *txn) publish(before, n *inodestore.Inode) {
 	t.putInode(n)
 	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
 	t.reindex(before, n)
 }
 
-// Abandon drops a version that was being written; a file that never had another is removed. The version's number is
-// not used again. The errors are Complete's.
+// Abandon ends a write without publishing it, and removes the file if it has no other version. The
+// version number is not reused. The errors are those of Complete.
 func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFile) (Outcome, error) {
 	var out Outcome
 	var err error
@@ -195,8 +192,7 @@ func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFil
 	return out, err
 }
 
-// abandon ends the write of n, whose open write has been found and belongs to the caller. A file without any content
-// goes with it: nobody could ever read it.
+// abandon ends the open write of n.
 func (t *txn) abandon(n *inodestore.Inode) {
 	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
 	if n.Version == 0 {
@@ -214,7 +210,7 @@ func (t *txn) abandon(n *inodestore.Inode) {
 	t.reindex(n, &after)
 }
 
-// unfinished tells of the version of n that was being written and never will be complete.
+// unfinished reports n's open version to the OnUnfinished callback once the transaction is applied.
 func (t *txn) unfinished(n *inodestore.Inode) {
 	if f := t.e.onLost; f != nil {
 		version := dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}

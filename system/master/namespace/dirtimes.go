@@ -27,7 +27,7 @@ func dirTime(record recordReader, dir dfs.InodeID) (time.Time, error) {
 // EntriesChanged returns when an entry was last added to dir or removed from it. It returns the
 // zero time if that has not happened since the inode's ModTime was set. Call it inside View.
 func EntriesChanged(r inodestore.Reader, dir *inodestore.Inode) time.Time {
-	at, _ := dirTime(r.Record, dir.ID) // an unreadable record leaves the inode's own time
+	at, _ := dirTime(r.Record, dir.ID) // On an error, the inode's own time applies.
 	return at
 }
 

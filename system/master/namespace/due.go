@@ -8,19 +8,16 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Due is a file whose TTL has run out.
-// The inode is as it was when the list was made; acting on it takes Request.OnlyIf.
+// Due is a file whose TTL has expired. The file may have changed since it was listed, so act on it
+// with Request.OnlyIf.
 type Due struct {
 	Path   dfs.Path
 	Inode  *inodestore.Inode
 	Action dfs.TTLAction
 }
 
-// DueTTLs lists up to limit files whose TTL has run out by now, after the one where an earlier list ended; next is nil
-// when the list is at its end. Actions that fail again and again so stand in nobody's way. Read beside mutations, it
-// may name files that have changed since: whoever acts asks again (Request.OnlyIf).
-// Keys begin with the expiry, so the list is in the order in which TTLs ran out and ends at the first that has not.
-// Records whose inode cannot be found any more are passed over; they go when their inode is collected.
+// DueTTLs returns up to limit expired files in order of expiry, starting at the cursor after. next
+// is the cursor of the following page, or nil at the end.
 func (m *Machine) DueTTLs(now time.Time, after []byte, limit int) (due []Due, next []byte, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error

@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 )
 
-// effectKind tags one effect in an entry. Persistent: append only.
+// effectKind is the type of an effect. The values are persistent, so only append to the list.
 type effectKind byte
 
 const (
@@ -19,23 +19,22 @@ const (
 	effectAnswers
 )
 
-// effect is one blind change.
-// Which fields are used depends on kind. An effect is immutable once it is in a batch: the overlay, the machine of
-// this process and the encoder share it, and nobody holds a lock for reading it.
+// effect is one unconditional put or delete. kind determines which fields are used. An effect is
+// immutable once it is in a batch.
 type effect struct {
 	kind   effectKind
-	last   bool              // of its operation; it is not logged, and only the leader that proposed it knows
-	inode  *inodestore.Inode // put inode, at the leader that proposed it; elsewhere value is its record
-	parent dfs.InodeID       // delete inode, and put inode without one
+	last   bool              // marks the last effect of an operation; not logged
+	inode  *inodestore.Inode // for a put on the proposing leader; other replicas have its record in value
+	parent dfs.InodeID       // with name, the key of an inode if inode is nil
 	name   string
 	table  inodestore.Table
 	key    []byte
 	value  []byte
-	// answers of one session, with effectAnswers
+	// for effectResults
 	answers *sessionAnswers
 }
 
-// size is about what an effect takes in an entry: enough to bound entries.
+// size returns the approximate encoded size of e.
 func (e *effect) size() int {
 	size := 64 + len(e.name) + len(e.key) + len(e.value)
 	if e.inode != nil {
@@ -44,7 +43,7 @@ func (e *effect) size() int {
 	return size
 }
 
-// place is where an effect on an inode takes place.
+// dentry returns the directory entry that an effect on an inode changes.
 func (e *effect) place() promise.Place {
 	if e.inode != nil {
 		return promise.Place{Parent: e.inode.Parent, Name: e.inode.Name}
@@ -52,16 +51,16 @@ func (e *effect) place() promise.Place {
 	return promise.Place{Parent: e.parent, Name: e.name}
 }
 
-// sessionAnswers is what one entry tells of one session.
-// ackedBelow is what the client said last: it needs no answer below that any more.
+// sessionResults holds the results of one session's mutations in one entry. The client needs no
+// results below ackedBelow.
 type sessionAnswers struct {
 	session    dfs.SessionID
 	ackedBelow uint64
 	answers    []answer
 }
 
-// answer is a mutation's result in the compact form that sessions remember: enough to rebuild the reply.
-// count depends on the operation: how many inodes it changed, or the id of a mount.
+// result is the compact result of a mutation, from which a retry's reply is rebuilt. The meaning of
+// count depends on the operation.
 type answer struct {
 	sequence uint64
 	inode    dfs.InodeID
@@ -69,18 +68,18 @@ type answer struct {
 	count    int64
 }
 
-// entryHeader begins each entry.
+// entryHeader is the start of a journal entry.
 type entryHeader struct {
-	epoch    uint64 // random, one for each leadership
-	sequence uint64 // of the entry in its epoch, from 1
-	timeNs   int64  // the leader's clock, never running backwards
+	epoch    uint64 // random; identifies the Evaluator
+	sequence uint64 // the entry's number in its epoch, from 1
+	timeNs   int64  // the leader's clock; never decreases
 }
 
-// entryFormat is raised when an older build could misread an entry. A new kind of effect needs no other format: an
-// older build refuses the whole entry that has it.
+// entryFormat must be raised when an older build could misread an entry. A new effect kind needs no
+// new format, because an older build rejects it.
 const entryFormat = 1
 
-// appendEntry appends an entry's bytes: the format, the header, then one effect after the other without a count.
+// appendEntry encodes an entry: the format, the header, and then the effects.
 func appendEntry(dst []byte, h entryHeader, effects []effect) []byte {
 	dst = append(dst, entryFormat)
 	dst = binary.BigEndian.AppendUint64(dst, h.epoch)
@@ -92,8 +91,7 @@ func appendEntry(dst []byte, h entryHeader, effects []effect) []byte {
 	return dst
 }
 
-// Lengths lead everything that varies, so a decoder never has to guess where an effect ends. Names and values are
-// written as they are; the journal compresses nothing and sums everything.
+// appendEffect encodes an effect. All variable-length fields are length-prefixed.
 func appendEffect(dst []byte, e *effect) []byte {
 	dst = append(dst, byte(e.kind))
 	switch e.kind {
@@ -101,7 +99,7 @@ func appendEffect(dst []byte, e *effect) []byte {
 		dst = binary.AppendUvarint(dst, uint64(e.inode.Parent))
 		dst = appendText(dst, e.inode.Name)
 		mark := len(dst)
-		dst = append(dst, 0, 0) // the value's length, filled in below: two bytes hold nearly every inode
+		dst = append(dst, 0, 0) // Reserve two bytes for the length, which suffice for almost every inode.
 		dst = inodestore.AppendInode(dst, e.inode)
 		if n := len(dst) - mark - 2; n < 1<<14 {
 			dst[mark], dst[mark+1] = byte(n&0x7f)|0x80, byte(n>>7)
@@ -126,17 +124,17 @@ func appendEffect(dst []byte, e *effect) []byte {
 	return dst
 }
 
-// appendText appends a length and a string.
+// appendText appends a length-prefixed string.
 func appendText(dst []byte, s string) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
-// appendBytes is appendText for bytes; nil and empty read back the same.
+// appendBytes appends a length-prefixed byte slice.
 func appendBytes(dst, b []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
 }
 
-// appendAnswers is also the value of a session's record in the store.
+// appendResults encodes s, both for an effect and for a record of TableSession.
 func appendAnswers(dst []byte, s *sessionAnswers) []byte {
 	dst = binary.AppendUvarint(dst, s.ackedBelow)
 	for _, a := range s.answers {
@@ -148,8 +146,7 @@ func appendAnswers(dst []byte, s *sessionAnswers) []byte {
 	return dst
 }
 
-// decodeAnswers reads what appendAnswers wrote: an effect's, or a session's record. An error leaves the answers that
-// were read so far, which are not to be used.
+// decodeResults is the inverse of appendResults.
 func decodeAnswers(session dfs.SessionID, b []byte) (*sessionAnswers, error) {
 	d := decoder{b: b}
 	s := &sessionAnswers{session: session, ackedBelow: d.uvarint()}

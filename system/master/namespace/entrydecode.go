@@ -7,11 +7,8 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// decodeEntry reads an entry whole, and appends to effects. Corrupted for bytes that no version wrote, UnsupportedFeature for a newer format.
-// Effects share memory with b, which the journal leaves alone.
-// It is for entries that this process did not propose itself: a follower's, and those of a replay. Its caller refuses
-// the entry as a whole after an error, so a half decoded list of effects is never applied. The order of effects is
-// kept, since a later one may overwrite an earlier one.
+// decodeEntry decodes an entry and appends its effects, which alias b, to effects. It returns
+// Corrupted for malformed input and UnsupportedFeature for a newer format.
 func decodeEntry(effects []effect, b []byte) (entryHeader, []effect, error) {
 	d := decoder{b: b}
 	if format := d.byte(); d.err == nil && format != entryFormat {
@@ -25,23 +22,21 @@ func decodeEntry(effects []effect, b []byte) (entryHeader, []effect, error) {
 	return h, effects, d.err
 }
 
-// decoder reads an entry; after the first fault every read answers zero and err says so.
-// The bytes come from the journal, which has checked their sum; what does not decode was written by another format or
-// by a bug. Either way the decoder must end without a panic and without allocating more than the entry's size allows.
+// decoder reads the fields of an entry. After the first failure it sets err and returns zero
+// values. It never panics, and never allocates more than the input's size.
 type decoder struct {
 	b   []byte
 	err error
 }
 
-// fail takes the rest of the input away, so that loops over it end.
+// fail records a failure and discards the remaining input, so that loops end.
 func (d *decoder) fail() {
 	if d.err == nil {
-		d.err = dfs.Errorf(dfs.Corrupted, "decode journal entry", "", "it ends too early or holds an impossible value")
+		d.err = dfs.Errorf(dfs.Corrupted, "decode journal entry", "", "it is truncated or contains an invalid value")
 	}
 	d.b = nil
 }
 
-// byte reads a tag: a format, a kind, a table.
 func (d *decoder) byte() byte {
 	if len(d.b) < 1 {
 		d.fail()
@@ -52,7 +47,7 @@ func (d *decoder) byte() byte {
 	return v
 }
 
-// uint64 reads 8 bytes, big endian: for epochs, which are random and would not get shorter as varints.
+// uint64 reads 8 bytes in big-endian order.
 func (d *decoder) uint64() uint64 {
 	if len(d.b) < 8 {
 		d.fail()
@@ -63,7 +58,6 @@ func (d *decoder) uint64() uint64 {
 	return v
 }
 
-// uvarint reads a number; one of more than 64 bits is a fault.
 func (d *decoder) uvarint() uint64 {
 	v, n := binary.Uvarint(d.b)
 	if n <= 0 {
@@ -74,7 +68,6 @@ func (d *decoder) uvarint() uint64 {
 	return v
 }
 
-// varint reads a number that may be negative: a time before 1970, a count of a newer meaning.
 func (d *decoder) varint() int64 {
 	v, n := binary.Varint(d.b)
 	if n <= 0 {
@@ -85,8 +78,8 @@ func (d *decoder) varint() int64 {
 	return v
 }
 
-// bytes reads a length and as many bytes. They share memory with the entry; their capacity ends with them, so that an
-// append by somebody copies and does not write into what follows.
+// bytes reads a length-prefixed byte string. The result aliases the input, but has no spare
+// capacity.
 func (d *decoder) bytes() []byte {
 	n := d.uvarint()
 	if n > uint64(len(d.b)) {
@@ -98,13 +91,12 @@ func (d *decoder) bytes() []byte {
 	return v
 }
 
-// effect reads one effect; d.err tells whether it is one. An unknown kind is a fault: its length cannot be known.
-// An inode that its own decoder refuses makes the whole entry one that cannot be read: applying the rest would split
-// it (INV-1 of inodestore's drivers).
+// effect reads one effect. An unknown kind or an invalid inode fails the whole entry, because an
+// entry must be applied atomically.
 func (d *decoder) effect() effect {
 	e := effect{kind: effectKind(d.byte())}
 	switch e.kind {
-	// Parent and name lead, since they are no part of an inode's record: they are its key in the store.
+	// The parent and name are the inode's key, and are not part of its record.
 	case effectPutInode:
 		e.parent, e.name, e.value = dfs.InodeID(d.uvarint()), string(d.bytes()), d.bytes()
 		if d.err == nil && inodestore.CheckInode(e.parent, e.name, e.value) != nil {
@@ -130,8 +122,7 @@ func (d *decoder) effect() effect {
 	return e
 }
 
-// decodeHeader reads the beginning of an entry alone: what admission is judged by, also for entries whose effects are
-// in memory.
+// decodeHeader decodes only the header of an entry.
 func decodeHeader(b []byte) (entryHeader, error) {
 	d := decoder{b: b}
 	if format := d.byte(); d.err == nil && format != entryFormat {

@@ -11,70 +11,68 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 )
 
-// Bounds of the group commit.
+// Limits of the group commit.
 const (
-	maxBatchEffects    = 16384   // an entry is closed beyond this
-	maxBatchBytes      = 5 << 19 // and beyond this: what comes last may have a megabyte of its own, and the journal takes 4 MiB
-	maxInFlight        = 3       // entries proposed and not yet applied (DESIGN section 14)
+	maxBatchEffects = 16384 // a batch is full at this many effects
+	// Or at this size; the last operation may add 1 MiB, and the journal's limit is 4 MiB.
+	maxBatchBytes      = 5 << 19
+	maxInFlight        = 3 // entries proposed but not yet applied
 	idReservation      = 100_000
 	initialEntryBuffer = 64 << 10
 )
 
-// Evaluator is the leader's half, for one leadership. It checks requests one at a time in memory, gathers their
-// effects in the open batch, and a task proposes batches with at most maxInFlight under way: while they are synced,
-// the next grows. That is the whole of group commit; nobody waits for company. What an operation has checked stays
-// true until its effects apply, because every change goes through this one evaluator and its overlay, and nothing else
-// proposes (INV-6).
+// Evaluator checks and proposes mutations for one epoch. It evaluates one request at a time in
+// memory and collects the effects in the open batch, which grows while earlier batches are being
+// committed. What an operation has checked stays true until its effects apply, because all changes
+// go through this Evaluator and its overlay.
 type Evaluator struct {
 	h        host.Host
 	m        *Machine
 	j        journal.Journal
 	epoch    uint64
-	ctx      context.Context // ends with the leadership
+	ctx      context.Context // ends with the epoch
 	cancel   context.CancelFunc
 	slots    *host.Semaphore
 	onFatal  func(error)
-	onLost   func(dfs.FileVersion) // OnUnfinished; nil: nobody wants to know
+	onLost   func(dfs.FileVersion) // see OnUnfinished; may be nil
 	stopped  host.Event            // set when nothing more will be proposed
-	promises *promise.Table        // Promise; nil: nobody keeps statuses
+	promises *promise.Table        // see SetLeaseTable; may be nil
 
-	mu        sync.Mutex // guards everything below; nothing waits under it
+	mu        sync.Mutex // guards the following fields; never held while blocking
 	view      *overlay
 	open      *batch
 	sequence  uint64
 	nextID    uint64
 	reserved  uint64
-	versions  uint32 // new versions of files are above this (Renumber)
+	versions  uint32 // new file versions are above this; see Renumber
 	lastTime  int64
 	failed    error
 	pending   map[pendingKey]pendingAnswer
-	nonces    map[uint64]dfs.SessionID // proposed and not yet applied
-	txn       txn                      // there is one at a time: used again, gathering effects allocates nothing
-	flying    map[uint64]*batch        // closed and not yet applied, by sequence
+	nonces    map[uint64]dfs.SessionID // sessions that are proposed but not yet applied
+	txn       txn                      // reused, to avoid allocations
+	flying    map[uint64]*batch        // proposed batches by sequence
 	claims    []*Claim
 	locks     *lockTable
-	firstNew  uint64               // inodes from this id on were made by this evaluator (INV-8)
-	doubts    map[dfs.InodeID]bool // of those, which may be in their under store (Publishing)
-	claimWait host.Event           // set when any claim is released; nil while nobody waits
+	firstNew  uint64               // the first inode ID of this epoch
+	doubts    map[dfs.InodeID]bool // new files that may be in their under store; see Publishing
+	claimWait host.Event           // set when any path lock is released; nil without waiters
 }
 
-// pendingKey names a mutation whose entry is not applied yet, so that a retry that comes meanwhile is answered from
-// memory. The session's own table takes over when the entry is applied.
+// pendingKey identifies a mutation that is not applied yet, so that a retry can share its result.
 type pendingKey struct {
 	session  dfs.SessionID
 	sequence uint64
 }
 
-// pendingAnswer is an answer and the batch that it waits for.
+// pendingResult is a result and the batch that it depends on.
 type pendingAnswer struct {
 	answer answer
 	batch  *batch
 }
 
-// NewEvaluator starts evaluating for a leadership that has passed its Barrier. onFatal is called once when an entry is
-// lost: the leadership is over for this evaluator.
-// It proposes nothing by itself; Bootstrap's entry is the first. The epoch is random, so that two leaderships of one
-// term (a failed one and its successor) do not share one. Close it, also after an error of Bootstrap.
+// NewEvaluator starts an epoch. The caller must have passed the journal's Barrier, must call
+// Bootstrap next, and must eventually call Close. onFatal is called once if an entry is lost, which
+// ends the epoch.
 func NewEvaluator(h host.Host, m *Machine, j journal.Journal, onFatal func(error)) (*Evaluator, error) {
 	e := &Evaluator{
 		h: h, m: m, j: j, epoch: h.Rand().Uint64() | 1, onFatal: onFatal,
@@ -102,26 +100,26 @@ func NewEvaluator(h host.Host, m *Machine, j journal.Journal, onFatal func(error
 	return e, nil
 }
 
-// OnUnfinished has f called with each version whose writing has ended without it, once that is applied: it was abandoned, its
-// session ended, its file was removed, or another writer took the file over. Workers may hold blocks of it that nothing else
-// names. It is set before the first request is evaluated.
+// OnUnfinished sets a callback for versions whose write ends without completing, because it was
+// abandoned or revoked, or its session or file is gone. Workers may still hold their blocks. It
+// must be called before the first request.
 func (e *Evaluator) OnUnfinished(f func(dfs.FileVersion)) { e.onLost = f }
 
-// Close ends evaluation; what is under way ends as the journal decides. It returns once nothing more will be proposed
-// (INV-6): the next evaluator's Barrier then stands behind every proposal of this one, and sees what became of it.
+// Close ends the epoch. Entries already proposed may still commit. Close returns once nothing more
+// will be proposed, so the next epoch's Barrier covers all of them.
 func (e *Evaluator) Close() {
 	e.mu.Lock()
-	e.onFatal = nil // an end that was asked for is nobody's news
+	e.onFatal = nil
 	e.mu.Unlock()
-	e.fail(dfs.Errorf(dfs.NotLeader, "evaluate", "", "this master no longer leads: ask the leader"))
+	e.fail(dfs.Errorf(dfs.NotLeader, "evaluate", "", "this master is no longer the leader: retry at the leader"))
 	e.m.promises.CompareAndSwap(e.promises, nil)
-	_ = e.stopped.Wait(context.Background()) // the loop's context has ended: it waits for nothing that could hang
+	_ = e.stopped.Wait(context.Background()) // The loop's context is canceled, so this is brief.
 }
 
-// newBatch starts the next batch of this epoch. e.mu is held, or nobody else knows e yet.
+// newBatch returns the next batch of this epoch. The caller holds e.mu.
 func (e *Evaluator) newBatch() *batch {
 	e.sequence++
-	room := 0 // as many as the last batch had: growing step by step copies everything several times
+	room := 0 // Preallocate the size of the last batch.
 	if e.open != nil {
 		room = len(e.open.effects)
 	}

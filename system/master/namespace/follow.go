@@ -5,16 +5,13 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// putLocation notes where n is found by its id. It must follow every rename, as relocate does.
+// putLocation writes the location record of n.
 func (t *txn) putLocation(n *inodestore.Inode) {
 	t.putRecord(inodestore.TableLocation, idKey(uint64(n.ID)), location{n.Parent, n.Name}.encode())
 }
 
-// reindex keeps the location, persist, replicas and TTL records of a file in step with a change of it. before and n are the same
-// inode, in the same place. A TTL is listed only for a file with content, and by its expiry: a changed modification
-// time moves it. What a rename changes is relocate's.
-// All kinds of record are blind sets and deletes: deleting what is not there does no harm, so before need not
-// have had its records.
+// reindex updates the location, persist, replication and TTL records of a file that changes from
+// before to n without moving. Renames use relocate instead.
 func (t *txn) reindex(before, n *inodestore.Inode) {
 	switch {
 	case n.Persist == dfs.ToBePersisted:
@@ -46,9 +43,8 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 	}
 }
 
-// persistParents marks the directories above n as present in the under store, since its driver made them. It stops at
-// the first that is marked already, since whoever marked it went on to the top, and at a mount point, which its store
-// has as its root. n itself is not marked.
+// persistParents marks the ancestors of n as persisted, because the driver has created them. It
+// stops at a mount point or at an ancestor that is already marked.
 func (t *txn) persistParents(n *inodestore.Inode) error {
 	for up := n; up.Parent != 0; {
 		parent, err := located(t.e.view, t.e.view.record, up.Parent)
@@ -66,7 +62,7 @@ func (t *txn) persistParents(n *inodestore.Inode) error {
 	return nil
 }
 
-// persistUp marks dir, and the directories above it.
+// persistUp marks dir and its ancestors as persisted.
 func (t *txn) persistUp(dir *inodestore.Inode) error {
 	if dir.Persist == dfs.Persisted || dir.MountID != 0 {
 		return nil

@@ -7,15 +7,15 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// maxGarbageBytes is about what a step may take in an entry, which has other requests as well.
+// maxPurgeBytes limits the effects of one Purge step, which shares its entry with other requests.
 const maxGarbageBytes = 1 << 20
 
-// CollectGarbage removes up to limit entries below removed directories and tells how many; 0 means that none are left.
-// It runs in steps so that a removal of millions never holds anything up and continues after a failover. A step is one
-// entry of the journal. onRemoved is called for each file, once it is gone for good. A step may take nothing out and
-// still count, when it finds a directory empty and drops its record.
-// Directories that it finds below become garbage themselves, so the depth of a tree costs steps and no stack. Calls
-// come one at a time, from the leader's own task.
+// Purge deletes up to limit entries of removed directories in one journal entry, and waits until
+// that is applied. It returns a positive count if it made progress, and 0 if the purge queue is
+// empty. It calls onRemoved for each deleted file.
+//
+// Subdirectories join the queue, so a deep tree needs no recursion and a new leader can continue.
+// Purge must not be called concurrently.
 func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Removed) (int, error) {
 	removed := 0
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
@@ -24,14 +24,14 @@ func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Rem
 			return nil
 		}
 		more, size, sized := false, 0, 0
-		full := func() bool { // an entry has a bound, and files may have many names
+		full := func() bool { // Files with many hard links can make the entry large.
 			for ; sized < len(t.effects); sized++ {
 				size += t.effects[sized].size()
 			}
 			more = removed == limit || size > maxGarbageBytes
 			return more
 		}
-		names, err := e.aliasesOf(dir) // of a file that is gone
+		names, err := e.aliasesOf(dir) // The queue also holds removed files with secondary links.
 		for i := 0; i < len(names) && err == nil && !full(); i++ {
 			err = t.collectAlias(dir, names[i])
 			removed++
@@ -44,8 +44,8 @@ func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Rem
 			if full() {
 				return false
 			}
-			// Writers reach files below a removed directory by id: what they have proposed meanwhile made records that
-			// the applied inode knows nothing of, and that must go with it.
+			// Use the proposed inode. A writer can still change a file in a removed directory, and
+			// add records that must be deleted with it.
 			var n *inodestore.Inode
 			if n, fault = e.view.Child(dir, applied.Name); n == nil {
 				return fault == nil
@@ -72,8 +72,7 @@ func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Rem
 	return removed, t.Wait(ctx)
 }
 
-// firstGarbage finds a garbage directory in the applied state: what is still proposed is left for a later step, when
-// its entries can be listed.
+// nextToPurge returns the first ID in the purge queue that has no pending proposal.
 func (e *Evaluator) firstGarbage() (dfs.InodeID, bool) {
 	var dir dfs.InodeID
 	err := e.m.store.Records(inodestore.TablePurgeQueue, nil, nil, func(key, _ []byte) bool {

@@ -18,7 +18,7 @@ var (
 // endedEpochsKept bounds the records of epochs that have ended.
 const endedEpochsKept = 4096
 
-// ClusterIdentity says which cluster a state belongs to.
+// ClusterIdentity identifies the cluster that a state belongs to.
 type ClusterIdentity struct {
 	dfs.Cluster
 	// This generation allocates inode IDs from FirstInode on, and versions above BaseVersion.
@@ -67,7 +67,7 @@ func (m *Machine) reloadIdentity() error {
 	return err
 }
 
-// observeIdentity follows a record that is being applied.
+// observeIdentity updates the cached identity if e changes it.
 func (m *Machine) observeIdentity(e *effect) {
 	if e.table != inodestore.TableMeta || string(e.key) != string(metaIdentity) {
 		return
@@ -93,9 +93,9 @@ func (e *Evaluator) Identify(ctx context.Context, c dfs.Cluster) error {
 	return t.Wait(ctx)
 }
 
-// HistoryPosition names an applied entry. Workers remember the latest one that they were told, which
-// reveals masters whose directories were replaced by an older copy: such masters have the same cluster
-// identity, but allocate inode IDs and versions a second time.
+// HistoryPosition identifies an applied entry. Workers remember the latest one that they received,
+// which reveals masters whose directories were replaced by an older copy: such masters have the
+// same cluster identity, but allocate inode IDs and versions a second time.
 type HistoryPosition struct {
 	Number          uint64 // of the epoch, counted from 1
 	Epoch, Sequence uint64

@@ -12,32 +12,31 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var stateIntended = host.NewProbe("a change of the under store is met by its second try")
+var stateIntended = host.NewProbe("a retry finds the intent of an under-store change")
 
-// Intents. A mutation that changes an under store before the namespace takes two steps, and a leader may die between
-// them. Its client asks the next leader for the same mutation, and that one finds the store changed: it cannot tell what
-// the first try did from what was there before, and would answer AlreadyExists or NotFound to a client that has done
-// nothing twice (contract C2). So the leader logs, before it touches the store, that this mutation of this session is
-// about to be done. Who finds the intent knows that the change may be the mutation's own.
+// Intents. A leader can fail after changing an under store and before logging the change. The
+// client's retry would then find the store changed, and wrongly fail with AlreadyExists or
+// NotFound. So the leader first logs an intent for the session and sequence number. A retry that
+// finds the intent knows that the change may be its own.
 //
-// INV-1: an intent is applied before its mutation changes the store.
-// INV-2: an intent goes with its mutation's entry, with an answer that says that nothing was done, or with its session. So
-// there are at most as many as mutations that wait for stores, and what leaders left that died.
-// INV-3: an intent has a plan only while nothing else was logged of its paths. So whoever finds one may carry it out.
+//   - An intent is applied before its mutation changes the store.
+//   - It is deleted with the mutation's entry, with a definite failure, or with its session.
+//   - It has a redo record only while nothing else has been logged about its paths, so a new leader
+//     may safely execute that record.
 
-// intentKey is a mutation's key in TableIntent.
+// intentKey returns a mutation's key in TableIntent.
 func intentKey(session dfs.SessionID, sequence uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(session)), sequence)
 }
 
-// Intend logs an intent, and returns when it is applied. r carries from then on that there is one, so that its entry
-// removes it. A request that nobody retries needs none. plan is for the next leader, and may be empty.
+// LogIntent logs an intent for r, waits until it is applied, and sets r.HasIntent. plan is the redo
+// record, and may be empty. Requests without a sequence number are never retried and get no intent.
 func (e *Evaluator) Intend(ctx context.Context, r *Request, plan []byte) error {
 	if r.Session == 0 || r.Sequence == 0 || r.Intended && len(plan) == 0 {
 		return nil
 	}
 	t, err := e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error {
-		if _, err := e.replay(*r); err != nil { // the session has ended: nobody would remove the intent
+		if _, err := e.replay(*r); err != nil { // If the session has ended, nothing would delete the intent.
 			return err
 		}
 		t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), append([]byte{}, plan...))
@@ -50,11 +49,13 @@ func (e *Evaluator) Intend(ctx context.Context, r *Request, plan []byte) error {
 	return err
 }
 
-// SuspendIntent takes the plan from r's intent, if there is one: only its client may go on with it. It comes before the claim's
-// end (INV-3). Nobody waits for it, since later entries are not applied without it.
+// SuspendIntent clears the redo record of r's intent, so that only the client's retry continues it.
+// It must be called before the path lock is released. It need not wait, because later entries apply
+// after it.
 func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	key := intentKey(r.Session, r.Sequence)
-	_, _ = e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error { // if it fails, this leadership logs nothing more
+	// An error means that the epoch has ended.
+	_, _ = e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error {
 		if plan, err := e.view.record(inodestore.TableIntent, key); err == nil && len(plan) == 0 {
 			return errNoPlan
 		}
@@ -63,17 +64,17 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	})
 }
 
-// errNoPlan ends an evaluation that has nothing to log.
-var errNoPlan = errors.New("the intent has no plan")
+// errNoRedoRecord ends an evaluation that has nothing to log.
+var errNoPlan = errors.New("the intent has no redo record")
 
-// Intent is a mutation that was under way when its leader went.
+// Intent is a mutation that an earlier leader left unfinished.
 type Intent struct {
 	Session  dfs.SessionID
 	Sequence uint64
 	Plan     []byte
 }
 
-// Planned are the applied intents that have plans.
+// ResumableIntents returns the applied intents that have a redo record.
 func (m *Machine) Planned() (all []Intent, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableIntent, nil, nil, func(key, plan []byte) bool {
@@ -86,7 +87,8 @@ func (m *Machine) Planned() (all []Intent, err error) {
 	return all, err
 }
 
-// FindIntent tells whether an earlier try of r may have changed the store, and has r carry it.
+// FindIntent sets r.HasIntent according to whether an earlier attempt may have changed the under
+// store.
 func (e *Evaluator) FindIntent(r *Request) error {
 	if r.Session == 0 || r.Sequence == 0 {
 		return nil
@@ -100,18 +102,19 @@ func (e *Evaluator) FindIntent(r *Request) error {
 	return err
 }
 
-// DropIntent forgets r's intent: the store has refused, and the answer says so. Nobody waits for it.
+// DropIntent deletes r's intent after the under store has rejected the change. It does not wait.
 func (e *Evaluator) DropIntent(ctx context.Context, r Request) {
 	if !r.Intended {
 		return
 	}
-	_, _ = e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error { // if it fails, the session's end removes it
+	// After an error, the session's end deletes it.
+	_, _ = e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error {
 		t.deleteRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 		return nil
 	})
 }
 
-// intents are the sequences of a session's intents, applied and proposed.
+// intents returns the sequence numbers of a session's applied and proposed intents.
 func (e *Evaluator) intents(session dfs.SessionID) ([]uint64, error) {
 	prefix := idKey(uint64(session))
 	found := map[uint64]bool{}
@@ -132,7 +135,8 @@ func (e *Evaluator) intents(session dfs.SessionID) ([]uint64, error) {
 	return all, err
 }
 
-// Acknowledge evaluates a mutation that an earlier try has done already, store and namespace: only the answer is new.
+// Acknowledge records only the result of a mutation whose effects are already in the under store
+// and the namespace.
 func (e *Evaluator) Acknowledge(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
 	var out Outcome
 	var err error
@@ -142,16 +146,14 @@ func (e *Evaluator) Acknowledge(ctx context.Context, r Request, p dfs.Path) (Out
 			t.answer.inode, t.answer.version = f.inode.ID, f.inode.Version
 			out.Inode = f.inode
 		}
-		return nil // of a removal there is nothing to find
+		return nil // A removal leaves nothing to find.
 	})
 	return out, err
 }
 
-// AdoptDirectory makes a directory that an earlier try has made in the store, and that came into the namespace from
-// there, what the mutation asked for.
-//
-// The directory is given to who asked, although somebody else may have made it in the store at the same moment: the two
-// cannot be told apart, and the one who waits for an answer must be able to use what it was told it has.
+// AdoptDirectory completes a retried mkdir whose directory a sync has already loaded from the under
+// store. It gives the directory the requested mode and owner. Another program may have created it
+// at the same moment, but the two cases cannot be distinguished.
 func (e *Evaluator) AdoptDirectory(ctx context.Context, r Request, p dfs.Path, op *proto.MakeDirectory) (Outcome, error) {
 	var out Outcome
 	var err error

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// PutJobs logs records of the job service, all or none of them. They are in the entries' order, whatever is waited for:
-// the caller need not wait before it puts the next ones.
+// PutJobs atomically logs changes to the job service's records. Successive calls apply in order, so
+// the caller need not wait between them.
 func (e *Evaluator) PutJobs(ctx context.Context, changes []job.Change) (*Ticket, error) {
 	return e.do(ctx, Request{}, nil, func(t *txn) error {
 		for _, c := range changes {
@@ -24,8 +24,8 @@ func (e *Evaluator) PutJobs(ctx context.Context, changes []job.Change) (*Ticket,
 	})
 }
 
-// Leaving are the workers that are to be stopped for good, as the applied records of the job service have them. A new leader asks before it
-// serves.
+// Decommissioning returns the workers that are being decommissioned, according to the applied job
+// records.
 func (m *Machine) Leaving() (all []*proto.DecommissioningWorker, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		value, err := r.Record(inodestore.TableJob, job.DecommissionKey)
@@ -37,7 +37,7 @@ func (m *Machine) Leaving() (all []*proto.DecommissioningWorker, err error) {
 	return all, err
 }
 
-// Jobs are the applied records of the job service, in the order of their keys.
+// Jobs returns the applied records of the job service, in key order.
 func (m *Machine) Jobs() (records []job.Change, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableJob, nil, nil, func(key, value []byte) bool {

@@ -7,11 +7,11 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// recordReader reads one record: of what is applied, or of what will be.
+// recordReader reads a record from the applied state or the overlay.
 type recordReader func(inodestore.Table, []byte) ([]byte, error)
 
-// located finds an inode by id through its location or, when it has none, its open write; nil when it has neither.
-// A location that is older than the tree gives nil too: find compares the id.
+// inodeByID finds an inode through its location record or its open write. It returns nil if it has
+// neither.
 func located(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, error) {
 	value, err := record(inodestore.TableLocation, idKey(uint64(id)))
 	if err != nil {
@@ -31,8 +31,7 @@ func located(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, er
 	return l.find(t, id)
 }
 
-// openWriteOf reads the open write of an inode, if it has one.
-// found is false with an error, so that callers which look at it alone do not use a zero open write.
+// openWriteOf returns the open write of an inode, if it has one.
 func openWriteOf(record recordReader, id dfs.InodeID) (open openWrite, found bool, err error) {
 	value, err := record(inodestore.TableOpenWrite, idKey(uint64(id)))
 	if err != nil || value == nil {
@@ -42,8 +41,8 @@ func openWriteOf(record recordReader, id dfs.InodeID) (open openWrite, found boo
 	return open, err == nil, err
 }
 
-// find is the inode at l, if it still is the one with this id; nil otherwise. A record can be older than the tree for
-// a moment only where the tree is garbage: the entry is gone or another inode's, and nil says so.
+// find returns the inode at l if it has the given ID, and nil otherwise. A location can be stale
+// inside a removed directory.
 func (l location) find(t tree, id dfs.InodeID) (*inodestore.Inode, error) {
 	n, err := t.Child(l.parent, l.name)
 	if err != nil || n == nil || n.ID != id {
@@ -52,11 +51,11 @@ func (l location) find(t tree, id dfs.InodeID) (*inodestore.Inode, error) {
 	return n, nil
 }
 
-// maxTreeDepth bounds the walk to the root: a longer chain is a cycle, which no operation can make.
+// maxTreeDepth bounds the walk to the root. A longer chain would be a cycle.
 const maxTreeDepth = dfs.MaxPathBytes
 
-// pathOf walks up to the root through the location records of directories. NotFound when a directory on the way was
-// removed: the inode waits to be collected, and nobody can reach it by a path.
+// pathOf returns the path of n by following the location records of its ancestors. It returns
+// NotFound if one of them was removed.
 func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) {
 	names := []string{}
 	for depth := 0; n.ID != dfs.RootID; depth++ {
@@ -72,7 +71,7 @@ func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) 
 			return "", err
 		}
 		if up == nil {
-			return "", dfs.Errorf(dfs.NotFound, "find path", "", "inode %d lies in a directory that was removed", n.ID)
+			return "", dfs.Errorf(dfs.NotFound, "find path", "", "inode %d is in a removed directory", n.ID)
 		}
 		n = up
 	}

@@ -13,37 +13,36 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Bounds of locks. A file's are one record, which is written anew with each change.
+// Limits on file locks. A file's locks are one record, which every change rewrites.
 const (
 	maxLocksOfFile    = 1024
-	maxFilesOfSession = 16384 // in which one session has locks, or decides alone
+	maxFilesOfSession = 16384 // files on which one session has locks or a delegation
 	maxLockedFiles    = 1 << 20
 )
 
 var (
-	stateLocksExpire = host.NewProbe("a session ends that has locks")
+	stateLocksExpire = host.NewProbe("a session's locks expire")
 	stateLockRefused = host.NewProbe("a lock is refused")
 )
 
-// share is what one session has of a file's locks. Its client decides who of its programs gets a lock as long as that fits into the share.
+// lockSet is one session's locks on a file. The client distributes them among its processes.
 //
-// INV-1: a session that decides alone is the only one with a share of the file.
-// INV-2: no two sessions have locks that exclude each other, nor both exclusive ones of ranges (dfs.Lock.ExcludesAbroad).
+// A session with a delegation has the file's only lockSet. The locks of different sessions never
+// conflict, as defined by dfs.Lock.
 type share struct {
 	session dfs.SessionID
-	alone   bool // it may give out any lock, and nobody else knows which
+	alone   bool // the client grants locks locally, and locks is empty
 	locks   []dfs.Lock
 }
 
-// lockTable are the shares of all locked files as they will be: those of the records, with what is proposed. Evaluator.mu guards it. It follows
-// the effects that are committed (note), so that an operation which fails leaves nothing behind; and a proposal that is lost ends the
-// evaluator, and this with it.
+// lockTable holds the applied and proposed lock sets of all files. It is updated from the effects
+// of successful evaluations. Evaluator.mu guards it.
 type lockTable struct {
 	files    map[dfs.InodeID][]share
 	sessions map[dfs.SessionID]map[dfs.InodeID]bool
 }
 
-// loadLocks reads the records. Shares of sessions that are gone are passed over: a leader of an older release ends sessions without a look at them.
+// loadLocks reads the lock table from the applied state, skipping sessions that no longer exist.
 func (m *Machine) loadLocks() (*lockTable, error) {
 	t := &lockTable{files: map[dfs.InodeID][]share{}, sessions: map[dfs.SessionID]map[dfs.InodeID]bool{}}
 	m.mu.RLock()
@@ -63,16 +62,16 @@ func (m *Machine) loadLocks() (*lockTable, error) {
 	return t, err
 }
 
-// note follows an effect on the records of locks.
+// note applies an effect on TableLock.
 func (t *lockTable) note(e *effect) {
 	shares, err := decodeShares(e.value)
 	if err != nil {
-		panic(err) // only what encodeShares made is proposed
+		panic(err) // Only well-formed records are proposed.
 	}
 	t.set(dfs.InodeID(keyID(e.key)), shares)
 }
 
-// set replaces the shares of a file; none forget it.
+// set replaces the lock sets of a file.
 func (t *lockTable) set(id dfs.InodeID, shares []share) {
 	for _, s := range t.files[id] {
 		if delete(t.sessions[s.session], id); len(t.sessions[s.session]) == 0 {
@@ -92,7 +91,7 @@ func (t *lockTable) set(id dfs.InodeID, shares []share) {
 	}
 }
 
-// encodeShares is the value of TableLock. Shares are in the order in which their sessions came.
+// encodeLockSets encodes a value of TableLock.
 func encodeShares(shares []share) []byte {
 	var dst []byte
 	for _, s := range shares {
@@ -101,7 +100,7 @@ func encodeShares(shares []share) []byte {
 		dst = binary.AppendUvarint(dst, uint64(len(s.locks)))
 		for _, l := range s.locks {
 			dst = append(dst, flags(l.Flock, l.Exclusive))
-			dst = binary.BigEndian.AppendUint64(dst, l.Owner) // random
+			dst = binary.BigEndian.AppendUint64(dst, l.Owner) // random, so a varint would be longer
 			dst = binary.AppendUvarint(dst, uint64(l.PID))
 			dst = binary.AppendUvarint(dst, l.Start)
 			dst = binary.AppendUvarint(dst, l.End)
@@ -110,7 +109,7 @@ func encodeShares(shares []share) []byte {
 	return dst
 }
 
-// flags packs two into bits 0 and 1 of a byte.
+// flags packs two booleans into the low bits of a byte.
 func flags(one, two bool) (b byte) {
 	if one {
 		b |= 1
@@ -121,7 +120,7 @@ func flags(one, two bool) (b byte) {
 	return b
 }
 
-// decodeShares reads what encodeShares wrote; Corrupted for other bytes.
+// decodeLockSets is the inverse of encodeLockSets. It returns Corrupted for malformed input.
 func decodeShares(b []byte) (shares []share, err error) {
 	d := decoder{b: b}
 	for len(d.b) > 0 {
@@ -138,24 +137,25 @@ func decodeShares(b []byte) (shares []share, err error) {
 	return shares, nil
 }
 
-// LockOutcome is what became of a request for locks.
+// LockOutcome is the result of LockFile.
 type LockOutcome struct {
 	Ticket *Ticket
-	// With an error, who decides about the file alone and has to be told that somebody else wants it; 0: nobody.
+	// Delegate, if not 0 after an error, is the session that must be asked to return its
+	// delegation.
 	Alone dfs.SessionID
 }
 
-// Lock gives a session the locks that it needs of a file, in place of those that it had. Conflict: another session has one that excludes them.
-// Incomplete: another session decides about the file alone, and has to say first what it needs (Alone). NoSpace: a bound is met. NotFound and Stale:
-// the file is not at its path; PermissionDenied: r may neither read nor write it. The answer's count is 1 when the session decides alone from now on.
+// LockFile atomically replaces a session's locks on a file, which makes the request idempotent. The
+// result's count is 1 if the session now has a delegation.
 //
-// The whole share at once, and not lock by lock: what a client gives back is replaced in one step by what it holds at that moment, and one that does
-// not know what became of its last request says it again.
+// It returns Conflict if another session has a conflicting lock, Incomplete if another session has
+// a delegation, and NoSpace at a limit. For a session's first lock on the file it can also return
+// NotFound, Stale or PermissionDenied.
 func (e *Evaluator) Lock(ctx context.Context, r Request, op *proto.LockFile) (out LockOutcome, err error) {
 	const what = "lock"
 	id := dfs.InodeID(op.Inode)
 	if r.Session == 0 {
-		return out, dfs.Errorf(dfs.InvalidArgument, what, op.Path, "locks belong to a session: open one")
+		return out, dfs.Errorf(dfs.InvalidArgument, what, op.Path, "locks need a session: open one")
 	}
 	if id == 0 {
 		out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error { t.unlockAll(r.Session); return nil })
@@ -181,17 +181,17 @@ func (e *Evaluator) Lock(ctx context.Context, r Request, op *proto.LockFile) (ou
 				return err
 			}
 		}
-		if len(others) > 0 && others[0].alone { // INV-1
+		if len(others) > 0 && others[0].alone {
 			out.Alone = others[0].session
-			return dfs.Errorf(dfs.Incomplete, what, op.Path, "session %d decides about its locks alone, and is asked which it needs: retry in a moment", out.Alone)
+			return dfs.Errorf(dfs.Incomplete, what, op.Path, "session %d holds a lock delegation and has been asked to return it: retry shortly", out.Alone)
 		}
-		if err := excluded(wanted, others, op.Path); err != nil { // INV-2
+		if err := excluded(wanted, others, op.Path); err != nil {
 			stateLockRefused.Reached(e.h)
 			return err
 		}
 		wanted.alone = wanted.alone && len(others) == 0
 		if wanted.alone {
-			wanted.locks = nil // nobody needs to know
+			wanted.locks = nil // The client tracks them.
 			t.answer.count = 1
 		}
 		if len(wanted.locks) > 0 || wanted.alone {
@@ -203,7 +203,7 @@ func (e *Evaluator) Lock(ctx context.Context, r Request, op *proto.LockFile) (ou
 	return out, err
 }
 
-// excluded is the refusal of a share that others' locks exclude, or for which there is no room; nil without a reason.
+// checkConflicts returns an error if wanted conflicts with others or would exceed the file's limit.
 func excluded(wanted share, others []share, path string) error {
 	n := len(wanted.locks)
 	for _, s := range others {
@@ -222,7 +222,8 @@ func excluded(wanted share, others []share, path string) error {
 	return nil
 }
 
-// mayLock is asked when a session has nothing of the file yet. Who may open a file may lock it; later its rights do not matter, as with descriptors.
+// mayLock checks a session's first lock on a file, which needs read or write permission. As with an
+// open descriptor, later permission changes do not matter.
 func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 	if len(e.locks.sessions[r.Session]) >= maxFilesOfSession || len(e.locks.files) >= maxLockedFiles {
 		return dfs.Errorf(dfs.NoSpace, what, op.Path, "too many locks: %d files are locked, %d of them by this session", len(e.locks.files), len(e.locks.sessions[r.Session]))
@@ -251,7 +252,7 @@ func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 	return demand(r, file, permRead, what, p)
 }
 
-// putShares logs who has locks of a file.
+// putLockSets logs the lock sets of a file.
 func (t *txn) putShares(id dfs.InodeID, shares []share) {
 	if key := idKey(uint64(id)); len(shares) == 0 {
 		t.deleteRecord(inodestore.TableLock, key)
@@ -260,15 +261,17 @@ func (t *txn) putShares(id dfs.InodeID, shares []share) {
 	}
 }
 
-// unlockAll takes a session's shares away, of all files.
+// unlockAll releases all of a session's locks.
 func (t *txn) unlockAll(session dfs.SessionID) {
-	for _, id := range slices.Sorted(maps.Keys(t.e.locks.sessions[session])) { // equal states make equal entries
+	// Sorted, to keep entries deterministic.
+	for _, id := range slices.Sorted(maps.Keys(t.e.locks.sessions[session])) {
 		t.putShares(id, slices.DeleteFunc(slices.Clone(t.e.locks.files[id]), func(s share) bool { return s.session == session }))
 	}
 }
 
-// Unlock ends all locks of a session whose client is silent. The session itself goes on. silent is asked once more when nothing can come between the answer and the
-// end: there may be a wait before that, in which the client has said a word and got a lock.
+// ExpireLocks releases all locks of a session if silent returns true, and waits until that is
+// applied. It calls silent during the evaluation, because the client may have sent a request since
+// the caller checked.
 func (e *Evaluator) Unlock(ctx context.Context, session dfs.SessionID, silent func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		if silent() {
@@ -283,7 +286,7 @@ func (e *Evaluator) Unlock(ctx context.Context, session dfs.SessionID, silent fu
 	return t.Wait(ctx)
 }
 
-// Lockers are the sessions that have locks, or decide about them, by their ids.
+// Lockers returns the sessions that have locks or delegations, in ascending order.
 func (e *Evaluator) Lockers() []dfs.SessionID {
 	e.mu.Lock()
 	ids := slices.Collect(maps.Keys(e.locks.sessions))
@@ -292,14 +295,15 @@ func (e *Evaluator) Lockers() []dfs.SessionID {
 	return ids
 }
 
-// Unlocked are those of the files of which nobody has locks any more.
+// Unlocked filters files, in place, to those without locks.
 func (e *Evaluator) Unlocked(files []dfs.InodeID) []dfs.InodeID {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.DeleteFunc(files, func(id dfs.InodeID) bool { return len(e.locks.files[id]) > 0 })
 }
 
-// Locks lists who holds locks of the file at p, and which. It is called inside View. Who may see the file's status may see them.
+// Locks returns the locks on the file at p. It needs the same permissions as Status. Call it inside
+// View.
 func (m *Machine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]dfs.HeldLock, error) {
 	n, _, err := m.Status(r, req, p)
 	if err != nil {

@@ -7,24 +7,24 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// tree is what a lookup walks: the applied state, or the overlay.
+// tree is the applied state or the overlay.
 type tree interface {
 	Child(parent dfs.InodeID, name string) (*inodestore.Inode, error)
 }
 
-// found is the outcome of walking a path.
+// found is the result of a lookup.
 type found struct {
 	parent *inodestore.Inode // nil for the root
 	inode  *inodestore.Inode // nil when it does not exist
-	// deepest is the last directory that exists on the way; missing counts the components below it.
+	// deepest is the last existing directory in the path, and missing counts the components below
+	// it.
 	deepest *inodestore.Inode
 	missing int
 }
 
-// lookup walks p. A missing component is not an error; a file on the way is, and so is a directory that r may not search.
-// It allocates nothing but the error. Each component costs one Child, so a path within MaxPathBytes bounds it. Search
-// permission is asked of every directory on the way and not of the last entry, as in path_resolution(7); once a
-// component is missing no more permissions are asked.
+// lookup resolves p. A missing component is not an error, but a file in the middle of the path is.
+// As in path_resolution(7), r needs search permission on every existing ancestor. It allocates
+// nothing unless it fails.
 func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 	root, err := t.Child(0, "")
 	if err != nil {
@@ -49,9 +49,10 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 			continue
 		}
 		if !f.inode.IsDir() {
-			return f, dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q on the way is a file", f.inode.Name)
+			return f, dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory", f.inode.Name)
 		}
-		if r.File == 0 && !allowed(r, f.inode, permExecute) { // else this was asked on the way by which the file was found
+		if r.File == 0 && !allowed(r, f.inode, permExecute) {
+			// With r.File, the caller has checked the path of a secondary link instead.
 			return f, dfs.Errorf(dfs.PermissionDenied, "look up", string(p), "user %q may not search directory %q (mode %04o, owner %s:%s)",
 				r.Identity.User, nameOf(f.inode), f.inode.Mode, f.inode.Owner, f.inode.Group)
 		}
@@ -69,7 +70,7 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 	return f, nil
 }
 
-// nameOf is a directory's name in messages; the root has none of its own.
+// nameOf returns n's name for error messages.
 func nameOf(n *inodestore.Inode) string {
 	if n.ID == dfs.RootID {
 		return "/"
@@ -77,9 +78,8 @@ func nameOf(n *inodestore.Inode) string {
 	return n.Name
 }
 
-// mustExist turns a missing inode into NotFound. The error names the first directory that is missing, since that is
-// what a person has to make.
-// It must not be called after an error of lookup, whose result is not whole.
+// mustExist returns NotFound, naming the first missing directory, if the lookup found no inode. The
+// lookup must have succeeded.
 func (f *found) mustExist(op string, p dfs.Path) error {
 	if f.inode != nil {
 		return nil
@@ -90,7 +90,7 @@ func (f *found) mustExist(op string, p dfs.Path) error {
 	return dfs.Errorf(dfs.NotFound, op, string(p), "no such file or directory")
 }
 
-// ancestor is the path so many levels above p.
+// ancestor returns the path the given number of levels above p.
 func ancestor(p dfs.Path, levels int) dfs.Path {
 	for range levels {
 		p = p.Parent()

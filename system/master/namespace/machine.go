@@ -11,50 +11,50 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 )
 
-// Machine is the replicated state. It implements journal.StateMachine. Its readers see the state of one applied index;
-// what is proposed beyond it is the Evaluator's to know.
+// StateMachine is the replicated state. It implements journal.StateMachine. Its readers see only
+// applied entries.
 type Machine struct {
 	moves recentMoves // not part of the replicated state
 
 	h     host.Host
 	store inodestore.Store
 
-	// mu guards the applied state: held for writing by Apply and Restore, for reading by View. Nothing waits under it.
+	// mu guards the applied state. Apply and Restore hold it for writing, and View for reading.
 	mu       sync.RWMutex
 	sessions *sessionTable
 	mounts   atomic.Pointer[mounttable.Table]
 	epoch    uint64
 	sequence uint64
-	decoded  []effect // of the entries that are being applied; used again
+	decoded  []effect // a reusable buffer for Apply
 
-	epochs   uint64            // how many have begun
+	epochs   uint64            // the number of epochs so far
 	ended    []HistoryPosition // epochs that the running Apply has ended
 	identity atomic.Pointer[ClusterIdentity]
 
 	waitMu  sync.Mutex
 	waiting []applyWaiter
 
-	local sync.Map // entryKey -> []effect: proposals of this process, so that applying them decodes nothing
+	local sync.Map // entryKey -> []effect; this process's proposals, which Apply need not decode
 
-	version  atomic.Uint32                 // Version
-	linked   atomic.Bool                   // Linked
-	promises atomic.Pointer[promise.Table] // of this process's leadership; nil: there is none
-	changes  []promise.Change              // of breakPromises, so that it allocates nothing
+	version  atomic.Uint32                 // see Version
+	linked   atomic.Bool                   // see HasHardLinks
+	promises atomic.Pointer[promise.Table] // the current epoch's table, or nil
+	changes  []promise.Change              // a reusable buffer for invalidate
 }
 
-// entryKey names an entry by its epoch and its sequence there, which no two entries of any leader share.
+// entryKey identifies an entry uniquely among all leaders.
 type entryKey struct{ epoch, sequence uint64 }
 
-// NewMachine opens the state that store holds. It fails with Corrupted on records that no version wrote. The store
-// stays the caller's to close.
+// NewStateMachine opens the state in store, which the caller must close. It returns Corrupted for
+// malformed records.
 func NewMachine(h host.Host, store inodestore.Store) (*Machine, error) {
 	m := &Machine{h: h, store: store}
 	return m, m.reload()
 }
 
-// reload derives everything in memory from the store. m.mu is held for writing, or nobody else knows m yet.
-// The version comes first: the records of a newer one might be called corrupted, with the advice to delete them. It is kept even when it is
-// refused, so that reads at this follower see it and refuse too.
+// reload rebuilds the in-memory state from the store. It checks the cluster version first, because
+// the records of a newer version could look corrupted. A version that is too new is still stored,
+// so that follower reads reject it. The caller holds m.mu for writing.
 func (m *Machine) reload() error {
 	version, err := m.store.Record(inodestore.TableMeta, metaClusterVersion)
 	if err != nil {
@@ -88,8 +88,7 @@ func (m *Machine) reload() error {
 	return m.reloadMounts()
 }
 
-// reloadMounts makes the mount table anew from its records. Readers take the table without a lock, so one that began
-// before sees the former table whole. The order of locks is reload's.
+// reloadMounts rebuilds the mount table and publishes it atomically.
 func (m *Machine) reloadMounts() error {
 	var mounts []*mounttable.Mount
 	var fault error
@@ -111,20 +110,21 @@ func (m *Machine) reloadMounts() error {
 	return err
 }
 
-// Mounts is the applied mount table.
+// Mounts returns the applied mount table, which is immutable.
 func (m *Machine) Mounts() *mounttable.Table { return m.mounts.Load() }
 
-// Store gives the store's figures to reports.
+// Store returns the inode store, for statistics.
 func (m *Machine) Store() inodestore.Store { return m.store }
 
-// Sessions is the number of open sessions.
+// Sessions returns the number of open sessions.
 func (m *Machine) Sessions() int {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return len(m.sessions.byID)
 }
 
-// Address is what member last announced as its address for clients; "" when it never led.
+// Address returns the client address that member last announced, or "" if it has never been the
+// leader.
 func (m *Machine) Address(member string) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -135,7 +135,7 @@ func (m *Machine) Address(member string) string {
 	return string(b)
 }
 
-// View calls f with the applied state, which does not change during the call (INV-5). f must not wait.
+// View calls f with the applied state, which does not change during the call. f must not block.
 func (m *Machine) View(f func(inodestore.Reader) error) error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -151,11 +151,9 @@ func (m *Machine) FlushedIndex() uint64 { return m.store.FlushedIndex() }
 // Checkpoint implements journal.StateMachine.
 func (m *Machine) Checkpoint(dir string) (uint64, error) { return m.store.Checkpoint(dir) }
 
-// Restore implements journal.StateMachine. Waiters for an index that the checkpoint has are woken. When the store
-// refuses, the present state stays and the error is the journal's to handle. Proposals of this process that are not
-// applied yet are forgotten: what becomes of them lies in the checkpoint.
-// An error after Replace leaves a store that is newer than what memory holds: the journal applies nothing here before
-// a restore has succeeded.
+// Restore implements journal.StateMachine. It replaces the state with a checkpoint, and wakes the
+// callers of WaitApplied that it satisfies. After an error the journal must not apply entries until
+// a Restore succeeds.
 func (m *Machine) Restore(dir string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

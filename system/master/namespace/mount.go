@@ -10,13 +10,11 @@ import (
 	"github.com/forebay/forebay/system/master/mounttable"
 )
 
-// Mount adds an entry to the mount table, at an existing empty directory or at a path whose parent exists. The mount
-// point becomes a directory that is not loaded: what the store has in it is read when somebody asks. The caller has
-// opened the store and seen its root. The answer's count is the mount's id.
-// PermissionDenied for all but the superuser, AlreadyExists where a mount begins, NotEmpty and NotDirectory as
-// mountable has them. A new mount has a new id, also at a path that had one before, so what workers and handles know
-// of the old one cannot be taken for it. The table changes when the entry is applied; the caller's claim keeps others
-// off the path until then.
+// Mount adds an under-store mount at an empty or missing directory. The caller must have verified
+// the store. The result's count is the mount's ID, which is never reused.
+//
+// It returns PermissionDenied unless r is the superuser, AlreadyExists at a mount point, NotEmpty,
+// or NotDirectory.
 func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (Outcome, error) {
 	const what = "mount"
 	var out Outcome
@@ -50,7 +48,8 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		}
 		t.putInode(&point)
 		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
-		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now())) // who read its files before is not known
+		// Earlier reads of its files are unknown.
+		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now()))
 		t.answer.inode, t.answer.count = point.ID, int64(m.ID)
 		out.Inode = &point
 		return nil
@@ -58,13 +57,12 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 	return out, err
 }
 
-// mountable tells whether an existing entry can become a mount point. e.mu is held.
-// Nested mounts are fine: the innermost one serves a path.
+// checkMountPoint checks that an existing entry can become a mount point. The caller holds e.mu.
 func (e *Evaluator) mountable(dir *inodestore.Inode, p dfs.Path) error {
 	if !dir.IsDir() {
 		return dfs.Errorf(dfs.NotDirectory, "mount", string(p), "a file has this name")
 	}
-	if dir.MountID != 0 { // proposed and not applied: the table does not show it yet
+	if dir.MountID != 0 { // A mount is proposed but not yet in the table.
 		return dfs.Errorf(dfs.AlreadyExists, "mount", string(p), "a store is being mounted here: unmount it first")
 	}
 	full, err := e.view.hasChildren(dir.ID)
@@ -74,11 +72,9 @@ func (e *Evaluator) mountable(dir *inodestore.Inode, p dfs.Path) error {
 	return err
 }
 
-// Unmount takes a mount and all of its metadata out of the namespace; the under store stays as it is. NotEmpty while
-// another mount lies below. The directory goes with everything in it, in steps (CollectGarbage); workers are told to
-// drop the files' data as each step takes them. Whether files wait to be persisted is the caller's to ask before.
-// NotFound where no mount begins. The path may be mounted again at once: garbage is found by the directory's id, and a
-// new directory has another.
+// Unmount removes an under-store mount and queues its metadata for purging. The under store is not
+// changed. The caller must check for unpersisted files first. It returns NotFound if p is not a
+// mount point, and NotEmpty if another mount is below it.
 func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
 	const what = "unmount"
 	var out Outcome
@@ -89,10 +85,10 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 		}
 		m := e.m.Mounts().At(p)
 		if m == nil {
-			return dfs.Errorf(dfs.NotFound, what, string(p), "no mount begins here: see 'forebay fs mounts'")
+			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
 		}
 		if below := e.m.Mounts().Below(p); len(below) > 0 {
-			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s lies below it: unmount that first", below[0].Path)
+			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first", below[0].Path)
 		}
 		f, err := lookup(e.view, &r, p)
 		if err == nil {
@@ -112,10 +108,9 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 	return out, err
 }
 
-// ChangeMount makes the mount at p read-only or writable. With swap, the mount there and the one at p change places, with all that is known
-// below them: inodes keep their ids, so that readers go on in the store where they began.
-//
-// Only mounts without others below them change places: those would go along.
+// ChangeMount makes the under-store mount at p read-only or writable. If swap is not empty, the
+// mounts at p and swap also exchange their paths. Inodes keep their IDs, so open readers continue
+// in their original store. Neither mount may have another below it.
 func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, readOnly bool, swap dfs.Path) (Outcome, error) {
 	const what = "change mount"
 	paths := []dfs.Path{p}
@@ -126,18 +121,18 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 	var err error
 	out.Ticket, err = e.do(ctx, r, paths, func(t *txn) error {
 		if !r.super() {
-			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may")
+			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change a mount")
 		}
 		m := e.m.Mounts().At(p)
 		if m == nil {
-			return dfs.Errorf(dfs.NotFound, what, string(p), "no mount begins here: see 'forebay fs mounts'")
+			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
 		}
 		changed := *m
 		changed.ReadOnly = readOnly
 		if swap != "" && swap != p {
 			other := e.m.Mounts().At(swap)
 			if other == nil {
-				return dfs.Errorf(dfs.NotFound, what, string(swap), "no mount begins here: see 'forebay fs mounts'")
+				return dfs.Errorf(dfs.NotFound, what, string(swap), "it is not a mount point: see 'forebay fs mounts'")
 			}
 			if err := t.swap(&r, p, swap, what); err != nil {
 				return err
@@ -153,9 +148,9 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 	return out, err
 }
 
-// UpdateMount replaces the mount old with updated, which has the same ID and path. It returns Conflict
-// if the mount changed since the caller read old. It waits for no claim, because the holder of one
-// may be waiting for the credentials that this update brings.
+// UpdateMount replaces the mount old with updated, which has the same ID and path. It returns
+// Conflict if the mount changed since the caller read old. It ignores path locks, because a lock
+// holder may be waiting for the credentials that this update brings.
 func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mounttable.Mount) (Outcome, error) {
 	var out Outcome
 	var err error
@@ -174,16 +169,16 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 	return out, err
 }
 
-// swap has two mount points change places. Both are taken out before either is put back, since they lie at each other's keys.
-// Only two inodes move, whatever lies below them. Nested mounts are refused, since their paths would change as well.
+// swapMountPoints exchanges two mount points. It deletes both inodes before it writes either,
+// because they take each other's keys.
 func (t *txn) swap(r *Request, a, b dfs.Path, what string) error {
 	var points [2]inodestore.Inode
 	for i, p := range []dfs.Path{a, b} {
 		if p.IsRoot() {
-			return dfs.Errorf(dfs.InvalidArgument, what, "/", "the root has one place")
+			return dfs.Errorf(dfs.InvalidArgument, what, "/", "the root mount cannot be swapped")
 		}
 		if below := t.e.m.Mounts().Below(p); len(below) > 0 {
-			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s lies below it: unmount that first", below[0].Path)
+			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first", below[0].Path)
 		}
 		f, err := lookup(t.e.view, r, p)
 		if err == nil {
@@ -207,7 +202,8 @@ func (t *txn) swap(r *Request, a, b dfs.Path, what string) error {
 	return nil
 }
 
-// unmountPoint drops the directory with all below it. The root stays, so it must be empty.
+// unmountPoint removes a mount point and its descendants. The root cannot be removed, and must be
+// empty instead.
 func (t *txn) unmountPoint(n *inodestore.Inode) error {
 	if n.ID != dfs.RootID {
 		t.drop(n)
@@ -216,7 +212,7 @@ func (t *txn) unmountPoint(n *inodestore.Inode) error {
 	full, err := t.e.view.hasChildren(n.ID)
 	if err != nil || full {
 		return errors.Join(err, dfs.Errorf(dfs.NotEmpty, "unmount", "/",
-			"take its entries out of the namespace first: 'forebay fs rm -r --cache-only' leaves the under store as it is"))
+			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only' leaves the under store unchanged"))
 	}
 	root := *n
 	root.MountID, root.Loaded = 0, false

@@ -10,8 +10,8 @@ import (
 // maxRecentMoves bounds each of the two generations of recentMoves.
 const maxRecentMoves = 1 << 15
 
-// recentMoves remembers where this master, as the leader, has lately renamed files to. Most files
-// have no location record, so this is how a client that has one open finds it again. The entries are
+// recentMoves records where this master, as the leader, recently renamed files to. Most files have
+// no location record, so this is how a client that has one open finds it again. The entries are
 // hints: they are checked against the tree before use, and another leader does not have them.
 type recentMoves struct {
 	mu           sync.Mutex
@@ -53,7 +53,7 @@ func (m *Machine) Find(r inodestore.Reader, req *Request, id dfs.InodeID) (dfs.P
 		if err == nil {
 			_, err = lookup(r, req, p)
 		}
-		if !dfs.IsKind(err, dfs.PermissionDenied) { // that error would reveal the path
+		if !dfs.IsKind(err, dfs.PermissionDenied) { // That error would reveal the path.
 			return p, err
 		}
 	}

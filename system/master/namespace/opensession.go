@@ -14,10 +14,9 @@ var (
 	stateAbandoned   = host.NewProbe("a session ends with a write open")
 )
 
-// OpenSession begins a session; the same nonce finds the same session again. ResourceExhausted at maxSessions. A
-// client that got no answer asks again with its nonce, at any leader. client is for people; it is cut at the length of
-// a name.
-// The count of sessions is the applied one; what a batch adds beyond the bound is bounded by the batch.
+// OpenSession opens a session, or returns the existing one with the same nonce. client is a
+// description for display, and is truncated to the length of a name. It returns ResourceExhausted
+// if maxSessions are open.
 func (e *Evaluator) OpenSession(ctx context.Context, nonce uint64, client string) (*Ticket, dfs.SessionID, error) {
 	var id dfs.SessionID
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
@@ -39,7 +38,7 @@ func (e *Evaluator) OpenSession(ctx context.Context, nonce uint64, client string
 	return t, id, err
 }
 
-// sessionOf finds a nonce's session, proposed or applied; 0 when there is none. e.mu is held.
+// sessionOf returns the applied or proposed session with a nonce, or 0. The caller holds e.mu.
 func (e *Evaluator) sessionOf(nonce uint64) dfs.SessionID {
 	if id := e.nonces[nonce]; id != 0 {
 		return id
@@ -49,8 +48,7 @@ func (e *Evaluator) sessionOf(nonce uint64) dfs.SessionID {
 	return e.m.sessions.byNonce[nonce]
 }
 
-// SessionIDs lists the applied sessions, for the leader's expiry.
-// The order is that of ids, so that a leader's expiry is the same in every run of a simulation.
+// SessionIDs returns the applied sessions in ascending order.
 func (m *Machine) SessionIDs() []dfs.SessionID {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -62,20 +60,16 @@ func (m *Machine) SessionIDs() []dfs.SessionID {
 	return ids
 }
 
-// HasSession tells whether a session is known.
-// The answer is the applied one: a session whose opening or end is proposed counts as it did before.
+// HasSession reports whether a session exists in the applied state.
 func (m *Machine) HasSession(id dfs.SessionID) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.sessions.byID[id] != nil
 }
 
-// CloseSession forgets a session and abandons what it was writing. The writes are gathered under the evaluator's lock:
-// what is not applied yet is in the overlay, which only that lock lets go. From the moment it is evaluated the
-// session's mutations are refused (closing), so nothing begins that nobody would end. A session that is not known is
-// no error.
-// It costs a look through all open writes, of every session; sessions end rarely. Answers go with the head record
-// (observeSession).
+// CloseSession deletes a session with its results, intents and locks, abandons its open writes, and
+// waits until that is applied. The session's mutations are rejected from the evaluation on. Closing
+// an unknown session succeeds. It scans the open writes of all sessions.
 func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 	stateSessionEnds.Reached(e.h)
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
@@ -116,7 +110,7 @@ func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 	return t.Wait(ctx)
 }
 
-// abandonOf abandons what a session is writing of an inode. Another session may have taken it over, or it is gone.
+// abandonOf abandons the open write of an inode if it still belongs to session.
 func (t *txn) abandonOf(session dfs.SessionID, id dfs.InodeID) error {
 	open, found, err := openWriteOf(t.e.view.record, id)
 	if err != nil || !found || open.session != session {

@@ -7,23 +7,22 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// overlay is what the leader has proposed and not yet applied. With the applied state beneath it, it is the state that
-// the next request is checked against. Evaluator.mu guards it. A value stays until the entry that proposed it last is
-// applied, so the order in which applied entries are noticed does not matter: an earlier one finds a later sequence
-// and leaves the value alone.
+// overlay layers the proposed but unapplied effects over the applied state. Requests are evaluated
+// against it. A value stays until the last entry that wrote it is applied, so entries can be
+// retired in any order. Evaluator.mu guards it.
 type overlay struct {
 	base    inodestore.Reader
 	dirs    map[dfs.InodeID]map[string]pendingInode
 	records map[recordKey]pendingRecord
 	absent  *absence
-	spare   []map[string]pendingInode // empty, of directories that had something pending; at most spareDirs
+	spare   []map[string]pendingInode // empty maps for reuse
 }
 
-// spareDirs bounds the maps that are kept, so that a busy directory does not grow one anew for each entry. Each has room for no more than
-// was pending at once, which the bounds of batches limit.
+// spareDirs limits the maps kept for reuse, which save a busy directory from growing a new one for
+// each entry.
 const spareDirs = 16
 
-// pendingInode is a proposed value (nil: deleted), and the entry that proposed it last.
+// pendingInode is a proposed inode, or nil for a deletion, and the last entry that wrote it.
 type pendingInode struct {
 	inode    *inodestore.Inode
 	sequence uint64
@@ -31,7 +30,7 @@ type pendingInode struct {
 
 // pendingRecord is the same for a record.
 type pendingRecord struct {
-	value    []byte // nil: deleted
+	value    []byte // nil for a deletion
 	sequence uint64
 }
 
@@ -40,14 +39,14 @@ type recordKey struct {
 	key   string
 }
 
-// newOverlay begins with nothing proposed. base is the store of the machine: Reader's calls are safe beside Apply.
+// newOverlay returns an empty overlay. base must be safe to read during Apply.
 func newOverlay(base inodestore.Reader) *overlay {
 	return &overlay{base: base, dirs: map[dfs.InodeID]map[string]pendingInode{}, records: map[recordKey]pendingRecord{},
 		absent: newAbsence()}
 }
 
-// Child is the entry as it will be. It asks what is proposed first: the applied state may be changing at this moment, but
-// only in what some entry under way has proposed, and all of that is here until it is applied. So the base needs no lock.
+// Child returns a directory entry, or nil. It reads the base without a lock, which is safe because
+// Apply changes only keys that the overlay still shadows.
 func (o *overlay) Child(parent dfs.InodeID, name string) (*inodestore.Inode, error) {
 	names := o.dirs[parent]
 	if p, ok := names[name]; ok {
@@ -63,7 +62,7 @@ func (o *overlay) Child(parent dfs.InodeID, name string) (*inodestore.Inode, err
 	return n, err
 }
 
-// record is a record as it will be; the argument of Child holds for it too. The value must not be changed.
+// record returns a record, or nil. The caller must not modify it.
 func (o *overlay) record(t inodestore.Table, key []byte) ([]byte, error) {
 	if p, ok := o.records[recordKey{t, string(key)}]; ok {
 		return p.value, nil
@@ -71,9 +70,7 @@ func (o *overlay) record(t inodestore.Table, key []byte) ([]byte, error) {
 	return o.base.Record(t, key)
 }
 
-// openWrites lists what a session has begun to write and is not applied yet.
-// It looks through all that is pending, which the bounds of batches keep small. Ids are in ascending order, so that
-// equal states make equal entries.
+// openWrites returns the inodes with a proposed open write of the session, in ascending order.
 func (o *overlay) openWrites(id dfs.SessionID) []dfs.InodeID {
 	var out []dfs.InodeID
 	for k, p := range o.records {
@@ -85,9 +82,7 @@ func (o *overlay) openWrites(id dfs.SessionID) []dfs.InodeID {
 	return out
 }
 
-// hasChildren tells whether a directory will have entries. It costs a pass over the map of pending entries of dir, and
-// one applied entry, or as many as are about to be deleted.
-// The base is listed without Machine's lock; the argument of Child holds for each entry of it.
+// hasChildren reports whether a directory has any entries.
 func (o *overlay) hasChildren(dir dfs.InodeID) (bool, error) {
 	names := o.dirs[dir]
 	for _, p := range names {
@@ -104,9 +99,7 @@ func (o *overlay) hasChildren(dir dfs.InodeID) (bool, error) {
 	return found, err
 }
 
-// note records one effect of entry sequence.
-// Later effects of the same key replace earlier ones, of whatever entry. Answers are not noted here: pending mutations
-// have a table of their own.
+// note adds an effect of the entry with the given sequence. It ignores session results.
 func (o *overlay) note(e *effect, sequence uint64) {
 	switch e.kind {
 	case effectPutInode:
@@ -121,7 +114,7 @@ func (o *overlay) note(e *effect, sequence uint64) {
 	}
 }
 
-// put sets what an entry of a directory will be.
+// put sets a proposed directory entry.
 func (o *overlay) put(parent dfs.InodeID, name string, p pendingInode) {
 	names := o.dirs[parent]
 	if names == nil {
@@ -135,7 +128,7 @@ func (o *overlay) put(parent dfs.InodeID, name string, p pendingInode) {
 	names[name] = p
 }
 
-// forget drops what entry sequence proposed, now that it is applied, unless a later entry proposed it again.
+// forget removes an applied effect, unless a later entry has written the same key.
 func (o *overlay) forget(e *effect, sequence uint64) {
 	switch e.kind {
 	case effectPutInode:
@@ -150,7 +143,7 @@ func (o *overlay) forget(e *effect, sequence uint64) {
 	}
 }
 
-// drop is forget for one entry of a directory; a directory with nothing pending takes no memory.
+// drop is forget for a directory entry.
 func (o *overlay) drop(parent dfs.InodeID, name string, sequence uint64) {
 	names := o.dirs[parent]
 	if names[name].sequence != sequence {

@@ -5,7 +5,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Permission bits, of one class.
+// Permission bits of one class, and special mode bits.
 const (
 	permRead    = 4
 	permWrite   = 2
@@ -15,8 +15,8 @@ const (
 	modeSetUID  = 0o4000
 )
 
-// allowed tells whether r has permission bit want on n.
-// One class decides, the first that fits, as in POSIX: an owner whose bits are off gains nothing from the group's.
+// allowed reports whether r has all permissions in want on n. As in POSIX, only the first matching
+// class counts.
 func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 	if r.super() {
 		return true
@@ -26,7 +26,8 @@ func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 			return true
 		}
 	}
-	if a := dfs.ACLIn(n.Xattr, dfs.ACLXattr); a != nil && n.Mode&0o070 != 0 { // Linux does not look at a list with an empty mask, either
+	if a := dfs.ACLIn(n.Xattr, dfs.ACLXattr); a != nil && n.Mode&0o070 != 0 {
+		// Linux also ignores an ACL with an empty mask.
 		return a.Allows(r.Identity, n.Owner, n.Group, want)
 	}
 	shift := 0
@@ -47,8 +48,7 @@ func (r *Request) opened(n *inodestore.Inode) bool {
 	return gateway.User != "" && (gateway.Superuser(r.Superuser) || r.Identity.User == n.Owner)
 }
 
-// demand refuses when r lacks all of want on n. The error names what was asked, of whom the entry is, and its mode.
-// Nothing is made for the common answer: words and error are for refusals.
+// checkAccess returns PermissionDenied unless r has all permissions in want on n.
 func demand(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.Path) error {
 	if allowed(r, n, want) {
 		return nil
@@ -59,24 +59,23 @@ func demand(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.Path)
 		r.Identity.User, words[want], nameOf(n), n.Mode, n.Owner, n.Group)
 }
 
-// The rights that Demand asks for, of more than one at a time.
+// Permissions for CheckAccess. They can be combined.
 const (
 	RightRead   = permRead
 	RightWrite  = permWrite
 	RightSearch = permExecute
 )
 
-// Demand refuses when r lacks the rights on n: for callers that walk the tree themselves.
+// CheckAccess returns PermissionDenied unless r has all permissions in perm on n.
 func Demand(r *Request, n *inodestore.Inode, rights uint32, op string, p dfs.Path) error {
 	return demand(r, n, rights, op, p)
 }
 
-// MayRead tells whether r may read what a file or directory holds. Its status needs no right to the file itself; workers, who have the content,
-// know no users, and so it is the status that says it.
+// MayRead reports whether r may read the content of n. The status carries the result, because
+// workers do not check permissions.
 func MayRead(r *Request, n *inodestore.Inode) bool { return allowed(r, n, permRead) }
 
-// demandOwner is for what only the owner and the superuser may do.
-// chmod(2) and chgrp(2) ask for this; no mode bit stands in for it.
+// checkOwner returns PermissionDenied unless r is n's owner or the superuser.
 func demandOwner(r *Request, n *inodestore.Inode, op string, p dfs.Path) error {
 	if r.super() || r.Identity.User == n.Owner {
 		return nil
@@ -84,8 +83,8 @@ func demandOwner(r *Request, n *inodestore.Inode, op string, p dfs.Path) error {
 	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q is not its owner %q", r.Identity.User, n.Owner)
 }
 
-// demandEntry is the right to remove or rename the entry n of directory parent, the sticky bit included.
-// The entry's own mode is not asked: removing is a change of the directory.
+// checkUnlink checks that r may remove or rename the entry n of the directory parent, taking the
+// sticky bit into account.
 func demandEntry(r *Request, parent, n *inodestore.Inode, op string, p dfs.Path) error {
 	if err := demand(r, parent, permWrite|permExecute, op, p); err != nil {
 		return err

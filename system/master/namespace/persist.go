@@ -9,26 +9,25 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// ToPersist is a file that waits for its bytes to reach the under store.
+// File is an inode and its path.
 type ToPersist struct {
 	Path  dfs.Path
 	Inode *inodestore.Inode
 }
 
-// PersistQueue lists up to limit files to persist, from an inode id on. Files whose directory was removed are left
-// out; they go with it. It is read in pages by the leader, so that a million files that wait cost no memory.
-// A page shorter than limit is the last. An inode that cannot be read is an error and not the end of the queue: to an
-// unmount it would look as if nothing waited.
+// PersistQueue returns up to limit files that wait to be persisted, starting at inode ID from. A
+// shorter page is the last. It omits files in removed directories. An unreadable inode is an error,
+// because an unmount must not mistake it for the end of the queue.
 func (m *Machine) PersistQueue(from dfs.InodeID, limit int) ([]ToPersist, error) {
 	return m.filesOf(inodestore.TablePersist, from, limit)
 }
 
-// Replicated lists files that have a least or a most number of copies, as PersistQueue does.
+// Replicated returns the files that have replication bounds, paged like PersistQueue.
 func (m *Machine) Replicated(from dfs.InodeID, limit int) ([]ToPersist, error) {
 	return m.filesOf(inodestore.TableReplicas, from, limit)
 }
 
-// filesOf lists the files that a table names by their ids.
+// filesOf returns a page of the files whose IDs are the keys of table.
 func (m *Machine) filesOf(table inodestore.Table, from dfs.InodeID, limit int) ([]ToPersist, error) {
 	var queue []ToPersist
 	err := m.View(func(r inodestore.Reader) error {
@@ -54,9 +53,9 @@ func (m *Machine) filesOf(table inodestore.Table, from dfs.InodeID, limit int) (
 	return queue, err
 }
 
-// RequestPersist puts a completed file that only workers have on the queue. What is persisted or waits already is no
-// error and changes nothing, and so is a symbolic link, which the persister cannot write. Incomplete for a
-// file without content.
+// RequestPersist queues a cache-only file for persistence. It does nothing for a file that is
+// persisted, already queued or not a regular file. It returns Incomplete for a file without
+// content.
 func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
 	return e.change(ctx, r, p, "persist", func(_ *txn, n *inodestore.Inode) error {
 		if err := demand(&r, n, permWrite, "persist", p); err != nil {
@@ -76,16 +75,15 @@ func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (
 	}, nil)
 }
 
-// CheckPersisted finds the file whose version v was written to be persisted at p. Stale: it moved, was removed, or has
-// another version. It asks for no permission: it is the leader's own.
+// CheckPersisted returns the file at p if it has the given ID and version, and Stale otherwise. It
+// checks no permissions.
 func (e *Evaluator) CheckPersisted(p dfs.Path, id dfs.InodeID, version uint32) (*inodestore.Inode, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.persisting(p, id, version)
 }
 
-// persisting is CheckPersisted for a caller who holds mu. A file that is Persisted needs no location and may have none: it
-// is found by its path then.
+// persisting is CheckPersisted for a caller that holds e.mu.
 func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint32) (*inodestore.Inode, error) {
 	f, err := lookup(e.view, &Request{Superuser: "root", Identity: dfs.Identity{User: "root"}}, p)
 	switch {
@@ -97,11 +95,9 @@ func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint32) (*ino
 	return f.inode, nil
 }
 
-// SetPersisted records that the under store has version v of the file at p. It answers Stale when the file moved, was
-// removed, or has another version. It asks for no permission: it is the leader's own. claim is what the caller holds on p,
-// so that nothing renames the file between the store and this entry.
-// It may be repeated: a file that is Persisted with the same version is set again to the same. NotPersisted
-// directories above are marked with it, since the store's driver has made them.
+// SetPersisted marks a version of the file at p, and its ancestors, as persisted, and waits until
+// that is applied. The caller holds lock on p. It returns Stale if the file was moved, removed or
+// overwritten. It is idempotent and checks no permissions.
 func (e *Evaluator) SetPersisted(ctx context.Context, claim *Claim, p dfs.Path, id dfs.InodeID, version uint32, stored ufs.Entry) error {
 	t, err := e.do(ctx, Request{Superuser: "", Claim: claim, Identity: dfs.Identity{User: "root"}}, []dfs.Path{p}, func(t *txn) error {
 		n, err := e.persisting(p, id, version)

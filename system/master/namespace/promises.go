@@ -10,19 +10,17 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 )
 
-// Promise has the evaluator and its machine heed what t has promised: changes break promises as they are applied, and a ticket's wait goes
-// on until those who were promised otherwise have forgotten it. It is called before the first request is evaluated.
-// Without a table nothing is promised, and no mutation waits for anybody.
+// SetLeaseTable makes applied changes invalidate the cache leases in t, and makes Proposal.Wait
+// wait for the acknowledgments. It must be called before the first request.
 func (e *Evaluator) Promise(t *promise.Table) {
 	e.promises = t
 	e.m.promises.Store(t)
 }
 
-// breakPromises tells t what an entry has changed. The machine's lock is held for writing: nobody has read the new state yet.
-// It says where something has changed and never what is there now: clients forget, and ask again if they still want to know. Effects on other
-// tables than that of inodes show in no status.
+// invalidate passes the changes of an entry to t. The caller holds m.mu for writing, so no reader
+// has seen the new state yet.
 func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChanged bool) {
-	if mountsChanged { // what a path is depends on where its mount lies
+	if mountsChanged { // Every status depends on the mount table.
 		t.ChangedAll()
 	}
 	changes := m.changes[:0]
@@ -36,20 +34,20 @@ func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChange
 				changes = append(changes, promise.Change{Place: at, Count: true, Times: e.table == inodestore.TableDirTimes})
 			}
 		}
-		// One operation may change several places, as a rename does. A client has to hear of all of them together, or it could see half of it.
+		// Invalidate all dentries of an operation together, or a client could see half of a rename.
 		if e.last || i == len(effects)-1 {
 			if t.RecallingTrees() {
 				changes = m.appendAbove(changes)
 			}
 			t.Changed(changes)
-			clear(changes) // they are kept for the next entry, and must not keep the names of this one alive
+			clear(changes) // Do not retain the names.
 			changes = changes[:0]
 		}
 	}
 	m.changes = changes
 }
 
-// appendAbove adds the directories on the way to what an operation has changed, as they lie now.
+// appendAncestors adds the current ancestors of the changed dentries to changes.
 func (m *Machine) appendAbove(changes []promise.Change) []promise.Change {
 	seen := map[dfs.InodeID]bool{0: true}
 	for i := 0; i < len(changes); i++ {
@@ -63,10 +61,9 @@ func (m *Machine) appendAbove(changes []promise.Change) []promise.Change {
 	return changes
 }
 
-// told returns when nobody is left who may still go by what the mutation has changed. What it changed is unknown of a mutation that came again,
-// and one without a change may rest on somebody else's: both wait for all.
-// It is called when the mutation is applied. breakPromises has begun the recalls by then, under the lock, so that none can be missed here. The
-// table's lock is taken only while some recall is under way, which is seldom: this is on the way of every mutation.
+// awaitInvalidations blocks until no client can still use a cached status that the applied mutation
+// changed. A replayed mutation, or one without effects, waits for all pending invalidations,
+// because it is unknown which ones it depends on.
 func (t *Ticket) told(ctx context.Context) error {
 	if t.e == nil || t.e.promises == nil || !t.e.promises.Recalling() {
 		return nil
@@ -81,7 +78,7 @@ func (t *Ticket) told(ctx context.Context) error {
 			places = append(places, e.place())
 		case effectPutRecord:
 			if e.table == inodestore.TableDirTimes {
-				continue // the entry that changed stands for its directory
+				continue // The changed entry already covers its directory.
 			}
 			if at, ok := t.e.m.placeOf(&e); ok {
 				places = append(places, at)
@@ -91,9 +88,8 @@ func (t *Ticket) told(ctx context.Context) error {
 	return t.e.promises.At(places, 0).Wait(ctx)
 }
 
-// Way lists the places that p leads through, as far as there is something, and its own. The root's comes first.
-// The first name that is missing is among them. Who hears that there is nothing has to wait, too, for those who were promised that there is
-// something.
+// Dentries returns the directory entries that p resolves through, from the root down to p or to the
+// first missing name.
 func Way(r inodestore.Reader, p dfs.Path) ([]promise.Place, error) {
 	way := make([]promise.Place, 1, 8)
 	names := strings.Split(strings.Trim(string(p), "/"), "/")
@@ -115,14 +111,15 @@ func Way(r inodestore.Reader, p dfs.Path) ([]promise.Place, error) {
 	return slices.Clip(way), nil
 }
 
-// Sessions that watch are marked in the state, so that the next leader knows whom this one may have promised something.
-const metaWatched = "watched/" // ‖ session id
+// metaCaching, followed by a session ID, marks a session that may hold cache leases, so that the
+// next leader waits for it.
+const metaWatched = "watched/"
 
 func watchedKey(id dfs.SessionID) []byte { return append([]byte(metaWatched), idKey(uint64(id))...) }
 
-// Watched marks a session, or takes the mark away unless still tells that there is a reason for it. It returns once that is applied.
-// still is asked while this is evaluated, and not when it was called: a client may have opened another watch in between, and its mark would be
-// taken away.
+// MarkCaching sets a session's mark if caching returns true, clears it otherwise, and waits until
+// that is applied. It calls caching during the evaluation, because the client may open a new
+// callback stream at any time.
 func (e *Evaluator) Watched(ctx context.Context, id dfs.SessionID, still func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		key := watchedKey(id)
@@ -144,7 +141,7 @@ func (e *Evaluator) Watched(ctx context.Context, id dfs.SessionID, still func() 
 	return t.applied(ctx)
 }
 
-// WatchedSessions lists the sessions with a mark, by their ids.
+// CachingSessions returns the marked sessions in ascending order.
 func (m *Machine) WatchedSessions() (ids []dfs.SessionID, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableMeta, []byte(metaWatched), nil, func(key, _ []byte) bool {

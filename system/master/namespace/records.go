@@ -11,17 +11,18 @@ import (
 
 // Keys of TableMeta.
 var (
-	metaPosition       = []byte("position")   // epoch and sequence of the last entry
-	metaNextID         = []byte("next-inode") // inode ids below are given out or reserved
-	metaVersions       = []byte("versions")   // files' new versions are above this; set when the state came from a backup
-	metaClusterVersion = []byte("cluster")    // Version
-	metaAddress        = "address/"           // ‖ member id -> its address for clients
+	metaPosition       = []byte("position")   // the epoch and sequence of the last entry
+	metaNextID         = []byte("next-inode") // all lower IDs are assigned or reserved
+	metaVersions       = []byte("versions")   // new file versions are above this; set after a restore
+	metaClusterVersion = []byte("cluster")    // the cluster Version
+	metaAddress        = "address/"           // followed by a member ID; the value is its client address
 )
 
-// idKey is an id as a key: big endian, so that records sort by id.
+// idKey encodes an ID so that keys sort by ID.
 func idKey(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
-// keyID is the id that a key begins with; 0, which no inode, session or mount has, for a key that is too short.
+// keyID decodes the ID at the start of key. It returns 0, which is never a valid ID, if key is too
+// short.
 func keyID(key []byte) uint64 {
 	if len(key) < 8 {
 		return 0
@@ -29,8 +30,8 @@ func keyID(key []byte) uint64 {
 	return binary.BigEndian.Uint64(key)
 }
 
-// ttlKey sorts by expiry. Nanoseconds since 1970 end in 2262, and modification times are anybody's to set: what lies
-// outside counts as the nearest moment that has a number, instead of wrapping round to the other end of time.
+// ttlKey returns a key that sorts by expiry. Users can set any modification time, so it clamps
+// times that do not fit into Unix nanoseconds.
 func ttlKey(expiry time.Time, id dfs.InodeID) []byte {
 	ns := uint64(0)
 	switch seconds := expiry.Unix(); {
@@ -42,7 +43,7 @@ func ttlKey(expiry time.Time, id dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(idKey(ns), uint64(id))
 }
 
-// expiry is when n's TTL runs out; zero without one.
+// expiry returns when n's TTL expires, or the zero time if it has none.
 func expiry(n *inodestore.Inode) time.Time {
 	if n.TTL <= 0 {
 		return time.Time{}
@@ -50,24 +51,23 @@ func expiry(n *inodestore.Inode) time.Time {
 	return n.ModTime.Add(n.TTL)
 }
 
-// Expired tells whether n is a file whose TTL has run out.
+// Expired reports whether n is a file whose TTL has expired.
 func Expired(n *inodestore.Inode, now time.Time) bool {
 	when := expiry(n)
 	return !when.IsZero() && !n.IsDir() && n.Completed() && !when.After(now)
 }
 
-// location is where an inode is found: the value of TableLocation.
+// location is an inode's parent and name, and the value of TableLocation.
 type location struct {
 	parent dfs.InodeID
 	name   string
 }
 
-// The name is last and has no length: the value ends with it.
 func (l location) encode() []byte {
 	return append(binary.AppendUvarint(nil, uint64(l.parent)), l.name...)
 }
 
-// decodeLocation reads the value of TableLocation; Corrupted for bytes that no version wrote.
+// decodeLocation decodes a value of TableLocation. It returns Corrupted for malformed input.
 func decodeLocation(b []byte) (location, error) {
 	parent, n := binary.Uvarint(b)
 	if n <= 0 {
@@ -76,10 +76,8 @@ func decodeLocation(b []byte) (location, error) {
 	return location{dfs.InodeID(parent), string(b[n:])}, nil
 }
 
-// openWrite says who is writing a version and where its file is found: the value of TableOpenWrite, at the inode's id.
-// There is at most one for each inode; it names the version, so that a writer who was overtaken is told by that alone.
-// An inode has one exactly while Writing is set, and it leads to the inode's place at every moment (checkRecords holds
-// both).
+// openWrite is the value of TableOpenWrite: which session is writing which version of a file, and
+// where the file is. An inode has one exactly while its Writing flag is set.
 type openWrite struct {
 	location
 	version   uint32
@@ -87,9 +85,8 @@ type openWrite struct {
 	writeType dfs.WriteType
 }
 
-// The name is last here, too. Fields before it are fixed for good, since records of older versions are read by newer ones.
 func (w openWrite) encode() []byte {
-	dst := make([]byte, 0, 12+len(w.name)) // enough for ids of four bytes
+	dst := make([]byte, 0, 12+len(w.name)) // enough for IDs of four bytes
 	dst = binary.AppendUvarint(dst, uint64(w.version))
 	dst = binary.AppendUvarint(dst, uint64(w.session))
 	dst = append(dst, byte(w.writeType))
@@ -97,8 +94,7 @@ func (w openWrite) encode() []byte {
 	return append(dst, w.name...)
 }
 
-// decodeOpenWrite reads the value of TableOpenWrite; Corrupted for bytes that no version wrote. The name is what is
-// left at the end, so it needs no length.
+// decodeOpenWrite decodes a value of TableOpenWrite. It returns Corrupted for malformed input.
 func decodeOpenWrite(b []byte) (openWrite, error) {
 	d := decoder{b: b}
 	w := openWrite{version: uint32(d.uvarint()), session: dfs.SessionID(d.uvarint()), writeType: dfs.WriteType(d.byte())}
@@ -110,14 +106,15 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 	return w, nil
 }
 
-// needsLocation tells whether a location record is kept: for every directory, and for a file with content while something
-// other than its path refers to it. A file that is being written is found through its open write too, and one without
-// content by that alone: a create writes two records, not three.
+// needsLocation reports whether n has a location record. All directories do, and so do files with
+// content that something refers to by ID. A file without content is found through its open write,
+// which saves a record per create.
 func needsLocation(n *inodestore.Inode) bool {
 	return n.IsDir() || n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n))
 }
 
-// replicated tells whether n stands in TableReplicas: it is a file with content and a least or a most number of copies.
+// replicated reports whether n is listed in TableReplicas, as a file with content and replication
+// bounds.
 func replicated(n *inodestore.Inode) bool {
 	return !n.IsDir() && n.Version > 0 && (n.ReplicationMin > 0 || n.ReplicationMax > 0)
 }

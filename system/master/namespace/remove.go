@@ -8,23 +8,21 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Removed is called on the leader once files are gone from the namespace, so that their cached copies go too.
-// It is called once for each file, outside of all locks, and must not wait. A leader that falls before loses the call:
-// workers drop such copies when they need the place.
+// Removed is called on the leader for each file that has left the namespace, so that its cached
+// copies can be freed. It runs outside all locks and must not block. A failover can lose the call,
+// and eviction then frees the copies.
 type Removed func(n *inodestore.Inode)
 
-// CheckRemove tells what a removal would take away, without doing it.
-// A refusal is told with the error that Remove would have.
+// CheckRemove returns the inode that Remove would remove, or the error that it would return.
 func (e *Evaluator) CheckRemove(r Request, p dfs.Path, op *proto.Remove) (*inodestore.Inode, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.planRemove(&r, p, op)
 }
 
-// Remove takes an entry out. A directory's content goes at once from sight and then in bounded steps: see
-// CollectGarbage.
-// A file that is being written goes too: its writer's Complete is Stale. What the under store has is the caller's to
-// remove first. The answer's count is 1, whatever lay below.
+// Remove removes an entry. A directory's contents become unreachable at once, and Purge deletes
+// them later. Removing a file revokes its open write. The caller must change the under store first.
+// The result's count is always 1.
 func (e *Evaluator) Remove(ctx context.Context, r Request, p dfs.Path, op *proto.Remove, onRemoved Removed) (Outcome, error) {
 	var out Outcome
 	var err error
@@ -56,21 +54,22 @@ func (e *Evaluator) Remove(ctx context.Context, r Request, p dfs.Path, op *proto
 	return out, err
 }
 
-// removeAlias takes a name of a file, which is what the outcome tells of.
+// removeLink removes the secondary link n, and describes its file in out.
 func (t *txn) removeAlias(n *inodestore.Inode, out *Outcome) (err error) {
 	t.drop(n)
 	if out.Inode = t.files[aliasOf(n)]; out.Inode == nil {
-		out.Inode = n // its file had gone
+		out.Inode = n // The link was dangling.
 		return nil
 	}
 	out.Path, err = pathOf(t.e.view, t.e.view.record, out.Inode)
-	if dfs.IsKind(err, dfs.NotFound) { // in a directory that was removed
+	if dfs.IsKind(err, dfs.NotFound) { // The file is in a removed directory.
 		return nil
 	}
 	return err
 }
 
-// unload notes that the directory above p is not wholly known: the store keeps what is removed here alone.
+// unload marks p's parent as not loaded, because the under store keeps the entry that is being
+// removed.
 func (t *txn) unload(r *Request, p dfs.Path) error {
 	f, err := lookup(t.e.view, r, p)
 	if err != nil || f.parent == nil || !f.parent.Loaded {
@@ -82,9 +81,8 @@ func (t *txn) unload(r *Request, p dfs.Path) error {
 	return nil
 }
 
-// planRemove checks a removal, without effects. e.mu is held.
-// Directory and File in op are what rmdir(2) and unlink(2) promise about the kind of entry. Whether the user may
-// remove what lies below a directory is not asked here: the caller walks it, with pauses.
+// planRemove checks a removal without effects. It does not check permissions on a directory's
+// descendants, which the caller must walk. The caller holds e.mu.
 func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inodestore.Inode, error) {
 	const what = "remove"
 	if p.IsRoot() {
@@ -101,15 +99,15 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	mount, _ := table.Resolve(p)
 	switch {
 	case table.At(p) != nil || len(table.Below(p)) > 0:
-		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "a mount begins at it or below it: unmount first ('forebay fs unmount')")
+		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "it is or contains a mount point: run 'forebay fs unmount' first")
 	case mount != nil && mount.ReadOnly && !op.CacheOnly:
 		return nil, dfs.Errorf(dfs.ReadOnly, what, string(p), "the mount at %s is read-only", mount.Path)
 	case op.Directory && !f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.NotDirectory, what, string(p), "it is a file")
 	case op.CacheOnly && aliases(f.inode)+int(aliasOf(f.inode)) > 0:
-		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "it has other names, which its under store does not know: remove these first, or free it ('forebay fs free')")
+		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "it has hard links, which the under store does not have: remove those first, or run 'forebay fs free'")
 	case op.File && f.inode.IsDir():
-		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "it is a directory: ask for recursive removal")
+		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "it is a directory: remove it recursively")
 	}
 	file, err := e.orAlone(f.inode)
 	if err == nil {
@@ -129,14 +127,12 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	}
 	full, err := e.view.hasChildren(f.inode.ID)
 	if err == nil && full {
-		err = dfs.Errorf(dfs.NotEmpty, what, string(p), "ask for recursive removal to take its content too")
+		err = dfs.Errorf(dfs.NotEmpty, what, string(p), "the directory is not empty: remove it recursively")
 	}
 	return f.inode, err
 }
 
-// drop removes an inode and every record that names it. A directory with entries becomes garbage.
-// What lies below a directory keeps its inodes and records until CollectGarbage takes them; nobody reaches it by a
-// path any more, and by id only writers do, whose files go with the next step.
+// drop deletes an inode and its records. A directory joins the purge queue.
 func (t *txn) drop(n *inodestore.Inode) {
 	key := idKey(uint64(n.ID))
 	t.deleteInode(n)
@@ -146,7 +142,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 	case everLinked(n):
 		t.counted(n.ID, nil)
 		t.deleteRecord(inodestore.TablePrimarySwap, key)
-		if aliases(n) > 0 { // they are collected as what lies below a directory is
+		if aliases(n) > 0 { // Purge deletes the remaining links.
 			t.putRecord(inodestore.TablePurgeQueue, key, []byte{})
 		}
 	}
@@ -171,7 +167,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 	if t.e.locks.files[n.ID] != nil {
 		t.deleteRecord(inodestore.TableLock, key)
 	}
-	t.deleteRecord(inodestore.TableAccess, key) // there need not be one: to look would cost more
+	t.deleteRecord(inodestore.TableAccess, key) // A blind delete is cheaper than a lookup.
 	if n.Persist == dfs.ToBePersisted {
 		t.deleteRecord(inodestore.TablePersist, key)
 	}

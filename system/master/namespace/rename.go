@@ -8,16 +8,10 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Rename moves a file or directory. onReplaced is told of a file that it replaced. It is one entry, whatever lies
-// below. What the target had is replaced as rename(2) has it: a file by a file, an empty directory by a directory. A
-// file that is being written goes on being written at its new path.
-// The order of effects matters: the replaced target is dropped first and the moved inode put last, since both lie at
-// the same key. A target of garbage (a replaced directory, which is empty) costs one garbage record. The answer is the
-// moved inode's id and version, also when nothing had to be done.
+// Rename moves a file or directory in one journal entry, with the semantics of rename(2). An open
+// write continues at the new path. onReplaced, if not nil, is called for a replaced file.
 //
-// NotFound for a source that is not there or a target whose directory is not; CrossMount, AlreadyExists, NotEmpty,
-// IsDirectory and NotDirectory as planRename has them. Descendants are not visited: their paths follow from where
-// their directory is.
+// It returns NotFound, AlreadyExists, NotEmpty, IsDirectory, NotDirectory or CrossMount.
 func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op *proto.Rename, onReplaced Removed) (Outcome, error) {
 	var out Outcome
 	var err error
@@ -54,7 +48,8 @@ func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op
 		}
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
-		moved.Unpublished = op.NoReplace && unpublishedAfterMove(&moved) // otherwise the caller asked to replace the target
+		// Otherwise the caller asked to replace the target.
+		moved.Unpublished = op.NoReplace && unpublishedAfterMove(&moved)
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
 		if moved.IsDir() {
@@ -76,9 +71,7 @@ func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op
 	return out, err
 }
 
-// relocate makes the records that lead to an inode lead to its new place. The TTL and persist records name the inode
-// by id and stay as they are.
-// A file with neither a location nor an open write has nothing to follow: it is found by its path alone.
+// relocate updates the location and open-write records of a moved inode.
 func (t *txn) relocate(moved *inodestore.Inode) error {
 	if needsLocation(moved) {
 		t.putLocation(moved)
@@ -95,18 +88,16 @@ func (t *txn) relocate(moved *inodestore.Inode) error {
 	return nil
 }
 
-// renamePlan is what a rename will do: source goes to parent under the target's name, in place of replaced if that is
-// there. same tells that the two are one inode already, and nothing is to be done.
-// It is only good while e.mu is held: what it was judged on may change after.
+// renamePlan is a checked rename, valid while e.mu is held. replaced is the existing target, or
+// nil. same means that both paths are links to one file, so there is nothing to do.
 type renamePlan struct {
 	source, replaced, parent *inodestore.Inode
 	same                     bool
 }
 
-// CheckRename tells what a rename would do, without doing it: for the caller that must ask the under store first. Without a source there is nothing
-// to be done: both paths are names of one file.
-// A caller that holds a claim on both paths can rely on it until it gives the claim back, except that ends of writes
-// may publish a new version of the source meanwhile.
+// CheckRename returns the inode that Rename would move, or the error that it would return. It
+// returns nil if both paths are links to one file. A path lock keeps the result valid, except that
+// an open write of the source may complete.
 func (e *Evaluator) CheckRename(r Request, from, to dfs.Path, noReplace bool) (source *inodestore.Inode, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -117,10 +108,8 @@ func (e *Evaluator) CheckRename(r Request, from, to dfs.Path, noReplace bool) (s
 	return plan.source, err
 }
 
-// planRename checks a rename against what is applied and proposed, without effects. The order of its checks is
-// rename(2)'s where that has one: paths first, then the source, then the target. e.mu is held.
-// A request's OnlyIf is about what is replaced. The source's directory must be writable for taking it out, the target's for putting it in, and the target's sticky
-// bit protects what would be replaced. Renaming a path to itself is fine for whoever may take it out.
+// planRename checks a rename without effects, in the order of rename(2). r.OnlyIf applies to the
+// target. The caller holds e.mu.
 func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (renamePlan, error) {
 	const what = "rename"
 	var plan renamePlan
@@ -152,12 +141,12 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	if dst.inode != nil {
 		plan.parent = dst.parent
 	}
-	// Two names of one file stay as they are (rename(2)).
+	// As in rename(2), two links to one file are left unchanged.
 	if plan.same = dst.inode != nil && fileID(dst.inode) == fileID(src.inode) && (from == to || !noReplace); plan.same {
 		return plan, nil
 	}
 	if r.OnlyIf != nil && dst.inode == nil {
-		return plan, dfs.Errorf(dfs.Stale, what, string(to), "what was to be replaced is gone")
+		return plan, dfs.Errorf(dfs.Stale, what, string(to), "the file to be replaced no longer exists")
 	}
 	if dst.inode == nil {
 		if err := demand(r, plan.parent, permWrite|permExecute, what, to); err != nil {
@@ -179,7 +168,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		}
 	}
 	if noReplace {
-		return plan, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists, and replacing was not asked for")
+		return plan, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists, and replacing it was not requested")
 	}
 	if err := e.demandName(r, plan.parent, dst.inode, what, to); err != nil {
 		return plan, err
@@ -196,7 +185,8 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	return plan, e.demandLastName(src.inode, "")
 }
 
-// demandName is demandEntry of an entry that may be one more name of a file, whose owner decides. e.mu is held.
+// checkUnlinkName is checkUnlink for an entry that may be a secondary link, in which case the
+// file's owner counts. The caller holds e.mu.
 func (e *Evaluator) demandName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
 	file, err := e.orAlone(n)
 	if err != nil {
@@ -205,8 +195,8 @@ func (e *Evaluator) demandName(r *Request, parent, n *inodestore.Inode, what str
 	return demandEntry(r, parent, file, what, p)
 }
 
-// demandMove is the right to give a directory another parent: it takes that to write to the directory itself, whose way up
-// changes (EACCES of rename(2)). Who may write where it lies may rename it there, and not carry another's tree away.
+// checkMove checks that r may give a directory another parent, which needs write permission on the
+// directory itself (see EACCES in rename(2)).
 func demandMove(r *Request, src *found, to *inodestore.Inode, p dfs.Path) error {
 	if !src.inode.IsDir() || src.parent.ID == to.ID {
 		return nil
@@ -214,28 +204,26 @@ func demandMove(r *Request, src *found, to *inodestore.Inode, p dfs.Path) error 
 	return demand(r, src.inode, permWrite, "rename", p)
 }
 
-// checkRenamePaths refuses what the paths alone make impossible: the root, a directory into itself, mount points and
-// what lies above them, and two different stores, between which nothing moves in one step.
-// The applied mount table is asked: a mount that is proposed on one of the paths keeps the rename waiting by its
-// claim.
+// checkRenamePaths rejects a rename of the root, of a directory into itself, of a mount point or
+// its ancestors, between mounts, or in a read-only mount.
 func (e *Evaluator) checkRenamePaths(from, to dfs.Path) error {
 	const what = "rename"
 	if from.IsRoot() || to.IsRoot() {
 		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the root cannot be renamed or replaced")
 	}
 	if from != to && from.Contains(to) {
-		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "%q lies inside it", to)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the target %q is inside it", to)
 	}
 	table := e.m.Mounts()
 	for _, p := range []dfs.Path{from, to} {
 		if table.At(p) != nil || len(table.Below(p)) > 0 {
-			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a mount begins at it or below it: unmount first")
+			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "it is or contains a mount point: unmount first")
 		}
 	}
 	a, _ := table.Resolve(from)
 	b, rel := table.Resolve(to)
 	if a != b {
-		return dfs.Errorf(dfs.CrossMount, what, string(from), "%q lies on another mount: copy and remove instead ('forebay fs cp')", to)
+		return dfs.Errorf(dfs.CrossMount, what, string(from), "%q is in another under-store mount: copy with 'forebay fs cp' and then remove the source", to)
 	}
 	if a != nil && a.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, what, string(from), "the mount at %s is read-only", a.Path)
@@ -243,7 +231,7 @@ func (e *Evaluator) checkRenamePaths(from, to dfs.Path) error {
 	return checkName(what, to, rel)
 }
 
-// checkReplace tells whether source may take the place of target. e.mu is held.
+// checkReplace checks that source may replace target. The caller holds e.mu.
 func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) error {
 	const what = "rename"
 	switch {

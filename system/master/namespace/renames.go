@@ -17,12 +17,12 @@ type Rename struct {
 	From, To  dfs.Path
 	NoReplace bool
 	Began     time.Time
-	// Session and Sequence identify the client's mutation, so that its retry gets the first answer.
+	// Session and Sequence identify the client's mutation, so that its retry gets the same result.
 	Session  dfs.SessionID
 	Sequence uint64
 }
 
-// BeginRename logs r and waits until it is applied. The caller holds a claim on both paths.
+// BeginRename logs r and waits until it is applied. The caller holds a lock on both paths.
 func (e *Evaluator) BeginRename(ctx context.Context, claim *Claim, r Rename) error {
 	value, err := json.Marshal(r)
 	if err != nil {

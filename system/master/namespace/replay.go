@@ -7,14 +7,13 @@ import (
 )
 
 var (
-	stateAnswered = host.NewProbe("a mutation that comes again is answered from memory")
-	statePending  = host.NewProbe("a mutation comes again before its entry is applied")
+	stateAnswered = host.NewProbe("a retried mutation gets its recorded result")
+	statePending  = host.NewProbe("a mutation is retried before its entry is applied")
 )
 
-// replay finds the answer of a mutation that was evaluated before (contract C2). It looks for the answer before it
-// looks at any bound: a session that is refused new mutations must still get its old answers. nil, nil means that the
-// mutation is new, and the session may have it. e.mu is held; Machine.mu is taken under it, so that an answer is found
-// either here or there while its entry is being applied.
+// replay returns the proposal of a mutation that was evaluated before. It returns nil and no error
+// if the mutation is new and its session may run it. Recorded results are returned even if the
+// session is at its limit. The caller holds e.mu.
 func (e *Evaluator) replay(r Request) (*Ticket, error) {
 	if r.Sequence == 0 && r.Session == 0 {
 		return nil, nil
@@ -28,7 +27,7 @@ func (e *Evaluator) replay(r Request) (*Ticket, error) {
 	s := e.m.sessions.byID[r.Session]
 	if s == nil || e.closing(r.Session) {
 		return nil, dfs.Errorf(dfs.SessionExpired, "check session", "",
-			"session %d is not known: it expired or was never opened; open another", r.Session)
+			"session %d has expired or was never opened: open a new one", r.Session)
 	}
 	if r.Sequence == 0 {
 		return nil, nil
@@ -44,14 +43,14 @@ func (e *Evaluator) replay(r Request) (*Ticket, error) {
 	return nil, s.checkRoom(r.AckedBelow)
 }
 
-// closing tells whether the end of a session is proposed and not yet applied: what it would begin now, nobody would end.
+// closing reports whether the end of a session is proposed but not yet applied.
 func (e *Evaluator) closing(id dfs.SessionID) bool {
 	p, pending := e.view.records[recordKey{inodestore.TableSession, string(idKey(uint64(id)))}]
 	return pending && p.value == nil
 }
 
-// checkRoom refuses a session that remembers too many answers. What this very request acknowledges counts as forgotten:
-// only an accepted mutation takes the acknowledgement in, so a full session could never get out otherwise.
+// checkCapacity returns ResourceExhausted if the session has too many unacknowledged results. It
+// takes the request's own ackedBelow into account, or a full session could never recover.
 func (s *session) checkRoom(ackedBelow uint64) error {
 	if len(s.answers) < maxAnswersPerSession {
 		return nil
@@ -66,12 +65,11 @@ func (s *session) checkRoom(ackedBelow uint64) error {
 		return nil
 	}
 	return dfs.Errorf(dfs.ResourceExhausted, "check session", "",
-		"%d answers of this session wait to be acknowledged: send acked_below", waiting)
+		"the session has %d unacknowledged results: send acked_below", waiting)
 }
 
-// Replay finds the answer of a mutation that was evaluated before; nil when it is new. For callers that must ask an
-// under store before they evaluate.
-// The leadership's end is its own error. A ticket that is found may still be under way: wait for it.
+// Replay returns the proposal of a mutation that was evaluated before, or nil if it is new. The
+// proposal may still be pending. Callers use it before they contact an under store.
 func (e *Evaluator) Replay(r Request) (*Ticket, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

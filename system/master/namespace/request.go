@@ -10,49 +10,49 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-var pathSmallBatch = host.NewBuggify("an entry of the journal is closed early")
+var pathSmallBatch = host.NewBuggify("a journal entry is closed early")
 
-// Request is who asks, and which mutation of which session this is.
+// Request holds the caller's identity and the options of one evaluation.
 type Request struct {
 	Identity   dfs.Identity
 	Superuser  string // the user that the master runs as
 	Session    dfs.SessionID
-	Sequence   uint64 // 0: the master's own request, which nobody retries
+	Sequence   uint64 // 0 for the master's own requests, which are not retried
 	AckedBelow uint64
-	Claim      *Claim      // held by the caller: its own paths do not stop it
-	Intended   bool        // an intent is logged, which this mutation's entry removes (intent.go)
-	Unstored   bool        // only what no under store has is renamed or removed; else the answer is ErrNeedsStore
-	File       dfs.InodeID // the file that the path has to lead to, else the answer is ErrElsewhere; 0: any
-	Leaving    dfs.Path    // a directory that is about to go: a file that is removed there moves to a name elsewhere, if it has one
+	Claim      *Claim      // the caller's path lock, which does not block this request
+	Intended   bool        // an intent is logged, and this mutation's entry deletes it
+	Unstored   bool        // fail with ErrNeedsStore if an under store may have the files
+	File       dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path is this file
+	Leaving    dfs.Path    // a directory that is being removed; hard links in it do not count
 	// Stored is the under store's entry for the inode after this mutation, if the caller has seen it.
 	Stored *ufs.Entry
-	// Operation is what a client has asked for, if it may change an under store: its intent carries it.
+	// Operation is the client's operation, for the redo record of an intent.
 	Operation *proto.Operation
-	// More is how many requests the caller evaluates right after this one. With any, its entry is not proposed for its sake before
-	// the ticket's Propose or Wait: the first few would get a sync of their own, and the others wait for two.
+	// More is the number of requests that the caller will evaluate right after this one. If it is
+	// not 0, the batch is not proposed until Proposal.Propose or Wait, so that all of them share
+	// one disk sync.
 	More int
-	// OnlyIf, if set, is asked of the inode that the path leads to when the mutation is evaluated. The leader's own upkeep
-	// decides on a list that is old by then: another file may have the path, or the same file a new life.
+	// OnlyIf, if not nil, is called with the path's inode during the evaluation. The mutation fails
+	// with Stale if it returns false.
 	OnlyIf func(*inodestore.Inode) bool
 }
 
-// onlyIf answers Stale when the condition of the request does not hold any more: the caller decides anew, or lets it
-// be.
+// onlyIf checks r.OnlyIf.
 func (r *Request) onlyIf(n *inodestore.Inode, op string, p dfs.Path) error {
 	if r.OnlyIf == nil || r.OnlyIf(n) {
 		return nil
 	}
-	return dfs.Errorf(dfs.Stale, op, string(p), "it changed since this was decided")
+	return dfs.Errorf(dfs.Stale, op, string(p), "the file has changed since it was examined")
 }
 
-// super tells whether permission checks are passed: for root, and for the user that the master runs as.
+// super reports whether r bypasses permission checks.
 func (r *Request) super() bool { return r.Identity.Superuser(r.Superuser) }
 
-// do evaluates one operation. f checks first and adds effects last: an error from it leaves nothing behind. An error
-// that comes back with ok true is f's verdict on the (perhaps pending) state, to be answered after Settle. It waits
-// with ctx for a place in the batch and for claims; once f has run nothing waits, and the ticket is the caller's to
-// wait for. The errors are those of the leadership's end, SessionExpired, ResourceExhausted for a session that
-// acknowledges nothing, and f's own.
+// do evaluates one operation by calling f, after waiting for space in the batch and for path locks
+// that conflict with paths. A retry gets its recorded proposal without calling f.
+//
+// If f fails, its effects are discarded. The error may depend on pending proposals, so call
+// AwaitApplied before returning it to a client.
 func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(t *txn) error) (*Ticket, error) {
 	for {
 		e.mu.Lock()
@@ -61,10 +61,10 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 			break
 		}
 		if !e.open.empty() {
-			e.open.due.Set() // what was held for this request's sake (More) does not wait with it
+			e.open.due.Set() // Do not hold back the batch while waiting.
 		}
 		e.mu.Unlock()
-		if r.Unstored { // a claim may last as long as a store's patience
+		if r.Unstored { // A path lock can be held for minutes.
 			return nil, ErrNeedsStore
 		}
 		if err := wait.Wait(ctx); err != nil {
@@ -95,8 +95,8 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 	}
 	if err != nil {
 		if e.reserved != reserved {
-			// The reservation was among the effects that are dropped now. Ids beyond the logged one must not be given
-			// out: a failover would give them out again (INV-7).
+			// The new reservation was discarded with the effects. IDs beyond the logged one must
+			// not be assigned, or a new leader would assign them again.
 			e.nextID, e.reserved = nextID, reserved
 		}
 		return nil, err
@@ -106,8 +106,8 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 	return ticket, nil
 }
 
-// obstacle is what to wait for before evaluating: a full batch, or a claim. nil when evaluation may go on, also when
-// the leadership has ended, which do then tells. e.mu is held.
+// obstacle returns the event to wait for if the batch is full or a path lock conflicts. Otherwise,
+// or if the epoch has ended, it returns nil. The caller holds e.mu.
 func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 	if e.failed != nil {
 		return nil

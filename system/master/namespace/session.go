@@ -7,29 +7,27 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Bounds of the session table.
+// Limits on the session table.
 const (
 	maxSessions          = 200_000
 	maxAnswersPerSession = 8192
 )
 
-// session is what every replica remembers of one client (contract C2). It is a pure function of the applied entries.
-// answers holds those at or above ackedBelow; records are the stored ones, each of which may hold some that are
-// acknowledged already. Both are bounded by maxAnswersPerSession, beyond which the session gets no new mutation.
+// session is the replicated state of one client, which makes its mutations take effect exactly
+// once. results holds the results from ackedBelow on.
 type session struct {
 	id         dfs.SessionID
 	nonce      uint64
 	client     string
 	ackedBelow uint64
 	answers    map[uint64]answer
-	records    []answerRecord // ascending
+	records    []answerRecord // the stored records, oldest first
 }
 
-// answerRecord is one stored record of answers: the key's sequence and the highest sequence in it.
+// resultRecord identifies a stored record of results by its lowest and highest sequence numbers.
 type answerRecord struct{ key, last uint64 }
 
-// sessionTable is guarded by Machine.mu.
-// A nonce leads to one session; the pair comes and goes together.
+// sessionTable holds all sessions. StateMachine.mu guards it.
 type sessionTable struct {
 	byID    map[dfs.SessionID]*session
 	byNonce map[uint64]dfs.SessionID
@@ -39,14 +37,13 @@ func newSessionTable() *sessionTable {
 	return &sessionTable{byID: map[dfs.SessionID]*session{}, byNonce: map[uint64]dfs.SessionID{}}
 }
 
-// sessionHead is the value of a session's head record: the nonce, then the client's name.
+// sessionHead encodes a session's head record: the nonce, followed by the client's description.
 func sessionHead(nonce uint64, client string) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, nonce), client...)
 }
 
-// observe keeps the table in step with a record of TableSession that an entry sets or deletes.
-// A key of 8 bytes is a head, one of 16 an entry's answers; others are no records of this version and are passed over.
-// The deletion of answers needs nothing: remember and trim keep the table.
+// observe applies a record of TableSession; a nil value is a deletion. An 8-byte key is a session's
+// head, and a 16-byte key holds the results of one entry.
 func (t *sessionTable) observe(key, value []byte) error {
 	id := dfs.SessionID(keyID(key))
 	if len(key) == 8 {
@@ -73,9 +70,8 @@ func (t *sessionTable) observe(key, value []byte) error {
 	return nil
 }
 
-// remember adds answers and returns nothing when the session is gone. An answer that comes after the session's end is
-// dropped, by every replica alike: its client has nobody left to ask. The answers become one record, keyed by the
-// lowest sequence among them.
+// remember adds one record of results to its session, and returns the session, or nil if it has
+// ended.
 func (t *sessionTable) remember(a *sessionAnswers) *session {
 	s := t.byID[a.session]
 	if s == nil || len(a.answers) == 0 {
@@ -92,13 +88,12 @@ func (t *sessionTable) remember(a *sessionAnswers) *session {
 	return s
 }
 
-// Answers are kept per entry, not per mutation: one record holds all that a session got in an entry, and is deleted when
-// the last of them is acknowledged. In memory each answer goes as soon as it is acknowledged; load trims to the same
-// state, so that a replica that restarted answers like one that did not.
+// A stored record holds all results of a session from one entry, and is deleted when the last of
+// them is acknowledged. In memory each result is dropped as soon as it is acknowledged. load trims
+// to the same state, so a restart does not change a replica's behavior.
 
-// applyAnswers stores one entry's answers of one session and drops those that the client has acknowledged.
-// Machine.mu is held for writing. It depends on nothing but the table and a, so every replica writes and deletes the
-// same records.
+// applyResults stores one entry's results for a session, and deletes those that the client has
+// acknowledged. The caller holds StateMachine.mu for writing.
 func (t *sessionTable) applyAnswers(b inodestore.Batch, a *sessionAnswers) {
 	s := t.remember(a)
 	if s == nil {
@@ -121,7 +116,7 @@ func (t *sessionTable) applyAnswers(b inodestore.Batch, a *sessionAnswers) {
 	s.trim()
 }
 
-// trim drops the answers that the client has acknowledged.
+// trim drops acknowledged results from memory.
 func (s *session) trim() {
 	for sequence := range s.answers {
 		if sequence < s.ackedBelow {
@@ -130,21 +125,19 @@ func (s *session) trim() {
 	}
 }
 
-// answersKey is where a session keeps the answers of one entry. Session ids have 8 bytes, so a head record, which is
-// the id alone, sorts before the answers of its session.
+// resultsKey returns the key of a record of results. It sorts after the session's head.
 func answersKey(id dfs.SessionID, first uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(id)), first)
 }
 
 // load rebuilds the table from the store.
-// Heads come before the answers of their session, by the order of keys.
 func (t *sessionTable) load(r inodestore.Reader) error {
 	var fault error
 	err := r.Records(inodestore.TableSession, nil, nil, func(key, value []byte) bool {
 		fault = t.observe(key, value)
 		return fault == nil
 	})
-	for _, s := range t.byID { // a record is dropped as a whole, its first answers earlier
+	for _, s := range t.byID { // Records can contain acknowledged results.
 		s.trim()
 	}
 	if fault != nil {

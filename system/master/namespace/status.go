@@ -9,14 +9,14 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// MaxListEntries bounds one page of a listing.
+// Limits on one page of a listing.
 const (
 	MaxListEntries     = 10_000
 	DefaultListEntries = 1_000
-	maxListBytes       = 4 << 20 // well below the limit of a message, which no page may exceed
+	maxListBytes       = 4 << 20 // well below the message size limit
 )
 
-// listBytes is about what n takes in an answer.
+// listBytes returns the approximate encoded size of n's status.
 func listBytes(n *inodestore.Inode) int {
 	size := 128 + 2*len(n.Name) + len(n.Fingerprint) + len(n.Target)
 	for name, value := range n.Xattr {
@@ -25,8 +25,8 @@ func listBytes(n *inodestore.Inode) int {
 	return size
 }
 
-// Status answers for one path, and tells where the file lies: at p, unless that is one more name of it. Call it inside View. Directories on the way must
-// be searchable for req's user; the entry itself needs no right to be looked at.
+// Status returns the inode at p and the path of its primary link. req needs search permission on
+// the ancestors, and none on the entry itself. Call it inside View.
 func (m *Machine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodestore.Inode, dfs.Path, error) {
 	f, err := lookup(r, req, p)
 	if err == nil {
@@ -40,23 +40,21 @@ func (m *Machine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodes
 		return nil, p, dfs.Wrap(err, "status", string(p))
 	}
 	if n == nil {
-		return nil, p, dfs.Errorf(dfs.NotFound, "status", string(p), "the file that it was a name of is gone: remove the name")
+		return nil, p, dfs.Errorf(dfs.NotFound, "status", string(p), "it is a hard link to a file that no longer exists: remove the link")
 	}
 	return n, at, nil
 }
 
-// Peek finds p's inode in the applied state without permission checks; nil when it does not exist. known is the deepest
-// directory that exists on the way.
-// missing counts the components below known. It is for the leader's own decisions, whose evaluation checks
-// permissions.
+// Peek looks up p in the applied state without permission checks. n is nil if p does not exist.
+// known is the deepest existing directory in the path, and missing counts the components below it.
 func (m *Machine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.PeekLocked(p)
 }
 
-// PathOf finds the path of an inode that has a location record; NotFound otherwise. A file that is being written has
-// none, but is found through its open write. NotFound also for what lies below a removed directory.
+// PathOf returns the path and inode of an ID that has a location record or an open write. It
+// returns NotFound otherwise, and for inodes in removed directories.
 func (m *Machine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		if n, err = located(r, r.Record, id); err != nil {
@@ -71,10 +69,9 @@ func (m *Machine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err e
 	return p, n, err
 }
 
-// List answers one page of a directory: the entries after a name. Call it inside View. A file lists itself. after need
-// not exist: the page begins with the first name greater than it, so a listing goes on although entries come and go.
-// next is "" at the end. A page holds at most MaxListEntries and somewhat more than maxListBytes, since one inode is
-// always given whole.
+// List returns one page of the directory at p, starting after the name after, which need not exist.
+// next is the start of the following page, or "" at the end. A file lists as itself. Call it inside
+// View.
 func (m *Machine) List(r inodestore.Reader, req *Request, p dfs.Path, after string, limit int) (entries []*inodestore.Inode, next string, err error) {
 	const what = "list"
 	f, err := lookup(r, req, p)
@@ -107,8 +104,7 @@ func (m *Machine) List(r inodestore.Reader, req *Request, p dfs.Path, after stri
 	return entries, next, dfs.Wrap(err, what, string(p))
 }
 
-// ToProto is an inode as clients see it. mounts is the table at the time of the answer: it says which store has the
-// file, and under which path.
+// ToProto returns the status of n, which is at p.
 func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.FileStatus {
 	s := &proto.FileStatus{
 		Id: uint64(n.ID), Path: string(p), Type: proto.FileType(n.Type), Length: n.Length, BlockSize: n.BlockSize,
@@ -139,8 +135,7 @@ func unixNanos(t time.Time) int64 {
 	return dfs.UnixNanos(t)
 }
 
-// PeekLocked is Peek for callers that are inside View already.
-// Taking the read lock again inside View could wait for a writer that waits for View.
+// PeekLocked is Peek for a caller inside View, where locking again could deadlock.
 func (m *Machine) PeekLocked(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
 	f, err := lookup(m.store, &Request{Identity: dfs.Identity{User: "root"}}, p)
 	return f.inode, f.deepest, f.missing, err

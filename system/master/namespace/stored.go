@@ -58,8 +58,8 @@ func recordOverwritten(before, n *inodestore.Inode, e *ufs.Entry) {
 	recordStored(n, e)
 }
 
-// keepStored preserves the store's attributes across a change from before to after at p that the
-// store has not been told about.
+// keepStored preserves the store's attributes across a change from before to after at p that was
+// not applied to the store.
 func (e *Evaluator) keepStored(p dfs.Path, before, after *inodestore.Inode) {
 	if attributesOf(before) == attributesOf(after) || before.Persist != dfs.Persisted {
 		return
@@ -86,7 +86,7 @@ func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 	if e.Group != was.Group {
 		n.Group = e.Group
 	}
-	chmod(n, e.Mode) // also after a chown, which must not leave a set-ID bit that the store lacks
+	chmod(n, e.Mode) // After a chown too, which must not leave a set-ID bit that the store lacks.
 	setStored(n, attributesIn(e))
 	return true
 }
@@ -102,7 +102,7 @@ func AsStored(n *inodestore.Inode, e ufs.Entry) *inodestore.Inode {
 	return &current
 }
 
-// DemandRemoval returns PermissionDenied unless r may remove n from the directory parent.
+// CheckRemoval returns PermissionDenied unless r may remove n from the directory parent.
 func DemandRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
 	return demandEntry(r, parent, n, "remove", p)
 }
@@ -121,8 +121,8 @@ func PlainAttributes(n *inodestore.Inode) ufs.Attributes {
 	return ufs.Attributes{Mode: dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(n.Mode), Owner: n.Owner, Group: n.Group}
 }
 
-// SetDirectoryPersisted records that the caller has created the directory p in the under store, where
-// it has the entry stored. The caller's claim covers p or something below it.
+// SetDirectoryPersisted records that the caller has created the directory p in the under store,
+// where it has the entry stored. The caller's lock covers p or something below it.
 func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, claim *Claim, p dfs.Path, stored *ufs.Entry) error {
 	return e.update(ctx, claim, p, func(n *inodestore.Inode) bool {
 		if !n.IsDir() || n.Persist == dfs.Persisted {

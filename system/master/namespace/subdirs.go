@@ -10,10 +10,11 @@ import (
 	"github.com/forebay/forebay/system/master/promise"
 )
 
-// POSIX has each directory count those in it: with its own two names they are its links, and programs that walk a tree go by the number. It is kept in a
-// record of its own, since one operation may change a directory and what is in it, and an effect replaces a whole inode.
+// A directory's POSIX link count is 2 plus the number of its subdirectories, and tools such as find
+// rely on it. The count is a separate record, because an effect replaces a whole inode, and one
+// operation can change both a directory and its entries.
 
-// subdirs notes that directories come into parent, or leave it.
+// subdirs adds change to the number of parent's subdirectories.
 func (t *txn) subdirs(parent dfs.InodeID, change int) {
 	if t.dirs == nil {
 		t.dirs = map[dfs.InodeID]int{}
@@ -21,12 +22,12 @@ func (t *txn) subdirs(parent dfs.InodeID, change int) {
 	t.dirs[parent] += change
 }
 
-// newSubdirs is for a directory that this txn makes: nothing is in it yet.
+// newSubdirs writes the count of a new directory.
 func (t *txn) newSubdirs(dir dfs.InodeID) {
 	t.putRecord(inodestore.TableDirs, idKey(uint64(dir)), []byte{0})
 }
 
-// countSubdirs logs what came and went, for all directories whose number is known: those that this txn makes, or an earlier one of this version.
+// countSubdirs logs the changes that subdirs has collected.
 func (t *txn) countSubdirs() error {
 	for _, dir := range slices.Sorted(maps.Keys(t.dirs)) {
 		key := idKey(uint64(dir))
@@ -34,7 +35,7 @@ func (t *txn) countSubdirs() error {
 		if err != nil {
 			return err
 		}
-		for _, e := range t.effects { // the last one counts
+		for _, e := range t.effects { // The transaction's last write wins.
 			if e.table == inodestore.TableDirs && string(e.key) == string(key) {
 				value = e.value
 			}
@@ -46,8 +47,8 @@ func (t *txn) countSubdirs() error {
 	return nil
 }
 
-// Links is how many links a directory has, as POSIX counts them; 1 when that is not known: not all of it was loaded, or it was made by a former version. Call it
-// inside View.
+// Links returns a directory's POSIX link count, or 1 if it is unknown because the directory is not
+// loaded. Call it inside View.
 func Links(r inodestore.Reader, dir *inodestore.Inode) int {
 	if !dir.Loaded {
 		return 1
@@ -60,8 +61,8 @@ func Links(r inodestore.Reader, dir *inodestore.Inode) int {
 	return 2 + int(count)
 }
 
-// placeOf returns the location of the directory whose link count or times e changes. It returns
-// false for other effects, and for directories that no longer exist.
+// changedDirectory returns the dentry of the directory whose link count or times e changes. It
+// returns false for other effects, and for directories that no longer exist.
 func (m *Machine) placeOf(e *effect) (at promise.Place, ok bool) {
 	if e.kind != effectPutRecord || e.table != inodestore.TableDirs && e.table != inodestore.TableDirTimes {
 		return at, false
@@ -69,11 +70,12 @@ func (m *Machine) placeOf(e *effect) (at promise.Place, ok bool) {
 	return m.placeOfDir(e.key)
 }
 
-// placeOfDir is where the directory with that key lies; false when it is gone.
+// directoryDentry returns the dentry of the directory with the given ID key, or false if it is
+// gone.
 func (m *Machine) placeOfDir(key []byte) (at promise.Place, ok bool) {
 	value, err := m.store.Record(inodestore.TableLocation, key)
 	if err != nil || value == nil {
-		return at, dfs.InodeID(keyID(key)) == dfs.RootID // whose place is the zero one
+		return at, dfs.InodeID(keyID(key)) == dfs.RootID // The root's dentry is the zero value.
 	}
 	l, err := decodeLocation(value)
 	return promise.Place{Parent: l.parent, Name: l.name}, err == nil

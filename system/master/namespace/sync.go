@@ -8,25 +8,24 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// SyncEntry is what the under store says of one child of a directory; Gone tells that it was looked for and not found.
+// SyncEntry is the under store's view of one directory entry. Gone means that the store does not
+// have it.
 type SyncEntry struct {
 	ufs.Entry
 	Gone bool
 }
 
-// SyncChildren brings children of dir in line with what the under store says, in one entry of the journal. The caller
-// holds a claim on dir. It returns how many inodes changed. loaded marks the directory as wholly listed.
+// SyncChildren updates the children of dir from the under store's entries in one journal entry,
+// waits until that is applied, and returns the number of changed inodes. loaded marks dir as
+// completely listed. The caller holds lock. onRemoved may be nil.
 //
-// What Forebay knows better stays: files that are being written, and files that the under store does not have yet. dir
-// is made when the namespace does not know it: the store has it, and everything above it. onRemoved may be nil; it is
-// told of files alone, once they are gone.
-// Entries are taken in their order, and each name should occur once. NotDirectory when a file has dir's name by now:
-// the caller looks at that path itself. No permission is asked: what the store has is so, whoever looked.
+// Open writes and unpersisted files are never changed. dir is created if it is missing, and
+// NotDirectory is returned if it is a file. No permissions are checked.
 func (e *Evaluator) SyncChildren(ctx context.Context, claim *Claim, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed) (int, error) {
 	r := Request{Identity: dfs.Identity{User: "root"}, Claim: claim}
 	changed := 0
-	// What changes lies at or below what the caller has claimed, and claims exclude each other: nobody is in the way. Asking
-	// for dir here would wait for the claims of its other entries, whose holders wait for ours.
+	// Check only the caller's own locked paths. Waiting for dir could deadlock with the holders of
+	// locks on its other entries.
 	paths := []dfs.Path{dir}
 	if claim != nil {
 		paths = claim.paths

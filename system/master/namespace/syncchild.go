@@ -6,17 +6,14 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// syncChild brings one child in line and tells whether anything changed. The cases are in the order of what protects
-// them: what is being written or is newer here stays whatever the store says; a directory goes by its own rules; what
-// is left is replaced, refreshed or dropped.
-// onRemoved hears of a file whose content is gone or is another kind of entry now, so that cached copies go. A changed
-// content needs no such word: it has a new version.
+// syncChild updates one child from the under store and reports whether anything changed. onRemoved
+// is called for a file that was removed or replaced, but not for one that only got a new version.
 func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path, onRemoved Removed) (bool, error) {
 	n, err := t.e.view.Child(parent.ID, entry.Name)
 	if err != nil {
 		return false, err
 	}
-	if n != nil && aliasOf(n) != 0 && t.gone(aliasOf(n)) { // the store may have moved the file here
+	if n != nil && aliasOf(n) != 0 && t.gone(aliasOf(n)) { // The file may have been moved here in the store.
 		t.drop(n)
 		n = nil
 	}
@@ -26,7 +23,7 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 	case n == nil:
 		return true, t.addFromStore(parent, entry.Entry)
 	case n.MountID != 0 || n.Writing || n.Persist != dfs.Persisted && !n.IsDir():
-		return false, nil // a mount point, or Forebay's own newer content
+		return false, nil // It is a mount point, or has newer content than the store.
 	case n.IsDir() && !entry.Dir:
 		return t.syncGoneDirectory(parent, n, entry, dir)
 	}
@@ -43,9 +40,9 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 	return t.refresh(n, entry.Entry)
 }
 
-// syncGoneDirectory is for a directory that the store no longer has as one. It goes only when it is empty: the caller has
-// taken out what the store had in it, so what is left is known here alone (files that wait to be persisted, mounts) and
-// is kept (contract C3). The directory then counts as not persisted, and is made anew with the first file that is.
+// syncGoneDirectory handles a directory that the under store no longer has. The caller has already
+// removed its persisted contents. If unpersisted files or mounts remain, the directory stays and
+// becomes NotPersisted.
 func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Path) (bool, error) {
 	if len(t.e.m.Mounts().Below(dir.Join(entry.Name))) > 0 {
 		return false, nil
@@ -69,11 +66,9 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 	return true, t.addFromStore(parent, entry.Entry)
 }
 
-// refresh takes over a changed content as a new version (contract C4). A directory that was known here alone, and that the
-// store has by now, counts as not loaded: whoever made it there may have put things in it that were never seen.
-// A store that does not know a size (below 0) tells nothing about the content. Mode and owner follow the store if they
-// changed there. Two contents with one fingerprint and one size are one content to us: how much a fingerprint tells is the
-// driver's to say.
+// refresh updates n from entry and reports whether anything changed. A different fingerprint or
+// size creates a new version; a negative size means that the content is unknown. A directory that
+// appears in the store is marked as not loaded, because another program may have added entries.
 func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) (bool, error) {
 	after := *n
 	changed := adoptAttributes(&after, entry)
@@ -94,11 +89,9 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) (bool, error) {
 	return true, t.found(&after)
 }
 
-// addFromStore adds what the store has and the namespace did not know, with the store's owner and mode, or the
-// directory's owner and usual modes where the store has none. Sizes are taken as the store says, within bounds: a
-// negative one is 0, and blocks grow until their number is within MaxFileBlocks. A directory is not loaded.
-// Ids are new even for a path that was known before: a worker's blocks are named by id and version, and those of an
-// earlier file must never serve this one.
+// addFromStore creates an inode for an entry of the under store. If the store has no owners, it
+// uses the parent's owner and default modes. The inode always gets a new ID, so cached blocks of an
+// earlier file at that path are never served for it.
 func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	n := &inodestore.Inode{
 		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: entry.Name, Mode: entry.Mode, Owner: entry.Owner, Group: entry.Group,
@@ -107,7 +100,7 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	if n.Owner == "" {
 		n.Owner, n.Group = parent.Owner, parent.Group
 	}
-	if n.ModTime.IsZero() { // a prefix in an object store has no time
+	if n.ModTime.IsZero() { // A prefix in an object store has no time.
 		n.ModTime = t.e.now()
 	}
 	if entry.Dir {
@@ -136,8 +129,8 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	return t.found(n)
 }
 
-// found keeps a file that the store has anew from looking unread since its modification time: a moved directory, and what was copied with its
-// times, may have been in use until now.
+// discovered treats a file that a sync has found as accessed now. It may have been moved or copied
+// with an old modification time while in use.
 func (t *txn) found(n *inodestore.Inode) error {
 	if t.settled {
 		return nil

@@ -9,50 +9,48 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// txn gathers one operation's effects; they join the open batch together or not at all. Evaluator.mu is held for the
-// whole life of one. Reads go to e.view, which does not have the txn's own effects yet: an operation that touches an
-// inode twice has to carry the changed copy along.
+// txn collects the effects of one operation, which join the open batch together or not at all.
+// Evaluator.mu is held throughout. Reads of e.view do not see the transaction's own effects, so an
+// operation that changes an inode twice must carry the modified copy.
 type txn struct {
 	e       *Evaluator
 	effects []effect
 	after   []func()
 	answer  answer
-	files   map[dfs.InodeID]*inodestore.Inode // with aliases, as this txn leaves them; nil: gone
-	dirs    map[dfs.InodeID]int               // how many directories come into others, or leave them (countSubdirs)
+	files   map[dfs.InodeID]*inodestore.Inode // changed files with hard links; nil means removed
+	dirs    map[dfs.InodeID]int               // changes to subdirectory counts
 	touched []*proto.DirectoryTime            // directories whose entries change
-	fault   error                             // of reading what was needed for effects; it ends the operation
-	settled bool                              // all files that are being synced count as read not long ago
+	fault   error                             // a failed read, which aborts the operation
+	settled bool                              // all files being synced already count as recently read
 }
 
-// putInode sets n at its parent and name. n must not be changed afterwards: the overlay, the store and readers share
-// it.
+// putInode writes n, which must not be modified afterwards.
 func (t *txn) putInode(n *inodestore.Inode) {
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: n})
 }
 
-// deleteInode takes n out of its place. Its records are the caller's to delete; drop does both.
+// deleteInode deletes n but not its records; drop deletes both.
 func (t *txn) deleteInode(n *inodestore.Inode) {
 	t.effects = append(t.effects, effect{kind: effectDeleteInode, parent: n.Parent, name: n.Name})
 }
 
-// putRecord sets a record. Key and value must not be changed afterwards; a nil value would read as a deletion, so an
-// empty one is []byte{}.
+// putRecord writes a record. key and value must not be modified afterwards. An empty value must be
+// non-nil, because nil means deleted.
 func (t *txn) putRecord(table inodestore.Table, key, value []byte) {
 	t.effects = append(t.effects, effect{kind: effectPutRecord, table: table, key: key, value: value})
 }
 
-// deleteRecord deletes a record, which need not be there.
+// deleteRecord deletes a record, which need not exist.
 func (t *txn) deleteRecord(table inodestore.Table, key []byte) {
 	t.effects = append(t.effects, effect{kind: effectDeleteRecord, table: table, key: key})
 }
 
-// then runs f on the leader once the effects are applied. f runs before the callers are answered, in batches' order of
-// being noticed, without any lock of the evaluator. It does not run when the leadership ends first, so only soft state
-// may rest on it. It must not use t, which is another operation's by then.
+// then runs f on the leader after the effects are applied and before the callers are woken, without
+// holding any lock. f does not run if the epoch ends first, and must not use t.
 func (t *txn) then(f func()) { t.after = append(t.after, f) }
 
-// newID gives out the next inode, session or mount id, reserving a range in the log first. Ids are never used again,
-// also when the operation that took one fails: gaps cost nothing, and a worker may know the id already.
+// newID returns the next inode, session or mount ID, logging a new reservation if necessary. IDs
+// are never reused.
 func (t *txn) newID() uint64 {
 	e := t.e
 	if e.nextID >= e.reserved {
@@ -64,9 +62,8 @@ func (t *txn) newID() uint64 {
 	return id
 }
 
-// commit joins the open batch. Evaluator.mu is held.
-// Nothing of an operation can fail from here on. An operation without effects that has a sequence is logged for its
-// answer alone.
+// commit adds the transaction to the open batch and cannot fail. An operation without effects is
+// still logged if it has a result to record. The caller holds Evaluator.mu.
 func (t *txn) commit(r Request) *Ticket {
 	e := t.e
 	b := e.open
@@ -85,7 +82,8 @@ func (t *txn) commit(r Request) *Ticket {
 		b.bytes += t.effects[i].size()
 	}
 	if first+len(t.effects) > cap(b.effects) {
-		b.effects = slices.Grow(b.effects, 2*first) // append grows long lists by a quarter, and so copies each effect four times
+		// Double the capacity; append would grow a long slice by only a quarter.
+		b.effects = slices.Grow(b.effects, 2*first)
 	}
 	b.effects = append(b.effects, t.effects...)
 	end := len(b.effects)
@@ -97,15 +95,15 @@ func (t *txn) commit(r Request) *Ticket {
 			s = &sessionAnswers{session: r.Session, answers: make([]answer, 0, 1+r.More)}
 			b.answers[r.Session] = s
 		}
-		// A client cannot have the answer of what it asks now: a larger claim would drop this answer at once, and a
-		// restarted replica would not know that it did.
+		// A client cannot acknowledge the request that it is sending. Accepting that would drop
+		// this result from memory but not from the store.
 		s.ackedBelow = max(s.ackedBelow, min(r.AckedBelow, r.Sequence))
 		s.answers = append(s.answers, t.answer)
 		e.pending[pendingKey{r.Session, r.Sequence}] = pendingAnswer{t.answer, b}
 	}
 	if b.empty() {
 		if e.idleLocked() {
-			return &Ticket{answer: t.answer, e: e} // nothing to do, and nothing pending that it could rest on
+			return &Ticket{answer: t.answer, e: e} // There is nothing to log or to wait for.
 		}
 		b.effects = append(b.effects, e.markEffect())
 	}

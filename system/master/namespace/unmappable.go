@@ -36,8 +36,8 @@ func (u *UnmappableList) Add(e ufs.Entry) {
 	}
 }
 
-// SetUnmappable records what a complete listing of dir could not map, replacing the previous record.
-// The caller holds a claim on dir.
+// SetUnmappable records what a complete listing of dir could not map, replacing the previous
+// record. The caller holds a lock on dir.
 func (e *Evaluator) SetUnmappable(ctx context.Context, claim *Claim, dir dfs.Path, u *UnmappableList) error {
 	value, err := u.list.MarshalVT()
 	if err != nil {

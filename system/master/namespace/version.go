@@ -8,35 +8,36 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// Version is a cluster version: what the journal and the state may hold. Replicas apply effects blindly, so one of an older build would
-// take what it does not know for something else. Whatever adds such a meaning gets a version, and its commands ask for it (DemandVersion).
-// A new cluster has its founder's latest; an older one stays where it is, whatever builds its masters run, until Upgrade.
+// Version is a cluster version, which selects what the journal may contain. Replicas apply effects
+// without interpreting them, so a feature that an older build would misread needs a new version and
+// a call of RequireVersion. A new cluster starts at its first leader's LatestVersion, and only
+// Upgrade raises it.
 type Version uint32
 
-// The versions. Persistent: append only.
+// The cluster versions. The values are persistent, so only append to the list.
 const (
-	Version1      Version = 1        // also of a state that names none
+	Version1      Version = 1        // also the version of an empty state
 	LatestVersion         = Version1 // of this build
 )
 
-// versionOf reads the record metaClusterVersion.
+// versionOf decodes the record metaClusterVersion.
 func versionOf(record []byte) Version { return max(Version(keyID(record)), Version1) }
 
-// CheckVersion is UnsupportedFeature for a version that this build does not know.
+// CheckVersion returns UnsupportedFeature if this build does not support v.
 func CheckVersion(v Version) error {
 	if v <= LatestVersion {
 		return nil
 	}
 	return dfs.Errorf(dfs.UnsupportedFeature, "follow the cluster", "",
-		"it has cluster version %d, and this build knows up to %d: start this master with a newer build, and its folders as they are", v, LatestVersion)
+		"it has cluster version %d, but this build supports only up to %d: restart this master with a newer build, keeping its directories", v, LatestVersion)
 }
 
-// Version is the applied one.
+// Version returns the applied cluster version.
 func (m *Machine) Version() Version { return Version(m.version.Load()) }
 
-// observeVersion follows a record that is being applied. A version that is too new stops the replica before the store has its entry, so that a
-// newer build goes on from there.
-// To refuse the entry and go on, as with one that follows a gap, would leave this replica with another state than the rest, and it could be elected.
+// observeVersion updates the cached version if e changes it. It panics on an unsupported version
+// before the entry reaches the store, so that a newer build can continue from there. Skipping the
+// entry instead would let this replica diverge.
 func (m *Machine) observeVersion(e *effect) {
 	if e.table != inodestore.TableMeta || !bytes.Equal(e.key, metaClusterVersion) {
 		return
@@ -48,8 +49,8 @@ func (m *Machine) observeVersion(e *effect) {
 	m.version.Store(uint32(v))
 }
 
-// DemandVersion refuses a command that the cluster's version does not have.
-// It goes by the applied version and needs no lock: versions only rise, so what it allows stays allowed until the command is logged.
+// RequireVersion returns UnsupportedFeature if the cluster version is below v. It needs no lock,
+// because the version never decreases.
 func (m *Machine) DemandVersion(v Version, op string, p dfs.Path) error {
 	if m.Version() >= v {
 		return nil
@@ -58,7 +59,8 @@ func (m *Machine) DemandVersion(v Version, op string, p dfs.Path) error {
 		"this needs cluster version %d, and the cluster has %d: run 'forebay admin upgrade' once all masters run the new build", v, m.Version())
 }
 
-// Upgrade raises the cluster to LatestVersion, for good, and returns when that is applied. That all members know it is the caller's to find out.
+// Upgrade permanently raises the cluster version to LatestVersion, and waits until that is applied.
+// The caller must have checked that all members support it.
 func (e *Evaluator) Upgrade(ctx context.Context) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		t.putVersion(LatestVersion)

@@ -6,14 +6,13 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// applyWaiter is one caller of WaitApplied; the event is set once, by whoever takes it off the list.
+// applyWaiter is a blocked call of WaitApplied.
 type applyWaiter struct {
 	index uint64
 	ready host.Event
 }
 
-// WaitApplied returns once index is applied here. The index is noted before it is looked at a second time, so that an
-// Apply in between wakes the waiter. An error is ctx's, and leaves nothing behind.
+// WaitApplied blocks until index is applied or ctx ends.
 func (m *Machine) WaitApplied(ctx context.Context, index uint64) error {
 	if m.store.AppliedIndex() >= index {
 		return nil
@@ -33,8 +32,7 @@ func (m *Machine) WaitApplied(ctx context.Context, index uint64) error {
 	return err
 }
 
-// forgetWaiter takes a waiter off that gave up. One that was woken meanwhile is off the list already, and its caller
-// has ctx's error all the same.
+// forgetWaiter removes a waiter whose context has ended.
 func (m *Machine) forgetWaiter(e host.Event) {
 	m.waitMu.Lock()
 	defer m.waitMu.Unlock()
@@ -46,9 +44,8 @@ func (m *Machine) forgetWaiter(e host.Event) {
 	}
 }
 
-// wakeApplied wakes who waits for an index up to this one. The store has it already.
-// It looks at every waiter: they are few, since reads of a leader share one (readIndex of package master), and those of a
-// follower one for each batch.
+// wakeApplied wakes the waiters for all indexes up to index. The list is short, because reads share
+// their waits.
 func (m *Machine) wakeApplied(index uint64) {
 	m.waitMu.Lock()
 	defer m.waitMu.Unlock()

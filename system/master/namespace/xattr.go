@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	maxXattrBytes = 64 << 10 // of one value, as Linux has it
+	maxXattrBytes = 64 << 10 // per value, as on Linux
 	maxXattrTotal = 256 << 10
 )
 
-// SetXattr sets or removes one extended attribute. NotFound for a removal or a replacement of what is not there,
-// AlreadyExists for a creation of what is, InvalidArgument for a name or value beyond its bound, NoSpace when all
-// values together are.
-// The right to write is asked for, as for user attributes in xattr(7). A change of an attribute is no change of
-// content: version and time of modification stay.
+// SetXattr sets or removes an extended attribute, which needs write permission. The file's version
+// and modification time do not change.
+//
+// It returns NotFound or AlreadyExists as setxattr(2) does, InvalidArgument for an oversized name
+// or value, and NoSpace if the file's attributes would be too large in total.
 func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *proto.SetXattr) (Outcome, error) {
 	const what = "set xattr"
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
@@ -33,9 +33,9 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		case op.Name == "" || len(op.Name) > dfs.MaxNameBytes:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "attribute name of %d bytes: want 1 to %d", len(op.Name), dfs.MaxNameBytes)
 		case op.Name == aliasXattr || op.Name == aliasesXattr:
-			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%q is the master's own", op.Name)
+			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "the attribute %q is reserved", op.Name)
 		case !mayMark(&r, n, op):
-			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "%q is for policies to set: jobs of the superuser go by it", op.Name)
+			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may set %q, because tiering policies rely on it", op.Name)
 		case len(op.Value) > maxXattrBytes:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "value of %d bytes, the limit is %d", len(op.Value), maxXattrBytes)
 		case (op.Remove || op.Replace) && !exists:
@@ -47,7 +47,8 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 	}, nil)
 }
 
-// mayMark keeps the marks of moved files to the superuser: everybody may write to a link. An owner may say that his content is kept for no link any more.
+// mayMark reports whether r may change the attributes that mark archived files and their stubs.
+// Only the superuser may, except that an owner can remove the mark from an archived file.
 func mayMark(r *Request, n *inodestore.Inode, op *proto.SetXattr) bool {
 	if op.Name != dfs.MovedXattr && op.Name != dfs.ArchivedXattr || r.super() {
 		return true
@@ -55,8 +56,7 @@ func mayMark(r *Request, n *inodestore.Inode, op *proto.SetXattr) bool {
 	return op.Name == dfs.ArchivedXattr && op.Remove && r.Identity.User == n.Owner
 }
 
-// changeXattr makes a new map, since the stored inode shares its own with readers. What is replaced does not count
-// against the bound.
+// changeXattr applies op to a copy of n.Xattr, because readers share the original map.
 func changeXattr(n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 	total := len(op.Name) + len(op.Value)
 	all := make(map[string][]byte, len(n.Xattr)+1)

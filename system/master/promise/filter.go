@@ -6,37 +6,39 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file promises that a directory has no names but those of a filter. Programs look for many that are not there: each file before they make it, each header and
-// module in all the places where it may lie.
+// A name filter is a Bloom filter of a directory's names. It lets a client conclude locally that a
+// name does not exist, which compilers and interpreters test constantly.
 //
-// The client and the table each have the filter. A change at a name that the table's has breaks nothing, since the client asks for that one anyway; any other
-// one breaks the promise. Names that the client makes itself it adds to its own filter first, and the mutation that makes one adds it to the table's.
-//
-// INV-5: each name that the table's filter has, the client's has.
+// The table keeps a copy of each filter. A change to a name in that copy needs no invalidation,
+// because the client asks the leader about such names anyway. A change to any other name
+// invalidates the filter. Before a client creates a name, it adds the name to its own copy and
+// sends a hint for the table's. Every name in the table's copy is therefore in the client's.
 
-// Bounds of filters.
+// Limits on name filters.
 const (
-	maxFiltersOfWatch = 64      // beyond, its oldest is broken
-	maxFilters        = 1 << 14 // beyond, no more are given: 64 MiB
+	maxFiltersOfWatch = 64      // beyond this, a stream's oldest filter is invalidated
+	maxFilters        = 1 << 14 // in total, which is 64 MiB; beyond this, none are granted
 )
 
-// filter is one directory's, of one watch.
+// filter is the name filter of one directory for one stream.
 type filter struct {
-	id    uint64 // the client has chosen it, by lot
+	id    uint64 // chosen at random by the client
 	watch *Watch
 	dir   dfs.InodeID
 	names dfs.NameFilter
 }
 
-// below is the place that a recall of a directory's filter stands for. No inode lies there.
+// filterDentry returns the pseudo-dentry under which the invalidation of a directory's filter is
+// tracked.
 func below(dir dfs.InodeID) Place { return Place{Parent: dir} }
 
-// PromiseNames promises a watch that dir has no other names, and tells whether it did. It is called as Promise is, and after that of the way to dir.
+// GrantNames grants a lease on the name filter of dir, and reports whether it did. Call it like
+// Grant, after granting a lease on dir itself.
 func (t *Table) PromiseNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameFilter) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	w := t.watches[watch]
-	if w == nil || w.closed || w.flush != 0 || t.filters[id] != nil { // of a question that came twice: the client takes another id
+	if w == nil || w.closed || w.flush != 0 || t.filters[id] != nil { // A known ID means a duplicate request.
 		return false
 	}
 	if len(w.filters) >= maxFiltersOfWatch {
@@ -51,7 +53,8 @@ func (t *Table) PromiseNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameF
 	return true
 }
 
-// Foretell notes that a client has added a name to its filter. It is called before the mutation that makes the name is evaluated.
+// AddName adds a client's hint to the table's copy of a filter. Call it before evaluating the
+// mutation that creates the name.
 func (t *Table) Foretell(id uint64, name dfs.NameHash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -60,7 +63,7 @@ func (t *Table) Foretell(id uint64, name dfs.NameHash) {
 	}
 }
 
-// namedLocked breaks the filters that do not have the name of a place that has changed.
+// invalidateFiltersLocked invalidates the filters that lack the name of a changed dentry.
 func (t *Table) namedLocked(at Place) {
 	all := t.filtered[at.Parent]
 	if len(all) == 0 {
@@ -74,7 +77,8 @@ func (t *Table) namedLocked(at Place) {
 	}
 }
 
-// breakLocked ends a filter. Until its client has heard of that, it holds up each change in the directory.
+// invalidateFilterLocked invalidates a filter. Changes in its directory wait until the client
+// acknowledges that.
 func (t *Table) breakLocked(f *filter) {
 	t.dropFilterLocked(f)
 	t.count.Broken.Add(1)

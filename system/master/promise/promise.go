@@ -1,16 +1,22 @@
-// Package promise keeps what the leader has promised to clients that keep statuses: to tell them before anybody can see that one has
-// changed. It is AFS's callback, with a lease as in Gray and Cheriton's paper, so that a client which is gone holds nobody up for longer
-// than that. It owns who was promised what, the leases, and what is being recalled; it never reads the namespace, and nothing of it is
-// logged. Package namespace tells it of changes, package master asks for promises and serves the watches.
+// Package cachelease tracks which clients cache which metadata, and invalidates their caches before
+// a change becomes visible. The design combines AFS callbacks with leases (Gray and Cheriton,
+// 1989), so a dead client delays a change by at most one lease. The package never reads the
+// namespace and logs nothing. Package namespace reports changes to it, and package coherence serves
+// the callback streams.
 //
-// A promise is of places: the inode at a name of a directory. What a path leads to, and whether one may go there, changes with one of
-// the places on the way and with nothing else, so that a promised status is a promise of each of them.
+// A lease on a status covers every dentry in its path, because only those determine what the path
+// resolves to and who may access it.
 //
-// INV-1: a client uses a promised status only under a lease, which ends there before it ends here.
-// INV-2: a promise is given under the lock that changes are applied under: a change comes before the status was read, or breaks it.
-// INV-3: who sees a change, or hears that it was made, does so when each watch with a lease that was promised otherwise has forgotten
-// that, or has no lease any more.
-// INV-4: what is broken goes to the client before the answer to a later ping. So a client without a lease need not be waited for.
+// # Invariants
+//
+//   - A client uses its cache only while its stream's lease is valid, and that lease expires on the
+//     client before it does here.
+//   - Leases are granted under the state machine's lock, so a change either precedes the read or
+//     invalidates it.
+//   - No reply reveals a change until every client that cached the old state has acknowledged the
+//     invalidation or lost its stream's lease.
+//   - Invalidations are sent before the pong that renews a lease, so a client whose lease has
+//     expired need not be waited for.
 package promise
 
 import (
@@ -25,82 +31,88 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Bounds. A promise takes about 200 bytes.
+// Limits on the table. A grant takes about 200 bytes.
 const (
-	maxOfWatch = 250_000        // beyond, it gets no new ones; fewer than a client keeps
-	maxRefused = 4 * maxOfWatch // then the watch forgets all that it was promised, which may be of no use any more, and begins anew
-	maxInAll   = 1_000_000      // beyond, no more are given
-	maxBacklog = 1024           // paths that wait to be sent; beyond, the watch is told to forget everything
+	maxOfWatch = 250_000        // per stream; fewer than a client's cache holds
+	maxRefused = 4 * maxOfWatch // after this many refusals, the stream's grants are all invalidated
+	maxInAll   = 1_000_000      // in total
+	maxBacklog = 1024           // unsent invalidations; beyond this, the client's whole cache is invalidated
 )
 
-// Place is where an inode lies. That of the root is the zero value.
+// Dentry identifies a directory entry. The zero value is the root.
 type Place struct {
 	Parent dfs.InodeID
 	Name   string
 }
 
-// Change is one place that an operation has changed.
+// Change is a dentry that an operation has changed.
 type Change struct {
 	Place
-	// Count: it is a directory of which nothing has changed but the number of those in it. What lies below is as it was.
+	// Count means that only a directory's link count has changed, which does not affect its
+	// descendants.
 	Count bool
-	// Times, with Count: only the directory's times have changed. That invalidates a status only if
-	// it was promised with PromiseTimes, and reads below the directory do not wait for that.
+	// Times, with Count, means that only the directory's times have changed. That invalidates a
+	// status only after GrantTimes, and reads below the directory do not wait for it.
 	Times bool
-	// Dir: a directory lies there now. Whoever waits for the place waits for all below it.
+	// Dir means that the dentry is now a directory, so changes below it must wait for this
+	// invalidation too.
 	Dir bool
-	// Above: it has not changed, and lies on the way to one that has. Such places are told while RecallingTrees.
+	// Ancestor marks an unchanged ancestor of a changed dentry. It is needed only while
+	// InvalidatingTrees.
 	Above bool
 }
 
-// Table is what one leadership has promised. Its lock is taken under that of the applied state, and nothing waits under it.
+// Table holds the cache leases of one epoch. Its lock is acquired under the state machine's, and
+// nothing blocks while holding it.
 type Table struct {
 	h     host.Host
 	lease time.Duration
-	busy  atomic.Int64 // promises that are held: without any, changes are nobody's concern
-	waits atomic.Int64 // recalls under way: without any, no reply has to wait
-	trees atomic.Int64 // of all those recalls
+	busy  atomic.Int64 // the number of grants and filters
+	waits atomic.Int64 // the number of pending invalidations
+	trees atomic.Int64 // the number of directories in pending invalidations
 	count *Counts
 
-	mu       sync.Mutex
-	ended    bool
-	opened   int64 // watches, so far
-	watches  map[uint64]*Watch
-	sessions map[dfs.SessionID][]*Watch // the last one is the session's; those before it go when their leases end
-	held     map[Place]*promise         // the first of those who were promised this place
+	mu      sync.Mutex
+	ended   bool
+	opened  int64 // the number of streams opened so far
+	watches map[uint64]*Watch
+	// The current stream is last; older ones stay until their leases expire.
+	sessions map[dfs.SessionID][]*Watch
+	held     map[Place]*promise // the head of each dentry's list of grants
 	promises int
 	filters  map[uint64]*filter
-	filtered map[dfs.InodeID][]*filter // the same, by their directories
-	recalls  []*recall                 // under way, the oldest first
-	recalled map[Place][]*recall       // the same, by what has changed
+	filtered map[dfs.InodeID][]*filter // filters by directory
+	recalls  []*recall                 // oldest first
+	recalled map[Place][]*recall       // pending invalidations by dentry
 }
 
-// Counts outlive a leadership: promises that were broken, replies that waited for clients to acknowledge that, and watches that did not
-// within their lease.
+// Counters counts invalidated leases, replies that waited for an acknowledgment, and streams that
+// failed to acknowledge within their lease. It outlives epochs.
 type Counts struct{ Broken, Waits, Lapsed atomic.Int64 }
 
-// promise is one place of one watch.
+// grant is one stream's lease on one dentry.
 type promise struct {
 	watch      *Watch
 	place      Place
-	path       string // by which the client knows it; that of its last question
-	tree       bool   // it is a directory: all that is known of what lies below goes with it
-	shown      bool   // its own status was promised, and not only the way through it
-	timed      bool   // its times were promised too
+	path       string // the path in the client's last request
+	tree       bool   // it is a directory, so invalidating it invalidates its descendants
+	shown      bool   // its own status is cached, not only those of descendants
+	timed      bool   // the lease covers the directory's times
 	next, prev *promise
 }
 
-// recall is a message that tells a watch of changes, until it is acknowledged or the lease has ended.
+// invalidation is a CallbackResponse that is pending until it is acknowledged or the stream's lease
+// expires.
 type recall struct {
 	number  uint64
 	places  []Place
-	trees   map[Place]bool // those of them at which directories lie
-	all     bool           // whatever is looked at may have changed
+	trees   map[Place]bool // the dentries that are directories
+	all     bool           // it covers everything
 	settled host.Event
-	lost    bool // the leadership ended first; set before settled
+	lost    bool // the epoch ended first; written before settled is set
 }
 
-// New makes the table of a new leadership. A lease is the time for which a client that says nothing can hold up a change.
+// New returns an empty table. lease is the duration of a stream's lease.
 func New(h host.Host, lease time.Duration, count *Counts) *Table {
 	return &Table{
 		h: h, lease: lease, count: count, watches: map[uint64]*Watch{}, sessions: map[dfs.SessionID][]*Watch{},
@@ -108,27 +120,28 @@ func New(h host.Host, lease time.Duration, count *Counts) *Table {
 	}
 }
 
-// Busy tells whether Changed has anything to do. Thousands of changes are applied at a time, and mostly nobody has been promised any.
+// Busy reports whether Invalidate has anything to do. It takes no lock.
 func (t *Table) Busy() bool { return t.busy.Load() != 0 || t.waits.Load() != 0 }
 
-// Recalling tells whether replies may have to wait. It is asked for each.
+// Invalidating reports whether replies may have to wait for invalidations. It takes no lock.
 func (t *Table) Recalling() bool { return t.waits.Load() != 0 }
 
-// RecallingTrees tells whether Changed has to hear of the directories above what changes.
+// InvalidatingTrees reports whether Invalidate needs the ancestors of the changed dentries.
 func (t *Table) RecallingTrees() bool { return t.trees.Load() != 0 }
 
-// Crowded tells whether the room that is left is for statuses that somebody wants.
+// Crowded reports whether the table is too full for prefetched statuses.
 func (t *Table) Crowded() bool { return t.busy.Load() > maxInAll/2 }
 
-// Len is how many promises and watches there are.
+// Len returns the number of grants and streams.
 func (t *Table) Len() (promises, watches int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.promises, len(t.watches)
 }
 
-// Promise promises a watch the places on the way to p, the root's first, and tells whether it did. dir: p is a directory. It is called while
-// nothing can be applied, with what the status was read from (INV-2).
+// Grant grants a stream leases on way, the dentries from the root to p, and reports whether it did.
+// dir says whether p is a directory. The caller must hold the state machine's lock under which it
+// read the status.
 func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -136,7 +149,8 @@ func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 	if w == nil || w.closed || w.flush != 0 {
 		return false
 	}
-	// To begin anew at once would leave nothing to who reads a few more files than fit, again and again.
+	// Refuse at first instead of invalidating everything, or a working set just above the limit
+	// would never be cached.
 	full := len(w.held)+len(way) > maxOfWatch || t.promises+len(way) > maxInAll
 	if full && slices.ContainsFunc(way, func(at Place) bool { return w.held[at] == nil }) {
 		if w.refused++; w.refused >= maxRefused {
@@ -144,7 +158,7 @@ func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 		}
 		return false
 	}
-	end := 1 // of the place's path in p
+	end := 1 // the length of the dentry's path in p
 	for i, place := range way {
 		if i > 0 {
 			if i > 1 {
@@ -165,7 +179,7 @@ func (t *Table) Promise(watch uint64, p dfs.Path, way []Place, dir bool) bool {
 	return true
 }
 
-// PromiseTimes extends the promise that a watch has just been given for a directory to its times.
+// GrantTimes extends a lease that was just granted on a directory to cover its times.
 func (t *Table) PromiseTimes(watch uint64, at Place) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -174,7 +188,7 @@ func (t *Table) PromiseTimes(watch uint64, at Place) {
 	}
 }
 
-// addLocked notes a promise at its place and with its watch. Several clients may be promised one place.
+// addLocked links p into the table.
 func (t *Table) addLocked(p *promise) {
 	if p.next = t.held[p.place]; p.next != nil {
 		p.next.prev = p
@@ -185,7 +199,7 @@ func (t *Table) addLocked(p *promise) {
 	t.busy.Add(1)
 }
 
-// dropLocked takes a promise from the list of its place and from its watch's. The place goes with its last one, so that what nobody was promised takes no memory.
+// dropLocked unlinks p from the table.
 func (t *Table) dropLocked(p *promise) {
 	switch {
 	case p.prev != nil:
@@ -203,9 +217,12 @@ func (t *Table) dropLocked(p *promise) {
 	t.busy.Add(-1)
 }
 
-// Changed breaks the promises of what one operation has changed, and has the recalls begin. It is called as the changes are applied, before anybody can read them.
-// Who sees any of its places sees all of it, so that each of them stands for every recall: also for those of an earlier change that this one carries
-// elsewhere, as when a file is renamed that somebody has just written.
+// Invalidate starts the invalidations for the changes of one operation. Call it while applying
+// them, before they can be read.
+//
+// Seeing any of the changed dentries reveals the whole operation, so each of them waits for all of
+// its invalidations. They also inherit the pending invalidations of earlier changes, as when a file
+// is written and then renamed.
 func (t *Table) Changed(changes []Change) {
 	if len(changes) == 0 {
 		return
@@ -216,7 +233,7 @@ func (t *Table) Changed(changes []Change) {
 		return
 	}
 	for _, c := range changes {
-		if c.Above { // who does not know of a directory yet must not be overtaken below it
+		if c.Above { // Changes below a directory wait for the directory's own invalidation.
 			for _, r := range t.recalled[c.Place] {
 				if r.trees[c.Place] {
 					t.standLocked(r, changes)
@@ -248,7 +265,8 @@ func (t *Table) Changed(changes []Change) {
 	}
 }
 
-// breakPlaceLocked breaks a promise, or with count what it says of the directory itself. It returns the recall to wait for, if there is one.
+// revokeLocked invalidates a grant or, if count is set, only the directory's own status. It returns
+// the invalidation to wait for, or nil.
 func (t *Table) breakPlaceLocked(p *promise, count bool) *recall {
 	switch {
 	case !count:
@@ -261,7 +279,7 @@ func (t *Table) breakPlaceLocked(p *promise, count bool) *recall {
 	return p.watch.tellLocked(p.path, p.tree && !count)
 }
 
-// standLocked has each of the places wait for r.
+// blockLocked makes the changed dentries wait for r.
 func (t *Table) standLocked(r *recall, changes []Change) {
 	for _, c := range changes {
 		if !c.Above && !c.Times && !t.standsLocked(r, c.Place) {
@@ -278,8 +296,8 @@ func (t *Table) standLocked(r *recall, changes []Change) {
 	}
 }
 
-// standsLocked tells whether a place waits for r. Each of them lists the other; one list is long when a directory that all clients know changes, the
-// other when a tree is removed.
+// blocksLocked reports whether a dentry waits for r. It searches the shorter of the two lists that
+// link them.
 func (t *Table) standsLocked(r *recall, at Place) bool {
 	if len(r.places) < len(t.recalled[at]) {
 		return slices.Contains(r.places, at)
@@ -287,7 +305,7 @@ func (t *Table) standsLocked(r *recall, at Place) bool {
 	return slices.Contains(t.recalled[at], r)
 }
 
-// ChangedAll breaks every promise: what all statuses rest on has changed, as the mount table.
+// InvalidateAll invalidates every client's whole cache.
 func (t *Table) ChangedAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -302,7 +320,8 @@ func (t *Table) ChangedAll() {
 	}
 }
 
-// inOrderLocked lists the watches, so that a simulation tells them in the same order each time.
+// inOrderLocked returns the streams in the order in which they were opened, to keep simulations
+// deterministic.
 func (t *Table) inOrderLocked() []*Watch {
 	all := make([]*Watch, 0, len(t.watches))
 	for _, w := range t.watches {
@@ -312,7 +331,7 @@ func (t *Table) inOrderLocked() []*Watch {
 	return all
 }
 
-// settleLocked ends a recall.
+// completeLocked completes an invalidation and wakes its waiters.
 func (t *Table) settleLocked(r *recall) {
 	for _, at := range r.places {
 		left := slices.DeleteFunc(t.recalled[at], func(o *recall) bool { return o == r })
@@ -326,14 +345,14 @@ func (t *Table) settleLocked(r *recall) {
 	r.settled.Set()
 }
 
-// Recalls are those that a reply has to wait for.
+// Invalidations is a set of pending invalidations that a reply must wait for.
 type Recalls struct {
 	under []*recall
 	ended bool
 }
 
-// Wait returns once all have ended, which takes a lease at most; or ctx's error. NotLeader: the leadership is over, and what was promised is the next
-// leader's to wait for.
+// Wait blocks until all invalidations are complete, which takes at most one lease, or until ctx
+// ends. It returns NotLeader if the epoch has ended.
 func (r Recalls) Wait(ctx context.Context) error {
 	for _, one := range r.under {
 		if err := one.settled.Wait(ctx); err != nil {
@@ -347,9 +366,10 @@ func (r Recalls) Wait(ctx context.Context) error {
 	return nil
 }
 
-var errEnded = dfs.Errorf(dfs.NotLeader, "watch", "", "this master no longer leads: ask the leader")
+var errEnded = dfs.Errorf(dfs.NotLeader, "watch", "", "this master is no longer the leader: retry at the leader")
 
-// At gives the recalls under way of these places, and of all names in the directory below; 0: of none.
+// At returns the pending invalidations of dentries and, unless below is 0, of all entries of that
+// directory.
 func (t *Table) At(places []Place, below dfs.InodeID) Recalls {
 	return t.find(func(r *recall) bool {
 		return r.all || slices.ContainsFunc(places, func(at Place) bool { return t.standsLocked(r, at) }) ||
@@ -357,10 +377,10 @@ func (t *Table) At(places []Place, below dfs.InodeID) Recalls {
 	})
 }
 
-// All gives every recall under way.
+// All returns all pending invalidations.
 func (t *Table) All() Recalls { return t.find(func(*recall) bool { return true }) }
 
-// find gives the recalls under way that are wanted. Who waits for none is not counted as waiting.
+// find returns the pending invalidations that wanted selects.
 func (t *Table) find(wanted func(*recall) bool) (found Recalls) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -376,7 +396,8 @@ func (t *Table) find(wanted func(*recall) bool) (found Recalls) {
 	return found
 }
 
-// End ends all watches: the leadership is over. What waits for a recall is refused, since the next leader has to wait anew.
+// End closes all streams at the end of the epoch. Replies that wait for invalidations fail with
+// NotLeader.
 func (t *Table) End() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -384,7 +405,7 @@ func (t *Table) End() {
 		return
 	}
 	t.ended = true
-	t.waits.Add(1) // for good: whoever is still answering has to look, and is refused
+	t.waits.Add(1) // Permanently, so that later replies check the table and fail too.
 	for _, r := range t.recalls {
 		r.lost = true
 		r.settled.Set()

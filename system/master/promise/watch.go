@@ -9,37 +9,35 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Watch is one client that is told of what it was promised. The table's lock guards it.
+// Stream is the leader's side of one client's callback stream. The table's lock guards it.
 //
-// Leases are counted by the host's sleeps, not by its clock, which can jump. One that was just given may run beside the one before: the watch
-// has a lease while leases is not 0.
-// Its life: Open, promises and leases, then Close by its stream's end, by another watch of the session, or by a lease that ended with something not
-// acknowledged. It is in the table until its last lease has ended: for so long the client may go by what it knows.
+// Leases are timed with sleeps, because the clock can jump. They can overlap, and the stream has a
+// lease while leases is not 0. A closed stream stays in the table until its last lease expires,
+// because the client may still be using its cache.
 type Watch struct {
-	ID      uint64 // by which statuses are asked for
+	ID      uint64 // the client passes it in GetStatus
 	Session dfs.SessionID
 	t       *Table
-	opened  int64 // how many were there before
+	opened  int64 // the number of streams opened before it
 	gone    host.Event
 
 	held    map[Place]*promise
-	filters []*filter // the oldest first
+	filters []*filter // oldest first
 	leases  int
-	owed    uint64 // the ping that is to be answered once nothing is recalled; 0: none
-	closed  bool   // it gets no promise and no lease any more
-	refused int    // promises, for want of room, since the last flush
-	flush   uint64 // when this response is acknowledged the client has nothing; 0: none such is under way
-	number  uint64 // of the last response that broke something
+	owed    uint64 // the ping to respond to once nothing is pending, or 0
+	closed  bool   // it gets no more grants or leases
+	refused int    // grants refused for lack of space since the last flush
+	flush   uint64 // the number of a pending response that invalidates everything, or 0
+	number  uint64 // of the last response with invalidations
 	out     *proto.CallbackResponse
-	open    *recall    // of out
-	recalls []*recall  // not acknowledged, in order
-	wake    host.Event // set when there is something to send
-	news    func()     // called when wake is set; nil: somebody waits for that
+	open    *recall    // the invalidation of out, or nil
+	recalls []*recall  // unacknowledged, in order
+	wake    host.Event // set when out is ready to send
+	news    func()     // see OnReady; may be nil
 }
 
-// Open begins a watch, and ends the session's one before: the client has given that up. Close it.
-// The one before stays in the table, closed, until its lease has ended. The id is random and never 0: a question with one of another leadership is
-// promised nothing.
+// Open opens a stream for session and closes its previous one. The caller must close the stream.
+// Its ID is random and not 0, so a request with an ID from another epoch gets no lease.
 func (t *Table) Open(session dfs.SessionID) *Watch {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,14 +56,14 @@ func (t *Table) Open(session dfs.SessionID) *Watch {
 	return w
 }
 
-// Watched tells whether a session has a watch, or had one whose lease still runs.
+// HasStream reports whether a session has a stream that is open or still has a lease.
 func (t *Table) Watched(session dfs.SessionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.sessions[session]) > 0
 }
 
-// Leased tells whether a watch is one of this leadership's, and has a lease.
+// Leased reports whether a stream is open in this epoch and has a lease.
 func (t *Table) Leased(watch uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -73,9 +71,9 @@ func (t *Table) Leased(watch uint64) bool {
 	return w != nil && !w.closed && w.leases > 0
 }
 
-// Next is the next response to send, once there is one. NotLeader: the leadership is over; DeadlineExceeded: the watch is, since the client did not
-// acknowledge in time, or has closed it.
-// Everything that came up since the last response goes into one, so that a slow client has one to read and not thousands.
+// Next blocks until there is a response to send, and returns everything that has accumulated since
+// the last one. It returns NotLeader if the epoch has ended, and DeadlineExceeded if the stream was
+// closed or failed to acknowledge in time.
 func (w *Watch) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 	for {
 		w.t.mu.Lock()
@@ -85,7 +83,7 @@ func (w *Watch) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 			if w.t.ended {
 				return nil, errEnded
 			}
-			return nil, dfs.Errorf(dfs.DeadlineExceeded, "watch", "", "the watch has ended: open another")
+			return nil, dfs.Errorf(dfs.DeadlineExceeded, "watch", "", "the callback stream has ended: open a new one")
 		}
 		if wake.IsSet() {
 			out := w.out
@@ -100,8 +98,8 @@ func (w *Watch) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 	}
 }
 
-// OnNews has news called whenever Next would return at once, and not again until it has: for who serves many watches by one task. It is called under the
-// table's lock.
+// OnReady registers a function that is called once each time Next stops blocking. It is called with
+// the table's lock held.
 func (w *Watch) OnNews(news func()) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
@@ -117,8 +115,8 @@ func (w *Watch) wakeLocked() {
 	w.wake.Set()
 }
 
-// Tell has a session's client look at its locks of a file. It rests on nobody's promise, and nobody waits for it: who wants a lock asks again. Beyond
-// maxBacklog, and without a watch, the word is lost for that reason.
+// NotifyLocks notifies a session's client that it should reexamine its locks on a file. Delivery is
+// best effort, because waiting clients also poll.
 func (t *Table) Tell(session dfs.SessionID, locks dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -134,8 +132,8 @@ func (t *Table) Tell(session dfs.SessionID, locks dfs.InodeID) {
 	w.wakeLocked()
 }
 
-// tellLocked has the client forget a path. It returns the recall to wait for; nil: the client has no lease.
-// The path is the one that the client has asked with.
+// invalidateLocked queues the invalidation of a path. It returns the invalidation to wait for, or
+// nil if the stream has no lease.
 func (w *Watch) tellLocked(path string, tree bool) *recall {
 	switch {
 	case !w.hasRoomLocked():
@@ -150,8 +148,8 @@ func (w *Watch) tellLocked(path string, tree bool) *recall {
 	return w.recallLocked()
 }
 
-// hasRoomLocked tells whether the response that is being made can break one more thing. Beyond maxBacklog it has the client forget everything, which takes less
-// room than a list and is as right.
+// hasSpaceLocked reports whether the next response can hold another invalidation. If not, it
+// replaces the response's list with an invalidation of everything.
 func (w *Watch) hasRoomLocked() bool {
 	if w.numberLocked(); len(w.out.Paths)+len(w.out.Trees)+len(w.out.Filters) < maxBacklog {
 		return true
@@ -160,7 +158,7 @@ func (w *Watch) hasRoomLocked() bool {
 	return false
 }
 
-// numberLocked has the response that is being made break something.
+// numberLocked gives the next response a number, so that the client acknowledges it.
 func (w *Watch) numberLocked() {
 	if w.out.Number == 0 {
 		w.number++
@@ -169,15 +167,15 @@ func (w *Watch) numberLocked() {
 	w.wakeLocked()
 }
 
-// flushLocked has the client forget everything. Its promises hold until it has: a change that comes before is recalled like any other.
+// flushLocked invalidates the client's whole cache. The grants stay in the table until the client
+// acknowledges that.
 func (w *Watch) flushLocked() {
 	w.numberLocked()
 	w.out.Paths, w.out.Filters, w.out.Trees = nil, nil, []string{string(dfs.Root)}
 	w.flush, w.refused = w.out.Number, 0
 }
 
-// recallLocked is the recall that ends with the response that is being made.
-// All that is broken before the response is sent shares one recall: the client acknowledges responses and not paths.
+// invalidationLocked returns the invalidation that the next response will carry.
 func (w *Watch) recallLocked() *recall {
 	if w.open == nil {
 		w.open = &recall{number: w.out.Number, settled: w.t.h.NewEvent()}
@@ -188,8 +186,7 @@ func (w *Watch) recallLocked() *recall {
 	return w.open
 }
 
-// Acknowledge notes that the client has forgotten what responses up to number have broken.
-// 0 acknowledges nothing. A number may be skipped: each one stands for those before it.
+// Acknowledge completes the invalidations of all responses up to number.
 func (w *Watch) Acknowledge(number uint64) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
@@ -204,8 +201,9 @@ func (w *Watch) Acknowledge(number uint64) {
 	w.grantLocked()
 }
 
-// Renew gives the client a lease for a ping, behind which this leader has proved that it leads. A client that has something to acknowledge gets
-// it when it did: otherwise one that never does could hold up a change for ever.
+// Renew responds to a ping with a new lease. The caller must have confirmed leadership after
+// receiving the ping. The lease is withheld while invalidations are unacknowledged, or a client
+// could block a change forever.
 func (w *Watch) Renew(ping uint64) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
@@ -213,8 +211,7 @@ func (w *Watch) Renew(ping uint64) {
 	w.grantLocked()
 }
 
-// grantLocked answers the ping that is owed, if nothing stands against it. A client that pings again before its lease has ended holds two for a
-// moment, and leases counts both.
+// grantLeaseLocked responds to the pending ping, if there is one and nothing is unacknowledged.
 func (w *Watch) grantLocked() {
 	if w.owed == 0 || len(w.recalls) > 0 || w.closed {
 		return
@@ -223,13 +220,13 @@ func (w *Watch) grantLocked() {
 	w.leases++
 	w.wakeLocked()
 	w.t.h.Go("promise-lease", func() {
-		_ = w.t.h.Sleep(context.Background(), w.t.lease) // it ends with the node alone
+		_ = w.t.h.Sleep(context.Background(), w.t.lease)
 		w.lapse()
 	})
 }
 
-// lapse ends a lease. If it was the last one, nobody need wait for this client any more; one that has not acknowledged something by then is
-// taken for dead, and has to begin anew.
+// expireLease ends one lease. If it was the last and invalidations are unacknowledged, the client
+// is presumed dead and the stream is closed.
 func (w *Watch) lapse() {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
@@ -246,14 +243,13 @@ func (w *Watch) lapse() {
 	}
 }
 
-// Close ends the watch. Its promises hold until its lease has ended, since the client may not know yet. Gone is set then.
+// Close closes the stream. Its grants stay in force until its last lease expires.
 func (w *Watch) Close() {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
 	w.closeLocked()
 }
 
-// closeLocked ends a watch. Its promises stay until the last lease has run out, since the client goes by them for so long.
 func (w *Watch) closeLocked() {
 	w.closed = true
 	w.wakeLocked()
@@ -262,10 +258,10 @@ func (w *Watch) closeLocked() {
 	}
 }
 
-// Gone returns once a closed watch has no lease any more.
+// WaitRemoved blocks until a closed stream's last lease has expired.
 func (w *Watch) Gone(ctx context.Context) error { return w.gone.Wait(ctx) }
 
-// removeLocked takes a watch out of the table, and lets go on whoever waits for it. It is called when the client can have no lease any more.
+// removeLocked removes a stream without a lease from the table, and completes its invalidations.
 func (w *Watch) removeLocked() {
 	if w.gone.IsSet() {
 		return
@@ -283,7 +279,7 @@ func (w *Watch) removeLocked() {
 	w.gone.Set()
 }
 
-// dropAllLocked ends all promises without telling the client, who has forgotten them or cannot use them.
+// dropAllLocked drops the stream's grants and filters without notifying the client.
 func (w *Watch) dropAllLocked() {
 	for _, p := range w.held {
 		w.t.dropLocked(p)
