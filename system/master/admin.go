@@ -16,7 +16,7 @@ import (
 const maxProblems = 100
 
 // Report implements proto.AdminServer. A follower reports on its own disks and journal, and omits
-// what only the leader knows. The report is not linearizable. ToPersist is capped at
+// what only the leader knows. The report is not linearizable. File is capped at
 // persister.MaxInFlight.
 func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.ReportResponse, error) {
 	j, store := m.journal.Status(), m.machine.Store()

@@ -22,14 +22,14 @@ import (
 // op itself is not changed, since it is used again when the file has moved meanwhile. A cluster that never had a file with several names pays
 // one atomic load.
 func (l *leadership) itself(r *namespace.Request, op *proto.Operation) (*proto.Operation, dfs.InodeID) {
-	if !l.m.machine.Linked() || !aboutFile(op) {
+	if !l.m.machine.HasHardLinks() || !aboutFile(op) {
 		return op, 0
 	}
 	p, err := dfs.ParsePath(pathIn(op))
 	if err != nil {
 		return op, 0 // the operation says it
 	}
-	at, id := l.m.machine.FileAt(r, p)
+	at, id := l.m.machine.PrimaryPath(r, p)
 	if id == 0 {
 		return op, 0
 	}
@@ -74,7 +74,7 @@ const awayPause = 5 * time.Millisecond
 func (l *leadership) wherever(ctx context.Context, f func() (*proto.Result, error)) (*proto.Result, error) {
 	for {
 		res, err := f()
-		if !errors.Is(err, namespace.ErrElsewhere) {
+		if !errors.Is(err, namespace.ErrPrimaryMoved) {
 			return res, err
 		}
 		if err := l.settle(ctx); err != nil {
@@ -104,7 +104,7 @@ func (l *leadership) link(ctx context.Context, r namespace.Request, op *proto.Li
 
 // linkFast is link when the namespace knows both.
 func (l *leadership) linkFast(op *proto.LinkFile) evaluated {
-	return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
+	return func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error) {
 		from, err := dfs.ParsePath(op.Source)
 		if err != nil {
 			return nil, nil, err
@@ -114,7 +114,7 @@ func (l *leadership) linkFast(op *proto.LinkFile) evaluated {
 			return nil, nil, err
 		}
 		out, err := l.e.Link(ctx, r, from, to)
-		return out.Ticket, l.statusAnswer(out, op.Target), err
+		return out.Proposal, l.statusAnswer(out, op.Target), err
 	}
 }
 
@@ -124,7 +124,7 @@ func (l *leadership) linkFast(op *proto.LinkFile) evaluated {
 func (l *leadership) withoutFirstNames(ctx context.Context, leaving dfs.Path, f func() (*proto.Result, error), names ...dfs.Path) (*proto.Result, error) {
 	for {
 		res, err := f()
-		if !errors.Is(err, namespace.ErrFirstName) {
+		if !errors.Is(err, namespace.ErrPrimaryLink) {
 			return res, err
 		}
 		for _, p := range names {
@@ -143,13 +143,13 @@ func (l *leadership) giveWay(ctx context.Context, p, leaving dfs.Path) error {
 		if err != nil || !needed {
 			return err
 		}
-		claim, err := l.e.Claim(ctx, swap.From, swap.To)
+		claim, err := l.e.LockPaths(ctx, swap.From, swap.To)
 		if err != nil {
 			return err
 		}
 		if now, _, err := l.e.PlanSwap(p, leaving); err != nil || now != swap {
 			// The plan was made without the lock.
-			claim.Release()
+			claim.Unlock()
 			if err != nil {
 				return err
 			}
@@ -158,7 +158,7 @@ func (l *leadership) giveWay(ctx context.Context, p, leaving dfs.Path) error {
 		done := l.m.h.NewEvent()
 		l.task("swap-names", func() {
 			defer done.Set()
-			defer claim.Release()
+			defer claim.Unlock()
 			if err = l.e.BeginSwap(l.ctx, claim, swap); err == nil {
 				err = l.swap(claim, swap)
 			}
@@ -182,7 +182,7 @@ const swapPause = time.Second
 // finishSwap completes a logged swap in the under store and then in the namespace. It retries,
 // holding the lock, for as long as the store's outcome is unknown. Giving up could leave the file
 // at different paths in the two places, and the next sync would then treat it as deleted.
-func (l *leadership) swap(claim *namespace.Claim, s namespace.Swap) error {
+func (l *leadership) swap(claim *namespace.PathLock, s namespace.Swap) error {
 	for {
 		err := l.swapInStore(s)
 		switch dfs.KindOf(err) {
@@ -230,12 +230,12 @@ func (l *leadership) resumeSwaps(ctx context.Context) error {
 			}
 			continue
 		}
-		claim, err := l.e.Claim(ctx, s.From, s.To)
+		claim, err := l.e.LockPaths(ctx, s.From, s.To)
 		if err != nil {
 			return err
 		}
 		l.task("resume-swap", func() {
-			defer claim.Release()
+			defer claim.Unlock()
 			if err := l.swap(claim, s); err != nil && l.ctx.Err() == nil {
 				l.m.log.Warn("cannot move a file to another hard link", "from", s.From, "to", s.To, "error", err)
 			}
@@ -247,14 +247,14 @@ func (l *leadership) resumeSwaps(ctx context.Context) error {
 // linkedOutside returns up to limit files whose primary link is below dir and that have another
 // link outside it.
 func (l *leadership) namedOutside(ctx context.Context, dir dfs.Path, limit int) (files []dfs.Path, err error) {
-	if !l.m.machine.Linked() {
+	if !l.m.machine.HasHardLinks() {
 		return nil, nil
 	}
-	if err := l.e.Settle(ctx); err != nil { // Include links that are not applied yet.
+	if err := l.e.AwaitApplied(ctx); err != nil { // Include links that are not applied yet.
 		return nil, err
 	}
 	err = l.walk(ctx, dir, func(at dfs.Path, n walked) error {
-		if n.IsDir() || namespace.Aliases(n) == 0 {
+		if n.IsDir() || namespace.SecondaryLinks(n) == 0 {
 			return nil
 		}
 		_, outside, err := l.e.PlanSwap(at, dir)

@@ -110,7 +110,7 @@ func TestFirstLinkOnItsWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.must(opRemove("/m/f", false))
-	if err := out.Ticket.Wait(context.Background()); err != nil {
+	if err := out.Proposal.Wait(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	r.one("/m/g")

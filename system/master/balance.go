@@ -29,7 +29,7 @@ func (s *jobsServer) DropMisplaced(ctx context.Context, r *proto.DropMisplacedRe
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	n, _, err := s.m.permitted(s.m.asking(r.Identity), namespace.RightRead|namespace.RightWrite, op, p)
+	n, _, err := s.m.permitted(s.m.asking(r.Identity), namespace.PermRead|namespace.PermWrite, op, p)
 	switch {
 	case err != nil:
 		return nil, rpc.ToStatus(err)

@@ -28,7 +28,7 @@ func (l *leadership) free(ctx context.Context, r namespace.Request, p dfs.Path, 
 		return nil, dfs.Errorf(dfs.InvalidArgument, "free", string(p), "it is pinned: unpin it, or use force")
 	}
 	count := int64(0)
-	err = l.walkAs(ctx, &r, p, namespace.RightWrite, "free", func(_ dfs.Path, n walked) error {
+	err = l.walkAs(ctx, &r, p, namespace.PermWrite, "free", func(_ dfs.Path, n walked) error {
 		if n.IsDir() || n.Persist != dfs.Persisted || n.Pinned && !op.Force {
 			return nil
 		}
@@ -50,7 +50,7 @@ func (l *leadership) requestPersist(ctx context.Context, r namespace.Request, p 
 	below := r
 	below.Session, below.Sequence = 0, 0
 	count := int64(0)
-	err := l.walkAs(ctx, &r, p, namespace.RightWrite, "persist", func(at dfs.Path, n walked) error {
+	err := l.walkAs(ctx, &r, p, namespace.PermWrite, "persist", func(at dfs.Path, n walked) error {
 		if n.IsDir() {
 			if !op.Recursive && at == p {
 				return dfs.Errorf(dfs.IsDirectory, "persist", string(p), "it is a directory: persist it recursively")

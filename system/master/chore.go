@@ -61,7 +61,7 @@ func (c *chore) busy(now time.Time) bool {
 
 // submit starts a job for files, unless an earlier leader left one running. It ignores errors,
 // because the next scan finds the same files.
-func (c *chore) begin(files []namespace.ToPersist) {
+func (c *chore) begin(files []namespace.File) {
 	var tasks []*proto.JobTask
 	for _, f := range files {
 		if n := len(tasks); n == 0 || tasks[n-1].Files >= choreTaskFiles || tasks[n-1].Bytes >= job.TaskBytes {

@@ -26,8 +26,8 @@ func (l *leadership) completeThrough(ctx context.Context, r namespace.Request, o
 	if err != nil {
 		return nil, err
 	}
-	defer claim.Release()
-	r.Claim = claim
+	defer claim.Unlock()
+	r.Lock = claim
 	began := l.m.h.Now()
 	entry, err := l.confirmWritten(ctx, r, written, p, op)
 	if err != nil {
@@ -42,7 +42,7 @@ func (l *leadership) completeThrough(ctx context.Context, r namespace.Request, o
 // lockOpenFile locks the current path of the file id and the path at which it was written, and
 // returns the current path. It follows renames that happen while it waits. It returns Stale if the
 // file no longer exists. On success the caller must unlock.
-func (l *leadership) claimFile(ctx context.Context, id dfs.InodeID, written dfs.Path) (dfs.Path, *namespace.Claim, error) {
+func (l *leadership) claimFile(ctx context.Context, id dfs.InodeID, written dfs.Path) (dfs.Path, *namespace.PathLock, error) {
 	find := func() (dfs.Path, error) {
 		p, _, err := l.m.machine.PathOf(id)
 		if dfs.IsKind(err, dfs.NotFound) {
@@ -55,7 +55,7 @@ func (l *leadership) claimFile(ctx context.Context, id dfs.InodeID, written dfs.
 		if err != nil {
 			return "", nil, err
 		}
-		claim, err := l.e.Claim(ctx, p, written)
+		claim, err := l.e.LockPaths(ctx, p, written)
 		if err != nil {
 			return "", nil, err
 		}
@@ -63,7 +63,7 @@ func (l *leadership) claimFile(ctx context.Context, id dfs.InodeID, written dfs.
 		if err == nil && now == p {
 			return p, claim, nil
 		}
-		claim.Release()
+		claim.Unlock()
 		if err != nil {
 			return "", nil, err
 		}
@@ -117,10 +117,10 @@ func (l *leadership) followRename(ctx context.Context, r namespace.Request, at p
 	if left.Dir || left.Fingerprint != fingerprint {
 		return dfs.Errorf(dfs.Conflict, "complete", string(written), "another writer replaced the object in the under store meanwhile: write again")
 	}
-	if err := l.e.CheckLeft(r, written, "complete"); err != nil {
+	if err := l.e.CheckOldPath(r, written, "complete"); err != nil {
 		return err
 	}
-	if err := l.persistAncestors(ctx, r.Claim, at, at.path()); err != nil {
+	if err := l.persistAncestors(ctx, r.Lock, at, at.path()); err != nil {
 		return err
 	}
 	if err := at.store.Rename(ctx, rel, at.rel, ufs.RenameOptions{}); err != nil && !dfs.IsKind(err, dfs.NotFound) {

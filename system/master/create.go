@@ -58,7 +58,7 @@ func (l *leadership) planCreate(op *proto.CreateFile) (plan createPlan) {
 // That write is exclusive if the file is unpublished, so it cannot replace an entry that another
 // program creates after this point.
 func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p dfs.Path, op *proto.CreateFile) (*proto.Result, error) {
-	if r.Claim != nil { // A new leader is resuming the creation of a symbolic link.
+	if r.Lock != nil { // A new leader is resuming the creation of a symbolic link.
 		return l.symlinkClaimed(ctx, r, p, op)
 	}
 	l.refreshAncestors(ctx, &r, p)
@@ -89,7 +89,7 @@ func (l *leadership) createThrough(ctx context.Context, r namespace.Request, p d
 	return l.underClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		at, err := l.placeOf(ctx, p)
 		if err == nil && l.e.CheckCreate(r, p, op) == nil { // Otherwise Create returns the error.
-			err = l.persistAncestors(ctx, r.Claim, at, p)
+			err = l.persistAncestors(ctx, r.Lock, at, p)
 		}
 		if err != nil {
 			return nil, err
@@ -105,7 +105,7 @@ func (l *leadership) symlinkClaimed(ctx context.Context, r namespace.Request, p 
 	if err := l.e.FindIntent(&r); err != nil {
 		return nil, err
 	}
-	resumed := r.Intended
+	resumed := r.HasIntent
 	if n, _, _, _ := l.m.machine.Peek(p); resumed && n != nil && n.Type == dfs.TypeSymlink && n.Target == op.Symlink {
 		// A sync has loaded the first attempt's link.
 		return l.finish(ctx, op.Path)(l.e.Acknowledge(ctx, r, p))
@@ -121,7 +121,7 @@ func (l *leadership) symlinkClaimed(ctx context.Context, r namespace.Request, p 
 		return nil, dfs.Errorf(dfs.Conflict, what, string(p), "its under-store mount changed concurrently: try again")
 	}
 	err = l.changeStore(ctx, &r, func() error {
-		if err := l.persistAncestors(ctx, r.Claim, at, p); err != nil {
+		if err := l.persistAncestors(ctx, r.Lock, at, p); err != nil {
 			return err
 		}
 		linker, ok := ufs.As[ufs.Symlinker](at.store)

@@ -36,7 +36,7 @@ type execution struct {
 // waiting is a mutation that was evaluated: its ticket, and how its reply is built once it is applied.
 type waiting struct {
 	index  int
-	ticket *namespace.Ticket
+	ticket *namespace.Proposal
 	answer answering
 	result *proto.Result // made while the entry is on its way; nil: to be made once it is applied
 }
@@ -79,7 +79,7 @@ func (x *execution) start(i int, op *proto.Operation, alone bool) {
 		return
 	}
 	if f := op.NameHint; f != nil {
-		x.l.promises.Foretell(f.Filter, dfs.NameHash(f.Name))
+		x.l.promises.AddName(f.Filter, dfs.NameHash(f.Name))
 	}
 	itself, file := x.l.itself(&x.req, op)
 	if f := x.l.fast(itself); f != nil {
@@ -90,7 +90,7 @@ func (x *execution) start(i int, op *proto.Operation, alone bool) {
 			x.tickets = append(slices.Grow(x.tickets, 1+req.More), waiting{index: i, ticket: ticket, answer: answer})
 			return
 		}
-		if !errors.Is(err, namespace.ErrNeedsStore) && !errors.Is(err, namespace.ErrElsewhere) && !errors.Is(err, namespace.ErrFirstName) && !x.l.runs(req) {
+		if !errors.Is(err, namespace.ErrNeedsStore) && !errors.Is(err, namespace.ErrPrimaryMoved) && !errors.Is(err, namespace.ErrPrimaryLink) && !x.l.runs(req) {
 			x.fail(i, err)
 			x.verdict = append(x.verdict, i)
 			return
@@ -247,7 +247,7 @@ func (x *execution) answerReads(ops []*proto.Operation) {
 				if sync {
 					stale = append(stale, i)
 				}
-				if x.l.promises.Recalling() && x.consistency == proto.Consistency_LINEARIZABLE {
+				if x.l.promises.Invalidating() && x.consistency == proto.Consistency_LINEARIZABLE {
 					recalls = append(recalls, recalled{i, x.l.recalls(r, ops[i])})
 				}
 			}
@@ -292,7 +292,7 @@ func (x *execution) leased(ops []*proto.Operation) bool {
 // recalled is a read whose answer has to wait until others do not know better.
 type recalled struct {
 	index int
-	promise.Recalls
+	promise.Invalidations
 }
 
 // awaitFormer holds the answers back while sessions of an earlier leader may still go by what they were promised. Reads that may miss changes

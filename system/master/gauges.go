@@ -43,9 +43,9 @@ func (m *Master) Gauges() map[string]func() float64 {
 		"job_files_total":       func() float64 { return float64(m.jobTotals.Files.Load()) },
 		"job_bytes_total":       func() float64 { return float64(m.jobTotals.Bytes.Load()) },
 		"promises":              func() float64 { promises, _ := m.promises(); return float64(promises) },
-		"promises_broken_total": func() float64 { return float64(m.promised.Broken.Load()) },
+		"promises_broken_total": func() float64 { return float64(m.promised.Invalidations.Load()) },
 		"promise_waits_total":   func() float64 { return float64(m.promised.Waits.Load()) },
-		"promise_lapses_total":  func() float64 { return float64(m.promised.Lapsed.Load()) },
+		"promise_lapses_total":  func() float64 { return float64(m.promised.Expired.Load()) },
 		"watches":               func() float64 { _, watches := m.promises(); return float64(watches) },
 		"registrations_running": func() float64 { return float64(m.registering.Held()) },
 	}

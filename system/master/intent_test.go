@@ -30,7 +30,7 @@ func (r *rig) died(change func(ctx context.Context) error) {
 	r.t.Helper()
 	ctx := context.Background()
 	req := namespace.Request{Session: dfs.SessionID(r.session), Sequence: r.seq + 1}
-	if err := r.m.leader.Load().e.Intend(ctx, &req, nil); err != nil || !req.Intended {
+	if err := r.m.leader.Load().e.LogIntent(ctx, &req, nil); err != nil || !req.HasIntent {
 		r.t.Fatal(err)
 	}
 	if err := change(ctx); err != nil {
@@ -145,11 +145,11 @@ func TestIntentsGo(t *testing.T) {
 		t.Errorf("%d intents outlive their session", n)
 	}
 	req := namespace.Request{Session: dfs.SessionID(r.session), Sequence: 99}
-	if err := l.e.Intend(context.Background(), &req, nil); !dfs.IsKind(err, dfs.SessionExpired) || r.intents() != 0 {
+	if err := l.e.LogIntent(context.Background(), &req, nil); !dfs.IsKind(err, dfs.SessionExpired) || r.intents() != 0 {
 		t.Errorf("an intent of a session that has ended: %v", err)
 	}
 	none := namespace.Request{}
-	if err := l.e.Intend(context.Background(), &none, nil); err != nil || none.Intended {
+	if err := l.e.LogIntent(context.Background(), &none, nil); err != nil || none.HasIntent {
 		t.Errorf("of a request that nobody retries: %v", err)
 	}
 }

@@ -76,7 +76,7 @@ func (j *jobs) rootOf(ctx context.Context, spec *proto.JobSpec, text string, own
 func (j *jobs) mayWrite(who *proto.Identity, p dfs.Path) bool {
 	n, above, _, err := j.l.m.machine.Peek(p)
 	r := namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: j.l.m.cfg.Superuser}
-	return err == nil && namespace.Demand(&r, cmp.Or(n, above), namespace.RightWrite, "probe", p) == nil
+	return err == nil && namespace.CheckAccess(&r, cmp.Or(n, above), namespace.PermWrite, "probe", p) == nil
 }
 
 // A write probe is larger than the data that file systems can store inside an inode.

@@ -160,7 +160,7 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 		return nil, err
 	}
 	promises := promise.New(m.h, promiseLease, &m.promised)
-	e.Promise(promises)
+	e.SetLeaseTable(promises)
 	if err := e.Bootstrap(ctx, m.cfg.Superuser, m.cfg.Group, m.cfg.ID, m.cfg.Address); err != nil {
 		e.Close()
 		return nil, err
@@ -169,7 +169,7 @@ func (m *Master) newLeadership(term uint64, onFatal func(error)) (*leadership, e
 		e.Close()
 		return nil, err
 	}
-	leaving, err := m.machine.Leaving()
+	leaving, err := m.machine.Decommissioning()
 	if err != nil {
 		e.Close()
 		return nil, err

@@ -55,7 +55,7 @@ type leavingRound struct {
 	workers []dfs.WorkerID
 	found   map[dfs.WorkerID]*leavingFinding
 	part    int
-	short   []namespace.ToPersist
+	short   []namespace.File
 	bytes   int                  // the total length of the paths in underReplicated
 	seen    map[dfs.InodeID]bool // files already counted
 }
@@ -152,7 +152,7 @@ func (v *leaving) judge(r *leavingRound, b dfs.BlockID) error {
 		}
 	}
 	if !r.seen[n.ID] && !writing {
-		r.short = append(r.short, namespace.ToPersist{Path: p, Inode: n})
+		r.short = append(r.short, namespace.File{Path: p, Inode: n})
 		r.bytes += len(p)
 	}
 	r.seen[n.ID] = true

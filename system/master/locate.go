@@ -42,7 +42,7 @@ func (l *leadership) locate(r inodestore.Reader, req *namespace.Request, op *pro
 		if err != nil {
 			return nil, err
 		}
-		if err := namespace.Demand(req, n, namespace.RightRead, "locate blocks", p); err != nil {
+		if err := namespace.CheckAccess(req, n, namespace.PermRead, "locate blocks", p); err != nil {
 			return nil, err
 		}
 		file = fileOf(n, n.Version)

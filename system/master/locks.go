@@ -64,25 +64,25 @@ func (w *lockWaits) waited() []dfs.InodeID {
 // lockFile gives a session locks, or has another one that decides alone say what it needs. That one is told each time that somebody asks, so that
 // a word which was lost costs one pause of who asks.
 func (l *leadership) lockFile(op *proto.LockFile) evaluated {
-	return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
+	return func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error) {
 		id := dfs.InodeID(op.Inode)
-		out, err := l.e.Lock(ctx, r, op)
+		out, err := l.e.LockFile(ctx, r, op)
 		if err != nil {
 			if op.Notify && (dfs.IsKind(err, dfs.Conflict) || dfs.IsKind(err, dfs.Incomplete)) {
 				l.locks.add(id, r.Session)
 			}
-			if out.Alone != 0 {
-				l.promises.Tell(out.Alone, id)
+			if out.Delegate != 0 {
+				l.promises.NotifyLocks(out.Delegate, id)
 			}
 			return nil, nil, err
 		}
-		return out.Ticket, func(t *namespace.Ticket) (*proto.Result, error) {
+		return out.Proposal, func(t *namespace.Proposal) (*proto.Result, error) {
 			for _, session := range l.locks.take(id) {
 				if session != r.Session {
-					l.promises.Tell(session, id)
+					l.promises.NotifyLocks(session, id)
 				}
 			}
-			_, _, count := t.Answer()
+			_, _, count := t.Result()
 			return &proto.Result{Count: count, LeaseNs: int64(l.lockLease())}, nil
 		}, nil
 	}
@@ -97,7 +97,7 @@ func (l *leadership) expireLocks() {
 			continue
 		}
 		lost := false
-		if l.e.Unlock(l.ctx, id, func() bool { lost = silent(); return lost }) != nil {
+		if l.e.ExpireLocks(l.ctx, id, func() bool { lost = silent(); return lost }) != nil {
 			return
 		}
 		if lost {
@@ -106,7 +106,7 @@ func (l *leadership) expireLocks() {
 	}
 	for _, id := range l.e.Unlocked(l.locks.waited()) {
 		for _, session := range l.locks.take(id) {
-			l.promises.Tell(session, id)
+			l.promises.NotifyLocks(session, id)
 		}
 	}
 }

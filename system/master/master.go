@@ -33,7 +33,7 @@ type Master struct {
 	cfg      Config
 	h        host.Host
 	log      *slog.Logger
-	machine  *namespace.Machine
+	machine  *namespace.StateMachine
 	journal  journal.Journal
 	stores   *stores
 	blocks   *blockmap.Map
@@ -41,7 +41,7 @@ type Master struct {
 	follower *follower
 	started  time.Time
 	// leaseCounters accumulates over all epochs of this process.
-	promised promise.Counts
+	promised promise.Counters
 	// jobTotals does too.
 	jobTotals job.Totals
 
@@ -59,7 +59,7 @@ type Master struct {
 // Start next. After an error the caller must close cfg.Store.
 func New(cfg Config) (*Master, error) {
 	cfg = withDefaults(cfg)
-	machine, err := namespace.NewMachine(cfg.Host, cfg.Store)
+	machine, err := namespace.NewStateMachine(cfg.Host, cfg.Store)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open the master's state", "")
 	}

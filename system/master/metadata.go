@@ -100,7 +100,7 @@ func errorResult(err error) *proto.Result { return &proto.Result{Error: rpc.Erro
 // error from the evaluator may depend on uncommitted proposals, and must not be returned to a
 // client before a Barrier.
 func (l *leadership) settle(ctx context.Context) error {
-	if err := l.e.Settle(ctx); err != nil {
+	if err := l.e.AwaitApplied(ctx); err != nil {
 		return err
 	}
 	return l.reads.Wait(ctx)

@@ -107,7 +107,7 @@ func (l *leadership) updateMount(ctx context.Context, r namespace.Request, p dfs
 	}
 	out, err := l.e.UpdateMount(ctx, r, old, &m)
 	if err == nil {
-		err = out.Ticket.Wait(ctx)
+		err = out.Proposal.Wait(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (l *leadership) updateMount(ctx context.Context, r namespace.Request, p dfs
 			l.m.workers.Tell(dfs.WorkerID(w.Id), &proto.WorkerCommand{Action: proto.WorkerCommand_REFRESH_MOUNTS})
 		}
 	}
-	return plainAnswer(out.Ticket)
+	return plainAnswer(out.Proposal)
 }
 
 // unmount removes an under-store mount. It fails while files below p wait to be persisted and,
@@ -151,10 +151,10 @@ func (l *leadership) unmountClaimed(ctx context.Context, r namespace.Request, p 
 	if err != nil {
 		return nil, err
 	}
-	if err := out.Ticket.Wait(ctx); err != nil {
+	if err := out.Proposal.Wait(ctx); err != nil {
 		return nil, err
 	}
-	return plainAnswer(out.Ticket)
+	return plainAnswer(out.Proposal)
 }
 
 // changeMount updates an under-store mount, makes it read-only or writable, or swaps it with

@@ -13,12 +13,12 @@ import (
 // It never waits for a store and takes no claim of its own, so a batch may run thousands of them one after the other
 // in the caller's task. It may wait for a full batch of the evaluator or for somebody else's claim on its paths, as
 // long as ctx lasts. With an error there is no ticket and the mutation has no effect.
-type evaluated func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error)
+type evaluated func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error)
 
 // answering builds the reply of an applied mutation.
 // It is called once, after the ticket's wait has succeeded; for a new file before, since the reply says what was proposed. A
 // replayed ticket is answered from what the session remembers.
-type answering func(*namespace.Ticket) (*proto.Result, error)
+type answering func(*namespace.Proposal) (*proto.Result, error)
 
 // fast returns how to evaluate op in memory; nil when an under store must be asked or a tree walked. What is decided
 // here may be overtaken by a mount that is being made; the evaluation looks again at what matters.
@@ -41,17 +41,17 @@ func (l *leadership) fast(op *proto.Operation) evaluated {
 		}
 	case *proto.Operation_CompleteFile:
 		if k.CompleteFile.Staged == 0 && !l.e.NeedsStore(dfs.InodeID(k.CompleteFile.Inode), k.CompleteFile.Version) {
-			return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
+			return func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error) {
 				out, err := l.e.Complete(ctx, r, k.CompleteFile, l.completed(k.CompleteFile))
-				return out.Ticket, l.statusAnswer(out, k.CompleteFile.Path), err
+				return out.Proposal, l.statusAnswer(out, k.CompleteFile.Path), err
 			}
 		}
 	case *proto.Operation_LockFile:
 		return l.lockFile(k.LockFile)
 	case *proto.Operation_AbandonFile:
-		return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
+		return func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error) {
 			out, err := l.e.Abandon(ctx, r, k.AbandonFile)
-			return out.Ticket, plainAnswer, err
+			return out.Proposal, plainAnswer, err
 		}
 	}
 	return l.fastTree(op)
@@ -73,7 +73,7 @@ func (l *leadership) fastTree(op *proto.Operation) evaluated {
 		outside := l.outside(k.Remove.Path)
 		if !k.Remove.Recursive && (outside || l.inMemory(k.Remove.Path)) { // a recursive one looks through the tree first
 			return onPath(k.Remove.Path, func(ctx context.Context, r namespace.Request, p dfs.Path) (namespace.Outcome, error) {
-				r.Unstored = !outside
+				r.MetadataOnly = !outside
 				onlyVersion(&r, k.Remove.Inode, k.Remove.Version)
 				return l.e.Remove(ctx, r, p, k.Remove, l.forget)
 			}, l)
@@ -139,22 +139,22 @@ func cleaned(text string) string {
 // onPath parses a path at the door and answers with the status of what was changed.
 // An invalid path is the operation's InvalidArgument; nothing was evaluated then.
 func onPath(text string, f func(context.Context, namespace.Request, dfs.Path) (namespace.Outcome, error), l *leadership) evaluated {
-	return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
+	return func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error) {
 		p, err := dfs.ParsePath(text)
 		if err != nil {
 			return nil, nil, err
 		}
 		out, err := f(ctx, r, p)
-		return out.Ticket, l.statusAnswer(out, text), err
+		return out.Proposal, l.statusAnswer(out, text), err
 	}
 }
 
 // openSession is asked without a session, so the nonce alone recognises a retry. The session counts as heard from when
 // the reply is made, not when its first batch comes: a client may take its time before that.
 func (l *leadership) openSession(op *proto.OpenSession) evaluated {
-	return func(ctx context.Context, _ namespace.Request) (*namespace.Ticket, answering, error) {
+	return func(ctx context.Context, _ namespace.Request) (*namespace.Proposal, answering, error) {
 		ticket, id, err := l.e.OpenSession(ctx, op.Nonce, op.Client)
-		return ticket, func(*namespace.Ticket) (*proto.Result, error) {
+		return ticket, func(*namespace.Proposal) (*proto.Result, error) {
 			l.heard(id)
 			return &proto.Result{Session: uint64(id)}, nil
 		}, err
@@ -164,20 +164,20 @@ func (l *leadership) openSession(op *proto.OpenSession) evaluated {
 // createFast makes a file whose directory the namespace knows wholly. It takes no claim: nothing in a store changes
 // before the content is complete.
 func (l *leadership) createFast(op *proto.CreateFile) evaluated {
-	return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
+	return func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error) {
 		p, err := dfs.ParsePath(op.Path)
 		if err != nil {
 			return nil, nil, err
 		}
 		out, err := l.e.Create(ctx, r, p, op)
-		return out.Ticket, l.statusAnswer(out, op.Path), err
+		return out.Proposal, l.statusAnswer(out, op.Path), err
 	}
 }
 
 // renameFast renames where no store is concerned, because there is none or, with unstored, because it has none of the files; a replaced file's
 // cached copies go once the rename is applied.
 func (l *leadership) renameFast(op *proto.Rename, unstored bool) evaluated {
-	return func(ctx context.Context, r namespace.Request) (*namespace.Ticket, answering, error) {
+	return func(ctx context.Context, r namespace.Request) (*namespace.Proposal, answering, error) {
 		from, err := dfs.ParsePath(op.Source)
 		if err != nil {
 			return nil, nil, err
@@ -187,9 +187,9 @@ func (l *leadership) renameFast(op *proto.Rename, unstored bool) evaluated {
 			return nil, nil, err
 		}
 		onlyVersion(&r, op.Inode, op.Version)
-		r.Unstored = unstored
+		r.MetadataOnly = unstored
 		out, err := l.e.Rename(ctx, r, from, to, op, l.forget)
-		return out.Ticket, l.statusAnswer(out, op.Target), err
+		return out.Proposal, l.statusAnswer(out, op.Target), err
 	}
 }
 

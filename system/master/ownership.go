@@ -50,7 +50,7 @@ func (l *leadership) makeMissingParents(ctx context.Context, r namespace.Request
 	if dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
 		op.Mode = 0o777
 	}
-	r.Session, r.Sequence, r.Operation, r.Intended = 0, 0, nil, false
+	r.Session, r.Sequence, r.Operation, r.HasIntent = 0, 0, nil, false
 	_, err = l.makeDirectoryThrough(ctx, r, p.Parent(), op)
 	return err
 }
@@ -58,7 +58,7 @@ func (l *leadership) makeMissingParents(ctx context.Context, r namespace.Request
 // PersistAncestors creates, in a POSIX store, the directories above p that exist only in the
 // namespace. Otherwise the driver would create them as the server's user with mode 0755. at is any
 // location in p's mount, and lock covers p.
-func (l *leadership) persistAncestors(ctx context.Context, claim *namespace.Claim, at place, p dfs.Path) error {
+func (l *leadership) persistAncestors(ctx context.Context, claim *namespace.PathLock, at place, p dfs.Path) error {
 	if at.store == nil || !at.mount.POSIX || p == at.mount.Path {
 		return nil
 	}

@@ -115,7 +115,7 @@ func (p *persister) begin() (from dfs.InodeID, busy int) {
 // assign sends a PERSIST command for file if one is due, and reports whether it did. A new version
 // resets the backoff. The destination is resolved without a path lock; publish detects a concurrent
 // rename.
-func (p *persister) tell(file namespace.ToPersist) bool {
+func (p *persister) tell(file namespace.File) bool {
 	now := p.l.m.h.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -167,7 +167,7 @@ func early(n *inodestore.Inode, now time.Time) bool {
 
 // choose returns a live worker that holds the file's first block, or any live worker for an empty
 // file. It returns "" if there is none.
-func (p *persister) choose(file namespace.ToPersist) dfs.WorkerID {
+func (p *persister) choose(file namespace.File) dfs.WorkerID {
 	for _, w := range p.l.m.blocks.Locate(dfs.BlockID{File: fileOf(file.Inode, file.Inode.Version)}) {
 		if p.l.m.workers.Live(w) {
 			return w

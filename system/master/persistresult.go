@@ -76,11 +76,11 @@ func (p *persister) publish(res *proto.PersistResult) error {
 	if err != nil {
 		return err
 	}
-	claim, err := l.e.Claim(l.ctx, path)
+	claim, err := l.e.LockPaths(l.ctx, path)
 	if err != nil {
 		return err
 	}
-	defer claim.Release()
+	defer claim.Unlock()
 	at, err := l.placeOf(l.ctx, path)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (p *persister) publish(res *proto.PersistResult) error {
 // install renames a staged object to the path of n and returns its entry there. It returns
 // AlreadyExists instead of replacing what another program has written there since n was created or
 // overwritten.
-func (p *persister) place(claim *namespace.Claim, at place, staged string, n *inodestore.Inode) (ufs.Entry, error) {
+func (p *persister) place(claim *namespace.PathLock, at place, staged string, n *inodestore.Inode) (ufs.Entry, error) {
 	const op = "publish"
 	l, ctx := p.l, p.l.ctx
 	before, err := at.store.Stat(ctx, at.rel)
@@ -144,7 +144,7 @@ func (p *persister) place(claim *namespace.Claim, at place, staged string, n *in
 // conflict handles an unpublished file whose path another program has taken in the under store. An
 // empty file is replaced by the store's entry, which loses no data. Any other file stays in the
 // queue, and the returned error reaches the operator.
-func (p *persister) conflict(claim *namespace.Claim, at place, n *inodestore.Inode) error {
+func (p *persister) conflict(claim *namespace.PathLock, at place, n *inodestore.Inode) error {
 	l, path := p.l, at.path()
 	if n.Length > 0 || n.Writing {
 		return dfs.Errorf(dfs.AlreadyExists, "persist", string(path), "another program created or changed this path in the under store: "+

@@ -44,7 +44,7 @@ func (m *Master) permitted(who *namespace.Request, rights uint32, op string, p d
 		if n, at, err = m.machine.Status(r, who, p); err != nil {
 			return err
 		}
-		return namespace.Demand(who, n, rights, op, p)
+		return namespace.CheckAccess(who, n, rights, op, p)
 	})
 	return n, at, err
 }
@@ -53,7 +53,7 @@ func (m *Master) permitted(who *namespace.Request, rights uint32, op string, p d
 // It fails if who may not read below, because an empty list would suggest that everything is
 // persisted.
 func (p *persister) status(who *namespace.Request, below dfs.Path, from dfs.InodeID) (*proto.PersistStatusResponse, error) {
-	_, below, err := p.l.m.permitted(who, namespace.RightRead, "list", below)
+	_, below, err := p.l.m.permitted(who, namespace.PermRead, "list", below)
 	if err != nil {
 		return nil, err
 	}
@@ -83,14 +83,14 @@ func (p *persister) status(who *namespace.Request, below dfs.Path, from dfs.Inod
 func (m *Master) mayFind(who *namespace.Request, top, p dfs.Path) (err error) {
 	for p != top && err == nil {
 		p = p.Parent()
-		_, _, err = m.permitted(who, namespace.RightRead|namespace.RightSearch, "list", p)
+		_, _, err = m.permitted(who, namespace.PermRead|namespace.PermSearch, "list", p)
 	}
 	return err
 }
 
 // pending describes a queued file. LOST is not final: the file stays queued, and is persisted if
 // its worker returns.
-func (p *persister) pending(file namespace.ToPersist, starting bool) *proto.PendingFile {
+func (p *persister) pending(file namespace.File, starting bool) *proto.PendingFile {
 	n := file.Inode
 	out := &proto.PendingFile{Path: string(file.Path), Length: n.Length}
 	p.mu.Lock()

@@ -77,7 +77,7 @@ func (l *leadership) watch(stream watchStream) error {
 
 // openStream opens a session's callback stream, which the caller must pass to closeStream. The
 // session is marked in the journal before it gets any lease, so that the next leader waits for it.
-func (l *leadership) openWatch(ctx context.Context, id dfs.SessionID) (*promise.Watch, error) {
+func (l *leadership) openWatch(ctx context.Context, id dfs.SessionID) (*promise.Stream, error) {
 	if _, err := l.keepSession(ctx, namespace.Request{Session: id}); err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (l *leadership) openWatch(ctx context.Context, id dfs.SessionID) (*promise.
 	w := l.promises.Open(id)
 	// A client empties its cache before it opens a stream.
 	l.former.returned(id)
-	if err := l.e.Watched(ctx, id, func() bool { return true }); err != nil {
+	if err := l.e.MarkCaching(ctx, id, func() bool { return true }); err != nil {
 		l.endWatch(w)
 		return nil, err
 	}
@@ -96,12 +96,12 @@ func (l *leadership) openWatch(ctx context.Context, id dfs.SessionID) (*promise.
 
 // closeStream closes a stream, and unmarks its session in the background once its lease has
 // expired.
-func (l *leadership) endWatch(w *promise.Watch) {
+func (l *leadership) endWatch(w *promise.Stream) {
 	l.task("end-watch", func() {
 		w.Close()
-		if w.Gone(l.ctx) == nil {
+		if w.WaitRemoved(l.ctx) == nil {
 			// A leftover mark only delays the next failover by one lease.
-			_ = l.e.Watched(l.ctx, w.Session, func() bool { return l.promises.Watched(w.Session) })
+			_ = l.e.MarkCaching(l.ctx, w.Session, func() bool { return l.promises.HasStream(w.Session) })
 		}
 	})
 }
@@ -109,7 +109,7 @@ func (l *leadership) endWatch(w *promise.Watch) {
 // receive processes a client's acknowledgments and pings until the stream or the epoch ends. It
 // confirms leadership after receiving each ping, so the lease starts before any later leader's
 // grace period does.
-func (l *leadership) hear(ctx context.Context, stream watchStream, w *promise.Watch) {
+func (l *leadership) hear(ctx context.Context, stream watchStream, w *promise.Stream) {
 	for {
 		r, err := stream.Recv()
 		if err != nil {
@@ -141,15 +141,15 @@ func (l *leadership) promise(r inodestore.Reader, op *proto.GetStatus, p dfs.Pat
 	if rest <= 0 {
 		return 0
 	}
-	way, err := namespace.Way(r, p)
-	if err != nil || !l.promises.Promise(op.StreamId, p, way, n.IsDir()) {
+	way, err := namespace.Dentries(r, p)
+	if err != nil || !l.promises.Grant(op.StreamId, p, way, n.IsDir()) {
 		return 0
 	}
 	if n.IsDir() {
 		if l.m.h.Now().Sub(namespace.EntriesChanged(r, n)).Abs() < busyDirectory {
 			return min(rest, busyDirectoryTTL)
 		}
-		l.promises.PromiseTimes(op.StreamId, way[len(way)-1])
+		l.promises.GrantTimes(op.StreamId, way[len(way)-1])
 	}
 	return rest
 }
@@ -190,8 +190,8 @@ func (l *leadership) promiseNames(r inodestore.Reader, req *namespace.Request, o
 	if err != nil || count > maxFiltered {
 		return
 	}
-	way, err := namespace.Way(r, parent)
-	if err == nil && l.promises.Promise(op.StreamId, parent, way, true) && l.promises.PromiseNames(op.StreamId, op.Filter, dir.ID, names) {
+	way, err := namespace.Dentries(r, parent)
+	if err == nil && l.promises.Grant(op.StreamId, parent, way, true) && l.promises.GrantNames(op.StreamId, op.Filter, dir.ID, names) {
 		res.Names, res.LeaseNs = names[:], int64(rest)
 	}
 }
@@ -199,9 +199,9 @@ func (l *leadership) promiseNames(r inodestore.Reader, req *namespace.Request, o
 // recalls are those that a read's answer has to wait for: what it shows must not be news to who was promised something else. It is called inside
 // the View that the answer is made in.
 // Only linearizable reads ask. When the way to the path cannot be read the answer waits for all recalls: that takes longer and is never wrong.
-func (l *leadership) recalls(r inodestore.Reader, op *proto.Operation) promise.Recalls {
-	if !l.promises.Recalling() {
-		return promise.Recalls{}
+func (l *leadership) recalls(r inodestore.Reader, op *proto.Operation) promise.Invalidations {
+	if !l.promises.Invalidating() {
+		return promise.Invalidations{}
 	}
 	var text string
 	list, filter := false, false
@@ -211,18 +211,18 @@ func (l *leadership) recalls(r inodestore.Reader, op *proto.Operation) promise.R
 	case *proto.Operation_ListStatus:
 		text, list = k.ListStatus.Path, true
 	default:
-		return promise.Recalls{}
+		return promise.Invalidations{}
 	}
-	if list && l.m.machine.Linked() { // it can show files that lie elsewhere
+	if list && l.m.machine.HasHardLinks() { // it can show files that lie elsewhere
 		return l.promises.All()
 	}
-	way, err := namespace.Way(r, dfs.Path(cleaned(text)))
+	way, err := namespace.Dentries(r, dfs.Path(cleaned(text)))
 	below := dfs.InodeID(0)
 	if err == nil && filter { // it shows which names have gone, as a listing does
 		below = way[len(way)-1].Parent
 	}
-	if err == nil && l.m.machine.Linked() {
-		way, err = l.m.machine.WayToFile(r, way)
+	if err == nil && l.m.machine.HasHardLinks() {
+		way, err = l.m.machine.AppendPrimaryDentries(r, way)
 	}
 	if err != nil {
 		return l.promises.All()
@@ -239,7 +239,7 @@ func (l *leadership) recalls(r inodestore.Reader, op *proto.Operation) promise.R
 // hotter breaks the promises of a file whose status tells of another number of workers now.
 // The number is no part of the inode, and no change in the journal breaks a promise of it.
 func (l *leadership) hotter(n *inodestore.Inode) {
-	l.promises.Changed([]promise.Change{{Place: promise.Place{Parent: n.Parent, Name: n.Name}}})
+	l.promises.Invalidate([]promise.Change{{Dentry: promise.Dentry{Parent: n.Parent, Name: n.Name}}})
 }
 
 // gracePeriod tracks the sessions that may still hold cache leases from an earlier leader. A new
@@ -255,7 +255,7 @@ type former struct {
 // startGracePeriod starts the grace period for the sessions marked in the journal. Afterwards it
 // unmarks those that did not reconnect, so that they do not delay later failovers.
 func newFormer(l *leadership) (*former, error) {
-	ids, err := l.m.machine.WatchedSessions()
+	ids, err := l.m.machine.CachingSessions()
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +276,7 @@ func newFormer(l *leadership) (*former, error) {
 			f.mu.Lock()
 			missing := f.missing[id]
 			f.mu.Unlock()
-			if missing && l.e.Watched(l.ctx, id, func() bool { return l.promises.Watched(id) }) != nil {
+			if missing && l.e.MarkCaching(l.ctx, id, func() bool { return l.promises.HasStream(id) }) != nil {
 				return
 			}
 		}

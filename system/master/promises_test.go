@@ -423,7 +423,7 @@ func TestNewLeader(t *testing.T) {
 			t.Errorf("the leader answered after %v, and one watcher was missing", d)
 		}
 		r.sleep(time.Millisecond)
-		if left, err := r.m.machine.WatchedSessions(); err != nil || !slices.Equal(left, []dfs.SessionID{dfs.SessionID(one.session)}) {
+		if left, err := r.m.machine.CachingSessions(); err != nil || !slices.Equal(left, []dfs.SessionID{dfs.SessionID(one.session)}) {
 			t.Errorf("marked are %v: %v", left, err)
 		}
 	})

@@ -20,7 +20,7 @@ const readProofTimeout = 3 * time.Second
 type readIndex struct {
 	h host.Host
 	j journal.Journal
-	m *namespace.Machine
+	m *namespace.StateMachine
 
 	rounds
 	proved time.Time // when the last successful check began; guarded by mu

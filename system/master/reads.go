@@ -171,7 +171,7 @@ func (rd *reader) page(r inodestore.Reader, req *namespace.Request, p dfs.Path, 
 		if dir.IsDir() {
 			name = p.Join(n.Name)
 		}
-		n, at := rd.m.machine.Itself(r, n, name)
+		n, at := rd.m.machine.Resolve(r, n, name)
 		if n == nil {
 			continue
 		}

@@ -21,7 +21,7 @@ func (l *leadership) remove(ctx context.Context, r namespace.Request, p dfs.Path
 		}
 	}
 	for {
-		res, err := l.withoutFirstNames(ctx, r.Leaving, func() (*proto.Result, error) {
+		res, err := l.withoutFirstNames(ctx, r.Removing, func() (*proto.Result, error) {
 			return l.knownUnderClaim(ctx, r, func(r namespace.Request) (*proto.Result, error) { return l.removeClaimed(ctx, r, p, op) }, p)
 		}, p)
 		if !errors.Is(err, errNamedOutside) {
@@ -54,7 +54,7 @@ func (l *leadership) removeClaimed(ctx context.Context, r namespace.Request, p d
 		return nil, err
 	}
 	n, err := l.e.CheckRemove(r, p, op)
-	if r.Intended && dfs.IsKind(err, dfs.NotFound) { // A sync has seen the first attempt's deletion.
+	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) { // A sync has seen the first attempt's deletion.
 		return l.finish(ctx, string(p))(l.e.Acknowledge(ctx, r, p))
 	}
 	if err != nil {
@@ -137,6 +137,6 @@ func (l *leadership) mayRemoveBelow(ctx context.Context, r *namespace.Request, p
 		if err != nil || empty {
 			return err
 		}
-		return namespace.Demand(r, n, namespace.RightWrite|namespace.RightSearch, "remove", at)
+		return namespace.CheckAccess(r, n, namespace.PermWrite|namespace.PermSearch, "remove", at)
 	})
 }

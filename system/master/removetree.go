@@ -34,7 +34,7 @@ func (t *treeRemoval) check(ctx context.Context, dir string, n *inodestore.Inode
 	parent := namespace.AsStored(n, stored)
 	return t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
 		if stored.Owner != "" && entry.Owner != "" {
-			if err := namespace.DemandRemoval(t.r, parent, namespace.AsStored(child, entry), t.top); err != nil {
+			if err := namespace.CheckRemoval(t.r, parent, namespace.AsStored(child, entry), t.top); err != nil {
 				return err
 			}
 		}

@@ -37,7 +37,7 @@ func (l *leadership) renameThrough(ctx context.Context, r namespace.Request, op 
 			return nil, err
 		}
 	}
-	if !r.Intended { // Otherwise the entry at the target may be this rename's own.
+	if !r.HasIntent { // Otherwise the entry at the target may be this rename's own.
 		if err := l.discover(ctx, to); err != nil {
 			return nil, err
 		}
@@ -65,16 +65,16 @@ func (l *leadership) renameClaimed(ctx context.Context, r namespace.Request, fro
 		return nil, err
 	}
 	light := r
-	light.Unstored = true // Now that both paths are loaded, the store may not be needed.
+	light.MetadataOnly = true // Now that both paths are loaded, the store may not be needed.
 	if out, err := l.e.Rename(ctx, light, from, to, op, l.forget); !errors.Is(err, namespace.ErrNeedsStore) {
 		return l.finish(ctx, string(to))(out, err)
 	}
 	source, err := l.e.CheckRename(r, from, to, op.NoReplace)
-	if r.Intended && dfs.IsKind(err, dfs.NotFound) && l.known(to) {
+	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && l.known(to) {
 		// A sync has seen the first attempt's rename.
 		return l.finish(ctx, string(to))(l.e.Acknowledge(ctx, r, to))
 	}
-	if r.Intended && dfs.IsKind(err, dfs.AlreadyExists) && l.goneFromStore(ctx, from) {
+	if r.HasIntent && dfs.IsKind(err, dfs.AlreadyExists) && l.goneFromStore(ctx, from) {
 		// A sync has seen only the target.
 		return l.finish(ctx, string(to))(l.e.Remove(ctx, r, from, &proto.Remove{}, l.forget))
 	}
@@ -82,7 +82,7 @@ func (l *leadership) renameClaimed(ctx context.Context, r namespace.Request, fro
 		return l.renameDirectory(ctx, r, source, namespace.Rename{From: from, To: to, NoReplace: op.NoReplace})
 	}
 	if err == nil && source != nil {
-		if r.Intended && l.overtaken(ctx, source, from, to) {
+		if r.HasIntent && l.overtaken(ctx, source, from, to) {
 			return l.finish(ctx, string(to))(l.e.Remove(ctx, r, from, &proto.Remove{}, l.forget))
 		}
 		err = l.renameInStore(ctx, &r, source, from, to, op.NoReplace)
@@ -112,7 +112,7 @@ func (l *leadership) goneFromStore(ctx context.Context, p dfs.Path) bool {
 // It returns false on errors, and for a file with hard links, which would be removed too.
 func (l *leadership) overtaken(ctx context.Context, source *inodestore.Inode, from, to dfs.Path) bool {
 	src, err := l.placeOf(ctx, from)
-	if err != nil || src.store == nil || source.IsDir() || source.Persist != dfs.Persisted || namespace.Aliases(source) > 0 {
+	if err != nil || src.store == nil || source.IsDir() || source.Persist != dfs.Persisted || namespace.SecondaryLinks(source) > 0 {
 		return false
 	}
 	if _, err := src.store.Stat(ctx, src.rel); !dfs.IsKind(err, dfs.NotFound) {
@@ -130,10 +130,10 @@ func (l *leadership) renameInStore(ctx context.Context, r *namespace.Request, so
 	if err != nil || at.store == nil {
 		return err
 	}
-	o := ufs.RenameOptions{NoReplace: noReplace, Resume: r.Intended}
+	o := ufs.RenameOptions{NoReplace: noReplace, Resume: r.HasIntent}
 	return l.changeStore(ctx, r, func() error {
 		if source.Persist == dfs.Persisted {
-			if err := l.persistAncestors(ctx, r.Claim, at, to); err != nil {
+			if err := l.persistAncestors(ctx, r.Lock, at, to); err != nil {
 				return err
 			}
 		}

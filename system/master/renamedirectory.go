@@ -55,11 +55,11 @@ func (l *leadership) renameDirectory(ctx context.Context, r namespace.Request, s
 	}
 	rename.Directory, rename.Began = source.ID, l.m.h.Now().UTC()
 	rename.Session, rename.Sequence = r.Session, r.Sequence
-	resume := r.Intended
-	if err := l.e.Intend(ctx, &r, nil); err != nil {
+	resume := r.HasIntent
+	if err := l.e.LogIntent(ctx, &r, nil); err != nil {
 		return nil, err
 	}
-	if err := l.e.BeginRename(l.ctx, r.Claim, rename); err != nil {
+	if err := l.e.BeginRename(l.ctx, r.Lock, rename); err != nil {
 		return nil, err
 	}
 	return l.finishRename(r, source, rename, resume)
@@ -85,18 +85,18 @@ func (l *leadership) finishRename(r namespace.Request, source *inodestore.Inode,
 	}
 	if storeErr != nil && !errors.Is(storeErr, ufs.ErrSourceRemains) {
 		l.e.DropIntent(l.ctx, r)
-		return nil, errors.Join(storeErr, l.e.CancelRename(l.ctx, r.Claim, rename))
+		return nil, errors.Join(storeErr, l.e.CancelRename(l.ctx, r.Lock, rename))
 	}
 
 	op := &proto.Rename{Source: string(rename.From), Target: string(rename.To), NoReplace: rename.NoReplace}
 	out, err := l.e.Rename(l.ctx, r, rename.From, rename.To, op, l.forget)
 	if err != nil && r.Session != 0 { // The client has given up or is gone, but the store has changed.
 		own := l.own()
-		own.Claim = r.Claim
+		own.Lock = r.Lock
 		out, err = l.e.Rename(l.ctx, own, rename.From, rename.To, op, l.forget)
 	}
 	if err != nil {
-		return nil, errors.Join(err, l.e.CancelRename(l.ctx, r.Claim, rename))
+		return nil, errors.Join(err, l.e.CancelRename(l.ctx, r.Lock, rename))
 	}
 	res, err := l.finish(l.ctx, op.Target)(out, nil)
 	if storeErr == nil || err != nil {
@@ -104,7 +104,7 @@ func (l *leadership) finishRename(r namespace.Request, source *inodestore.Inode,
 	}
 	l.m.log.Warn("a directory rename left objects at its source", "from", rename.From, "to", rename.To, "error", storeErr)
 	remains := []namespace.SyncEntry{{Entry: ufs.Entry{Name: rename.From.Name(), Dir: true}}}
-	_, err = l.e.SyncChildren(l.ctx, r.Claim, rename.From.Parent(), remains, false, l.forget)
+	_, err = l.e.SyncChildren(l.ctx, r.Lock, rename.From.Parent(), remains, false, l.forget)
 	return nil, errors.Join(storeErr, err)
 }
 
@@ -127,10 +127,10 @@ func (l *leadership) resumeRenames(ctx context.Context) error {
 			continue
 		}
 		r := l.own()
-		if r.Claim, err = l.e.Claim(ctx, rename.From, rename.To); err != nil {
+		if r.Lock, err = l.e.LockPaths(ctx, rename.From, rename.To); err != nil {
 			return err
 		}
-		r.Session, r.Sequence, r.Intended = rename.Session, rename.Sequence, rename.Session != 0
+		r.Session, r.Sequence, r.HasIntent = rename.Session, rename.Sequence, rename.Session != 0
 		run, _ := l.enter(r)
 		l.task("resume-rename", func() {
 			res, err := l.finishRename(r, source, rename, true)
@@ -140,7 +140,7 @@ func (l *leadership) resumeRenames(ctx context.Context) error {
 				l.m.log.Warn("a resumed directory rename failed", "from", rename.From, "to", rename.To, "error", err)
 				res = errorResult(err)
 			}
-			r.Claim.Release()
+			r.Lock.Unlock()
 			l.leave(r, run, res)
 		})
 	}

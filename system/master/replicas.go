@@ -27,7 +27,7 @@ func (r *replicas) look() {
 	if r.l.starting() || r.busy(now) {
 		return
 	}
-	var short []namespace.ToPersist
+	var short []namespace.File
 	live, bytes := 0, 0
 	for page := 0; page < replicaPages && len(short) < choreJobFiles && bytes < choreJobBytes; page++ {
 		files, err := r.l.m.machine.Replicated(r.cursor, replicaPage)

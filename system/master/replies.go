@@ -13,8 +13,8 @@ import (
 var pathNoWait = host.NewBuggify("a call is abandoned before its entry is applied")
 
 // countReply is the reply builder for mutations that return no status.
-func plainAnswer(t *namespace.Ticket) (*proto.Result, error) {
-	_, _, count := t.Answer()
+func plainAnswer(t *namespace.Proposal) (*proto.Result, error) {
+	_, _, count := t.Result()
 	return &proto.Result{Count: count}, nil
 }
 
@@ -23,8 +23,8 @@ func plainAnswer(t *namespace.Ticket) (*proto.Result, error) {
 // status has only the ID and version. Extended attributes are omitted, because a writer may lack
 // read permission.
 func (l *leadership) statusAnswer(out namespace.Outcome, text string) answering {
-	return func(t *namespace.Ticket) (*proto.Result, error) {
-		id, version, count := t.Answer()
+	return func(t *namespace.Proposal) (*proto.Result, error) {
+		id, version, count := t.Result()
 		res := &proto.Result{Count: count, DirectoryTimes: t.DirectoryTimes()}
 		if out.Path != "" {
 			res.Status = namespace.ToProto(out.Inode, out.Path, l.m.machine.Mounts())
@@ -97,12 +97,12 @@ func (l *leadership) finish(ctx context.Context, text string) func(namespace.Out
 		if pathNoWait.Taken(l.m.h) {
 			return nil, dfs.Errorf(dfs.Unavailable, "wait for the journal", text, "as if the call was cut off")
 		}
-		if err := out.Ticket.Wait(ctx); err != nil {
+		if err := out.Proposal.Wait(ctx); err != nil {
 			return nil, err
 		}
-		res, err := l.statusAnswer(out, text)(out.Ticket)
+		res, err := l.statusAnswer(out, text)(out.Proposal)
 		if err == nil {
-			res.Position = out.Ticket.Position()
+			res.Position = out.Proposal.Position()
 		}
 		return res, err
 	}

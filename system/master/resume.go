@@ -36,16 +36,16 @@ func (l *leadership) planOf(r *namespace.Request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(plan{Identity: r.Identity, Paths: r.Claim.Paths(), Operation: op, Began: l.m.h.Now().UTC()})
+	return json.Marshal(plan{Identity: r.Identity, Paths: r.Lock.Paths(), Operation: op, Began: l.m.h.Now().UTC()})
 }
 
 // resumeIntents resumes each intent with a current redo record, and leaves the others to their
 // clients' retries.
 func (l *leadership) resumeIntents(ctx context.Context) error {
-	planned, err := l.m.machine.Planned()
+	planned, err := l.m.machine.ResumableIntents()
 	for _, intent := range planned {
 		r := namespace.Request{Superuser: l.m.cfg.Superuser, Session: intent.Session, Sequence: intent.Sequence}
-		if !l.resume(r, intent.Plan) {
+		if !l.resume(r, intent.RedoRecord) {
 			l.e.SuspendIntent(ctx, r)
 		}
 	}
@@ -68,12 +68,12 @@ func (l *leadership) resume(r namespace.Request, logged []byte) bool {
 	}
 	atOnce, cancel := l.m.h.WithCancel(l.ctx)
 	cancel()
-	claim, err := l.e.Claim(atOnce, p.Paths...)
+	claim, err := l.e.LockPaths(atOnce, p.Paths...)
 	if err != nil {
 		return false
 	}
 	stateResumed.Reached(l.m.h)
-	r.Identity, r.Claim = p.Identity, claim
+	r.Identity, r.Lock = p.Identity, claim
 	run, _ := l.enter(r)
 	l.task("resume-intent", func() {
 		ctx, cancel := l.m.h.WithTimeout(l.ctx, slowLimitOf(op))
@@ -91,5 +91,5 @@ func (l *leadership) release(r namespace.Request) {
 	if l.ctx.Err() == nil {
 		l.e.SuspendIntent(l.ctx, r)
 	}
-	r.Claim.Release()
+	r.Lock.Unlock()
 }

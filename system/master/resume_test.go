@@ -66,7 +66,7 @@ func TestFailedMutationLosesItsPlan(t *testing.T) {
 	if _, err := r.do(opRemove("/m/f", false)); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Fatal(err)
 	}
-	if planned, err := r.m.machine.Planned(); err != nil || len(planned) != 0 || r.intents() != 1 {
+	if planned, err := r.m.machine.ResumableIntents(); err != nil || len(planned) != 0 || r.intents() != 1 {
 		t.Errorf("%d of %d intents have plans: %v", len(planned), r.intents(), err)
 	}
 }

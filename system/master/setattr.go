@@ -61,7 +61,7 @@ func (l *leadership) setOne(ctx context.Context, r namespace.Request, name dfs.P
 	return find(ctx, func() (*proto.Result, error) {
 		r, p := r, name
 		if r.File == 0 {
-			p, r.File = l.m.machine.FileAt(&r, name)
+			p, r.File = l.m.machine.PrimaryPath(&r, name)
 		}
 		if err := l.seeChanges(ctx, p, op); err != nil {
 			return nil, err
@@ -98,7 +98,7 @@ func (l *leadership) setItself(ctx context.Context, r namespace.Request, p dfs.P
 			// A new modification time changes the fingerprint, but not the content.
 			if r.Stored = stored; stored != nil && op.ModTime != nil && stored.Fingerprint != n.Fingerprint &&
 				stored.Size == n.Length && stored.ModTime.Equal(*timeOf(op.ModTime)) {
-				err = l.e.SetPersisted(ctx, r.Claim, p, n.ID, n.Version, ufs.Entry{Fingerprint: stored.Fingerprint})
+				err = l.e.SetPersisted(ctx, r.Lock, p, n.ID, n.Version, ufs.Entry{Fingerprint: stored.Fingerprint})
 			}
 			if err != nil {
 				return nil, err

@@ -41,10 +41,10 @@ func (l *leadership) publishStaged(ctx context.Context, r namespace.Request, wri
 	op *proto.CompleteFile) (*proto.Result, error) {
 	var p dfs.Path
 	var err error
-	if r.Claim != nil { // A new leader is resuming the intent.
-		p = r.Claim.Paths()[0]
+	if r.Lock != nil { // A new leader is resuming the intent.
+		p = r.Lock.Paths()[0]
 	} else {
-		if p, r.Claim, err = l.claimFile(ctx, dfs.InodeID(op.Inode), written); err != nil {
+		if p, r.Lock, err = l.claimFile(ctx, dfs.InodeID(op.Inode), written); err != nil {
 			return nil, err
 		}
 		defer l.release(r)
@@ -91,7 +91,7 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 	n *inodestore.Inode, op *proto.CompleteFile) error {
 	entry, err := at.store.Stat(ctx, staged)
 	switch {
-	case dfs.IsKind(err, dfs.NotFound) && r.Intended:
+	case dfs.IsKind(err, dfs.NotFound) && r.HasIntent:
 		// The intent was logged after the object had been seen.
 		return confirmReplaced(ctx, at, n.Fingerprint, op.Fingerprint)
 	case dfs.IsKind(err, dfs.NotFound), err == nil && (entry.Size != op.Length || entry.Fingerprint != op.Fingerprint):
@@ -104,7 +104,7 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 		return err
 	}
 	exists := err == nil
-	mayBeOurs := r.Intended && exists && before.Size == op.Length // An earlier attempt may have copied it.
+	mayBeOurs := r.HasIntent && exists && before.Size == op.Length // An earlier attempt may have copied it.
 	if op.Conditional && !mayBeOurs && n.Persist == dfs.Persisted &&
 		(!exists || before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length)) {
 		return dfs.Errorf(dfs.Stale, "compare with the under store", at.rel, "another program has changed or removed the object")
@@ -112,15 +112,15 @@ func (l *leadership) moveStaged(ctx context.Context, r *namespace.Request, at pl
 	if exists && n.Unpublished {
 		return ufs.ErrExists("publish", at.rel)
 	}
-	if exists && !r.Intended && before.Fingerprint != n.Fingerprint && namespace.AttributesChanged(n, before) &&
+	if exists && !r.HasIntent && before.Fingerprint != n.Fingerprint && namespace.AttributesChanged(n, before) &&
 		(n.Persist == dfs.Persisted || namespace.Superseded(n, at.path(), before)) {
 		// Another program has put its own file here since the writer's permissions were checked.
-		if err := namespace.Demand(r, namespace.AsStored(n, before), namespace.RightWrite, "overwrite", at.path()); err != nil {
+		if err := namespace.CheckAccess(r, namespace.AsStored(n, before), namespace.PermWrite, "overwrite", at.path()); err != nil {
 			return err
 		}
 	}
 	return l.changeStore(ctx, r, func() error {
-		err := l.renameStaged(ctx, r.Claim, at, staged, n, before.Fingerprint)
+		err := l.renameStaged(ctx, r.Lock, at, staged, n, before.Fingerprint)
 		if err == nil || dfs.IsKind(err, dfs.AlreadyExists) {
 			return err
 		}
@@ -161,7 +161,7 @@ func confirmReplaced(ctx context.Context, at place, old, staged string) error {
 // RenameStaged moves a staged object to the path of n, where the store had an object with the
 // fingerprint replaces, or nothing. If n is unpublished, it returns AlreadyExists instead of
 // replacing anything.
-func (l *leadership) renameStaged(ctx context.Context, claim *namespace.Claim, at place, staged string, n *inodestore.Inode, replaces string) error {
+func (l *leadership) renameStaged(ctx context.Context, claim *namespace.PathLock, at place, staged string, n *inodestore.Inode, replaces string) error {
 	if err := l.persistAncestors(ctx, claim, at, at.path()); err != nil {
 		return err
 	}

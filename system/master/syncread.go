@@ -31,7 +31,7 @@ func (l *leadership) readSynced(ctx context.Context, req namespace.Request, op *
 		return errorResult(err)
 	}
 	own := l.own()
-	p, _ = l.m.machine.FileAt(&own, p)
+	p, _ = l.m.machine.PrimaryPath(&own, p)
 	mount, _ := l.m.machine.Mounts().Resolve(p)
 	every := metasync.Never
 	if override != nil {
@@ -70,7 +70,7 @@ func (l *leadership) readSynced(ctx context.Context, req namespace.Request, op *
 		return errorResult(err)
 	}
 	var res *proto.Result
-	var recalls promise.Recalls
+	var recalls promise.Invalidations
 	_ = l.m.machine.View(func(r inodestore.Reader) error { // errors travel in the result
 		res, _ = l.read(r, &req, op)
 		recalls = l.recalls(r, op)

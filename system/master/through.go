@@ -43,7 +43,7 @@ func (l *leadership) know(ctx context.Context, p dfs.Path) error {
 func (l *leadership) refreshBeforeUnlink(ctx context.Context, r *namespace.Request, p dfs.Path) error {
 	n, _, _, _ := l.m.machine.Peek(p)
 	mount, _ := l.m.machine.Mounts().Resolve(p)
-	if r.Claim != nil || r.Intended || mount == nil || mount.ReadOnly {
+	if r.Lock != nil || r.HasIntent || mount == nil || mount.ReadOnly {
 		return nil
 	}
 	l.refreshAncestors(ctx, r, p)
@@ -70,11 +70,11 @@ func (l *leadership) refreshAncestors(ctx context.Context, r *namespace.Request,
 // disownSuperseded marks the unpersisted overwrite at p as unpublished if another program has written
 // the object since. Removing or renaming the file then leaves that object alone.
 func (l *leadership) disownSuperseded(ctx context.Context, p dfs.Path) error {
-	claim, err := l.e.Claim(ctx, p)
+	claim, err := l.e.LockPaths(ctx, p)
 	if err != nil {
 		return err
 	}
-	defer claim.Release()
+	defer claim.Unlock()
 	at, err := l.placeOf(ctx, p)
 	if err != nil || at.store == nil {
 		return err
@@ -94,11 +94,11 @@ func (l *leadership) disownSuperseded(ctx context.Context, p dfs.Path) error {
 // withLock calls f while holding a lock on paths, which excludes mutations and syncs at, above and
 // below them. f must evaluate with the request that it is given, or it deadlocks on its own lock.
 func (l *leadership) underClaim(ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path) (*proto.Result, error) {
-	claim, err := l.e.Claim(ctx, paths...)
+	claim, err := l.e.LockPaths(ctx, paths...)
 	if err != nil {
 		return nil, err
 	}
-	r.Claim = claim
+	r.Lock = claim
 	defer l.release(r)
 	return f(r)
 }
@@ -106,7 +106,7 @@ func (l *leadership) underClaim(ctx context.Context, r namespace.Request, f func
 // loadAndLock is withLock for paths that may be unknown. It loads them first, because loading takes
 // path locks of its own.
 func (l *leadership) knownUnderClaim(ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path) (*proto.Result, error) {
-	if r.Claim != nil { // A resumed intent already has its lock.
+	if r.Lock != nil { // A resumed intent already has its lock.
 		return f(r)
 	}
 	for _, p := range paths {
@@ -124,7 +124,7 @@ func (l *leadership) changeStore(ctx context.Context, r *namespace.Request, chan
 	if err != nil {
 		return err
 	}
-	if err := l.e.Intend(ctx, r, plan); err != nil {
+	if err := l.e.LogIntent(ctx, r, plan); err != nil {
 		return err
 	}
 	err = change()
@@ -134,7 +134,7 @@ func (l *leadership) changeStore(ctx context.Context, r *namespace.Request, chan
 	}
 	if err != nil {
 		l.e.DropIntent(l.ctx, *r)
-		r.Intended = false
+		r.HasIntent = false
 	}
 	return err
 }
@@ -146,7 +146,7 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 	if err != nil {
 		return nil, err
 	}
-	if r.Claim == nil && !op.MustCache { // A resumed intent, which has a lock, has already done this.
+	if r.Lock == nil && !op.MustCache { // A resumed intent, which has a lock, has already done this.
 		l.refreshAncestors(ctx, &r, p)
 		if err := l.discover(ctx, p); err != nil {
 			return nil, err
@@ -162,7 +162,7 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 			return nil, err
 		}
 		exists, err := l.e.CheckMakeDirectory(r, p, op)
-		if r.Intended && (exists || dfs.IsKind(err, dfs.AlreadyExists)) {
+		if r.HasIntent && (exists || dfs.IsKind(err, dfs.AlreadyExists)) {
 			// A sync has loaded the first attempt's directory.
 			return l.finish(ctx, string(p))(l.e.AdoptDirectory(ctx, r, p, op))
 		}
@@ -172,7 +172,7 @@ func (l *leadership) makeDirectoryThrough(ctx context.Context, r namespace.Reque
 		persist := at.store != nil && !op.MustCache
 		if persist && !exists {
 			err := l.changeStore(ctx, &r, func() error {
-				if err := l.persistAncestors(ctx, r.Claim, at, p); err != nil {
+				if err := l.persistAncestors(ctx, r.Lock, at, p); err != nil {
 					return err
 				}
 				return at.store.Mkdir(ctx, at.rel, l.newAttributes(&r, p, op.Mode))

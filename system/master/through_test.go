@@ -142,9 +142,9 @@ func TestCompleteConfirms(t *testing.T) {
 func (l *leadership) claimFree(p dfs.Path) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	c, err := l.e.Claim(ctx, p)
+	c, err := l.e.LockPaths(ctx, p)
 	if err == nil {
-		c.Release()
+		c.Unlock()
 	}
 	return err
 }

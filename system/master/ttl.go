@@ -60,5 +60,5 @@ func (l *leadership) spendTTL(r namespace.Request, d namespace.Due) error {
 	if err != nil {
 		return err
 	}
-	return out.Ticket.Wait(l.ctx)
+	return out.Proposal.Wait(l.ctx)
 }

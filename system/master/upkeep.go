@@ -57,7 +57,7 @@ func (l *leadership) every(name string, interval time.Duration, f func()) {
 // returns when none are left or after an error.
 func (l *leadership) collectGarbage() {
 	for l.await(l.ctx, l.m.workers.AnyBehind) == nil {
-		n, err := l.e.CollectGarbage(l.ctx, pathSmallGarbage.Bound(l.m.h, garbageStep, 1), l.forget)
+		n, err := l.e.Purge(l.ctx, pathSmallGarbage.Bound(l.m.h, garbageStep, 1), l.forget)
 		if err != nil || n == 0 {
 			return
 		}

@@ -79,17 +79,17 @@ func (l *leadership) walkFrom(ctx context.Context, p dfs.Path, n walked, visit f
 // reported as success. A file is visited once per hard link, always at its primary path.
 func (l *leadership) walkAs(ctx context.Context, r *namespace.Request, p dfs.Path, want uint32, op string, visit func(dfs.Path, walked) error) error {
 	return l.walk(ctx, p, func(at dfs.Path, n walked) error {
-		if l.m.machine.Linked() {
-			_ = l.m.machine.View(func(r inodestore.Reader) error { n, at = l.m.machine.Itself(r, n, at); return nil })
+		if l.m.machine.HasHardLinks() {
+			_ = l.m.machine.View(func(r inodestore.Reader) error { n, at = l.m.machine.Resolve(r, n, at); return nil })
 			if n == nil {
 				return nil // The link's file is gone.
 			}
 		}
 		need := want
 		if n.IsDir() {
-			need = namespace.RightRead | namespace.RightSearch
+			need = namespace.PermRead | namespace.PermSearch
 		}
-		if err := namespace.Demand(r, n, need, op, at); err != nil {
+		if err := namespace.CheckAccess(r, n, need, op, at); err != nil {
 			return err
 		}
 		return visit(at, n)

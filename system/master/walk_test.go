@@ -168,9 +168,9 @@ func TestWalkAgainstModel(t *testing.T) {
 			t.Fatalf("seed %d: visited %v, %v; want %v", seed, got, err, want)
 		}
 		allowed := slices.IndexFunc(want, func(p string) bool {
-			need := uint32(namespace.RightWrite)
+			need := uint32(namespace.PermWrite)
 			if slices.Contains(dirs, p) {
-				need = namespace.RightRead | namespace.RightSearch
+				need = namespace.PermRead | namespace.PermSearch
 			}
 			return modes[p]&need != need
 		})
@@ -180,7 +180,7 @@ func TestWalkAgainstModel(t *testing.T) {
 		}
 		var got []string
 		who := &namespace.Request{Identity: dfs.Identity{User: "bob"}, Superuser: "root"}
-		err := r.m.leader.Load().walkAs(context.Background(), who, "/d", namespace.RightWrite, "test", func(at dfs.Path, _ walked) error {
+		err := r.m.leader.Load().walkAs(context.Background(), who, "/d", namespace.PermWrite, "test", func(at dfs.Path, _ walked) error {
 			got = append(got, string(at))
 			return nil
 		})

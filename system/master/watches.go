@@ -40,13 +40,13 @@ type channels struct {
 // ready.
 type channel struct {
 	number  uint64
-	watch   *promise.Watch // nil while it is being opened, or if that failed
+	watch   *promise.Stream // nil while it is being opened, or if that failed
 	refusal error
 	giveUp  context.CancelFunc // cancels the opening
 }
 
 type ping struct {
-	watch  *promise.Watch
+	watch  *promise.Stream
 	number uint64
 }
 
@@ -126,7 +126,7 @@ func (c *channels) begin(ctx context.Context, ch *channel, session dfs.SessionID
 		if ctx.Err() != nil {
 			w.Close()
 		}
-		w.OnNews(func() { c.news.TrySend(ch) })
+		w.OnReady(func() { c.news.TrySend(ch) })
 	}
 }
 

@@ -51,7 +51,7 @@ func (w *watcher) leaseIn(channel, ping uint64) {
 // wantWatches waits until all leases have ended.
 func (r *rig) wantWatches(want int) {
 	r.sleep(2 * promiseLease)
-	marked, err := r.m.machine.WatchedSessions()
+	marked, err := r.m.machine.CachingSessions()
 	if _, watches := r.m.leader.Load().promises.Len(); watches != want || len(marked) != want || err != nil {
 		r.t.Errorf("%d watches and %d marked sessions, want %d; %v", watches, len(marked), want, err)
 	}

@@ -63,11 +63,11 @@ func (s *Syncer) syncMountPoint(ctx context.Context, store ufs.Store, p dfs.Path
 	if n, _, _, err := s.m.Peek(p); err != nil || n == nil || !namespace.AttributesChanged(n, entry) {
 		return err
 	}
-	claim, err := s.e.Claim(ctx, p)
+	claim, err := s.e.LockPaths(ctx, p)
 	if err != nil {
 		return err
 	}
-	defer claim.Release()
+	defer claim.Unlock()
 	if entry, err = store.Stat(ctx, ""); err != nil { // a chmod may have held the claim
 		return dfs.Wrap(err, op, string(p))
 	}

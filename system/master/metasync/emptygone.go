@@ -15,7 +15,7 @@ import (
 // now is what the store has at p by now: the zero entry for nothing. It goes as deep as the tree, holding one page for
 // each level. The claim on an ancestor of p keeps others off all of it. Run again after a failure, it goes on with
 // what is left.
-func (s *Syncer) emptyGone(ctx context.Context, claim *namespace.Claim, p dfs.Path, n *inodestore.Inode, now ufs.Entry) error {
+func (s *Syncer) emptyGone(ctx context.Context, claim *namespace.PathLock, p dfs.Path, n *inodestore.Inode, now ufs.Entry) error {
 	if n == nil || !n.IsDir() || now.Dir || n.MountID != 0 || n.Persist != dfs.Persisted {
 		return nil
 	}

@@ -130,9 +130,9 @@ func TestStoreCannotBeOpened(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	claim, err := r.e.Claim(ctx, "/m")
+	claim, err := r.e.LockPaths(ctx, "/m")
 	r.must(err)
-	claim.Release()
+	claim.Unlock()
 }
 
 // TestOutsideOfMounts: paths that lie in no store, and the root of a mount, are never looked for.

@@ -14,7 +14,7 @@ import (
 // to be settled from its parent, under another claim.
 // An error of the store in the middle leaves what was found before it logged, and the directory not loaded: nothing
 // after the last entry that was seen is taken for gone. The claim is on dir, and the caller gives it back.
-func (s *Syncer) listClaimed(ctx context.Context, claim *namespace.Claim, store ufs.Store, dir dfs.Path, rel string) (gone bool, err error) {
+func (s *Syncer) listClaimed(ctx context.Context, claim *namespace.PathLock, store ufs.Store, dir dfs.Path, rel string) (gone bool, err error) {
 	m := merge{s: s, ctx: ctx, claim: claim, dir: dir}
 	for entry, err := range store.List(ctx, rel, "") {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
@@ -40,7 +40,7 @@ func (s *Syncer) listClaimed(ctx context.Context, claim *namespace.Claim, store 
 type merge struct {
 	s     *Syncer
 	ctx   context.Context
-	claim *namespace.Claim
+	claim *namespace.PathLock
 	dir   dfs.Path
 
 	ours    []*inodestore.Inode // the next page of known children

@@ -51,7 +51,7 @@ const Never = dfs.SyncNever
 // which is true as far as it goes, and not marked as loaded.
 type Syncer struct {
 	h         host.Host
-	m         *namespace.Machine
+	m         *namespace.StateMachine
 	e         *namespace.Evaluator
 	open      func(context.Context, *mounttable.Mount) (ufs.Store, error)
 	onRemoved namespace.Removed
@@ -63,7 +63,7 @@ type Syncer struct {
 }
 
 // New makes a syncer. open gives the store of a mount; onRemoved is told of files that vanished.
-func New(h host.Host, m *namespace.Machine, e *namespace.Evaluator,
+func New(h host.Host, m *namespace.StateMachine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
 	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
 		synced: map[target]time.Time{}, flights: flow.NewSingleflight[target, struct{}](h)}
@@ -155,12 +155,12 @@ func (s *Syncer) syncPath(ctx context.Context, p dfs.Path) error {
 	if rel == "" {
 		return s.syncMountPoint(ctx, store, p)
 	}
-	claim, err := s.e.Claim(ctx, p)
+	claim, err := s.e.LockPaths(ctx, p)
 	if err != nil {
 		return err
 	}
 	known, err := s.syncClaimed(ctx, claim, store, p, rel)
-	claim.Release()
+	claim.Unlock()
 	if errors.Is(err, errParentUnknown) {
 		if err := s.syncPath(ctx, p.Parent()); err != nil {
 			return err
@@ -200,7 +200,7 @@ func (s *Syncer) isFile(p dfs.Path) bool {
 }
 
 // syncClaimed returns false when p is absent from the store and its parent is unknown here.
-func (s *Syncer) syncClaimed(ctx context.Context, claim *namespace.Claim, store ufs.Store, p dfs.Path, rel string) (bool, error) {
+func (s *Syncer) syncClaimed(ctx context.Context, claim *namespace.PathLock, store ufs.Store, p dfs.Path, rel string) (bool, error) {
 	entry, err := store.Stat(ctx, rel)
 	gone := dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory)
 	if err != nil && !gone {
@@ -249,12 +249,12 @@ func (s *Syncer) syncChildren(ctx context.Context, dir dfs.Path) error {
 			return err
 		}
 	}
-	claim, err := s.e.Claim(ctx, dir)
+	claim, err := s.e.LockPaths(ctx, dir)
 	if err != nil {
 		return err
 	}
 	gone, err := s.listClaimed(ctx, claim, store, dir, rel)
-	claim.Release()
+	claim.Unlock()
 	if err != nil || !gone {
 		return err
 	}

@@ -28,7 +28,7 @@ import (
 type rig struct {
 	t     testing.TB
 	h     host.Host
-	m     *namespace.Machine
+	m     *namespace.StateMachine
 	e     *namespace.Evaluator
 	space mem.Space
 	store *mem.Store // as it is
@@ -47,7 +47,7 @@ func newRig(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *rig {
 	r := &rig{t: t, h: h}
 	inodes, err := inodestore.OpenHeap(h, "")
 	r.must(err)
-	r.m, err = namespace.NewMachine(h, inodes)
+	r.m, err = namespace.NewStateMachine(h, inodes)
 	r.must(err)
 	j := memjournal.Open(h, r.m)
 	r.e, err = namespace.NewEvaluator(h, r.m, j, nil)
@@ -66,7 +66,7 @@ func newRig(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *rig {
 	})
 	out, err := r.e.Mount(ctx, root, mounttable.Mount{Path: "/m", URI: "mem://a", SyncInterval: Never})
 	r.must(err)
-	r.must(out.Ticket.Wait(ctx))
+	r.must(out.Proposal.Wait(ctx))
 	return r
 }
 
@@ -129,10 +129,10 @@ func (r *rig) create(p dfs.Path, w dfs.WriteType) {
 	r.t.Helper()
 	out, err := r.e.Create(ctx, root, p, &proto.CreateFile{WriteType: proto.WriteType(w), Recursive: true})
 	r.must(err)
-	id, version, _ := out.Ticket.Answer()
+	id, version, _ := out.Proposal.Result()
 	out, err = r.e.Complete(ctx, root, &proto.CompleteFile{Inode: uint64(id), Version: version}, nil)
 	r.must(err)
-	r.must(out.Ticket.Wait(ctx))
+	r.must(out.Proposal.Wait(ctx))
 }
 
 // storeTree and knownTree are the two sides as text: directories, and files with size and fingerprint.

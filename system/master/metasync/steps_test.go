@@ -97,9 +97,9 @@ func TestFailsAtEachCall(t *testing.T) {
 					t.Errorf("call %d: %s was never in either", n, line)
 				}
 			}
-			claim, err := r.e.Claim(ctx, "/m")
+			claim, err := r.e.LockPaths(ctx, "/m")
 			r.must(err)
-			claim.Release()
+			claim.Unlock()
 			if r.s.flights.Len() != 0 {
 				t.Errorf("call %d: %d flights are left", n, r.s.flights.Len())
 			}
@@ -128,9 +128,9 @@ func TestEndsAtEachCall(t *testing.T) {
 		if err != nil && !dfs.IsKind(err, dfs.Canceled) && !errors.Is(err, context.Canceled) || !reached && err != nil {
 			t.Errorf("call %d: %v", n, err)
 		}
-		claim, err := r.e.Claim(ctx, "/m")
+		claim, err := r.e.LockPaths(ctx, "/m")
 		r.must(err)
-		claim.Release()
+		claim.Unlock()
 		s.n = -1
 		r.must(r.syncAll("/m"))
 		if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {

@@ -20,7 +20,7 @@ const (
 // more than the rest of a create.
 //
 // It has no false negatives, because only the leader changes the tree. Evaluator.mu guards it.
-type absence struct {
+type nameCache struct {
 	dirs  map[dfs.InodeID]*nameSet
 	total int // hashes, plus dirWeight per directory
 }
@@ -28,20 +28,20 @@ type absence struct {
 // nameSet holds the name hashes of one directory; hashes is nil until they are loaded. Removed
 // names stay in the set, which only costs a lookup.
 type nameSet struct {
-	hashes map[uint64]struct{}
-	misses int
-	refuse bool // the directory is too large to load
+	hashes   map[uint64]struct{}
+	misses   int
+	tooLarge bool // the directory is too large to load
 }
 
-func newAbsence() *absence { return &absence{dirs: map[dfs.InodeID]*nameSet{}} }
+func newNameCache() *nameCache { return &nameCache{dirs: map[dfs.InodeID]*nameSet{}} }
 
 // addEmpty adds a newly created directory.
-func (a *absence) made(dir dfs.InodeID) { a.add(dir, &nameSet{hashes: map[uint64]struct{}{}}) }
+func (a *nameCache) addEmpty(dir dfs.InodeID) { a.add(dir, &nameSet{hashes: map[uint64]struct{}{}}) }
 
 // add adds a directory, clearing the cache first if it is full.
-func (a *absence) add(dir dfs.InodeID, s *nameSet) {
+func (a *nameCache) add(dir dfs.InodeID, s *nameSet) {
 	if a.total+dirWeight > maxNames {
-		*a = *newAbsence()
+		*a = *newNameCache()
 	}
 	a.drop(dir)
 	a.dirs[dir] = s
@@ -49,7 +49,7 @@ func (a *absence) add(dir dfs.InodeID, s *nameSet) {
 }
 
 // put adds a name. It must be called when the name is proposed, not when it is applied.
-func (a *absence) put(dir dfs.InodeID, name string) {
+func (a *nameCache) put(dir dfs.InodeID, name string) {
 	s := a.dirs[dir]
 	if s == nil || s.hashes == nil {
 		return
@@ -58,12 +58,12 @@ func (a *absence) put(dir dfs.InodeID, name string) {
 	s.hashes[xxhash.Sum64String(name)] = struct{}{}
 	a.total += len(s.hashes) - before
 	if a.total > maxNames {
-		*a = *newAbsence()
+		*a = *newNameCache()
 	}
 }
 
 // drop removes a directory.
-func (a *absence) drop(dir dfs.InodeID) {
+func (a *nameCache) drop(dir dfs.InodeID) {
 	if s := a.dirs[dir]; s != nil {
 		a.total -= len(s.hashes) + dirWeight
 		delete(a.dirs, dir)
@@ -71,7 +71,7 @@ func (a *absence) drop(dir dfs.InodeID) {
 }
 
 // absent reports whether dir definitely has no such name.
-func (a *absence) absent(dir dfs.InodeID, name string) bool {
+func (a *nameCache) absent(dir dfs.InodeID, name string) bool {
 	s := a.dirs[dir]
 	if s == nil || s.hashes == nil {
 		return false
@@ -82,13 +82,13 @@ func (a *absence) absent(dir dfs.InodeID, name string) bool {
 
 // missed records a failed lookup, and loads the directory's names after enough of them. pending
 // holds the directory's proposed entries.
-func (a *absence) missed(base inodestore.Reader, dir dfs.InodeID, pending map[string]pendingInode) error {
+func (a *nameCache) missed(base inodestore.Reader, dir dfs.InodeID, pending map[string]pendingInode) error {
 	s := a.dirs[dir]
 	if s == nil {
 		s = &nameSet{}
 		a.add(dir, s)
 	}
-	if s.misses++; s.misses < learnAfterMisses || s.refuse || s.hashes != nil {
+	if s.misses++; s.misses < learnAfterMisses || s.tooLarge || s.hashes != nil {
 		return nil
 	}
 	hashes := make(map[uint64]struct{})
@@ -100,7 +100,7 @@ func (a *absence) missed(base inodestore.Reader, dir dfs.InodeID, pending map[st
 		return err
 	}
 	if len(hashes) > maxLearnedEntries {
-		s.refuse = true
+		s.tooLarge = true
 		return nil
 	}
 	for name, p := range pending {

@@ -20,7 +20,7 @@ import (
 // cluster is created or restored, when a store is mounted, and when reports were dropped.
 
 // allFiles is the key in TableAccess of the record that covers all files.
-const everything = 0
+const allFiles = 0
 
 // accessValue encodes a value of TableAccess.
 func accessValue(at time.Time) []byte {
@@ -41,7 +41,7 @@ func accessRecord(record recordReader, id uint64) (time.Time, error) {
 // more than access.Slack later.
 func lastAccess(record recordReader, n *inodestore.Inode, mount dfs.MountID) (time.Time, error) {
 	last := n.ModTime
-	for _, id := range []uint64{uint64(n.ID), uint64(mount), everything} {
+	for _, id := range []uint64{uint64(n.ID), uint64(mount), allFiles} {
 		at, err := accessRecord(record, id)
 		if err != nil {
 			return time.Time{}, err
@@ -61,11 +61,11 @@ func LastAccess(r inodestore.Reader, n *inodestore.Inode, mount dfs.MountID) (ti
 // NoteAccess logs the current time as the access time of files, and of all files in the mounts
 // listed in lost. It skips files that are gone or whose time is recent enough. It looks up every
 // file under the evaluator's lock, so callers should pass few at a time.
-func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, lost []uint64) (*Ticket, error) {
+func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, lost []uint64) (*Proposal, error) {
 	return e.do(ctx, Request{}, nil, func(t *txn) error {
 		now := e.now()
 		for _, id := range lost {
-			if id == everything || e.m.Mounts().ByID(dfs.MountID(id)) != nil {
+			if id == allFiles || e.m.Mounts().ByID(dfs.MountID(id)) != nil {
 				t.putRecord(inodestore.TableAccess, idKey(id), accessValue(now))
 			}
 		}
@@ -103,13 +103,13 @@ func (e *Evaluator) accessed(f *proto.FileAccess) (*inodestore.Inode, error) {
 			}
 		}
 	}
-	return located(e.view, e.view.record, dfs.InodeID(f.Inode))
+	return inodeByID(e.view, e.view.record, dfs.InodeID(f.Inode))
 }
 
 // recentlyRead reports whether all files in dir's mount count as recently read, as they do in a new
 // mount.
-func (t *txn) readOfLate(dir dfs.Path) (bool, error) {
-	ids := []uint64{everything}
+func (t *txn) recentlyRead(dir dfs.Path) (bool, error) {
+	ids := []uint64{allFiles}
 	if mount, _ := t.e.m.Mounts().Resolve(dir); mount != nil {
 		ids = append(ids, uint64(mount.ID))
 	}
@@ -124,7 +124,7 @@ func (t *txn) readOfLate(dir dfs.Path) (bool, error) {
 
 // keepAccessTime raises n's access time to at if its modification time is much older, as it is
 // after unpacking an archive. The file would otherwise look unused.
-func (t *txn) inUse(n *inodestore.Inode, at time.Time) error {
+func (t *txn) keepAccessTime(n *inodestore.Inode, at time.Time) error {
 	if n.IsDir() || at.Sub(n.ModTime) <= access.Logged {
 		return nil
 	}

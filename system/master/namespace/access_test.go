@@ -31,7 +31,7 @@ type accessBed struct {
 
 func newAccessBed(t *testing.T) *accessBed {
 	h := &later{Host: host.NewReal()}
-	b := &accessBed{leader: &leader{h: h, tee: &tee{Machine: newMachine(t, h)}}, t: t, h: h}
+	b := &accessBed{leader: &leader{h: h, tee: &tee{StateMachine: newMachine(t, h)}}, t: t, h: h}
 	b.lead()
 	b.mount(t, "/m", false)
 	return b
@@ -43,7 +43,7 @@ func (b *accessBed) lead() {
 	if b.e != nil {
 		b.e.Close()
 	}
-	e, err := NewEvaluator(b.h, b.tee.Machine, memjournal.Open(b.h, b.tee), nil)
+	e, err := NewEvaluator(b.h, b.tee.StateMachine, memjournal.Open(b.h, b.tee), nil)
 	if err == nil {
 		err = e.Bootstrap(background, "root", "root", "m1", "a:1")
 	}
@@ -79,9 +79,9 @@ func (b *accessBed) read(lost []uint64, files ...*inodestore.Inode) bool {
 		notes = append(notes, &proto.FileAccess{Inode: uint64(n.ID), MountId: mount, UfsPath: n.Name})
 	}
 	before := b.tee.AppliedIndex()
-	ticket, err := b.e.NoteAccess(background, notes, lost)
+	proposal, err := b.e.NoteAccess(background, notes, lost)
 	if err == nil {
-		err = ticket.Wait(background)
+		err = proposal.Wait(background)
 	}
 	if err != nil {
 		b.t.Fatal(err)
@@ -149,7 +149,7 @@ func TestAccess(t *testing.T) {
 	if b.read(nil, a, idle) == false || b.read(nil, a) {
 		t.Error("want a record of the file that is there alone")
 	}
-	checkRecords(t, b.tee.Machine)
+	checkRecords(t, b.tee.StateMachine)
 	if at, err := accessRecord(b.tee.store.Record, uint64(a.ID)); !at.IsZero() || err != nil {
 		t.Errorf("a file that is gone was read at %v, %v", at, err)
 	}

@@ -14,7 +14,7 @@ import (
 // setACL sets or removes an access or default ACL. As on Linux, removing a missing one succeeds.
 func (e *Evaluator) setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 	const what = "set ACL"
-	if err := demandOwner(r, n, what, p); err != nil {
+	if err := checkOwner(r, n, what, p); err != nil {
 		return err
 	}
 	if op.Remove {

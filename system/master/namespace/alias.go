@@ -24,69 +24,69 @@ import (
 
 // Internal attributes of hard links. Clients can neither see nor set them.
 const (
-	aliasXattr   = "forebay.alias"   // on a secondary link: the file's ID
-	aliasesXattr = "forebay.aliases" // on a file: the number of its secondary links
+	linkXattr      = "forebay.alias"   // on a secondary link: the file's ID
+	linkCountXattr = "forebay.aliases" // on a file: the number of its secondary links
 )
 
 // maxSecondaryLinks limits the links that a swap has to search.
-const maxAliases = 8000
+const maxSecondaryLinks = 8000
 
 // ErrPrimaryMoved means that the file's primary link is no longer at the request's path. Nothing
 // was evaluated; the caller must resolve the path again.
-var ErrElsewhere = errors.New("the file's primary link has moved")
+var ErrPrimaryMoved = errors.New("the file's primary link has moved")
 
 // ErrPrimaryLink means that the request would remove or rename the primary link of a file that has
 // other links. The caller must perform a Swap first.
-var ErrFirstName = errors.New("the path is the primary link of a file with other hard links")
+var ErrPrimaryLink = errors.New("the path is the primary link of a file with other hard links")
 
 // linkedFile returns the ID of the file that n is a secondary link to, or 0 if n is not one.
-func aliasOf(n *inodestore.Inode) dfs.InodeID { return dfs.InodeID(keyID(n.Xattr[aliasXattr])) }
+func linkedFile(n *inodestore.Inode) dfs.InodeID { return dfs.InodeID(keyID(n.Xattr[linkXattr])) }
 
 // fileID returns the ID that all links of a file have in common.
 func fileID(n *inodestore.Inode) dfs.InodeID {
-	if id := aliasOf(n); id != 0 {
+	if id := linkedFile(n); id != 0 {
 		return id
 	}
 	return n.ID
 }
 
-func aliases(n *inodestore.Inode) int {
-	count, _ := binary.Uvarint(n.Xattr[aliasesXattr])
+func secondaryLinks(n *inodestore.Inode) int {
+	count, _ := binary.Uvarint(n.Xattr[linkCountXattr])
 	return int(count)
 }
 
 // SecondaryLinks returns the number of links that n has in addition to its primary link.
-func Aliases(n *inodestore.Inode) int { return aliases(n) }
+func SecondaryLinks(n *inodestore.Inode) int { return secondaryLinks(n) }
 
 // everLinked reports whether n has, or once had, secondary links. Such a file keeps its location
 // record, so that a retried unlink can return its status.
-func everLinked(n *inodestore.Inode) bool { return n.Xattr[aliasesXattr] != nil }
+func everLinked(n *inodestore.Inode) bool { return n.Xattr[linkCountXattr] != nil }
 
 // withSecondaryLinks returns a copy of n with the given count of secondary links.
-func withAliases(n *inodestore.Inode, count int) *inodestore.Inode {
+func withSecondaryLinks(n *inodestore.Inode, count int) *inodestore.Inode {
 	counts := *n
 	counts.Xattr = maps.Clone(n.Xattr)
 	if counts.Xattr == nil {
 		counts.Xattr = map[string][]byte{}
 	}
-	counts.Xattr[aliasesXattr] = binary.AppendUvarint(nil, uint64(max(count, 0)))
+	counts.Xattr[linkCountXattr] = binary.AppendUvarint(nil, uint64(max(count, 0)))
 	return &counts
 }
 
 // withoutLinkCount returns a copy of the attributes without the link count, or nil if it would be
 // empty.
-func withoutAliases(all map[string][]byte) map[string][]byte {
+func withoutLinkCount(all map[string][]byte) map[string][]byte {
 	rest := maps.Clone(all)
-	delete(rest, aliasesXattr)
+	delete(rest, linkCountXattr)
 	if len(rest) == 0 {
 		return nil
 	}
 	return rest
 }
 
-// aliasKey is an alias's key in TableHardLink, behind those of its file's earlier ones.
-func aliasKey(file, alias dfs.InodeID) []byte {
-	return binary.BigEndian.AppendUint64(idKey(uint64(file)), uint64(alias))
+// linkKey returns the key of a secondary link in TableHardLink. The links of a file sort by age.
+func linkKey(file, link dfs.InodeID) []byte {
+	return binary.BigEndian.AppendUint64(idKey(uint64(file)), uint64(link))
 }
 
 // Link creates a hard link at to for the file at from. Its errors follow link(2): AlreadyExists,
@@ -95,21 +95,21 @@ func (e *Evaluator) Link(ctx context.Context, r Request, from, to dfs.Path) (Out
 	const what = "link"
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
 		file, parent, err := e.planLink(&r, from, to)
 		if err != nil {
 			return err
 		}
-		alias := &inodestore.Inode{ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: to.Name(), Type: dfs.TypeFile, Mode: 0o777,
+		link := &inodestore.Inode{ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: to.Name(), Type: dfs.TypeFile, Mode: 0o777,
 			Owner: file.Owner, Group: file.Group, ModTime: e.now(), BlockSize: dfs.DefaultBlockSizeBytes,
-			Version: 1, LastVersion: 1, Persist: dfs.NotPersisted, Xattr: map[string][]byte{aliasXattr: idKey(uint64(file.ID))}}
+			Version: 1, LastVersion: 1, Persist: dfs.NotPersisted, Xattr: map[string][]byte{linkXattr: idKey(uint64(file.ID))}}
 		t.touch(parent.ID)
-		t.putInode(alias)
-		t.reindex(&inodestore.Inode{ID: alias.ID}, alias)
-		t.putRecord(inodestore.TableHardLink, aliasKey(file.ID, alias.ID), []byte{})
+		t.putInode(link)
+		t.reindex(&inodestore.Inode{ID: link.ID}, link)
+		t.putRecord(inodestore.TableHardLink, linkKey(file.ID, link.ID), []byte{})
 		e.m.linked.Store(true) // Later evaluations must resolve links even before this entry is applied.
-		out.Inode = t.count(file, aliases(file)+1)
-		t.answer.inode, t.answer.version = file.ID, file.Version
+		out.Inode = t.setLinkCount(file, secondaryLinks(file)+1)
+		t.result.inode, t.result.version = file.ID, file.Version
 		out.Path, err = pathOf(e.view, e.view.record, file)
 		return dfs.Wrap(err, what, string(from))
 	})
@@ -124,7 +124,7 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 		err = src.mustExist(what, from)
 	}
 	if err == nil {
-		file, err = e.itself(src.inode)
+		file, err = e.resolve(src.inode)
 	}
 	if err != nil {
 		return nil, nil, dfs.Wrap(err, what, string(from))
@@ -146,13 +146,13 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 		return nil, nil, dfs.Errorf(dfs.CrossMount, what, string(from), "%q is in another under-store mount: copy the file, or use a symbolic link", to)
 	case a != nil && a.ReadOnly:
 		return nil, nil, dfs.Errorf(dfs.ReadOnly, what, string(to), "the mount at %s is read-only", a.Path)
-	case aliases(file) >= maxAliases:
-		return nil, nil, dfs.Errorf(dfs.NoSpace, what, string(from), "it already has the maximum of %d hard links: copy it", maxAliases+1)
+	case secondaryLinks(file) >= maxSecondaryLinks:
+		return nil, nil, dfs.Errorf(dfs.NoSpace, what, string(from), "it already has the maximum of %d hard links: copy it", maxSecondaryLinks+1)
 	}
-	if err = demand(r, dst.deepest, permWrite|permExecute, what, to); err == nil {
+	if err = checkAccess(r, dst.deepest, permWrite|permExecute, what, to); err == nil {
 		err = checkName(what, to, rel)
 	}
-	if err == nil && !r.super() && r.Identity.User != file.Owner && (isLink(file) || file.Mode&(modeSetUID|modeSetGID) != 0 || !allowed(r, file, permRead|permWrite)) {
+	if err == nil && !r.super() && r.Identity.User != file.Owner && (isContentless(file) || file.Mode&(modeSetUID|modeSetGID) != 0 || !allowed(r, file, permRead|permWrite)) {
 		err = dfs.Errorf(dfs.PermissionDenied, what, string(from), "user %q may link a file owned by %q only with read and write permission on it", r.Identity.User, file.Owner)
 	}
 	return file, dst.deepest, err
@@ -160,12 +160,12 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 
 // resolve returns the file that n links to, or n itself if it is not a secondary link. It returns
 // NotFound if the file is gone. The caller holds e.mu.
-func (e *Evaluator) itself(n *inodestore.Inode) (*inodestore.Inode, error) {
-	id := aliasOf(n)
+func (e *Evaluator) resolve(n *inodestore.Inode) (*inodestore.Inode, error) {
+	id := linkedFile(n)
 	if id == 0 {
 		return n, nil
 	}
-	file, err := located(e.view, e.view.record, id)
+	file, err := inodeByID(e.view, e.view.record, id)
 	if err == nil && file == nil {
 		err = dfs.Errorf(dfs.NotFound, "resolve hard link", n.Name, "inode %d no longer exists: remove the link", id)
 	}
@@ -174,8 +174,8 @@ func (e *Evaluator) itself(n *inodestore.Inode) (*inodestore.Inode, error) {
 
 // resolveOrSelf is like resolve, but returns a dangling link itself, so that it can be removed or
 // replaced.
-func (e *Evaluator) orAlone(n *inodestore.Inode) (*inodestore.Inode, error) {
-	file, err := e.itself(n)
+func (e *Evaluator) resolveOrSelf(n *inodestore.Inode) (*inodestore.Inode, error) {
+	file, err := e.resolve(n)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return n, nil
 	}
@@ -183,22 +183,22 @@ func (e *Evaluator) orAlone(n *inodestore.Inode) (*inodestore.Inode, error) {
 }
 
 // fileRemoved reports whether a file with secondary links has been removed.
-func (t *txn) gone(file dfs.InodeID) bool {
-	n, err := located(t.e.view, t.e.view.record, file)
+func (t *txn) fileRemoved(file dfs.InodeID) bool {
+	n, err := inodeByID(t.e.view, t.e.view.record, file)
 	return err == nil && n == nil
 }
 
 // setLinkCount sets the number of a file's secondary links, and returns the updated inode.
-func (t *txn) count(file *inodestore.Inode, n int) *inodestore.Inode {
-	counts := withAliases(file, n)
+func (t *txn) setLinkCount(file *inodestore.Inode, n int) *inodestore.Inode {
+	counts := withSecondaryLinks(file, n)
 	t.putInode(counts)
 	t.reindex(file, counts)
-	t.counted(file.ID, counts)
+	t.trackLinked(file.ID, counts)
 	return counts
 }
 
 // trackLinked records the state of a linked file within this transaction; nil means removed.
-func (t *txn) counted(id dfs.InodeID, n *inodestore.Inode) {
+func (t *txn) trackLinked(id dfs.InodeID, n *inodestore.Inode) {
 	if t.files == nil {
 		t.files = map[dfs.InodeID]*inodestore.Inode{}
 	}
@@ -206,37 +206,37 @@ func (t *txn) counted(id dfs.InodeID, n *inodestore.Inode) {
 }
 
 // dropLink updates the records and the file of a secondary link that is being removed.
-func (t *txn) dropAlias(n *inodestore.Inode) {
-	id := aliasOf(n)
-	t.deleteRecord(inodestore.TableHardLink, aliasKey(id, n.ID))
+func (t *txn) dropLink(n *inodestore.Inode) {
+	id := linkedFile(n)
+	t.deleteRecord(inodestore.TableHardLink, linkKey(id, n.ID))
 	file, known := t.files[id]
 	if !known {
 		var err error
-		if file, err = located(t.e.view, t.e.view.record, id); err != nil {
-			t.fault = err
+		if file, err = inodeByID(t.e.view, t.e.view.record, id); err != nil {
+			t.readErr = err
 		}
 	}
 	if file != nil {
-		t.count(file, aliases(file)-1)
+		t.setLinkCount(file, secondaryLinks(file)-1)
 	}
 }
 
 // deleteLinkRecords deletes the records of a secondary link.
-func (t *txn) forgetAlias(file, alias dfs.InodeID) {
-	t.deleteRecord(inodestore.TableHardLink, aliasKey(file, alias))
-	t.deleteRecord(inodestore.TableLocation, idKey(uint64(alias)))
+func (t *txn) deleteLinkRecords(file, link dfs.InodeID) {
+	t.deleteRecord(inodestore.TableHardLink, linkKey(file, link))
+	t.deleteRecord(inodestore.TableLocation, idKey(uint64(link)))
 }
 
 // purgeLink deletes a secondary link of a removed file. Inside an under-store mount it marks the
 // link's directory as not loaded, because the file may have been moved there in the store.
-func (t *txn) collectAlias(file, id dfs.InodeID) error {
-	t.forgetAlias(file, id)
-	alias, err := located(t.e.view, t.e.view.record, id)
-	if err != nil || alias == nil {
+func (t *txn) purgeLink(file, id dfs.InodeID) error {
+	t.deleteLinkRecords(file, id)
+	link, err := inodeByID(t.e.view, t.e.view.record, id)
+	if err != nil || link == nil {
 		return err
 	}
-	t.deleteInode(alias)
-	dir, err := located(t.e.view, t.e.view.record, alias.Parent)
+	t.deleteInode(link)
+	dir, err := inodeByID(t.e.view, t.e.view.record, link.Parent)
 	if err != nil || dir == nil || !dir.Loaded {
 		return err
 	}
@@ -255,7 +255,7 @@ func (t *txn) collectAlias(file, id dfs.InodeID) error {
 
 // linksOf returns the applied and proposed secondary links of a file, oldest first. Every leader
 // therefore picks the same next primary link. The caller holds e.mu.
-func (e *Evaluator) aliasesOf(file dfs.InodeID) ([]dfs.InodeID, error) {
+func (e *Evaluator) linksOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 	prefix := idKey(uint64(file))
 	found := map[dfs.InodeID]bool{}
 	err := e.m.store.Records(inodestore.TableHardLink, prefix, nil, func(key, _ []byte) bool {
@@ -274,23 +274,23 @@ func (e *Evaluator) aliasesOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 // nextPrimary returns the secondary link that should become the file's primary link, and its path.
 // It ignores links below the directory removing, unless that is empty. It returns nil if there is
 // no candidate. The caller holds e.mu.
-func (e *Evaluator) heir(file *inodestore.Inode, leaving dfs.Path) (*inodestore.Inode, dfs.Path, error) {
-	if aliases(file) == 0 {
+func (e *Evaluator) nextPrimary(file *inodestore.Inode, removing dfs.Path) (*inodestore.Inode, dfs.Path, error) {
+	if secondaryLinks(file) == 0 {
 		return nil, "", nil
 	}
-	ids, err := e.aliasesOf(file.ID)
+	ids, err := e.linksOf(file.ID)
 	for _, id := range ids {
-		alias, err := located(e.view, e.view.record, id)
+		link, err := inodeByID(e.view, e.view.record, id)
 		if err != nil {
 			return nil, "", err
 		}
-		if alias == nil {
+		if link == nil {
 			continue
 		}
-		p, err := pathOf(e.view, e.view.record, alias)
+		p, err := pathOf(e.view, e.view.record, link)
 		switch {
-		case err == nil && (leaving == "" || !leaving.Contains(p)):
-			return alias, p, nil
+		case err == nil && (removing == "" || !removing.Contains(p)):
+			return link, p, nil
 		case err != nil && !dfs.IsKind(err, dfs.NotFound): // NotFound means that its directory was removed.
 			return nil, "", err
 		}
@@ -299,18 +299,18 @@ func (e *Evaluator) heir(file *inodestore.Inode, leaving dfs.Path) (*inodestore.
 }
 
 // checkLastLink returns ErrPrimaryLink if n has a link outside removing. The caller holds e.mu.
-func (e *Evaluator) demandLastName(n *inodestore.Inode, leaving dfs.Path) error {
-	heir, _, err := e.heir(n, leaving)
+func (e *Evaluator) checkLastLink(n *inodestore.Inode, removing dfs.Path) error {
+	heir, _, err := e.nextPrimary(n, removing)
 	if err == nil && heir != nil {
-		err = ErrFirstName
+		err = ErrPrimaryLink
 	}
 	return err
 }
 
 // Swap exchanges the positions of a file's primary link and one of its secondary links.
 type Swap struct {
-	File, Alias dfs.InodeID
-	From, To    dfs.Path // the primary link's path before and after
+	File, Link dfs.InodeID
+	From, To   dfs.Path // the primary link's path before and after
 }
 
 // A swap has three steps: BeginSwap, the rename in the under store, and EndSwap. All links stay
@@ -319,8 +319,8 @@ type Swap struct {
 // PlanSwap returns the swap that would make p a secondary link. It returns false if p is not a
 // primary link, or has no other link outside removing. The plan stays valid while the caller holds
 // a lock on both paths.
-func (e *Evaluator) PlanSwap(p, leaving dfs.Path) (Swap, bool, error) {
-	if !e.m.Linked() {
+func (e *Evaluator) PlanSwap(p, removing dfs.Path) (Swap, bool, error) {
+	if !e.m.HasHardLinks() {
 		return Swap{}, false, nil
 	}
 	e.mu.Lock()
@@ -329,40 +329,40 @@ func (e *Evaluator) PlanSwap(p, leaving dfs.Path) (Swap, bool, error) {
 	if err != nil || f.inode == nil {
 		return Swap{}, false, nil // The caller's next evaluation reports the error.
 	}
-	alias, to, err := e.heir(f.inode, leaving)
-	if err != nil || alias == nil {
+	link, to, err := e.nextPrimary(f.inode, removing)
+	if err != nil || link == nil {
 		return Swap{}, false, err
 	}
-	return Swap{f.inode.ID, alias.ID, p, to}, true, nil
+	return Swap{f.inode.ID, link.ID, p, to}, true, nil
 }
 
 // BeginSwap logs s, so that a new leader finishes it, and waits until that is applied.
-func (e *Evaluator) BeginSwap(ctx context.Context, claim *Claim, s Swap) error {
-	return e.ofSwap(ctx, claim, s, func(t *txn) error {
-		t.putRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)), idKey(uint64(s.Alias)))
+func (e *Evaluator) BeginSwap(ctx context.Context, lock *PathLock, s Swap) error {
+	return e.swapStep(ctx, lock, s, func(t *txn) error {
+		t.putRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)), idKey(uint64(s.Link)))
 		return nil
 	})
 }
 
 // CancelSwap removes the record of a swap that the under store rejected.
-func (e *Evaluator) CancelSwap(ctx context.Context, claim *Claim, s Swap) error {
-	return e.ofSwap(ctx, claim, s, func(*txn) error { return nil })
+func (e *Evaluator) CancelSwap(ctx context.Context, lock *PathLock, s Swap) error {
+	return e.swapStep(ctx, lock, s, func(*txn) error { return nil })
 }
 
 // EndSwap exchanges the two inodes and updates their records, including that of an open write. It
 // does nothing if either link is gone.
-func (e *Evaluator) EndSwap(ctx context.Context, claim *Claim, s Swap) error {
-	return e.ofSwap(ctx, claim, s, func(t *txn) error {
-		file, err := located(e.view, e.view.record, s.File)
+func (e *Evaluator) EndSwap(ctx context.Context, lock *PathLock, s Swap) error {
+	return e.swapStep(ctx, lock, s, func(t *txn) error {
+		file, err := inodeByID(e.view, e.view.record, s.File)
 		if err != nil || file == nil {
 			return err
 		}
-		alias, err := located(e.view, e.view.record, s.Alias)
-		if err != nil || alias == nil {
+		link, err := inodeByID(e.view, e.view.record, s.Link)
+		if err != nil || link == nil {
 			return err
 		}
-		there, here := *file, *alias
-		there.Parent, there.Name, here.Parent, here.Name = alias.Parent, alias.Name, file.Parent, file.Name
+		there, here := *file, *link
+		there.Parent, there.Name, here.Parent, here.Name = link.Parent, link.Name, file.Parent, file.Name
 		there.Unpublished = unpublishedAfterMove(file)
 		t.putInode(&there)
 		t.putInode(&here)
@@ -377,8 +377,8 @@ func (e *Evaluator) EndSwap(ctx context.Context, claim *Claim, s Swap) error {
 
 // swapStep clears the record of s, evaluates step under lock, and waits until the result is
 // applied.
-func (e *Evaluator) ofSwap(ctx context.Context, claim *Claim, s Swap, step func(*txn) error) error {
-	t, err := e.do(ctx, Request{Claim: claim, Identity: dfs.Identity{User: "root"}}, []dfs.Path{s.From, s.To}, func(t *txn) error {
+func (e *Evaluator) swapStep(ctx context.Context, lock *PathLock, s Swap, step func(*txn) error) error {
+	t, err := e.do(ctx, Request{Lock: lock, Identity: dfs.Identity{User: "root"}}, []dfs.Path{s.From, s.To}, func(t *txn) error {
 		t.deleteRecord(inodestore.TablePrimarySwap, idKey(uint64(s.File)))
 		return step(t)
 	})
@@ -389,13 +389,13 @@ func (e *Evaluator) ofSwap(ctx context.Context, claim *Claim, s Swap, step func(
 }
 
 // Swaps returns the unfinished swaps.
-func (m *Machine) Swaps() (begun []Swap, err error) {
+func (m *StateMachine) Swaps() (begun []Swap, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
 		err := r.Records(inodestore.TablePrimarySwap, nil, nil, func(key, value []byte) bool {
-			s := Swap{File: dfs.InodeID(keyID(key)), Alias: dfs.InodeID(keyID(value))}
+			s := Swap{File: dfs.InodeID(keyID(key)), Link: dfs.InodeID(keyID(value))}
 			if s.From, fault = pathByID(r, s.File); fault == nil {
-				s.To, fault = pathByID(r, s.Alias)
+				s.To, fault = pathByID(r, s.Link)
 			}
 			begun = append(begun, s)
 			return fault == nil
@@ -407,13 +407,13 @@ func (m *Machine) Swaps() (begun []Swap, err error) {
 
 // HasHardLinks reports whether the namespace may contain hard links. If it does not, callers can
 // skip resolving them.
-func (m *Machine) Linked() bool { return m.linked.Load() }
+func (m *StateMachine) HasHardLinks() bool { return m.linked.Load() }
 
 // Resolve returns the file that the entry n at p links to, and the path of its primary link. It
 // returns n and p if n is not a secondary link, and nil if the file is gone or unreadable. Call it
 // inside View.
-func (m *Machine) Itself(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (*inodestore.Inode, dfs.Path) {
-	file, at, err := named(r, n, p)
+func (m *StateMachine) Resolve(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (*inodestore.Inode, dfs.Path) {
+	file, at, err := resolveLink(r, n, p)
 	if err != nil {
 		return nil, ""
 	}
@@ -421,12 +421,12 @@ func (m *Machine) Itself(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (
 }
 
 // resolveLink is Resolve with an error for a failed read.
-func named(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (file *inodestore.Inode, at dfs.Path, err error) {
-	id := aliasOf(n)
+func resolveLink(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (file *inodestore.Inode, at dfs.Path, err error) {
+	id := linkedFile(n)
 	if id == 0 {
 		return n, p, nil
 	}
-	if file, err = located(r, r.Record, id); err != nil || file == nil {
+	if file, err = inodeByID(r, r.Record, id); err != nil || file == nil {
 		return nil, "", err
 	}
 	at, err = pathOf(r, r.Record, file)
@@ -439,17 +439,17 @@ func named(r inodestore.Reader, n *inodestore.Inode, p dfs.Path) (file *inodesto
 // PrimaryPath returns the primary path and ID of the file that p links to, if p is a secondary link
 // that req may look up. Otherwise it returns p and 0. The caller needs no search permission on the
 // primary path.
-func (m *Machine) FileAt(req *Request, p dfs.Path) (at dfs.Path, id dfs.InodeID) {
-	if !m.Linked() {
+func (m *StateMachine) PrimaryPath(req *Request, p dfs.Path) (at dfs.Path, id dfs.InodeID) {
+	if !m.HasHardLinks() {
 		return p, 0
 	}
 	at = p
 	_ = m.View(func(r inodestore.Reader) error {
 		f, err := lookup(r, req, p)
-		if err != nil || f.inode == nil || aliasOf(f.inode) == 0 {
+		if err != nil || f.inode == nil || linkedFile(f.inode) == 0 {
 			return err // The caller's own lookup reports the error.
 		}
-		if file, to := m.Itself(r, f.inode, p); file != nil {
+		if file, to := m.Resolve(r, f.inode, p); file != nil {
 			at, id = to, file.ID
 		}
 		return nil
@@ -459,7 +459,7 @@ func (m *Machine) FileAt(req *Request, p dfs.Path) (at dfs.Path, id dfs.InodeID)
 
 // pathByID returns the path of an inode with a location record, or "" if it is unreachable.
 func pathByID(r inodestore.Reader, id dfs.InodeID) (dfs.Path, error) {
-	n, err := located(r, r.Record, id)
+	n, err := inodeByID(r, r.Record, id)
 	if err != nil || n == nil {
 		return "", err
 	}
@@ -472,16 +472,16 @@ func pathByID(r inodestore.Reader, id dfs.InodeID) (dfs.Path, error) {
 
 // AppendPrimaryDentries appends the dentries of the primary link if way ends at a secondary link.
 // Call it inside View.
-func (m *Machine) WayToFile(r inodestore.Reader, way []promise.Place) ([]promise.Place, error) {
+func (m *StateMachine) AppendPrimaryDentries(r inodestore.Reader, way []promise.Dentry) ([]promise.Dentry, error) {
 	last := way[len(way)-1]
 	n, err := r.Child(last.Parent, last.Name)
-	if err != nil || n == nil || aliasOf(n) == 0 {
+	if err != nil || n == nil || linkedFile(n) == 0 {
 		return way, err
 	}
-	file, at := m.Itself(r, n, "")
+	file, at := m.Resolve(r, n, "")
 	if file == nil {
 		return way, nil
 	}
-	rest, err := Way(r, at)
+	rest, err := Dentries(r, at)
 	return append(way, rest...), err
 }

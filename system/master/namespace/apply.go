@@ -14,30 +14,30 @@ import (
 // It returns an error for each entry that is undecodable or follows a gap in its epoch. Such an
 // entry has no effect, but still advances the applied index. Apply panics if the inode store cannot
 // be written.
-func (m *Machine) Apply(entries []journal.Entry) []error {
+func (m *StateMachine) Apply(entries []journal.Entry) []error {
 	if len(entries) == 0 {
 		return nil
 	}
-	answers := make([]error, len(entries))
+	results := make([]error, len(entries))
 	var accepted [][]effect
 	applied := m.store.AppliedIndex()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	defer m.forgetDecoded()
+	defer m.releaseDecoded()
 	for i, entry := range entries {
 		if entry.Index <= applied {
 			continue
 		}
 		effects, err := m.admit(entry)
 		if err != nil {
-			answers[i] = err
+			results[i] = err
 			continue
 		}
 		accepted = append(accepted, effects)
 	}
 	last := entries[len(entries)-1].Index
 	if last <= applied {
-		return answers
+		return results
 	}
 	mountsChanged := false
 	err := m.store.Apply(last, func(b inodestore.Batch) {
@@ -55,18 +55,18 @@ func (m *Machine) Apply(entries []journal.Entry) []error {
 		// The entry is committed, so a replica that cannot apply it must stop serving.
 		panic(dfs.Wrap(err, "apply journal entry to the inode store", "").Error() + ": this master stops; repair its disk, or delete its data so that it rejoins the cluster")
 	}
-	if t := m.promises.Load(); t != nil && t.Busy() {
+	if t := m.leases.Load(); t != nil && t.Busy() {
 		for _, effects := range accepted {
-			m.breakPromises(t, effects, mountsChanged)
+			m.invalidate(t, effects, mountsChanged)
 		}
 	}
 	m.wakeApplied(last)
-	return answers
+	return results
 }
 
 // releaseDecoded clears the decoding buffer, and frees it if catching up made it large. The caller
 // holds m.mu for writing.
-func (m *Machine) forgetDecoded() {
+func (m *StateMachine) releaseDecoded() {
 	clear(m.decoded)
 	if m.decoded = m.decoded[:0]; cap(m.decoded) > maxInFlight*maxBatchEffects {
 		m.decoded = nil
@@ -76,7 +76,7 @@ func (m *Machine) forgetDecoded() {
 // admit checks that entry follows its predecessor without a gap, and returns its effects. The
 // effects of this process's own proposals come from memory instead of being decoded. A new epoch
 // starts at sequence 1 and ends the previous epoch for good. The caller holds m.mu for writing.
-func (m *Machine) admit(entry journal.Entry) ([]effect, error) {
+func (m *StateMachine) admit(entry journal.Entry) ([]effect, error) {
 	h, err := decodeHeader(entry.Data)
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func (m *Machine) admit(entry journal.Entry) ([]effect, error) {
 
 // applyEffects adds effects to b and updates the session table. It reports whether the mount table
 // must be reloaded afterwards. The caller holds m.mu for writing.
-func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChanged bool) {
+func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mountsChanged bool) {
 	for i := range effects {
 		e := &effects[i]
 		switch e.kind {
@@ -127,8 +127,8 @@ func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChan
 			}
 		case effectDeleteRecord:
 			b.DeleteRecord(e.table, e.key)
-		case effectAnswers:
-			m.sessions.applyAnswers(b, e.answers)
+		case effectResults:
+			m.sessions.applyResults(b, e.results)
 		}
 		mountsChanged = mountsChanged || e.table == inodestore.TableMount
 		if e.table == inodestore.TableSession {
@@ -140,11 +140,11 @@ func (m *Machine) applyEffects(b inodestore.Batch, effects []effect) (mountsChan
 
 // observeSession updates the session table for a change to a session's head record. Deleting the
 // head also deletes the session's results.
-func (m *Machine) observeSession(b inodestore.Batch, e *effect) {
+func (m *StateMachine) observeSession(b inodestore.Batch, e *effect) {
 	id := dfs.SessionID(keyID(e.key))
 	if s := m.sessions.byID[id]; s != nil && e.value == nil {
 		for _, r := range s.records {
-			b.DeleteRecord(inodestore.TableSession, answersKey(id, r.key))
+			b.DeleteRecord(inodestore.TableSession, resultsKey(id, r.key))
 		}
 	}
 	if err := m.sessions.observe(e.key, e.value); err != nil {

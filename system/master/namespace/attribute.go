@@ -18,7 +18,7 @@ import (
 func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op *proto.SetAttribute, onApplied func(*inodestore.Inode)) (Outcome, error) {
 	const what = "set attribute"
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
-		if err := demandChange(&r, n, op, p); err != nil {
+		if err := checkChange(&r, n, op, p); err != nil {
 			return err
 		}
 		mode := ModeAfter(&r, n, op)
@@ -66,7 +66,7 @@ func withoutSetID(r *Request, n *inodestore.Inode) uint32 {
 // checkChange checks that r may apply op to n. Only the owner may change the mode or group, and
 // only the superuser the owner. Other attributes need write permission, except that the owner may
 // always set the modification time, as in utimensat(2).
-func demandChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
+func checkChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	const what = "set attribute"
 	if op.IfInode != 0 && op.IfInode != uint64(n.ID) {
 		return dfs.Errorf(dfs.Stale, what, string(p), "another file has this path now")
@@ -78,13 +78,13 @@ func demandChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs
 		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "user %q is not in group %q", r.Identity.User, *op.Group)
 	}
 	if op.Mode != nil || op.Owner != nil || op.Group != nil {
-		return demandOwner(r, n, what, p)
+		return checkOwner(r, n, what, p)
 	}
 	timeOnly := op.Pinned == nil && op.Ttl == nil && op.TtlAction == nil && op.ReplicationMin == nil && op.ReplicationMax == nil
 	if op.ModTime != nil && timeOnly && r.Identity.User == n.Owner {
 		return nil
 	}
-	return demand(r, n, permWrite, what, p)
+	return checkAccess(r, n, permWrite, what, p)
 }
 
 // setAttributes validates op and applies it to n. n must be a copy, because an error can leave it
@@ -150,7 +150,7 @@ func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string
 	onApplied func(*inodestore.Inode)) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
 		f, err := lookup(e.view, &r, p)
 		if err == nil {
 			err = f.mustExist(op, p)
@@ -158,8 +158,8 @@ func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string
 		if err != nil {
 			return dfs.Wrap(err, op, string(p))
 		}
-		if aliasOf(f.inode) != 0 {
-			return ErrElsewhere
+		if linkedFile(f.inode) != 0 {
+			return ErrPrimaryMoved
 		}
 		n := *f.inode
 		if err := r.onlyIf(&n, op, p); err != nil {
@@ -172,10 +172,10 @@ func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string
 		recordStored(&n, r.Stored)
 		t.putInode(&n)
 		t.reindex(f.inode, &n)
-		if err := t.inUse(&n, f.inode.ModTime); err != nil {
+		if err := t.keepAccessTime(&n, f.inode.ModTime); err != nil {
 			return err
 		}
-		t.answer.inode, t.answer.version, t.answer.count = n.ID, n.Version, 1
+		t.result.inode, t.result.version, t.result.count = n.ID, n.Version, 1
 		out.Inode = &n
 		if onApplied != nil {
 			t.then(func() { onApplied(&n) })
@@ -197,5 +197,5 @@ func (e *Evaluator) CheckSetAttribute(r Request, p dfs.Path, op *proto.SetAttrib
 	if err != nil {
 		return nil, err
 	}
-	return f.inode, demandChange(&r, f.inode, op, p)
+	return f.inode, checkChange(&r, f.inode, op, p)
 }

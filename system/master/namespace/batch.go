@@ -14,7 +14,7 @@ type batch struct {
 	sequence uint64
 	bytes    int // the approximate encoded size of effects
 	effects  []effect
-	answers  map[dfs.SessionID]*sessionAnswers
+	results  map[dfs.SessionID]*sessionResults
 	nonces   []uint64
 	after    []func()   // run on the leader after the entry is applied
 	due      host.Event // set when the batch should be proposed; never set while it is empty
@@ -23,14 +23,14 @@ type batch struct {
 	index    uint64 // the journal index; valid once done is set without an error
 }
 
-func (b *batch) empty() bool { return len(b.effects) == 0 && len(b.answers) == 0 }
+func (b *batch) empty() bool { return len(b.effects) == 0 && len(b.results) == 0 }
 
 // Proposal is an evaluated mutation. Its result is valid once Wait returns nil.
-type Ticket struct {
+type Proposal struct {
 	// Replayed is set if the mutation is a retry and gets its recorded result.
 	Replayed bool
 	batch    *batch
-	answer   answer
+	result   result
 	// first and end delimit the mutation's effects in the batch. They select the invalidations that
 	// Wait waits for; it waits for none if e is nil.
 	e          *Evaluator
@@ -41,35 +41,35 @@ type Ticket struct {
 // Wait blocks until the mutation is applied and all affected caching clients have acknowledged
 // their invalidations. After any error the outcome is unknown, and the client must retry with the
 // same sequence number.
-func (t *Ticket) Wait(ctx context.Context) error {
+func (t *Proposal) Wait(ctx context.Context) error {
 	if err := t.applied(ctx); err != nil {
 		return err
 	}
-	return t.told(ctx)
+	return t.awaitInvalidations(ctx)
 }
 
 // offsetBits is the number of low bits of a position that hold the offset within an entry.
-const placeBits = 16
+const offsetBits = 16
 
 // Position returns a number that orders mutations as the journal does. It is valid after Wait
 // returns nil, and is 0 for a replayed mutation or one that needed no entry.
-func (t *Ticket) Position() uint64 {
+func (t *Proposal) Position() uint64 {
 	if t.batch == nil || t.Replayed {
 		return 0
 	}
-	return t.batch.index<<placeBits | uint64(min(t.first, 1<<placeBits-1))
+	return t.batch.index<<offsetBits | uint64(min(t.first, 1<<offsetBits-1))
 }
 
 // Propose proposes the mutation's batch without waiting. It is needed only for requests with More
 // set.
-func (t *Ticket) Propose() {
+func (t *Proposal) Propose() {
 	if t.batch != nil {
 		t.batch.due.Set()
 	}
 }
 
 // applied is Wait without waiting for invalidations.
-func (t *Ticket) applied(ctx context.Context) error {
+func (t *Proposal) applied(ctx context.Context) error {
 	if t.batch == nil {
 		return nil
 	}
@@ -87,14 +87,14 @@ func (b *batch) wait(ctx context.Context) error {
 
 // AwaitApplied blocks until everything evaluated so far is applied. It returns an error if the
 // epoch has ended.
-func (e *Evaluator) Settle(ctx context.Context) error {
+func (e *Evaluator) AwaitApplied(ctx context.Context) error {
 	e.mu.Lock()
 	b := e.open
 	empty := b.empty()
 	idle := empty && e.idleLocked()
 	if empty && !idle {
 		// Propose a no-op entry behind those in flight, and wait for that.
-		b.effects = append(b.effects, e.markEffect())
+		b.effects = append(b.effects, e.noopEffect())
 	}
 	failed := e.failed
 	e.mu.Unlock()
@@ -106,16 +106,16 @@ func (e *Evaluator) Settle(ctx context.Context) error {
 			return err
 		}
 	}
-	return (&Ticket{e: e}).told(ctx)
+	return (&Proposal{e: e}).awaitInvalidations(ctx)
 }
 
 // idleLocked reports whether every proposal has been applied. The caller holds e.mu.
 func (e *Evaluator) idleLocked() bool {
-	return len(e.view.dirs) == 0 && len(e.view.records) == 0 && len(e.flying) == 0
+	return len(e.view.dirs) == 0 && len(e.view.records) == 0 && len(e.inFlight) == 0
 }
 
 // noopEffect returns an effect that changes nothing, for an entry that exists only to be waited
 // for.
-func (e *Evaluator) markEffect() effect {
+func (e *Evaluator) noopEffect() effect {
 	return effect{kind: effectPutRecord, table: inodestore.TableMeta, key: metaNextID, value: idKey(e.reserved)}
 }

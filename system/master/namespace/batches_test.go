@@ -93,14 +93,14 @@ func TestSettleWaitsForWhatFlies(t *testing.T) {
 	}
 	<-j.proposed
 	settled := make(chan error, 1)
-	go func() { settled <- e.Settle(background) }()
+	go func() { settled <- e.AwaitApplied(background) }()
 	short, cancel := context.WithTimeout(background, 10*time.Millisecond)
 	defer cancel()
-	if err := e.Settle(short); err == nil {
+	if err := e.AwaitApplied(short); err == nil {
 		t.Error("settled before the entry was applied")
 	}
 	out, err := e.MakeDirectory(background, asRoot, "/d", &proto.MakeDirectory{Recursive: true}, false)
-	if err != nil || out.Ticket.batch == nil {
+	if err != nil || out.Proposal.batch == nil {
 		t.Errorf("an answer that rests on a pending entry is given at once: %v", err)
 	}
 	close(j.pass)
@@ -118,29 +118,29 @@ func TestSettleWaitsForWhatFlies(t *testing.T) {
 func TestClaimOutlivesItsCaller(t *testing.T) {
 	e, j := hanging(t)
 	defer e.Close()
-	claim, err := e.Claim(background, "/d")
+	lock, err := e.LockPaths(background, "/d")
 	if err != nil {
 		t.Fatal(err)
 	}
 	under := asRoot
-	under.Claim = claim
+	under.Lock = lock
 	if _, err := e.MakeDirectory(background, under, "/d", &proto.MakeDirectory{}, false); err != nil {
 		t.Fatal(err)
 	}
 	<-j.proposed
-	claim.Release()
+	lock.Unlock()
 	short, cancel := context.WithTimeout(background, 10*time.Millisecond)
 	defer cancel()
-	if early, err := e.Claim(short, "/d"); err == nil {
+	if early, err := e.LockPaths(short, "/d"); err == nil {
 		t.Error("the path was free before the directory was there")
-		early.Release()
+		early.Unlock()
 	}
 	close(j.pass)
-	next, err := e.Claim(background, "/d")
+	next, err := e.LockPaths(background, "/d")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer next.Release()
+	defer next.Unlock()
 	if n, _, _, err := e.m.Peek("/d"); err != nil || n == nil {
 		t.Errorf("after the claim there is no directory: %v", err)
 	}
@@ -150,15 +150,15 @@ func TestClaimOutlivesItsCaller(t *testing.T) {
 func TestRequestsThatComeTogether(t *testing.T) {
 	over, cancel := context.WithCancel(background)
 	cancel()
-	for name, release := range map[string]func(*Evaluator, *Ticket){
-		"the last request": func(e *Evaluator, _ *Ticket) {
+	for name, release := range map[string]func(*Evaluator, *Proposal){
+		"the last request": func(e *Evaluator, _ *Proposal) {
 			_, _ = e.MakeDirectory(background, asRoot, "/last", &proto.MakeDirectory{}, false)
 		},
-		"Propose": func(_ *Evaluator, first *Ticket) { first.Propose() },
-		"Wait":    func(_ *Evaluator, first *Ticket) { _ = first.Wait(over) },
-		"Settle":  func(e *Evaluator, _ *Ticket) { _ = e.Settle(over) },
-		"a request that meets a claim": func(e *Evaluator, _ *Ticket) {
-			_, _ = e.Claim(background, "/claimed")
+		"Propose": func(_ *Evaluator, first *Proposal) { first.Propose() },
+		"Wait":    func(_ *Evaluator, first *Proposal) { _ = first.Wait(over) },
+		"Settle":  func(e *Evaluator, _ *Proposal) { _ = e.AwaitApplied(over) },
+		"a request that meets a claim": func(e *Evaluator, _ *Proposal) {
+			_, _ = e.LockPaths(background, "/claimed")
 			_, _ = e.MakeDirectory(over, asRoot, "/claimed", &proto.MakeDirectory{}, false)
 		},
 	} {
@@ -169,10 +169,10 @@ func TestRequestsThatComeTogether(t *testing.T) {
 			r := asRoot
 			r.More = 1
 			first, err := e.MakeDirectory(background, r, "/first", &proto.MakeDirectory{}, false)
-			if err != nil || first.Ticket.batch.due.IsSet() {
+			if err != nil || first.Proposal.batch.due.IsSet() {
 				t.Fatalf("it is not held: %v", err)
 			}
-			if release(e, first.Ticket); !first.Ticket.batch.due.IsSet() {
+			if release(e, first.Proposal); !first.Proposal.batch.due.IsSet() {
 				t.Fatal("it is still held")
 			}
 			done(t, first, nil)

@@ -27,9 +27,9 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 			t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
 		}
 		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))
-		since, err := e.view.record(inodestore.TableAccess, idKey(everything))
+		since, err := e.view.record(inodestore.TableAccess, idKey(allFiles))
 		if err == nil && since == nil { // No accesses have been recorded yet, so any file may have been read.
-			t.putRecord(inodestore.TableAccess, idKey(everything), accessValue(e.now()))
+			t.putRecord(inodestore.TableAccess, idKey(allFiles), accessValue(e.now()))
 		}
 		return err
 	})
@@ -67,7 +67,7 @@ func (e *Evaluator) Renumber(ctx context.Context) error {
 			e.versions = uint32(v)
 			t.putRecord(inodestore.TableMeta, metaVersions, idKey(v))
 		}
-		t.putRecord(inodestore.TableAccess, idKey(everything), accessValue(now))
+		t.putRecord(inodestore.TableAccess, idKey(allFiles), accessValue(now))
 		return nil
 	})
 	if err != nil {

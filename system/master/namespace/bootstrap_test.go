@@ -41,7 +41,7 @@ func TestRenumber(t *testing.T) {
 	}
 
 	l.e.Close()
-	next, err := NewEvaluator(l.h, l.tee.Machine, memjournal.Open(l.h, l.tee), nil)
+	next, err := NewEvaluator(l.h, l.tee.StateMachine, memjournal.Open(l.h, l.tee), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

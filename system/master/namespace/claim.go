@@ -13,7 +13,7 @@ import (
 //
 // Complete, Abandon and CloseSession identify files by ID and ignore path locks, so a lock holder
 // must leave open writes alone. Locks are not logged and end with the epoch.
-type Claim struct {
+type PathLock struct {
 	e     *Evaluator
 	paths []dfs.Path
 	last  *batch // the last batch with a proposal under this lock, or nil
@@ -21,8 +21,8 @@ type Claim struct {
 
 // LockPaths blocks until no other lock conflicts with paths, and then locks them all at once, so
 // locks cannot deadlock. Waiters are not served in order. It fails only if ctx or the epoch ends.
-func (e *Evaluator) Claim(ctx context.Context, paths ...dfs.Path) (*Claim, error) {
-	c := &Claim{e: e, paths: paths}
+func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock, error) {
+	c := &PathLock{e: e, paths: paths}
 	for {
 		e.mu.Lock()
 		if e.failed != nil {
@@ -31,7 +31,7 @@ func (e *Evaluator) Claim(ctx context.Context, paths ...dfs.Path) (*Claim, error
 		}
 		wait := e.conflict(nil, paths)
 		if wait == nil {
-			e.claims = append(e.claims, c)
+			e.pathLocks = append(e.pathLocks, c)
 			e.mu.Unlock()
 			return c, nil
 		}
@@ -43,10 +43,10 @@ func (e *Evaluator) Claim(ctx context.Context, paths ...dfs.Path) (*Claim, error
 }
 
 // Paths returns the locked paths.
-func (c *Claim) Paths() []dfs.Path { return c.paths }
+func (c *PathLock) Paths() []dfs.Path { return c.paths }
 
 // track records a proposal made under c, which may be nil. The caller holds e.mu.
-func (c *Claim) hold(t *Ticket) {
+func (c *PathLock) track(t *Proposal) {
 	if c != nil && t != nil && t.batch != nil {
 		c.last = t.batch
 	}
@@ -54,7 +54,7 @@ func (c *Claim) hold(t *Ticket) {
 
 // Unlock releases the lock as soon as everything proposed under it is applied. It does not block.
 // Releasing earlier would let the next holder see a namespace that lags behind the under store.
-func (c *Claim) Release() {
+func (c *PathLock) Unlock() {
 	c.e.mu.Lock()
 	last := c.last
 	c.e.mu.Unlock()
@@ -69,16 +69,16 @@ func (c *Claim) Release() {
 }
 
 // release removes the lock and wakes all waiters. It is idempotent.
-func (c *Claim) release() {
+func (c *PathLock) release() {
 	c.e.mu.Lock()
-	for i, x := range c.e.claims {
+	for i, x := range c.e.pathLocks {
 		if x == c {
-			c.e.claims = append(c.e.claims[:i], c.e.claims[i+1:]...)
+			c.e.pathLocks = append(c.e.pathLocks[:i], c.e.pathLocks[i+1:]...)
 			break
 		}
 	}
-	waiting := c.e.claimWait
-	c.e.claimWait = nil
+	waiting := c.e.lockWait
+	c.e.lockWait = nil
 	c.e.mu.Unlock()
 	if waiting != nil {
 		waiting.Set()
@@ -88,18 +88,18 @@ func (c *Claim) release() {
 // conflict returns an event to wait for if a lock other than own conflicts with paths, and nil
 // otherwise. All waiters share one event, so abandoned waiters use no memory. The scan is linear,
 // but the master limits the number of locks. The caller holds e.mu.
-func (e *Evaluator) conflict(own *Claim, paths []dfs.Path) host.Event {
-	for _, c := range e.claims {
+func (e *Evaluator) conflict(own *PathLock, paths []dfs.Path) host.Event {
+	for _, c := range e.pathLocks {
 		if c == own {
 			continue
 		}
 		for _, p := range c.paths {
 			for _, q := range paths {
 				if p.Contains(q) || q.Contains(p) {
-					if e.claimWait == nil {
-						e.claimWait = e.h.NewEvent()
+					if e.lockWait == nil {
+						e.lockWait = e.h.NewEvent()
 					}
-					return e.claimWait
+					return e.lockWait
 				}
 			}
 		}

@@ -13,7 +13,7 @@ import (
 // lateEntry is a delay that outlasts the pause before a client's first retry.
 const lateEntry = 100 * time.Millisecond
 
-var pathLateEntry = host.NewBuggify("a journal entry is proposed late")
+var buggifyLateEntry = host.NewBuggify("a journal entry is proposed late")
 
 // commitLoop proposes batches in sequence order until the epoch ends. It waits for a free slot
 // before it closes a batch, so the open batch keeps growing while maxInFlight entries are pending.
@@ -28,7 +28,7 @@ func (e *Evaluator) commitLoop() {
 		if due.Wait(e.ctx) != nil || e.slots.Acquire(e.ctx, 1) != nil {
 			return
 		}
-		if pathLateEntry.Taken(e.h) {
+		if buggifyLateEntry.Taken(e.h) {
 			_ = e.h.Sleep(e.ctx, lateEntry)
 		}
 		b, header, ok := e.closeBatch()
@@ -51,10 +51,10 @@ func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 	if e.failed != nil {
 		return nil, entryHeader{}, false
 	}
-	for _, id := range slices.Sorted(maps.Keys(b.answers)) {
-		b.effects = append(b.effects, effect{kind: effectAnswers, answers: b.answers[id]})
+	for _, id := range slices.Sorted(maps.Keys(b.results)) {
+		b.effects = append(b.effects, effect{kind: effectResults, results: b.results[id]})
 	}
-	e.flying[b.sequence] = b
+	e.inFlight[b.sequence] = b
 	e.open = e.newBatch()
 	e.lastTime = max(e.lastTime, e.h.Now().UnixNano())
 	return b, entryHeader{epoch: e.epoch, sequence: b.sequence, timeNs: e.lastTime}, true
@@ -71,13 +71,13 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 		return
 	}
 	e.mu.Lock()
-	if e.flying[b.sequence] == nil { // fail has already completed it.
+	if e.inFlight[b.sequence] == nil { // fail has already completed it.
 		e.mu.Unlock()
 		return
 	}
-	delete(e.flying, b.sequence)
+	delete(e.inFlight, b.sequence)
 	b.index = index
-	e.settleLocked(b)
+	e.retireLocked(b)
 	e.mu.Unlock()
 	for _, f := range b.after {
 		f()
@@ -87,12 +87,12 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 
 // retireLocked removes an applied batch from the overlay and the pending results, both of which the
 // applied state now has. The caller holds e.mu.
-func (e *Evaluator) settleLocked(b *batch) {
+func (e *Evaluator) retireLocked(b *batch) {
 	for i := range b.effects {
 		e.view.forget(&b.effects[i], b.sequence)
 	}
-	for id, s := range b.answers {
-		for _, a := range s.answers {
+	for id, s := range b.results {
+		for _, a := range s.results {
 			delete(e.pending, pendingKey{id, a.sequence})
 		}
 	}
@@ -111,8 +111,8 @@ func (e *Evaluator) fail(err error) {
 		e.failed = failure(err)
 	}
 	var doomed []*batch // in order, to keep simulations deterministic
-	for _, sequence := range slices.Sorted(maps.Keys(e.flying)) {
-		doomed = append(doomed, e.flying[sequence])
+	for _, sequence := range slices.Sorted(maps.Keys(e.inFlight)) {
+		doomed = append(doomed, e.inFlight[sequence])
 	}
 	doomed = append(doomed, e.open)
 	for _, b := range doomed {
@@ -120,9 +120,9 @@ func (e *Evaluator) fail(err error) {
 			b.err = e.failed
 		}
 	}
-	clear(e.flying)
-	waiting, tell := e.claimWait, e.onFatal
-	e.claimWait = nil
+	clear(e.inFlight)
+	waiting, tell := e.lockWait, e.onFatal
+	e.lockWait = nil
 	e.mu.Unlock()
 	e.cancel()
 	for _, b := range doomed {

@@ -19,7 +19,7 @@ import (
 func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteFile, onApplied func(before, after *inodestore.Inode)) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		before, open, err := e.planComplete(&r, op)
 		if err != nil {
 			return err
@@ -41,7 +41,7 @@ func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteF
 			n.Replaces = e.replacement(op.Path, before.Fingerprint)
 		}
 		t.publish(before, &n)
-		if err := t.inUse(&n, e.now()); err != nil {
+		if err := t.keepAccessTime(&n, e.now()); err != nil {
 			return err
 		}
 		if n.Persist == dfs.Persisted {
@@ -49,7 +49,7 @@ func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteF
 				return err
 			}
 		}
-		t.answer.inode, t.answer.version = n.ID, n.Version
+		t.result.inode, t.result.version = n.ID, n.Version
 		if onApplied != nil {
 			t.then(func() { onApplied(before, &n) })
 		}
@@ -128,7 +128,7 @@ func (e *Evaluator) writing(r *Request, session dfs.SessionID, id dfs.InodeID, v
 		return nil, open, dfs.Errorf(dfs.PermissionDenied, op, path, "version %d of inode %d is being written by another session", version, id)
 	}
 	if r.Identity.User != n.Owner {
-		err = demand(r, n, permWrite, op, dfs.Path(path))
+		err = checkAccess(r, n, permWrite, op, dfs.Path(path))
 	}
 	return n, open, err
 }
@@ -136,7 +136,7 @@ func (e *Evaluator) writing(r *Request, session dfs.SessionID, id dfs.InodeID, v
 // CheckOldPath checks that r may move the object at p, the path at which it wrote a file that has
 // since been renamed. p comes from the client. It returns Conflict if another file has that path,
 // and PermissionDenied if r could not have written there.
-func (e *Evaluator) CheckLeft(r Request, p dfs.Path, op string) error {
+func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f, err := lookup(e.view, &r, p)
@@ -148,7 +148,7 @@ func (e *Evaluator) CheckLeft(r Request, p dfs.Path, op string) error {
 	case f.missing > 1 && f.deepest.Loaded:
 		return nil // Its directory is gone, so only this writer can have put anything there.
 	}
-	return demand(&r, f.deepest, permWrite|permExecute, op, p)
+	return checkAccess(&r, f.deepest, permWrite|permExecute, op, p)
 }
 
 // openVersion returns the inode and open write of a version, regardless of its session. The caller
@@ -181,7 +181,7 @@ func (t *txn) publish(before, n *inodestore.Inode) {
 func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFile) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		n, _, err := e.writing(&r, r.Session, dfs.InodeID(op.Inode), op.Version, "abandon", "")
 		if err != nil {
 			return err
@@ -198,7 +198,7 @@ func (t *txn) abandon(n *inodestore.Inode) {
 	if n.Version == 0 {
 		t.drop(n)
 		// A removed directory has no location, and must not get a record again.
-		if dir, err := located(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil || n.Parent == dfs.RootID {
+		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil || n.Parent == dfs.RootID {
 			t.touch(n.Parent)
 		}
 		return
@@ -212,7 +212,7 @@ func (t *txn) abandon(n *inodestore.Inode) {
 
 // unfinished reports n's open version to the OnUnfinished callback once the transaction is applied.
 func (t *txn) unfinished(n *inodestore.Inode) {
-	if f := t.e.onLost; f != nil {
+	if f := t.e.onUnfinished; f != nil {
 		version := dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}
 		t.then(func() { f(version) })
 	}

@@ -91,7 +91,7 @@ func TestPermissionTable(t *testing.T) {
 		if got := allowed(&c.who, n, c.want); got != c.may {
 			t.Errorf("%s with mode %o asks for %d: %v", c.who.Identity.User, c.mode, c.want, got)
 		}
-		err := Demand(&c.who, n, c.want, "read", "/f")
+		err := CheckAccess(&c.who, n, c.want, "read", "/f")
 		if (err == nil) != c.may || err != nil && !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("%s with mode %o: %v", c.who.Identity.User, c.mode, err)
 		}
@@ -105,7 +105,7 @@ func TestXattrBounds(t *testing.T) {
 	set := func(name string, size int) error {
 		out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: name, Value: make([]byte, size)})
 		if err == nil {
-			err = out.Ticket.Wait(background)
+			err = out.Proposal.Wait(background)
 		}
 		return err
 	}
@@ -248,19 +248,19 @@ func disk(fs vfs.FS) host.Host { return inodestoretest.NewDisk(fs) }
 // index, and goes on from its position (INV-2).
 func TestRestore(t *testing.T) {
 	h := disk(vfs.NewMem())
-	open := func(dir string) *Machine {
+	open := func(dir string) *StateMachine {
 		store, err := inodestore.OpenHeap(h, dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, err := NewMachine(h, store)
+		m, err := NewStateMachine(h, store)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return m
 	}
-	from := &tee{Machine: open("/from")}
-	e, err := NewEvaluator(h, from.Machine, memjournal.Open(h, from), nil)
+	from := &tee{StateMachine: open("/from")}
+	e, err := NewEvaluator(h, from.StateMachine, memjournal.Open(h, from), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -286,13 +286,13 @@ func TestRestore(t *testing.T) {
 	if err := <-woken; err != nil {
 		t.Error(err)
 	}
-	if got, want := dump(t, to), dump(t, from.Machine); got != want {
+	if got, want := dump(t, to), dump(t, from.StateMachine); got != want {
 		t.Errorf("the state differs: %s", firstDifference(got, want))
 	}
 	if to.Mounts().At("/m") == nil || !to.HasSession(r.Session) || to.Address("m1") != "a:1" || to.Address("m2") != "" {
 		t.Error("mounts, sessions or addresses are missing")
 	}
-	if a, ok := to.sessions.byID[r.Session].answers[1]; !ok || a.version != 1 {
+	if a, ok := to.sessions.byID[r.Session].results[1]; !ok || a.version != 1 {
 		t.Errorf("the session's answer is %+v, %v", a, ok)
 	}
 	taken := len(from.entries)
@@ -305,7 +305,7 @@ func TestRestore(t *testing.T) {
 	if err := to.Restore("/nowhere"); err == nil {
 		t.Error("restored from nothing")
 	}
-	if got, want := dump(t, to), dump(t, from.Machine); got != want {
+	if got, want := dump(t, to), dump(t, from.StateMachine); got != want {
 		t.Errorf("after a failed restore: %s", firstDifference(got, want))
 	}
 	e.Close()
@@ -338,7 +338,7 @@ func TestSessionEdges(t *testing.T) {
 	out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	n := done(t, out, err)
 	again, err := l.e.Replay(r)
-	if id, _, _ := again.Answer(); err != nil || !again.Replayed || id != n.ID {
+	if id, _, _ := again.Result(); err != nil || !again.Replayed || id != n.ID {
 		t.Errorf("the remembered answer names inode %d, %v", id, err)
 	}
 	for range 2 {

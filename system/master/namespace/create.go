@@ -13,17 +13,17 @@ import (
 
 // Outcome is the result of evaluating a mutation.
 type Outcome struct {
-	Ticket *Ticket
-	Inode  *inodestore.Inode // the inode as proposed; nil for a replayed mutation
-	Path   dfs.Path          // the primary link's path, if it differs from the request's
+	Proposal *Proposal
+	Inode    *inodestore.Inode // the inode as proposed; nil for a replayed mutation
+	Path     dfs.Path          // the primary link's path, if it differs from the request's
 	// Left is a file that lost one of its hard links to a rename, and LeftPath is its primary path.
 	Left     *inodestore.Inode
 	LeftPath dfs.Path
 }
 
 // Result returns the compact result that the session records.
-func (t *Ticket) Answer() (id dfs.InodeID, version uint32, count int64) {
-	return t.answer.inode, t.answer.version, t.answer.count
+func (t *Proposal) Result() (id dfs.InodeID, version uint32, count int64) {
+	return t.result.inode, t.result.version, t.result.count
 }
 
 // Create creates a file with an open write or, with op.Overwrite, opens a new version of an
@@ -45,7 +45,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 	}
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
 		if err := e.checkWritable(what, p, dfs.WriteType(op.WriteType)); err != nil {
 			return err
 		}
@@ -88,11 +88,11 @@ func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) err
 	case f.inode != nil && !op.Overwrite:
 		return dfs.Errorf(dfs.AlreadyExists, what, string(p), "the file exists, and overwriting was not requested")
 	case f.inode != nil:
-		return demand(&r, f.inode, permWrite, what, p)
+		return checkAccess(&r, f.inode, permWrite, what, p)
 	case f.missing > 1 && !op.Recursive:
 		return f.mustExist(what, p)
 	}
-	return demand(&r, f.deepest, permWrite|permExecute, what, p)
+	return checkAccess(&r, f.deepest, permWrite|permExecute, what, p)
 }
 
 // checkWritable rejects writes to read-only mounts, and write types that need an under store where
@@ -157,18 +157,18 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 	if r.Stored != nil { // The caller has created a symbolic link in the under store.
 		n.Persist, n.Unpublished = dfs.Persisted, false
 		recordStored(n, r.Stored)
-	} else if op.WriteType != proto.WriteType(dfs.WriteMustCache) && !isLink(n) {
+	} else if op.WriteType != proto.WriteType(dfs.WriteMustCache) && !isContentless(n) {
 		n.Persist = dfs.ToBePersisted
 	}
 	t.putInode(n)
 	t.reindex(&inodestore.Inode{ID: n.ID}, n)
-	t.answer.inode, t.answer.version = n.ID, n.Version
+	t.result.inode, t.result.version = n.ID, n.Version
 	return n
 }
 
 // isContentless reports whether n is a symbolic link, a special file or a secondary link.
-func isLink(n *inodestore.Inode) bool {
-	return n.Type == dfs.TypeSymlink || n.Type == dfs.TypeSpecial || aliasOf(n) != 0
+func isContentless(n *inodestore.Inode) bool {
+	return n.Type == dfs.TypeSymlink || n.Type == dfs.TypeSpecial || linkedFile(n) != 0
 }
 
 // putOpenWrite records the writer of a file, which revokes any other open write of it.
@@ -179,7 +179,7 @@ func (t *txn) putOpenWrite(id dfs.InodeID, w openWrite) {
 // beginWrite records r as the writer of n.LastVersion, and returns that version as the result.
 func (t *txn) beginWrite(r *Request, n *inodestore.Inode, w dfs.WriteType) {
 	t.putOpenWrite(n.ID, openWrite{location{n.Parent, n.Name}, n.LastVersion, r.Session, w})
-	t.answer.inode, t.answer.version = n.ID, n.LastVersion
+	t.result.inode, t.result.version = n.ID, n.LastVersion
 }
 
 // overwrite opens a new version of an existing file. The current version stays readable until
@@ -189,20 +189,20 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 	switch {
 	case f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "a directory has this name")
-	case aliasOf(f.inode) != 0 && t.gone(aliasOf(f.inode)):
-		return nil, ErrElsewhere // The link is dangling and will be purged shortly.
+	case linkedFile(f.inode) != 0 && t.fileRemoved(linkedFile(f.inode)):
+		return nil, ErrPrimaryMoved // The link is dangling and will be purged shortly.
 	case !op.Overwrite:
 		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "the file exists, and overwriting was not requested")
-	case aliasOf(f.inode) != 0:
-		return nil, ErrElsewhere
+	case linkedFile(f.inode) != 0:
+		return nil, ErrPrimaryMoved
 	case f.inode.Type == dfs.TypeSpecial:
 		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a special file (%s) has this name: remove it first", f.inode.Target)
-	case isLink(f.inode):
+	case isContentless(f.inode):
 		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a symbolic link has this name: write to its target %q, or remove it first", f.inode.Target)
 	}
 	// A FUSE mount writes for descriptors that were opened earlier, which a chmod does not revoke.
 	flush := op.IfInode != 0 && r.opened(f.inode)
-	if err := demand(r, f.inode, permWrite, what, p); err != nil && !flush {
+	if err := checkAccess(r, f.inode, permWrite, what, p); err != nil && !flush {
 		return nil, err
 	}
 	if op.IfVersion != 0 && op.IfVersion != f.inode.Version {

@@ -41,7 +41,7 @@ func (t *txn) touch(dir dfs.InodeID) {
 	key := idKey(uint64(dir))
 	at, err := dirTime(t.e.view.record, dir)
 	if err != nil {
-		t.fault = err
+		t.readErr = err
 		return
 	}
 	pending := t.e.view.records[recordKey{inodestore.TableDirTimes, string(key)}]
@@ -81,4 +81,4 @@ func (t *txn) attributesChanged(n *inodestore.Inode, setsModTime bool) {
 
 // DirectoryTimes returns the new times of the directories whose entries the mutation changed. It
 // returns nil for a replayed mutation.
-func (t *Ticket) DirectoryTimes() []*proto.DirectoryTime { return t.touched }
+func (t *Proposal) DirectoryTimes() []*proto.DirectoryTime { return t.touched }

@@ -18,7 +18,7 @@ type Due struct {
 
 // DueTTLs returns up to limit expired files in order of expiry, starting at the cursor after. next
 // is the cursor of the following page, or nil at the end.
-func (m *Machine) DueTTLs(now time.Time, after []byte, limit int) (due []Due, next []byte, err error) {
+func (m *StateMachine) DueTTLs(now time.Time, after []byte, limit int) (due []Due, next []byte, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
 		err := r.Records(inodestore.TableTTL, nil, after, func(key, _ []byte) bool {
@@ -28,7 +28,7 @@ func (m *Machine) DueTTLs(now time.Time, after []byte, limit int) (due []Due, ne
 			if len(key) != 16 || keyID(key) > uint64(now.UnixNano()) || len(due) == limit {
 				return false
 			}
-			n, err := located(r, r.Record, dfs.InodeID(keyID(key[8:])))
+			n, err := inodeByID(r, r.Record, dfs.InodeID(keyID(key[8:])))
 			if err != nil {
 				fault = err
 				return false

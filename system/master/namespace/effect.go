@@ -16,7 +16,7 @@ const (
 	effectDeleteInode
 	effectPutRecord
 	effectDeleteRecord
-	effectAnswers
+	effectResults
 )
 
 // effect is one unconditional put or delete. kind determines which fields are used. An effect is
@@ -31,7 +31,7 @@ type effect struct {
 	key    []byte
 	value  []byte
 	// for effectResults
-	answers *sessionAnswers
+	results *sessionResults
 }
 
 // size returns the approximate encoded size of e.
@@ -44,24 +44,24 @@ func (e *effect) size() int {
 }
 
 // dentry returns the directory entry that an effect on an inode changes.
-func (e *effect) place() promise.Place {
+func (e *effect) dentry() promise.Dentry {
 	if e.inode != nil {
-		return promise.Place{Parent: e.inode.Parent, Name: e.inode.Name}
+		return promise.Dentry{Parent: e.inode.Parent, Name: e.inode.Name}
 	}
-	return promise.Place{Parent: e.parent, Name: e.name}
+	return promise.Dentry{Parent: e.parent, Name: e.name}
 }
 
 // sessionResults holds the results of one session's mutations in one entry. The client needs no
 // results below ackedBelow.
-type sessionAnswers struct {
+type sessionResults struct {
 	session    dfs.SessionID
 	ackedBelow uint64
-	answers    []answer
+	results    []result
 }
 
 // result is the compact result of a mutation, from which a retry's reply is rebuilt. The meaning of
 // count depends on the operation.
-type answer struct {
+type result struct {
 	sequence uint64
 	inode    dfs.InodeID
 	version  uint32
@@ -117,9 +117,9 @@ func appendEffect(dst []byte, e *effect) []byte {
 	case effectDeleteRecord:
 		dst = append(dst, byte(e.table))
 		dst = appendBytes(dst, e.key)
-	case effectAnswers:
-		dst = binary.AppendUvarint(dst, uint64(e.answers.session))
-		dst = appendBytes(dst, appendAnswers(nil, e.answers))
+	case effectResults:
+		dst = binary.AppendUvarint(dst, uint64(e.results.session))
+		dst = appendBytes(dst, appendResults(nil, e.results))
 	}
 	return dst
 }
@@ -135,9 +135,9 @@ func appendBytes(dst, b []byte) []byte {
 }
 
 // appendResults encodes s, both for an effect and for a record of TableSession.
-func appendAnswers(dst []byte, s *sessionAnswers) []byte {
+func appendResults(dst []byte, s *sessionResults) []byte {
 	dst = binary.AppendUvarint(dst, s.ackedBelow)
-	for _, a := range s.answers {
+	for _, a := range s.results {
 		dst = binary.AppendUvarint(dst, a.sequence)
 		dst = binary.AppendUvarint(dst, uint64(a.inode))
 		dst = binary.AppendUvarint(dst, uint64(a.version))
@@ -147,11 +147,11 @@ func appendAnswers(dst []byte, s *sessionAnswers) []byte {
 }
 
 // decodeResults is the inverse of appendResults.
-func decodeAnswers(session dfs.SessionID, b []byte) (*sessionAnswers, error) {
+func decodeResults(session dfs.SessionID, b []byte) (*sessionResults, error) {
 	d := decoder{b: b}
-	s := &sessionAnswers{session: session, ackedBelow: d.uvarint()}
+	s := &sessionResults{session: session, ackedBelow: d.uvarint()}
 	for len(d.b) > 0 && d.err == nil {
-		s.answers = append(s.answers, answer{
+		s.results = append(s.results, result{
 			sequence: d.uvarint(),
 			inode:    dfs.InodeID(d.uvarint()),
 			version:  uint32(d.uvarint()),

@@ -20,7 +20,7 @@ func TestCreateEmpty(t *testing.T) {
 		if !n.Completed() || n.Writing || n.Length != 0 || n.Version != 1 || n.Mode != 0o640 {
 			t.Errorf("%s is %+v", p, n)
 		}
-		if id, version, _ := out.Ticket.Answer(); id != n.ID || version != 1 {
+		if id, version, _ := out.Proposal.Result(); id != n.ID || version != 1 {
 			t.Errorf("%s: the session remembers %v, version %d", p, id, version)
 		}
 		if _, err := l.e.Complete(background, asRoot, &proto.CompleteFile{Inode: uint64(n.ID), Version: 1, Length: 5}, nil); !dfs.IsKind(err, dfs.Stale) {

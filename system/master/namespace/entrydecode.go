@@ -108,14 +108,14 @@ func (d *decoder) effect() effect {
 		e.table, e.key, e.value = inodestore.Table(d.byte()), d.bytes(), d.bytes()
 	case effectDeleteRecord:
 		e.table, e.key = inodestore.Table(d.byte()), d.bytes()
-	case effectAnswers:
+	case effectResults:
 		session := dfs.SessionID(d.uvarint())
-		s, err := decodeAnswers(session, d.bytes())
+		s, err := decodeResults(session, d.bytes())
 		if err != nil {
 			d.fail()
 			return e
 		}
-		e.answers = s
+		e.results = s
 	default:
 		d.fail()
 	}

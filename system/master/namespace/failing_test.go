@@ -69,11 +69,11 @@ func newFailing(t *testing.T) (*leader, *failingStore) {
 		t.Fatal(err)
 	}
 	s := &failingStore{Store: store}
-	m, err := NewMachine(h, s)
+	m, err := NewStateMachine(h, s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &leader{h: h, tee: &tee{Machine: m}}
+	l := &leader{h: h, tee: &tee{StateMachine: m}}
 	if l.e, err = NewEvaluator(h, m, memjournal.Open(h, l.tee), nil); err != nil {
 		t.Fatal(err)
 	}
@@ -118,16 +118,16 @@ func TestBrokenDisk(t *testing.T) {
 	session := l.session(t, 1)
 	n := l.begin(t, asRoot, "/m/open", dfs.WriteAsyncThrough)
 	waits := l.end(t, asRoot, l.begin(t, asRoot, "/m/waits", dfs.WriteAsyncThrough))
-	if err := l.e.Settle(background); err != nil {
+	if err := l.e.AwaitApplied(background); err != nil {
 		t.Fatal(err)
 	}
 	for tries := 0; !l.e.idleNow() && tries < 1000; tries++ {
 		_ = l.h.Sleep(background, time.Millisecond)
 	}
 	l.e.mu.Lock()
-	*l.e.view.absent = *newAbsence()
+	*l.e.view.absent = *newNameCache()
 	l.e.mu.Unlock()
-	before := dump(t, l.tee.Machine)
+	before := dump(t, l.tee.StateMachine)
 	s.broken = true
 	complete := &proto.CompleteFile{Inode: uint64(n.ID), Version: 1}
 	for name, op := range map[string]func() error{
@@ -162,13 +162,13 @@ func TestBrokenDisk(t *testing.T) {
 		"check rename": func() error { _, err := l.e.CheckRename(asRoot, "/d", "/e", false); return err },
 		"check remove": func() error { _, err := l.e.CheckRemove(asRoot, "/d", &proto.Remove{}); return err },
 		"check set":    func() error { _, err := l.e.CheckSetAttribute(asRoot, "/d", &proto.SetAttribute{}); return err },
-		"left":         func() error { return l.e.CheckLeft(asRoot, "/m/x", "complete") },
+		"left":         func() error { return l.e.CheckOldPath(asRoot, "/m/x", "complete") },
 		"path":         func() error { _, _, err := l.tee.PathOf(n.ID); return err },
 		"queue":        func() error { _, err := l.tee.PersistQueue(0, 5); return err },
 		"due":          func() error { _, _, err := l.tee.DueTTLs(time.Now(), nil, 5); return err },
 		"peek":         func() error { _, _, _, err := l.tee.Peek("/d"); return err },
-		"new machine":  func() error { _, err := NewMachine(l.h, s); return err },
-		"new leader":   func() error { _, err := NewEvaluator(l.h, l.tee.Machine, nil, nil); return err },
+		"new machine":  func() error { _, err := NewStateMachine(l.h, s); return err },
+		"new leader":   func() error { _, err := NewEvaluator(l.h, l.tee.StateMachine, nil, nil); return err },
 	} {
 		if err := op(); !errors.Is(err, errBroken) {
 			t.Errorf("%s: %v", name, err)
@@ -178,11 +178,11 @@ func TestBrokenDisk(t *testing.T) {
 		t.Error("an address that cannot be read")
 	}
 	s.broken = false
-	if after := dump(t, l.tee.Machine); after != before {
+	if after := dump(t, l.tee.StateMachine); after != before {
 		t.Errorf("something changed: %s", firstDifference(after, before))
 	}
 	l.end(t, asRoot, n)
-	checkRecords(t, l.tee.Machine)
+	checkRecords(t, l.tee.StateMachine)
 }
 
 // TestApplyCannotFollow: a replica whose disk refuses what the log says has no other way than to stop, with what to do.
@@ -195,7 +195,7 @@ func TestApplyCannotFollow(t *testing.T) {
 			t.Errorf("it stopped with %q", text)
 		}
 	}()
-	l.tee.Machine.Apply([]journal.Entry{{Index: 1000, Data: appendEntry(nil, entryHeader{epoch: 5, sequence: 1}, nil)}})
+	l.tee.StateMachine.Apply([]journal.Entry{{Index: 1000, Data: appendEntry(nil, entryHeader{epoch: 5, sequence: 1}, nil)}})
 	t.Error("it went on")
 }
 
@@ -203,13 +203,13 @@ func TestApplyCannotFollow(t *testing.T) {
 func TestDamagedRecords(t *testing.T) {
 	for name, put := range map[string]func(b inodestore.Batch){
 		"mount":   func(b inodestore.Batch) { b.PutRecord(inodestore.TableMount, idKey(5), []byte("{")) },
-		"answers": func(b inodestore.Batch) { b.PutRecord(inodestore.TableSession, answersKey(5, 1), []byte{0xff}) },
+		"answers": func(b inodestore.Batch) { b.PutRecord(inodestore.TableSession, resultsKey(5, 1), []byte{0xff}) },
 	} {
 		m := newMachine(t, host.NewReal())
 		if err := m.store.Apply(1, put); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := NewMachine(m.h, m.store); err == nil {
+		if _, err := NewStateMachine(m.h, m.store); err == nil {
 			t.Errorf("%s: opened", name)
 		}
 	}
@@ -232,7 +232,7 @@ func TestTruncatedEntries(t *testing.T) {
 	n := &inodestore.Inode{ID: 5, Parent: 1, Name: "name", Owner: "o", Length: 7, BlockSize: 1 << 20}
 	effects := []effect{{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, parent: 3, name: "x"},
 		{kind: effectPutRecord, table: 'l', key: []byte("key"), value: []byte("value")}, {kind: effectDeleteRecord, table: 'l', key: []byte("key")},
-		{kind: effectAnswers, answers: &sessionAnswers{session: 9, ackedBelow: 4, answers: []answer{{5, 6, 7, 8}}}}}
+		{kind: effectResults, results: &sessionResults{session: 9, ackedBelow: 4, results: []result{{5, 6, 7, 8}}}}}
 	whole := appendEntry(nil, entryHeader{1, 2, 3}, effects)
 	ends := map[int]int{} // where an effect ends: how many there are by then
 	for i := range len(effects) + 1 {

@@ -8,7 +8,7 @@ import (
 )
 
 // maxPurgeBytes limits the effects of one Purge step, which shares its entry with other requests.
-const maxGarbageBytes = 1 << 20
+const maxPurgeBytes = 1 << 20
 
 // Purge deletes up to limit entries of removed directories in one journal entry, and waits until
 // that is applied. It returns a positive count if it made progress, and 0 if the purge queue is
@@ -16,10 +16,10 @@ const maxGarbageBytes = 1 << 20
 //
 // Subdirectories join the queue, so a deep tree needs no recursion and a new leader can continue.
 // Purge must not be called concurrently.
-func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Removed) (int, error) {
+func (e *Evaluator) Purge(ctx context.Context, limit int, onRemoved Removed) (int, error) {
 	removed := 0
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
-		dir, found := e.firstGarbage()
+		dir, found := e.nextToPurge()
 		if !found {
 			return nil
 		}
@@ -28,12 +28,12 @@ func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Rem
 			for ; sized < len(t.effects); sized++ {
 				size += t.effects[sized].size()
 			}
-			more = removed == limit || size > maxGarbageBytes
+			more = removed == limit || size > maxPurgeBytes
 			return more
 		}
-		names, err := e.aliasesOf(dir) // The queue also holds removed files with secondary links.
+		names, err := e.linksOf(dir) // The queue also holds removed files with secondary links.
 		for i := 0; i < len(names) && err == nil && !full(); i++ {
-			err = t.collectAlias(dir, names[i])
+			err = t.purgeLink(dir, names[i])
 			removed++
 		}
 		if err != nil || more {
@@ -73,7 +73,7 @@ func (e *Evaluator) CollectGarbage(ctx context.Context, limit int, onRemoved Rem
 }
 
 // nextToPurge returns the first ID in the purge queue that has no pending proposal.
-func (e *Evaluator) firstGarbage() (dfs.InodeID, bool) {
+func (e *Evaluator) nextToPurge() (dfs.InodeID, bool) {
 	var dir dfs.InodeID
 	err := e.m.store.Records(inodestore.TablePurgeQueue, nil, nil, func(key, _ []byte) bool {
 		if _, pending := e.view.records[recordKey{inodestore.TablePurgeQueue, string(key)}]; pending {

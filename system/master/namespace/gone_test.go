@@ -92,18 +92,18 @@ func TestWhoMayLink(t *testing.T) {
 		{"ann", "/stored/f", "/stored/x", dfs.ReadOnly},
 		{"ann", "/m/f", dfs.Path("/m/" + ufs.Staged("x")), dfs.InvalidArgument},
 	} {
-		before := dump(t, l.tee.Machine)
+		before := dump(t, l.tee.StateMachine)
 		out, err := l.e.Link(background, as(c.user), c.from, c.to)
 		if err == nil {
-			err = out.Ticket.Wait(background)
+			err = out.Proposal.Wait(background)
 		}
 		if c.want == 0 && err != nil || c.want != 0 && !dfs.IsKind(err, c.want) {
 			t.Errorf("%s links %s to %s: %v, want %v", c.user, c.from, c.to, err, c.want)
 		}
-		if now := dump(t, l.tee.Machine); err != nil && now != before {
+		if now := dump(t, l.tee.StateMachine); err != nil && now != before {
 			t.Errorf("%s links %s to %s: it was refused, and changed: %s", c.user, c.from, c.to, firstDifference(now, before))
 		}
-		checkRecords(t, l.tee.Machine)
+		checkRecords(t, l.tee.StateMachine)
 	}
 }
 
@@ -115,14 +115,14 @@ func TestAsManyNamesAsMayBe(t *testing.T) {
 	f := l.begin(t, asRoot, "/f", dfs.WriteMustCache)
 	name := func(i int) dfs.Path { return dfs.Path(fmt.Sprintf("/d/%d", i)) }
 	var last Outcome
-	for i := range maxAliases {
+	for i := range maxSecondaryLinks {
 		out, err := l.e.Link(background, asRoot, "/f", name(i))
 		if last = out; err != nil {
 			t.Fatal(i, err)
 		}
 	}
 	done(t, last, nil)
-	for _, from := range []dfs.Path{"/f", name(0), name(maxAliases - 1)} {
+	for _, from := range []dfs.Path{"/f", name(0), name(maxSecondaryLinks - 1)} {
 		if _, err := l.e.Link(background, asRoot, from, "/more"); !dfs.IsKind(err, dfs.NoSpace) {
 			t.Errorf("one more by %s: %v", from, err)
 		}
@@ -135,15 +135,15 @@ func TestAsManyNamesAsMayBe(t *testing.T) {
 	out, err = l.e.Abandon(background, asRoot, &proto.AbandonFile{Inode: uint64(f.ID), Version: 1})
 	done(t, out, err)
 	for steps := 0; ; steps++ {
-		n, err := l.e.CollectGarbage(background, 500, func(*inodestore.Inode) {})
-		if err != nil || n > 501 || steps > maxAliases/500+2 {
+		n, err := l.e.Purge(background, 500, func(*inodestore.Inode) {})
+		if err != nil || n > 501 || steps > maxSecondaryLinks/500+2 {
 			t.Fatalf("step %d took %d: %v", steps, n, err)
 		}
 		if n == 0 {
 			break
 		}
 	}
-	checkRecords(t, l.tee.Machine)
+	checkRecords(t, l.tee.StateMachine)
 	if n := l.peek(t, name(1)); n != nil || l.peek(t, "/more") != nil || l.peek(t, "/d/e") == nil {
 		t.Errorf("a name of nothing is left, or more than names is gone: %+v", n)
 	}
@@ -153,7 +153,7 @@ func TestAsManyNamesAsMayBe(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got, want := dump(t, follower), dump(t, l.tee.Machine); got != want || !follower.Linked() {
+	if got, want := dump(t, follower), dump(t, l.tee.StateMachine); got != want || !follower.HasHardLinks() {
 		t.Errorf("the follower differs: %s", firstDifference(got, want))
 	}
 }
@@ -182,13 +182,13 @@ func TestNamesOfNothing(t *testing.T) {
 		}, dfs.NotFound},
 		"replace what was seen": {func(l *leader) (Outcome, error) {
 			r := asRoot
-			r.OnlyIf = func(n *inodestore.Inode) bool { return aliasOf(n) == 0 }
+			r.OnlyIf = func(n *inodestore.Inode) bool { return linkedFile(n) == 0 }
 			return l.e.Rename(background, r, "/other", "/d/g", &proto.Rename{}, nil)
 		}, dfs.Stale},
 		"link": {func(l *leader) (Outcome, error) { return l.e.Link(background, asRoot, "/d/g", "/x") }, dfs.NotFound},
 		"lock": {func(l *leader) (Outcome, error) {
-			out, err := l.e.Lock(background, l.sessionOn(t, 1, "root"), &proto.LockFile{Path: "/d/g", Inode: 4, Delegate: true})
-			return Outcome{Ticket: out.Ticket}, err
+			out, err := l.e.LockFile(background, l.sessionOn(t, 1, "root"), &proto.LockFile{Path: "/d/g", Inode: 4, Delegate: true})
+			return Outcome{Proposal: out.Proposal}, err
 		}, dfs.Stale},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -202,7 +202,7 @@ func TestNamesOfNothing(t *testing.T) {
 			}
 			out, err := l.e.Abandon(background, asRoot, &proto.AbandonFile{Inode: uint64(f.ID), Version: 1})
 			done(t, out, err)
-			if _, err := l.e.Create(background, asRoot, "/d/g", plain("/d/g")); err != ErrElsewhere {
+			if _, err := l.e.Create(background, asRoot, "/d/g", plain("/d/g")); err != ErrPrimaryMoved {
 				t.Errorf("written to: %v", err)
 			}
 			if err := l.tee.View(func(r inodestore.Reader) error { _, _, err := l.tee.Status(r, &asRoot, "/d/g"); return err }); !dfs.IsKind(err, dfs.NotFound) {
@@ -210,13 +210,13 @@ func TestNamesOfNothing(t *testing.T) {
 			}
 			out, err = c.do(l)
 			if err == nil {
-				err = out.Ticket.Wait(background)
+				err = out.Proposal.Wait(background)
 			}
 			if c.want == 0 && err != nil || c.want != 0 && !dfs.IsKind(err, c.want) {
 				t.Errorf("%v, want %v", err, c.want)
 			}
 			l.collect(t)
-			checkRecords(t, l.tee.Machine)
+			checkRecords(t, l.tee.StateMachine)
 			if n := l.peek(t, "/d"); n != nil && l.links(t, "/d") != 3 {
 				t.Errorf("%+v has %d links, want 3", n, l.links(t, "/d"))
 			}
@@ -238,7 +238,7 @@ func (l *leader) links(t *testing.T, p dfs.Path) (n int) {
 }
 
 // directories are those of a machine with the number of directories in each.
-func directories(m *Machine) (at map[dfs.Path]*inodestore.Inode, below map[dfs.InodeID]int) {
+func directories(m *StateMachine) (at map[dfs.Path]*inodestore.Inode, below map[dfs.InodeID]int) {
 	root, _ := m.store.Child(0, "")
 	at, below = map[dfs.Path]*inodestore.Inode{"/": root}, map[dfs.InodeID]int{}
 	var walk func(id dfs.InodeID, p dfs.Path)
@@ -296,11 +296,11 @@ func TestDirectoriesCountThoseInThem(t *testing.T) {
 		l.mount(t, "/n", false)
 		former, told := map[dfs.InodeID]bool{}, map[bool]int{}
 		for step := range 300 {
-			if out, err := l.changeTree(t, rng); err == nil && out.Ticket != nil {
+			if out, err := l.changeTree(t, rng); err == nil && out.Proposal != nil {
 				done(t, out, err)
 			}
 			l.collect(t)
-			at, below := directories(l.tee.Machine)
+			at, below := directories(l.tee.StateMachine)
 			for _, p := range slices.Sorted(maps.Keys(at)) {
 				n := at[p]
 				want := 2 + below[n.ID]
@@ -313,8 +313,8 @@ func TestDirectoriesCountThoseInThem(t *testing.T) {
 				told[want == 1]++
 				if rng.IntN(500) == 0 && !former[n.ID] {
 					former[n.ID] = true
-					ticket, err := l.e.do(background, asRoot, nil, func(t *txn) error { t.deleteRecord(inodestore.TableDirs, idKey(uint64(n.ID))); return nil })
-					done(t, Outcome{Ticket: ticket}, err)
+					proposal, err := l.e.do(background, asRoot, nil, func(t *txn) error { t.deleteRecord(inodestore.TableDirs, idKey(uint64(n.ID))); return nil })
+					done(t, Outcome{Proposal: proposal}, err)
 				}
 			}
 		}

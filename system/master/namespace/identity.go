@@ -46,13 +46,13 @@ func decodeIdentity(b []byte) (ClusterIdentity, error) {
 }
 
 // Identity returns the applied identity, which is the zero value until the first leader has set it.
-func (m *Machine) Identity() ClusterIdentity { return *m.identity.Load() }
+func (m *StateMachine) Identity() ClusterIdentity { return *m.identity.Load() }
 
 // Cluster implements journal.ClusterState.
-func (m *Machine) Cluster() dfs.Cluster { return m.Identity().Cluster }
+func (m *StateMachine) Cluster() dfs.Cluster { return m.Identity().Cluster }
 
 // reloadIdentity reads the identity and the number of epochs from the store.
-func (m *Machine) reloadIdentity() error {
+func (m *StateMachine) reloadIdentity() error {
 	record, err := m.store.Record(inodestore.TableMeta, metaIdentity)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (m *Machine) reloadIdentity() error {
 }
 
 // observeIdentity updates the cached identity if e changes it.
-func (m *Machine) observeIdentity(e *effect) {
+func (m *StateMachine) observeIdentity(e *effect) {
 	if e.table != inodestore.TableMeta || string(e.key) != string(metaIdentity) {
 		return
 	}
@@ -102,7 +102,7 @@ type HistoryPosition struct {
 }
 
 // HistoryPosition returns the position of the last applied entry.
-func (m *Machine) HistoryPosition() HistoryPosition {
+func (m *StateMachine) HistoryPosition() HistoryPosition {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return HistoryPosition{m.epochs, m.epoch, m.sequence}
@@ -110,7 +110,7 @@ func (m *Machine) HistoryPosition() HistoryPosition {
 
 // Contains reports whether the applied history includes p. It also returns true for a position that
 // is too old to be checked.
-func (m *Machine) Contains(p HistoryPosition) (bool, error) {
+func (m *StateMachine) Contains(p HistoryPosition) (bool, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if p.Number >= m.epochs {
@@ -126,13 +126,13 @@ func (m *Machine) Contains(p HistoryPosition) (bool, error) {
 func endedKey(number uint64) []byte { return binary.BigEndian.AppendUint64([]byte(metaEnded), number) }
 
 // beginEpoch notes that the current epoch has ended. m.mu is held for writing.
-func (m *Machine) beginEpoch() {
+func (m *StateMachine) beginEpoch() {
 	m.ended = append(m.ended, HistoryPosition{m.epochs, m.epoch, m.sequence})
 	m.epochs++
 }
 
 // putEndedEpochs stores what beginEpoch has noted. m.mu is held for writing.
-func (m *Machine) putEndedEpochs(b inodestore.Batch) {
+func (m *StateMachine) putEndedEpochs(b inodestore.Batch) {
 	for _, p := range m.ended {
 		b.PutRecord(inodestore.TableMeta, metaEpochs, idKey(p.Number+1))
 		if p.Number > 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var stateIntended = host.NewProbe("a retry finds the intent of an under-store change")
+var probeIntentFound = host.NewProbe("a retry finds the intent of an under-store change")
 
 // Intents. A leader can fail after changing an under store and before logging the change. The
 // client's retry would then find the store changed, and wrongly fail with AlreadyExists or
@@ -31,11 +31,11 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 
 // LogIntent logs an intent for r, waits until it is applied, and sets r.HasIntent. plan is the redo
 // record, and may be empty. Requests without a sequence number are never retried and get no intent.
-func (e *Evaluator) Intend(ctx context.Context, r *Request, plan []byte) error {
-	if r.Session == 0 || r.Sequence == 0 || r.Intended && len(plan) == 0 {
+func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) error {
+	if r.Session == 0 || r.Sequence == 0 || r.HasIntent && len(plan) == 0 {
 		return nil
 	}
-	t, err := e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error {
+	t, err := e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
 		if _, err := e.replay(*r); err != nil { // If the session has ended, nothing would delete the intent.
 			return err
 		}
@@ -45,7 +45,7 @@ func (e *Evaluator) Intend(ctx context.Context, r *Request, plan []byte) error {
 	if err == nil {
 		err = t.Wait(ctx)
 	}
-	r.Intended = err == nil
+	r.HasIntent = err == nil
 	return err
 }
 
@@ -55,9 +55,9 @@ func (e *Evaluator) Intend(ctx context.Context, r *Request, plan []byte) error {
 func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	key := intentKey(r.Session, r.Sequence)
 	// An error means that the epoch has ended.
-	_, _ = e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error {
+	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
 		if plan, err := e.view.record(inodestore.TableIntent, key); err == nil && len(plan) == 0 {
-			return errNoPlan
+			return errNoRedoRecord
 		}
 		t.putRecord(inodestore.TableIntent, key, []byte{})
 		return nil
@@ -65,17 +65,17 @@ func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 }
 
 // errNoRedoRecord ends an evaluation that has nothing to log.
-var errNoPlan = errors.New("the intent has no redo record")
+var errNoRedoRecord = errors.New("the intent has no redo record")
 
 // Intent is a mutation that an earlier leader left unfinished.
 type Intent struct {
-	Session  dfs.SessionID
-	Sequence uint64
-	Plan     []byte
+	Session    dfs.SessionID
+	Sequence   uint64
+	RedoRecord []byte
 }
 
 // ResumableIntents returns the applied intents that have a redo record.
-func (m *Machine) Planned() (all []Intent, err error) {
+func (m *StateMachine) ResumableIntents() (all []Intent, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableIntent, nil, nil, func(key, plan []byte) bool {
 			if len(plan) > 0 {
@@ -96,19 +96,19 @@ func (e *Evaluator) FindIntent(r *Request) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	value, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
-	if r.Intended = value != nil; r.Intended {
-		stateIntended.Reached(e.h)
+	if r.HasIntent = value != nil; r.HasIntent {
+		probeIntentFound.Reached(e.h)
 	}
 	return err
 }
 
 // DropIntent deletes r's intent after the under store has rejected the change. It does not wait.
 func (e *Evaluator) DropIntent(ctx context.Context, r Request) {
-	if !r.Intended {
+	if !r.HasIntent {
 		return
 	}
 	// After an error, the session's end deletes it.
-	_, _ = e.do(ctx, Request{Claim: r.Claim}, nil, func(t *txn) error {
+	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
 		t.deleteRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 		return nil
 	})
@@ -140,10 +140,10 @@ func (e *Evaluator) intents(session dfs.SessionID) ([]uint64, error) {
 func (e *Evaluator) Acknowledge(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		f, err := lookup(e.view, &r, p)
 		if err == nil && f.inode != nil {
-			t.answer.inode, t.answer.version = f.inode.ID, f.inode.Version
+			t.result.inode, t.result.version = f.inode.ID, f.inode.Version
 			out.Inode = f.inode
 		}
 		return nil // A removal leaves nothing to find.
@@ -157,7 +157,7 @@ func (e *Evaluator) Acknowledge(ctx context.Context, r Request, p dfs.Path) (Out
 func (e *Evaluator) AdoptDirectory(ctx context.Context, r Request, p dfs.Path, op *proto.MakeDirectory) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
 		f, err := lookup(e.view, &r, p)
 		if err != nil {
 			return dfs.Wrap(err, "mkdir", string(p))
@@ -170,7 +170,7 @@ func (e *Evaluator) AdoptDirectory(ctx context.Context, r Request, p dfs.Path, o
 		inherit(&after, f.parent)
 		e.keepStored(p, f.inode, &after)
 		t.putInode(&after)
-		out.Inode, t.answer.inode = &after, after.ID
+		out.Inode, t.result.inode = &after, after.ID
 		return nil
 	})
 	return out, err

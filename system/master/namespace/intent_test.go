@@ -12,11 +12,11 @@ import (
 // found asks as a retry does, which knows nothing of an earlier try.
 func (l *leader) found(t *testing.T, r Request) bool {
 	t.Helper()
-	r.Intended = false
+	r.HasIntent = false
 	if err := l.e.FindIntent(&r); err != nil {
 		t.Fatal(err)
 	}
-	return r.Intended
+	return r.HasIntent
 }
 
 // TestIntents (INV-2): an intent is found by retries of its own mutation alone, from the moment that Intend returns until the mutation's
@@ -27,8 +27,8 @@ func TestIntents(t *testing.T) {
 	r.Session, r.Sequence = l.session(t, 1), 5
 	intend := func(r *Request) {
 		t.Helper()
-		if err := l.e.Intend(background, r, nil); err != nil || !r.Intended {
-			t.Fatalf("intended %t: %v", r.Intended, err)
+		if err := l.e.LogIntent(background, r, nil); err != nil || !r.HasIntent {
+			t.Fatalf("intended %t: %v", r.HasIntent, err)
 		}
 	}
 	intend(&r)
@@ -50,7 +50,7 @@ func TestIntents(t *testing.T) {
 	}
 
 	for _, sequence := range []uint64{9, 7, 8} {
-		other.Sequence, other.Intended = sequence, false
+		other.Sequence, other.HasIntent = sequence, false
 		intend(&other)
 	}
 	if all, err := l.e.intents(r.Session); err != nil || !slices.Equal(all, []uint64{7, 8, 9}) {
@@ -62,8 +62,8 @@ func TestIntents(t *testing.T) {
 	if all, err := l.e.intents(r.Session); err != nil || len(all) != 0 {
 		t.Errorf("the session's end left %v: %v", all, err)
 	}
-	other.Sequence, other.Intended = 10, false
-	if err := l.e.Intend(background, &other, nil); !dfs.IsKind(err, dfs.SessionExpired) || other.Intended || l.found(t, other) {
+	other.Sequence, other.HasIntent = 10, false
+	if err := l.e.LogIntent(background, &other, nil); !dfs.IsKind(err, dfs.SessionExpired) || other.HasIntent || l.found(t, other) {
 		t.Errorf("an intent of a session that has ended, which nobody would remove: %v", err)
 	}
 }
@@ -72,8 +72,8 @@ func TestIntents(t *testing.T) {
 func TestIntentsOfNobody(t *testing.T) {
 	l := newLeader(t)
 	for _, r := range []Request{asRoot, {Session: l.session(t, 1)}, {Sequence: 3}} {
-		if err := l.e.Intend(background, &r, nil); err != nil || r.Intended || l.found(t, r) {
-			t.Errorf("session %d, sequence %d: intended %t, %v", r.Session, r.Sequence, r.Intended, err)
+		if err := l.e.LogIntent(background, &r, nil); err != nil || r.HasIntent || l.found(t, r) {
+			t.Errorf("session %d, sequence %d: intended %t, %v", r.Session, r.Sequence, r.HasIntent, err)
 		}
 		l.e.DropIntent(background, r)
 	}
@@ -85,19 +85,19 @@ func TestIntentSurvivesItsLeader(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session, r.Sequence = l.session(t, 1), 1
-	if err := l.e.Intend(background, &r, nil); err != nil {
+	if err := l.e.LogIntent(background, &r, nil); err != nil {
 		t.Fatal(err)
 	}
 	l.e.Close()
-	next, err := NewEvaluator(l.h, l.tee.Machine, memjournal.Open(l.h, l.tee), nil)
+	next, err := NewEvaluator(l.h, l.tee.StateMachine, memjournal.Open(l.h, l.tee), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(next.Close)
 	l.e = next
-	r.Intended = false
-	if err := l.e.FindIntent(&r); err != nil || !r.Intended {
-		t.Fatalf("found %t: %v", r.Intended, err)
+	r.HasIntent = false
+	if err := l.e.FindIntent(&r); err != nil || !r.HasIntent {
+		t.Fatalf("found %t: %v", r.HasIntent, err)
 	}
 	made := l.mkdir(t, "/d") // it came in from the store meanwhile
 	r.Identity = dfs.Identity{User: "ann", Groups: []string{"staff"}}
@@ -106,8 +106,8 @@ func TestIntentSurvivesItsLeader(t *testing.T) {
 		t.Errorf("adopted is %+v", n)
 	}
 	again, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{Mode: 0o700})
-	if err != nil || !again.Ticket.Replayed || l.peek(t, "/d").Mode != 0o2750 {
-		t.Errorf("asked once more: %+v, %v, mode %o", again.Ticket, err, l.peek(t, "/d").Mode)
+	if err != nil || !again.Proposal.Replayed || l.peek(t, "/d").Mode != 0o2750 {
+		t.Errorf("asked once more: %+v, %v, mode %o", again.Proposal, err, l.peek(t, "/d").Mode)
 	}
 	if l.found(t, r) {
 		t.Error("the intent is left")
@@ -129,7 +129,7 @@ func TestAcknowledge(t *testing.T) {
 		if n := done(t, out, err); (n == nil) != (c.want == 0) || n != nil && n.ID != c.want {
 			t.Errorf("%s: %+v", c.path, n)
 		}
-		if again, err := l.e.Acknowledge(background, r, c.path); err != nil || !again.Ticket.Replayed {
+		if again, err := l.e.Acknowledge(background, r, c.path); err != nil || !again.Proposal.Replayed {
 			t.Errorf("%s, once more: %v", c.path, err)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // PutJobs atomically logs changes to the job service's records. Successive calls apply in order, so
 // the caller need not wait between them.
-func (e *Evaluator) PutJobs(ctx context.Context, changes []job.Change) (*Ticket, error) {
+func (e *Evaluator) PutJobs(ctx context.Context, changes []job.Change) (*Proposal, error) {
 	return e.do(ctx, Request{}, nil, func(t *txn) error {
 		for _, c := range changes {
 			if c.Value == nil {
@@ -26,7 +26,7 @@ func (e *Evaluator) PutJobs(ctx context.Context, changes []job.Change) (*Ticket,
 
 // Decommissioning returns the workers that are being decommissioned, according to the applied job
 // records.
-func (m *Machine) Leaving() (all []*proto.DecommissioningWorker, err error) {
+func (m *StateMachine) Decommissioning() (all []*proto.DecommissioningWorker, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		value, err := r.Record(inodestore.TableJob, job.DecommissionKey)
 		if err == nil {
@@ -38,7 +38,7 @@ func (m *Machine) Leaving() (all []*proto.DecommissioningWorker, err error) {
 }
 
 // Jobs returns the applied records of the job service, in key order.
-func (m *Machine) Jobs() (records []job.Change, err error) {
+func (m *StateMachine) Jobs() (records []job.Change, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableJob, nil, nil, func(key, value []byte) bool {
 			records = append(records, job.Change{Key: bytes.Clone(key), Value: bytes.Clone(value)})

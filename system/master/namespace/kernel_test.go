@@ -91,19 +91,19 @@ func (k *kernel) as(user string, act func() error) (err error) {
 
 func (k *kernel) at(p dfs.Path) string { return filepath.Join(k.root, string(p)) }
 
-// rights is one comparison of a namespace with the kernel.
-type rights struct {
+// perm is one comparison of a namespace with the kernel.
+type perm struct {
 	k   *kernel
 	l   *leader
 	rng *rand.Rand
 }
 
-func (c *rights) request(user string) Request {
+func (c *perm) request(user string) Request {
 	return Request{Identity: dfs.Identity{User: user, Groups: c.k.members(user)}, Superuser: "root"}
 }
 
 // path is any but the root, which has rules of its own.
-func (c *rights) path() dfs.Path {
+func (c *perm) path() dfs.Path {
 	for {
 		if p := randomPath(c.rng); !p.IsRoot() {
 			return p
@@ -114,7 +114,7 @@ func (c *rights) path() dfs.Path {
 var modes = []uint32{0o777, 0o755, 0o750, 0o700, 0o070, 0o007, 0o711, 0o733, 0o555, 0o1777, 0o1770, 0o1733, 0o644, 0o000, 0o4755, 0o2755, 0o6777, 0o6766, 0o2640}
 
 // operation is one by name, done at both.
-func (c *rights) operation(user string) (what string, here, there error) {
+func (c *perm) operation(user string) (what string, here, there error) {
 	p, to := c.path(), c.path()
 	mode := modes[c.rng.IntN(len(modes))]
 	r := c.request(user)
@@ -182,7 +182,7 @@ func (c *rights) operation(user string) (what string, here, there error) {
 		there = c.k.as(user, func() error { return syscall.Chmod(c.k.at(p), mode) })
 	}
 	if here == nil {
-		here = out.Ticket.Wait(background)
+		here = out.Proposal.Wait(background)
 	}
 	if here == nil && there == nil {
 		c.compare(what, p, out.Inode)
@@ -191,7 +191,7 @@ func (c *rights) operation(user string) (what string, here, there error) {
 }
 
 // read asks what a client asks before it reads a file, or the entries of a directory.
-func (c *rights) read(r Request, p dfs.Path) error {
+func (c *perm) read(r Request, p dfs.Path) error {
 	return c.l.tee.View(func(s inodestore.Reader) error {
 		n, _, err := c.l.tee.Status(s, &r, p)
 		switch {
@@ -208,7 +208,7 @@ func (c *rights) read(r Request, p dfs.Path) error {
 
 // compare looks at the mode of what was changed: set-id bits go by themselves. What was made is put right instead: whose group it
 // gets, and what it has of its directory, Forebay decides by other rules.
-func (c *rights) compare(what string, p dfs.Path, n *inodestore.Inode) {
+func (c *perm) compare(what string, p dfs.Path, n *inodestore.Inode) {
 	at := c.k.at(p)
 	switch what {
 	case "mkdir", "create":
@@ -227,7 +227,7 @@ func (c *rights) compare(what string, p dfs.Path, n *inodestore.Inode) {
 }
 
 // chown gives a path another owner, another group, or both, which may be those that it has.
-func (c *rights) chown(user string, p dfs.Path) (out Outcome, here, there error) {
+func (c *perm) chown(user string, p dfs.Path) (out Outcome, here, there error) {
 	owner, group := []string{"root", "ann", "bob", "eve"}[c.rng.IntN(4)], []string{"root", "ann", "bob", "eve", "staff"}[c.rng.IntN(5)]
 	op, uid, gid := &proto.SetAttribute{}, -1, -1
 	which := c.rng.IntN(3)
@@ -249,7 +249,7 @@ func TestMayAsInTheKernel(t *testing.T) {
 	users := []string{"root", "ann", "ann", "bob", "bob", "eve"}
 	base, allowed := k.root, 0
 	for seed := range uint64(10) {
-		c := &rights{k: k, l: newLeader(t), rng: rand.New(rand.NewPCG(seed, 5))}
+		c := &perm{k: k, l: newLeader(t), rng: rand.New(rand.NewPCG(seed, 5))}
 		k.root = filepath.Join(base, fmt.Sprint(seed))
 		if err := errors.Join(os.Mkdir(k.root, 0o777), os.Chmod(k.root, 0o777)); err != nil {
 			t.Fatal(err)

@@ -24,10 +24,10 @@ func (l *leader) files(t *testing.T, dir dfs.Path) string {
 		n := l.peek(t, p)
 		if n != nil && n.IsDir() {
 			_ = l.tee.store.List(n.ID, "", func(n *inodestore.Inode) bool { walk(p.Join(n.Name)); return true })
-		} else if file, _ := l.tee.Itself(l.tee.store, n, p); file == nil {
+		} else if file, _ := l.tee.Resolve(l.tee.store, n, p); file == nil {
 			found[string(p)] = "nothing"
 		} else {
-			found[string(p)] = fmt.Sprintf("v%d*%d", file.Version, 1+Aliases(file))
+			found[string(p)] = fmt.Sprintf("v%d*%d", file.Version, 1+SecondaryLinks(file))
 		}
 	}
 	walk(dir)
@@ -55,7 +55,7 @@ func TestNamesAndTheirMount(t *testing.T) {
 		return func(l *leader) error {
 			out, err := op(l)
 			if err == nil {
-				err = out.Ticket.Wait(background)
+				err = out.Proposal.Wait(background)
 			}
 			return err
 		}
@@ -101,7 +101,7 @@ func TestNamesAndTheirMount(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.collect(t)
-			checkRecords(t, l.tee.Machine)
+			checkRecords(t, l.tee.StateMachine)
 			for dir, want := range map[dfs.Path]string{"/m": c.m, "/n": c.n} {
 				if got := ""; l.peek(t, dir) != nil {
 					if got = l.files(t, dir); got != want {
@@ -150,13 +150,13 @@ func TestNamesAskedAgain(t *testing.T) {
 			b.lead()
 			again, err := c.do(b, r)
 			done(t, again, err)
-			if id, _, _ := again.Ticket.Answer(); !again.Ticket.Replayed || id != f.ID {
-				t.Errorf("the second answer is of inode %d, and not the first one's: %v", id, again.Ticket.Replayed)
+			if id, _, _ := again.Proposal.Result(); !again.Proposal.Replayed || id != f.ID {
+				t.Errorf("the second answer is of inode %d, and not the first one's: %v", id, again.Proposal.Replayed)
 			}
 			if got := strings.TrimSpace(b.files(t, "/")); strings.ReplaceAll(got, "/", "") != c.want {
 				t.Errorf("there are %q, want %q", got, c.want)
 			}
-			checkRecords(t, b.tee.Machine)
+			checkRecords(t, b.tee.StateMachine)
 		})
 	}
 }
@@ -170,13 +170,13 @@ func TestNamesOnABrokenDisk(t *testing.T) {
 	out, err := l.e.Link(background, asRoot, "/f", "/g")
 	done(t, out, err)
 	session := l.sessionOn(t, 1, "root")
-	if err := l.e.Settle(background); err != nil {
+	if err := l.e.AwaitApplied(background); err != nil {
 		t.Fatal(err)
 	}
 	for tries := 0; !l.e.idleNow() && tries < 1000; tries++ {
 		_ = l.h.Sleep(background, time.Millisecond)
 	}
-	before := dump(t, l.tee.Machine)
+	before := dump(t, l.tee.StateMachine)
 	s.unreadable = "f"
 	for name, op := range map[string]func() error{
 		"status": func() error {
@@ -190,12 +190,12 @@ func TestNamesOnABrokenDisk(t *testing.T) {
 			return err
 		},
 		"lock": func() error {
-			_, err := l.e.Lock(background, session, &proto.LockFile{Path: "/g", Inode: uint64(f.ID), Delegate: true})
+			_, err := l.e.LockFile(background, session, &proto.LockFile{Path: "/g", Inode: uint64(f.ID), Delegate: true})
 			return err
 		},
 		"path": func() error { _, _, err := l.tee.PathOf(f.ID); return err },
 		"end a swap": func() error {
-			return l.e.EndSwap(background, nil, Swap{File: f.ID, Alias: l.peek(t, "/g").ID, From: "/f", To: "/g"})
+			return l.e.EndSwap(background, nil, Swap{File: f.ID, Link: l.peek(t, "/g").ID, From: "/f", To: "/g"})
 		},
 	} {
 		if err := op(); !errors.Is(err, errBroken) {
@@ -203,8 +203,8 @@ func TestNamesOnABrokenDisk(t *testing.T) {
 		}
 	}
 	s.unreadable = ""
-	if after := dump(t, l.tee.Machine); after != before {
+	if after := dump(t, l.tee.StateMachine); after != before {
 		t.Errorf("something changed: %s", firstDifference(after, before))
 	}
-	checkRecords(t, l.tee.Machine)
+	checkRecords(t, l.tee.StateMachine)
 }

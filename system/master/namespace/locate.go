@@ -12,7 +12,7 @@ type recordReader func(inodestore.Table, []byte) ([]byte, error)
 
 // inodeByID finds an inode through its location record or its open write. It returns nil if it has
 // neither.
-func located(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, error) {
+func inodeByID(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, error) {
 	value, err := record(inodestore.TableLocation, idKey(uint64(id)))
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) 
 		if n.Parent == dfs.RootID {
 			break
 		}
-		up, err := located(t, record, n.Parent)
+		up, err := inodeByID(t, record, n.Parent)
 		if err != nil {
 			return "", err
 		}

@@ -21,39 +21,39 @@ const (
 )
 
 var (
-	stateLocksExpire = host.NewProbe("a session's locks expire")
-	stateLockRefused = host.NewProbe("a lock is refused")
+	probeLocksExpire = host.NewProbe("a session's locks expire")
+	probeLockRefused = host.NewProbe("a lock is refused")
 )
 
 // lockSet is one session's locks on a file. The client distributes them among its processes.
 //
 // A session with a delegation has the file's only lockSet. The locks of different sessions never
 // conflict, as defined by dfs.Lock.
-type share struct {
-	session dfs.SessionID
-	alone   bool // the client grants locks locally, and locks is empty
-	locks   []dfs.Lock
+type lockSet struct {
+	session   dfs.SessionID
+	delegated bool // the client grants locks locally, and locks is empty
+	locks     []dfs.Lock
 }
 
 // lockTable holds the applied and proposed lock sets of all files. It is updated from the effects
 // of successful evaluations. Evaluator.mu guards it.
 type lockTable struct {
-	files    map[dfs.InodeID][]share
+	files    map[dfs.InodeID][]lockSet
 	sessions map[dfs.SessionID]map[dfs.InodeID]bool
 }
 
 // loadLocks reads the lock table from the applied state, skipping sessions that no longer exist.
-func (m *Machine) loadLocks() (*lockTable, error) {
-	t := &lockTable{files: map[dfs.InodeID][]share{}, sessions: map[dfs.SessionID]map[dfs.InodeID]bool{}}
+func (m *StateMachine) loadLocks() (*lockTable, error) {
+	t := &lockTable{files: map[dfs.InodeID][]lockSet{}, sessions: map[dfs.SessionID]map[dfs.InodeID]bool{}}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	var fault error
 	err := m.store.Records(inodestore.TableLock, nil, nil, func(key, value []byte) bool {
-		var shares []share
-		if shares, fault = decodeShares(value); fault != nil {
+		var sets []lockSet
+		if sets, fault = decodeLockSets(value); fault != nil {
 			return false
 		}
-		t.set(dfs.InodeID(keyID(key)), slices.DeleteFunc(shares, func(s share) bool { return m.sessions.byID[s.session] == nil }))
+		t.set(dfs.InodeID(keyID(key)), slices.DeleteFunc(sets, func(s lockSet) bool { return m.sessions.byID[s.session] == nil }))
 		return true
 	})
 	if err == nil {
@@ -64,26 +64,26 @@ func (m *Machine) loadLocks() (*lockTable, error) {
 
 // note applies an effect on TableLock.
 func (t *lockTable) note(e *effect) {
-	shares, err := decodeShares(e.value)
+	sets, err := decodeLockSets(e.value)
 	if err != nil {
 		panic(err) // Only well-formed records are proposed.
 	}
-	t.set(dfs.InodeID(keyID(e.key)), shares)
+	t.set(dfs.InodeID(keyID(e.key)), sets)
 }
 
 // set replaces the lock sets of a file.
-func (t *lockTable) set(id dfs.InodeID, shares []share) {
+func (t *lockTable) set(id dfs.InodeID, sets []lockSet) {
 	for _, s := range t.files[id] {
 		if delete(t.sessions[s.session], id); len(t.sessions[s.session]) == 0 {
 			delete(t.sessions, s.session)
 		}
 	}
-	if len(shares) == 0 {
+	if len(sets) == 0 {
 		delete(t.files, id)
 		return
 	}
-	t.files[id] = shares
-	for _, s := range shares {
+	t.files[id] = sets
+	for _, s := range sets {
 		if t.sessions[s.session] == nil {
 			t.sessions[s.session] = map[dfs.InodeID]bool{}
 		}
@@ -92,11 +92,11 @@ func (t *lockTable) set(id dfs.InodeID, shares []share) {
 }
 
 // encodeLockSets encodes a value of TableLock.
-func encodeShares(shares []share) []byte {
+func encodeLockSets(sets []lockSet) []byte {
 	var dst []byte
-	for _, s := range shares {
+	for _, s := range sets {
 		dst = binary.AppendUvarint(dst, uint64(s.session))
-		dst = append(dst, flags(s.alone, false))
+		dst = append(dst, flags(s.delegated, false))
 		dst = binary.AppendUvarint(dst, uint64(len(s.locks)))
 		for _, l := range s.locks {
 			dst = append(dst, flags(l.Flock, l.Exclusive))
@@ -121,28 +121,28 @@ func flags(one, two bool) (b byte) {
 }
 
 // decodeLockSets is the inverse of encodeLockSets. It returns Corrupted for malformed input.
-func decodeShares(b []byte) (shares []share, err error) {
+func decodeLockSets(b []byte) (sets []lockSet, err error) {
 	d := decoder{b: b}
 	for len(d.b) > 0 {
-		s := share{session: dfs.SessionID(d.uvarint()), alone: d.byte()&1 != 0}
+		s := lockSet{session: dfs.SessionID(d.uvarint()), delegated: d.byte()&1 != 0}
 		for n := d.uvarint(); n > 0 && d.err == nil; n-- {
 			f := d.byte()
 			s.locks = append(s.locks, dfs.Lock{Flock: f&1 != 0, Exclusive: f&2 != 0, Owner: d.uint64(), PID: uint32(d.uvarint()), Start: d.uvarint(), End: d.uvarint()})
 		}
-		shares = append(shares, s)
+		sets = append(sets, s)
 	}
 	if d.err != nil {
 		return nil, dfs.Errorf(dfs.Corrupted, "decode locks", "", "impossible value %x", b)
 	}
-	return shares, nil
+	return sets, nil
 }
 
 // LockOutcome is the result of LockFile.
 type LockOutcome struct {
-	Ticket *Ticket
+	Proposal *Proposal
 	// Delegate, if not 0 after an error, is the session that must be asked to return its
 	// delegation.
-	Alone dfs.SessionID
+	Delegate dfs.SessionID
 }
 
 // LockFile atomically replaces a session's locks on a file, which makes the request idempotent. The
@@ -151,28 +151,28 @@ type LockOutcome struct {
 // It returns Conflict if another session has a conflicting lock, Incomplete if another session has
 // a delegation, and NoSpace at a limit. For a session's first lock on the file it can also return
 // NotFound, Stale or PermissionDenied.
-func (e *Evaluator) Lock(ctx context.Context, r Request, op *proto.LockFile) (out LockOutcome, err error) {
+func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile) (out LockOutcome, err error) {
 	const what = "lock"
 	id := dfs.InodeID(op.Inode)
 	if r.Session == 0 {
 		return out, dfs.Errorf(dfs.InvalidArgument, what, op.Path, "locks need a session: open one")
 	}
 	if id == 0 {
-		out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error { t.unlockAll(r.Session); return nil })
+		out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error { t.unlockAll(r.Session); return nil })
 		return out, err
 	}
-	wanted := share{session: r.Session, alone: op.Delegate}
+	wanted := lockSet{session: r.Session, delegated: op.Delegate}
 	for _, l := range op.Locks {
 		wanted.locks = append(wanted.locks, rpc.LockFromProto(l))
 	}
-	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
-		shares := e.locks.files[id]
-		own := slices.IndexFunc(shares, func(s share) bool { return s.session == r.Session })
-		others := slices.DeleteFunc(slices.Clone(shares), func(s share) bool { return s.session == r.Session })
-		t.answer.inode = id
-		if len(wanted.locks) == 0 && !wanted.alone {
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
+		sets := e.locks.files[id]
+		own := slices.IndexFunc(sets, func(s lockSet) bool { return s.session == r.Session })
+		others := slices.DeleteFunc(slices.Clone(sets), func(s lockSet) bool { return s.session == r.Session })
+		t.result.inode = id
+		if len(wanted.locks) == 0 && !wanted.delegated {
 			if own >= 0 {
-				t.putShares(id, others)
+				t.putLockSets(id, others)
 			}
 			return nil
 		}
@@ -181,30 +181,30 @@ func (e *Evaluator) Lock(ctx context.Context, r Request, op *proto.LockFile) (ou
 				return err
 			}
 		}
-		if len(others) > 0 && others[0].alone {
-			out.Alone = others[0].session
-			return dfs.Errorf(dfs.Incomplete, what, op.Path, "session %d holds a lock delegation and has been asked to return it: retry shortly", out.Alone)
+		if len(others) > 0 && others[0].delegated {
+			out.Delegate = others[0].session
+			return dfs.Errorf(dfs.Incomplete, what, op.Path, "session %d holds a lock delegation and has been asked to return it: retry shortly", out.Delegate)
 		}
-		if err := excluded(wanted, others, op.Path); err != nil {
-			stateLockRefused.Reached(e.h)
+		if err := checkConflicts(wanted, others, op.Path); err != nil {
+			probeLockRefused.Reached(e.h)
 			return err
 		}
-		wanted.alone = wanted.alone && len(others) == 0
-		if wanted.alone {
+		wanted.delegated = wanted.delegated && len(others) == 0
+		if wanted.delegated {
 			wanted.locks = nil // The client tracks them.
-			t.answer.count = 1
+			t.result.count = 1
 		}
-		if len(wanted.locks) > 0 || wanted.alone {
+		if len(wanted.locks) > 0 || wanted.delegated {
 			others = append(others, wanted)
 		}
-		t.putShares(id, others)
+		t.putLockSets(id, others)
 		return nil
 	})
 	return out, err
 }
 
 // checkConflicts returns an error if wanted conflicts with others or would exceed the file's limit.
-func excluded(wanted share, others []share, path string) error {
+func checkConflicts(wanted lockSet, others []lockSet, path string) error {
 	n := len(wanted.locks)
 	for _, s := range others {
 		n += len(s.locks)
@@ -239,7 +239,7 @@ func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 	if err != nil {
 		return dfs.Wrap(err, what, op.Path)
 	}
-	file, err := e.orAlone(f.inode)
+	file, err := e.resolveOrSelf(f.inode)
 	if err != nil {
 		return dfs.Wrap(err, what, op.Path)
 	}
@@ -249,15 +249,15 @@ func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 	if allowed(r, file, permWrite) {
 		return nil
 	}
-	return demand(r, file, permRead, what, p)
+	return checkAccess(r, file, permRead, what, p)
 }
 
 // putLockSets logs the lock sets of a file.
-func (t *txn) putShares(id dfs.InodeID, shares []share) {
-	if key := idKey(uint64(id)); len(shares) == 0 {
+func (t *txn) putLockSets(id dfs.InodeID, sets []lockSet) {
+	if key := idKey(uint64(id)); len(sets) == 0 {
 		t.deleteRecord(inodestore.TableLock, key)
 	} else {
-		t.putRecord(inodestore.TableLock, key, encodeShares(shares))
+		t.putRecord(inodestore.TableLock, key, encodeLockSets(sets))
 	}
 }
 
@@ -265,17 +265,17 @@ func (t *txn) putShares(id dfs.InodeID, shares []share) {
 func (t *txn) unlockAll(session dfs.SessionID) {
 	// Sorted, to keep entries deterministic.
 	for _, id := range slices.Sorted(maps.Keys(t.e.locks.sessions[session])) {
-		t.putShares(id, slices.DeleteFunc(slices.Clone(t.e.locks.files[id]), func(s share) bool { return s.session == session }))
+		t.putLockSets(id, slices.DeleteFunc(slices.Clone(t.e.locks.files[id]), func(s lockSet) bool { return s.session == session }))
 	}
 }
 
 // ExpireLocks releases all locks of a session if silent returns true, and waits until that is
 // applied. It calls silent during the evaluation, because the client may have sent a request since
 // the caller checked.
-func (e *Evaluator) Unlock(ctx context.Context, session dfs.SessionID, silent func() bool) error {
+func (e *Evaluator) ExpireLocks(ctx context.Context, session dfs.SessionID, silent func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		if silent() {
-			stateLocksExpire.Reached(e.h)
+			probeLocksExpire.Reached(e.h)
 			t.unlockAll(session)
 		}
 		return nil
@@ -304,7 +304,7 @@ func (e *Evaluator) Unlocked(files []dfs.InodeID) []dfs.InodeID {
 
 // Locks returns the locks on the file at p. It needs the same permissions as Status. Call it inside
 // View.
-func (m *Machine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]dfs.HeldLock, error) {
+func (m *StateMachine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]dfs.HeldLock, error) {
 	n, _, err := m.Status(r, req, p)
 	if err != nil {
 		return nil, err
@@ -313,14 +313,14 @@ func (m *Machine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]dfs.He
 	if err != nil {
 		return nil, err
 	}
-	shares, err := decodeShares(value)
+	sets, err := decodeLockSets(value)
 	var held []dfs.HeldLock
-	for _, s := range shares {
+	for _, s := range sets {
 		session := m.sessions.byID[s.session]
 		if session == nil {
 			continue
 		}
-		if s.alone {
+		if s.delegated {
 			held = append(held, dfs.HeldLock{Session: s.session, Client: session.client, Delegated: true})
 		}
 		for _, l := range s.locks {

@@ -14,9 +14,9 @@ import (
 // sessionOn opens a session, and gives what its mutations come with.
 func (l *leader) sessionOn(t *testing.T, nonce uint64, user string) Request {
 	t.Helper()
-	ticket, id, err := l.e.OpenSession(background, nonce, "client")
+	proposal, id, err := l.e.OpenSession(background, nonce, "client")
 	if err == nil {
-		err = ticket.Wait(background)
+		err = proposal.Wait(background)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -28,14 +28,14 @@ func (l *leader) sessionOn(t *testing.T, nonce uint64, user string) Request {
 
 // lock asks for locks, and waits until it is answered. It tells whether the session decides alone now.
 func (l *leader) lock(r Request, op *proto.LockFile) (alone bool, err error) {
-	out, err := l.e.Lock(background, r, op)
+	out, err := l.e.LockFile(background, r, op)
 	if err == nil {
-		err = out.Ticket.Wait(background)
+		err = out.Proposal.Wait(background)
 	}
 	if err != nil {
 		return false, err
 	}
-	_, _, count := out.Ticket.Answer()
+	_, _, count := out.Proposal.Result()
 	return count == 1, nil
 }
 
@@ -148,12 +148,12 @@ func TestLocksOfRandomSessions(t *testing.T) {
 			if err != nil || !reflect.DeepEqual(again, l.e.locks) {
 				t.Fatalf("seed %d, step %d: the records say %+v, the leader knows %+v: %v", seed, step, again, l.e.locks, err)
 			}
-			for id, shares := range again.files {
-				for i, s := range shares {
-					if s.alone && len(shares) > 1 || !l.tee.HasSession(s.session) {
-						t.Fatalf("seed %d, step %d: inode %d has %+v", seed, step, id, shares)
+			for id, sets := range again.files {
+				for i, s := range sets {
+					if s.delegated && len(sets) > 1 || !l.tee.HasSession(s.session) {
+						t.Fatalf("seed %d, step %d: inode %d has %+v", seed, step, id, sets)
 					}
-					for _, o := range shares[:i] {
+					for _, o := range sets[:i] {
 						for _, x := range s.locks {
 							for _, y := range o.locks {
 								if x.ExcludesRemote(y) {
@@ -165,15 +165,15 @@ func TestLocksOfRandomSessions(t *testing.T) {
 				}
 			}
 		}
-		checkRecords(t, l.tee.Machine)
+		checkRecords(t, l.tee.StateMachine)
 	}
 }
 
 // TestLocksOfSessionsThatAnOlderLeaderEnded: it knew nothing of their locks.
 func TestLocksOfSessionsThatAnOlderLeaderEnded(t *testing.T) {
-	m := newLeader(t).tee.Machine
+	m := newLeader(t).tee.StateMachine
 	if err := m.store.Apply(m.store.AppliedIndex()+1, func(b inodestore.Batch) {
-		b.PutRecord(inodestore.TableLock, idKey(7), encodeShares([]share{{session: 99, alone: true}}))
+		b.PutRecord(inodestore.TableLock, idKey(7), encodeLockSets([]lockSet{{session: 99, delegated: true}}))
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func TestHeardBeforeItsLocksEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, silent := range []bool{false, true} {
-		if err := l.e.Unlock(background, a.Session, func() bool { return silent }); err != nil {
+		if err := l.e.ExpireLocks(background, a.Session, func() bool { return silent }); err != nil {
 			t.Fatal(err)
 		}
 		if free := len(l.e.Unlocked([]dfs.InodeID{f.ID})) == 1; free != silent {

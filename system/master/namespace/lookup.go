@@ -65,7 +65,7 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		}
 	}
 	if r.File != 0 && (f.inode == nil || f.inode.ID != r.File) {
-		return f, ErrElsewhere
+		return f, ErrPrimaryMoved
 	}
 	return f, nil
 }

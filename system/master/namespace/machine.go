@@ -13,7 +13,7 @@ import (
 
 // StateMachine is the replicated state. It implements journal.StateMachine. Its readers see only
 // applied entries.
-type Machine struct {
+type StateMachine struct {
 	moves recentMoves // not part of the replicated state
 
 	h     host.Host
@@ -36,10 +36,10 @@ type Machine struct {
 
 	local sync.Map // entryKey -> []effect; this process's proposals, which Apply need not decode
 
-	version  atomic.Uint32                 // see Version
-	linked   atomic.Bool                   // see HasHardLinks
-	promises atomic.Pointer[promise.Table] // the current epoch's table, or nil
-	changes  []promise.Change              // a reusable buffer for invalidate
+	version atomic.Uint32                 // see Version
+	linked  atomic.Bool                   // see HasHardLinks
+	leases  atomic.Pointer[promise.Table] // the current epoch's table, or nil
+	changes []promise.Change              // a reusable buffer for invalidate
 }
 
 // entryKey identifies an entry uniquely among all leaders.
@@ -47,15 +47,15 @@ type entryKey struct{ epoch, sequence uint64 }
 
 // NewStateMachine opens the state in store, which the caller must close. It returns Corrupted for
 // malformed records.
-func NewMachine(h host.Host, store inodestore.Store) (*Machine, error) {
-	m := &Machine{h: h, store: store}
+func NewStateMachine(h host.Host, store inodestore.Store) (*StateMachine, error) {
+	m := &StateMachine{h: h, store: store}
 	return m, m.reload()
 }
 
 // reload rebuilds the in-memory state from the store. It checks the cluster version first, because
 // the records of a newer version could look corrupted. A version that is too new is still stored,
 // so that follower reads reject it. The caller holds m.mu for writing.
-func (m *Machine) reload() error {
+func (m *StateMachine) reload() error {
 	version, err := m.store.Record(inodestore.TableMeta, metaClusterVersion)
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func (m *Machine) reload() error {
 }
 
 // reloadMounts rebuilds the mount table and publishes it atomically.
-func (m *Machine) reloadMounts() error {
+func (m *StateMachine) reloadMounts() error {
 	var mounts []*mounttable.Mount
 	var fault error
 	err := m.store.Records(inodestore.TableMount, nil, nil, func(_, value []byte) bool {
@@ -111,13 +111,13 @@ func (m *Machine) reloadMounts() error {
 }
 
 // Mounts returns the applied mount table, which is immutable.
-func (m *Machine) Mounts() *mounttable.Table { return m.mounts.Load() }
+func (m *StateMachine) Mounts() *mounttable.Table { return m.mounts.Load() }
 
 // Store returns the inode store, for statistics.
-func (m *Machine) Store() inodestore.Store { return m.store }
+func (m *StateMachine) Store() inodestore.Store { return m.store }
 
 // Sessions returns the number of open sessions.
-func (m *Machine) Sessions() int {
+func (m *StateMachine) Sessions() int {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return len(m.sessions.byID)
@@ -125,7 +125,7 @@ func (m *Machine) Sessions() int {
 
 // Address returns the client address that member last announced, or "" if it has never been the
 // leader.
-func (m *Machine) Address(member string) string {
+func (m *StateMachine) Address(member string) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	b, err := m.store.Record(inodestore.TableMeta, []byte(metaAddress+member))
@@ -136,25 +136,25 @@ func (m *Machine) Address(member string) string {
 }
 
 // View calls f with the applied state, which does not change during the call. f must not block.
-func (m *Machine) View(f func(inodestore.Reader) error) error {
+func (m *StateMachine) View(f func(inodestore.Reader) error) error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return f(m.store)
 }
 
 // AppliedIndex implements journal.StateMachine.
-func (m *Machine) AppliedIndex() uint64 { return m.store.AppliedIndex() }
+func (m *StateMachine) AppliedIndex() uint64 { return m.store.AppliedIndex() }
 
 // FlushedIndex implements journal.StateMachine.
-func (m *Machine) FlushedIndex() uint64 { return m.store.FlushedIndex() }
+func (m *StateMachine) FlushedIndex() uint64 { return m.store.FlushedIndex() }
 
 // Checkpoint implements journal.StateMachine.
-func (m *Machine) Checkpoint(dir string) (uint64, error) { return m.store.Checkpoint(dir) }
+func (m *StateMachine) Checkpoint(dir string) (uint64, error) { return m.store.Checkpoint(dir) }
 
 // Restore implements journal.StateMachine. It replaces the state with a checkpoint, and wakes the
 // callers of WaitApplied that it satisfies. After an error the journal must not apply entries until
 // a Restore succeeds.
-func (m *Machine) Restore(dir string) error {
+func (m *StateMachine) Restore(dir string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.local.Clear()

@@ -15,13 +15,13 @@ func (e *Evaluator) MakeDirectory(ctx context.Context, r Request, p dfs.Path, op
 	const what = "mkdir"
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
 		f, err := lookup(e.view, &r, p)
 		if err != nil {
 			return dfs.Wrap(err, what, string(p))
 		}
 		if f.inode != nil {
-			out.Inode, t.answer.inode = f.inode, f.inode.ID
+			out.Inode, t.result.inode = f.inode, f.inode.ID
 			return existing(f.inode, op.Recursive, p)
 		}
 		if err := e.checkDirectory(p); err != nil {
@@ -40,7 +40,7 @@ func (e *Evaluator) MakeDirectory(ctx context.Context, r Request, p dfs.Path, op
 		if persisted {                    // Start at an existing directory, because lookups do not see this transaction.
 			err = t.persistUp(f.deepest)
 		}
-		t.answer.inode = out.Inode.ID
+		t.result.inode = out.Inode.ID
 		return err
 	})
 	return out, err
@@ -83,7 +83,7 @@ func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDire
 	if f.missing > 1 && !op.Recursive {
 		return false, dfs.Errorf(dfs.NotFound, "mkdir", string(p), "directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
 	}
-	return false, demand(&r, f.deepest, permWrite|permExecute, "mkdir", p)
+	return false, checkAccess(&r, f.deepest, permWrite|permExecute, "mkdir", p)
 }
 
 // parents checks that r may create p and returns its parent. If recursive is set, it creates
@@ -92,7 +92,7 @@ func (t *txn) parents(r *Request, f found, p dfs.Path, recursive bool, persist d
 	if f.missing > 1 && !recursive {
 		return nil, dfs.Errorf(dfs.NotFound, op, string(p), "directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
 	}
-	if err := demand(r, f.deepest, permWrite|permExecute, op, p); err != nil {
+	if err := checkAccess(r, f.deepest, permWrite|permExecute, op, p); err != nil {
 		return nil, err
 	}
 	t.touch(f.deepest.ID)
@@ -121,7 +121,7 @@ func (t *txn) newDirectory(r *Request, parent *inodestore.Inode, name string, mo
 	t.putLocation(n)
 	t.newSubdirs(n.ID)
 	t.subdirs(parent.ID, 1)
-	t.e.view.absent.made(n.ID)
+	t.e.view.absent.addEmpty(n.ID)
 	return n
 }
 

@@ -72,7 +72,7 @@ type trial struct {
 	rng      *rand.Rand
 	h        host.Host
 	store    inodestore.Store
-	m        *Machine
+	m        *StateMachine
 	j        *lossy
 	e        *Evaluator
 	model    *model
@@ -103,9 +103,9 @@ type inFlight struct {
 	name     string
 	session  int
 	sequence uint64
-	ticket   *Ticket
-	send     func() (*Ticket, error)
-	learn    func(*Ticket)
+	proposal *Proposal
+	send     func() (*Proposal, error)
+	learn    func(*Proposal)
 }
 
 func newTrial(t *testing.T, seed uint64) *trial {
@@ -123,7 +123,7 @@ func newTrial(t *testing.T, seed uint64) *trial {
 				return nil
 			}
 			if err == nil {
-				err = out.Ticket.Wait(background)
+				err = out.Proposal.Wait(background)
 			}
 			return err
 		})
@@ -153,7 +153,7 @@ func (tr *trial) must(err error) {
 
 // lead starts a machine from the store alone, and a leader that will die at a random entry.
 func (tr *trial) lead() {
-	m, err := NewMachine(tr.h, tr.store)
+	m, err := NewStateMachine(tr.h, tr.store)
 	tr.must(err)
 	tr.m, tr.j = m, &lossy{Journal: memjournal.Open(tr.h, m), spare: -1}
 	tr.e, err = NewEvaluator(tr.h, m, tr.j, nil)
@@ -182,7 +182,7 @@ func (tr *trial) failover() {
 		if t.Replayed {
 			tr.replays++
 		}
-		f.ticket = t
+		f.proposal = t
 		f.learn(t)
 	}
 }
@@ -191,7 +191,7 @@ func (tr *trial) failover() {
 func (tr *trial) drain() {
 	for len(tr.flying) > 0 {
 		f := tr.flying[0]
-		if err := f.ticket.Wait(background); err != nil {
+		if err := f.proposal.Wait(background); err != nil {
 			tr.failover()
 			continue
 		}
@@ -238,7 +238,7 @@ func (tr *trial) closeSession(i int) {
 func (tr *trial) collect() {
 	tr.sure(func() error {
 		for {
-			n, err := tr.e.CollectGarbage(background, 1+tr.rng.IntN(5), func(*inodestore.Inode) {})
+			n, err := tr.e.Purge(background, 1+tr.rng.IntN(5), func(*inodestore.Inode) {})
 			if err != nil || n == 0 {
 				return err
 			}
@@ -247,11 +247,11 @@ func (tr *trial) collect() {
 }
 
 // mutate evaluates one mutation and compares its verdict with the model's.
-func (tr *trial) mutate(name, user string, session int, want dfs.Kind, op func(Request) (Outcome, error), learn func(*Ticket)) {
+func (tr *trial) mutate(name, user string, session int, want dfs.Kind, op func(Request) (Outcome, error), learn func(*Proposal)) {
 	s := &tr.sessions[session]
 	s.sequence++
 	sequence := s.sequence
-	send := func() (*Ticket, error) {
+	send := func() (*Proposal, error) {
 		r := Request{Identity: dfs.Identity{User: user, Groups: []string{user}}, Superuser: "root", Session: s.id, Sequence: sequence, AckedBelow: sequence}
 		for _, f := range tr.flying {
 			if f.session == session {
@@ -259,13 +259,13 @@ func (tr *trial) mutate(name, user string, session int, want dfs.Kind, op func(R
 			}
 		}
 		out, err := op(r)
-		return out.Ticket, err
+		return out.Proposal, err
 	}
 	tr.note("%s by %s in session %d: want %v", name, user, session, want)
-	ticket, err := send()
+	proposal, err := send()
 	for err != nil && dfs.IsKind(err, dfs.NotLeader) {
 		tr.failover()
-		ticket, err = send()
+		proposal, err = send()
 	}
 	if got := dfs.KindOf(err); err != nil && got != want || err == nil && want != 0 {
 		tr.fatalf("%s by %s: %v, the model says %v", name, user, err, want)
@@ -274,10 +274,10 @@ func (tr *trial) mutate(name, user string, session int, want dfs.Kind, op func(R
 		return
 	}
 	if learn == nil {
-		learn = func(*Ticket) {}
+		learn = func(*Proposal) {}
 	}
-	learn(ticket)
-	f := &inFlight{name, session, sequence, ticket, send, learn}
+	learn(proposal)
+	f := &inFlight{name, session, sequence, proposal, send, learn}
 	tr.flying = append(tr.flying, f)
 	if tr.rng.IntN(10) == 0 { // the client's first message was only slow
 		tr.again(f)
@@ -289,8 +289,8 @@ func (tr *trial) again(f *inFlight) {
 	if dfs.IsKind(err, dfs.NotLeader) {
 		return
 	}
-	if err != nil || !again.Replayed || again.answer != f.ticket.answer {
-		tr.fatalf("%s sent twice: %v, %+v, the first answer was %+v", f.name, err, again, f.ticket.answer)
+	if err != nil || !again.Replayed || again.result != f.proposal.result {
+		tr.fatalf("%s sent twice: %v, %+v, the first answer was %+v", f.name, err, again, f.proposal.result)
 	}
 }
 
@@ -357,7 +357,7 @@ func (tr *trial) moveOut(dir dfs.Path) {
 			_ = tr.store.List(id, "", func(n *inodestore.Inode) bool {
 				if n.IsDir() {
 					walk(n.ID, p.Join(n.Name))
-				} else if Aliases(n) > 0 {
+				} else if SecondaryLinks(n) > 0 {
 					files = append(files, p.Join(n.Name))
 				}
 				return true
@@ -381,7 +381,7 @@ func (tr *trial) moveOut(dir dfs.Path) {
 func free(e *Evaluator, op func() (Outcome, error), names ...dfs.Path) (Outcome, error) {
 	for {
 		out, err := op()
-		if !errors.Is(err, ErrFirstName) {
+		if !errors.Is(err, ErrPrimaryLink) {
 			return out, err
 		}
 		for _, p := range names {
@@ -393,13 +393,13 @@ func free(e *Evaluator, op func() (Outcome, error), names ...dfs.Path) (Outcome,
 }
 
 // itself runs an operation on the file that p names at the path where it lies, as a leader does.
-func itself(m *Machine, r Request, p dfs.Path, op func(r Request, at dfs.Path) (Outcome, error)) (Outcome, error) {
+func itself(m *StateMachine, r Request, p dfs.Path, op func(r Request, at dfs.Path) (Outcome, error)) (Outcome, error) {
 	for {
-		at, id := m.FileAt(&r, p)
+		at, id := m.PrimaryPath(&r, p)
 		r := r
 		r.File = id
 		out, err := op(r, at)
-		if !errors.Is(err, ErrElsewhere) {
+		if !errors.Is(err, ErrPrimaryMoved) {
 			return out, err
 		}
 		runtime.Gosched() // until what is proposed is applied
@@ -409,7 +409,7 @@ func itself(m *Machine, r Request, p dfs.Path, op func(r Request, at dfs.Path) (
 // settleLinks waits for the mutations in flight if p may be a hard link. A leader resolves such a name
 // in the applied state, so it may order the operation before them, which the model does not allow for.
 func (tr *trial) settleLinks(p dfs.Path) {
-	at, _ := tr.m.FileAt(&Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, p)
+	at, _ := tr.m.PrimaryPath(&Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, p)
 	if at != p || slices.ContainsFunc(tr.flying, func(f *inFlight) bool {
 		return strings.HasPrefix(f.name, "link ") || strings.HasPrefix(f.name, "rename ")
 	}) {
@@ -425,8 +425,8 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 		w = []dfs.WriteType{dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough}[tr.rng.IntN(4)]
 	}
 	n, version, want := tr.model.create(user, session, p, overwrite, recursive)
-	learn := func(t *Ticket) {
-		id, v, _ := t.Answer()
+	learn := func(t *Proposal) {
+		id, v, _ := t.Result()
 		if v != version {
 			tr.fatalf("create %s gave version %d, the model says %d", p, v, version)
 		}
@@ -516,7 +516,7 @@ func (tr *trial) tree() string {
 	walk = func(id dfs.InodeID, path string) {
 		tr.must(tr.store.List(id, "", func(n *inodestore.Inode) bool {
 			name := n.Name
-			if n, _ = tr.m.Itself(tr.store, n, ""); n == nil {
+			if n, _ = tr.m.Resolve(tr.store, n, ""); n == nil {
 				fmt.Fprintf(&b, "%s/%s leads nowhere\n", path, name)
 				return true
 			}
@@ -532,7 +532,7 @@ func (tr *trial) tree() string {
 }
 
 // checkRecords: every record that goes along with inodes has its inode, and every inode the records that it needs.
-func checkRecords(t *testing.T, m *Machine) {
+func checkRecords(t *testing.T, m *StateMachine) {
 	t.Helper()
 	root, _ := m.store.Child(0, "")
 	located := map[dfs.InodeID]*inodestore.Inode{dfs.RootID: root} // which has a record once it was changed
@@ -561,16 +561,16 @@ func checkRecords(t *testing.T, m *Machine) {
 	walk(dfs.RootID)
 	names := map[dfs.InodeID]int{}
 	for _, n := range located {
-		if id := aliasOf(n); id != 0 {
+		if id := linkedFile(n); id != 0 {
 			names[id]++
-			if value, _ := m.store.Record(inodestore.TableHardLink, aliasKey(id, n.ID)); value == nil || located[id] == nil {
+			if value, _ := m.store.Record(inodestore.TableHardLink, linkKey(id, n.ID)); value == nil || located[id] == nil {
 				t.Errorf("alias %d %q: its record is %v, its file %+v", n.ID, n.Name, value, located[id])
 			}
 		}
 	}
 	for _, n := range located {
-		if names[n.ID] != aliases(n) {
-			t.Errorf("inode %d %q: it counts %d aliases and has %d", n.ID, n.Name, aliases(n), names[n.ID])
+		if names[n.ID] != secondaryLinks(n) {
+			t.Errorf("inode %d %q: it counts %d aliases and has %d", n.ID, n.Name, secondaryLinks(n), names[n.ID])
 		}
 	}
 	dirs := map[dfs.InodeID]uint64{}
@@ -595,8 +595,8 @@ func checkRecords(t *testing.T, m *Machine) {
 		},
 		inodestore.TableDirs: func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
 		inodestore.TableHardLink: func(n *inodestore.Inode, key []byte) bool {
-			alias := located[dfs.InodeID(keyID(key[8:]))]
-			return alias != nil && aliasOf(alias) == n.ID
+			link := located[dfs.InodeID(keyID(key[8:]))]
+			return link != nil && linkedFile(link) == n.ID
 		},
 		inodestore.TableLock:        func(n *inodestore.Inode, _ []byte) bool { return !n.IsDir() },
 		inodestore.TablePurgeQueue:  func(*inodestore.Inode, []byte) bool { return false },
@@ -611,7 +611,7 @@ func checkRecords(t *testing.T, m *Machine) {
 	}
 	_ = m.store.Records(inodestore.TableAccess, nil, nil, func(key, _ []byte) bool {
 		id := keyID(key)
-		if n := located[dfs.InodeID(id)]; id != everything && m.Mounts().ByID(dfs.MountID(id)) == nil && (n == nil || n.IsDir()) {
+		if n := located[dfs.InodeID(id)]; id != allFiles && m.Mounts().ByID(dfs.MountID(id)) == nil && (n == nil || n.IsDir()) {
 			t.Errorf("access record %x is of inode %+v", key, n)
 		}
 		return true

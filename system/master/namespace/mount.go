@@ -19,7 +19,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 	const what = "mount"
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{m.Path}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{m.Path}, func(t *txn) error {
 		if !r.super() {
 			return dfs.Errorf(dfs.PermissionDenied, what, string(m.Path), "only the superuser may mount")
 		}
@@ -37,7 +37,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 				return err
 			}
 			dir = t.newDirectory(&r, parent, m.Path.Name(), 0o755, dfs.Persisted, false)
-		} else if err := e.mountable(dir, m.Path); err != nil {
+		} else if err := e.checkMountPoint(dir, m.Path); err != nil {
 			return err
 		}
 		point := *dir
@@ -50,7 +50,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
 		// Earlier reads of its files are unknown.
 		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now()))
-		t.answer.inode, t.answer.count = point.ID, int64(m.ID)
+		t.result.inode, t.result.count = point.ID, int64(m.ID)
 		out.Inode = &point
 		return nil
 	})
@@ -58,7 +58,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 }
 
 // checkMountPoint checks that an existing entry can become a mount point. The caller holds e.mu.
-func (e *Evaluator) mountable(dir *inodestore.Inode, p dfs.Path) error {
+func (e *Evaluator) checkMountPoint(dir *inodestore.Inode, p dfs.Path) error {
 	if !dir.IsDir() {
 		return dfs.Errorf(dfs.NotDirectory, "mount", string(p), "a file has this name")
 	}
@@ -79,7 +79,7 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 	const what = "unmount"
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
 		if !r.super() {
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may unmount")
 		}
@@ -102,7 +102,7 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 		if err := t.unmountPoint(f.inode); err != nil {
 			return err
 		}
-		t.answer.count = int64(m.ID)
+		t.result.count = int64(m.ID)
 		return nil
 	})
 	return out, err
@@ -119,7 +119,7 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 	}
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, paths, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, paths, func(t *txn) error {
 		if !r.super() {
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change a mount")
 		}
@@ -134,7 +134,7 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 			if other == nil {
 				return dfs.Errorf(dfs.NotFound, what, string(swap), "it is not a mount point: see 'forebay fs mounts'")
 			}
-			if err := t.swap(&r, p, swap, what); err != nil {
+			if err := t.swapMountPoints(&r, p, swap, what); err != nil {
 				return err
 			}
 			moved := *other
@@ -142,7 +142,7 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 			t.putRecord(inodestore.TableMount, idKey(uint64(moved.ID)), moved.Encode())
 		}
 		t.putRecord(inodestore.TableMount, idKey(uint64(changed.ID)), changed.Encode())
-		t.answer.count = int64(changed.ID)
+		t.result.count = int64(changed.ID)
 		return nil
 	})
 	return out, err
@@ -154,7 +154,7 @@ func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, read
 func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mounttable.Mount) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, nil, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		current, err := e.view.record(inodestore.TableMount, idKey(uint64(old.ID)))
 		if err != nil {
 			return err
@@ -163,7 +163,7 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 			return dfs.Errorf(dfs.Conflict, "update mount", string(old.Path), "it was changed or removed at the same time: try again")
 		}
 		t.putRecord(inodestore.TableMount, idKey(uint64(old.ID)), updated.Encode())
-		t.answer.count = int64(old.ID)
+		t.result.count = int64(old.ID)
 		return nil
 	})
 	return out, err
@@ -171,7 +171,7 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 
 // swapMountPoints exchanges two mount points. It deletes both inodes before it writes either,
 // because they take each other's keys.
-func (t *txn) swap(r *Request, a, b dfs.Path, what string) error {
+func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
 	var points [2]inodestore.Inode
 	for i, p := range []dfs.Path{a, b} {
 		if p.IsRoot() {

@@ -40,8 +40,8 @@ func (r *recentMoves) get(id dfs.InodeID) (location, bool) {
 // Find returns the path of a directory, or of a file that has a location record or was renamed
 // lately. It returns NotFound for other inodes, and for paths that req may not search. Call it
 // inside View.
-func (m *Machine) Find(r inodestore.Reader, req *Request, id dfs.InodeID) (dfs.Path, error) {
-	n, err := located(r, r.Record, id)
+func (m *StateMachine) Find(r inodestore.Reader, req *Request, id dfs.InodeID) (dfs.Path, error) {
+	n, err := inodeByID(r, r.Record, id)
 	if l, moved := m.moves.get(id); n == nil && err == nil && moved {
 		n, err = l.find(r, id)
 	}

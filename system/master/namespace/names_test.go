@@ -125,7 +125,7 @@ func (b *namedBed) tells() string {
 	}
 	listed := append(waiting, copied...)
 	for _, d := range due {
-		listed = append(listed, ToPersist{d.Path, d.Inode})
+		listed = append(listed, File{d.Path, d.Inode})
 	}
 	for _, f := range listed {
 		if n := b.peek(b.t, f.Path); n == nil || n.ID != f.Inode.ID {
@@ -158,7 +158,7 @@ func always(k dfs.Kind) [4]dfs.Kind { return [4]dfs.Kind{k, k, k, k} }
 // aboutIt are operations on the file, whatever its name.
 func aboutIt(op func(b *namedBed, r Request, p dfs.Path) (Outcome, error)) func(*namedBed, Request, dfs.Path) (Outcome, error) {
 	return func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
-		return itself(b.tee.Machine, r, p, func(r Request, at dfs.Path) (Outcome, error) { return op(b, r, at) })
+		return itself(b.tee.StateMachine, r, p, func(r Request, at dfs.Path) (Outcome, error) { return op(b, r, at) })
 	}
 }
 
@@ -221,8 +221,8 @@ var nameOps = []nameOp{
 	{"lock it", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
 		with := b.sessionOn(b.t, 5, r.Identity.User)
 		id := fileID(b.peek(b.t, p))
-		out, err := b.e.Lock(background, with, &proto.LockFile{Path: string(p), Inode: uint64(id), Locks: []*proto.FileLock{aLock(false, 0, 5)}})
-		return Outcome{Ticket: out.Ticket}, err
+		out, err := b.e.LockFile(background, with, &proto.LockFile{Path: string(p), Inode: uint64(id), Locks: []*proto.FileLock{aLock(false, 0, 5)}})
+		return Outcome{Proposal: out.Proposal}, err
 	}, everybody},
 	{"remove", removing(&proto.Remove{}), unlessSticky},
 	{"remove it as a directory", removing(&proto.Remove{Directory: true}), always(dfs.NotDirectory)},
@@ -257,10 +257,10 @@ func (op *nameOp) play(t *testing.T, s fileState, user string, mode uint32, by d
 	defer b.e.Close()
 	out, err := op.do(b, as(user), by)
 	if err == nil {
-		err = out.Ticket.Wait(background)
+		err = out.Proposal.Wait(background)
 	}
 	b.collect(t)
-	checkRecords(t, b.tee.Machine)
+	checkRecords(t, b.tee.StateMachine)
 	kind := dfs.Kind(0)
 	if err != nil {
 		kind = dfs.KindOf(err)

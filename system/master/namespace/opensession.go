@@ -10,14 +10,14 @@ import (
 )
 
 var (
-	stateSessionEnds = host.NewProbe("a session ends")
-	stateAbandoned   = host.NewProbe("a session ends with a write open")
+	probeSessionEnds = host.NewProbe("a session ends")
+	probeAbandoned   = host.NewProbe("a session ends with a write open")
 )
 
 // OpenSession opens a session, or returns the existing one with the same nonce. client is a
 // description for display, and is truncated to the length of a name. It returns ResourceExhausted
 // if maxSessions are open.
-func (e *Evaluator) OpenSession(ctx context.Context, nonce uint64, client string) (*Ticket, dfs.SessionID, error) {
+func (e *Evaluator) OpenSession(ctx context.Context, nonce uint64, client string) (*Proposal, dfs.SessionID, error) {
 	var id dfs.SessionID
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		if len(client) > dfs.MaxNameBytes {
@@ -49,7 +49,7 @@ func (e *Evaluator) sessionOf(nonce uint64) dfs.SessionID {
 }
 
 // SessionIDs returns the applied sessions in ascending order.
-func (m *Machine) SessionIDs() []dfs.SessionID {
+func (m *StateMachine) SessionIDs() []dfs.SessionID {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	ids := make([]dfs.SessionID, 0, len(m.sessions.byID))
@@ -61,7 +61,7 @@ func (m *Machine) SessionIDs() []dfs.SessionID {
 }
 
 // HasSession reports whether a session exists in the applied state.
-func (m *Machine) HasSession(id dfs.SessionID) bool {
+func (m *StateMachine) HasSession(id dfs.SessionID) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.sessions.byID[id] != nil
@@ -71,7 +71,7 @@ func (m *Machine) HasSession(id dfs.SessionID) bool {
 // waits until that is applied. The session's mutations are rejected from the evaluation on. Closing
 // an unknown session succeeds. It scans the open writes of all sessions.
 func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
-	stateSessionEnds.Reached(e.h)
+	probeSessionEnds.Reached(e.h)
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		writes := e.view.openWrites(id)
 		err := e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
@@ -92,10 +92,10 @@ func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 		}
 		t.unlockAll(id)
 		t.deleteRecord(inodestore.TableSession, idKey(uint64(id)))
-		if watched, err := e.view.record(inodestore.TableMeta, watchedKey(id)); err != nil {
+		if watched, err := e.view.record(inodestore.TableMeta, cachingKey(id)); err != nil {
 			return err
 		} else if watched != nil {
-			t.deleteRecord(inodestore.TableMeta, watchedKey(id))
+			t.deleteRecord(inodestore.TableMeta, cachingKey(id))
 		}
 		for _, inode := range writes {
 			if err := t.abandonOf(id, inode); err != nil {
@@ -118,7 +118,7 @@ func (t *txn) abandonOf(session dfs.SessionID, id dfs.InodeID) error {
 	}
 	n, err := open.find(t.e.view, id)
 	if err == nil && n != nil {
-		stateAbandoned.Reached(t.e.h)
+		probeAbandoned.Reached(t.e.h)
 		t.abandon(n)
 	}
 	return err

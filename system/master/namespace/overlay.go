@@ -14,7 +14,7 @@ type overlay struct {
 	base    inodestore.Reader
 	dirs    map[dfs.InodeID]map[string]pendingInode
 	records map[recordKey]pendingRecord
-	absent  *absence
+	absent  *nameCache
 	spare   []map[string]pendingInode // empty maps for reuse
 }
 
@@ -42,7 +42,7 @@ type recordKey struct {
 // newOverlay returns an empty overlay. base must be safe to read during Apply.
 func newOverlay(base inodestore.Reader) *overlay {
 	return &overlay{base: base, dirs: map[dfs.InodeID]map[string]pendingInode{}, records: map[recordKey]pendingRecord{},
-		absent: newAbsence()}
+		absent: newNameCache()}
 }
 
 // Child returns a directory entry, or nil. It reads the base without a lock, which is safe because

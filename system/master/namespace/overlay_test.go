@@ -27,7 +27,7 @@ func TestOverlayModel(t *testing.T) {
 		apply := func() {
 			p := waiting[0]
 			if err := store.Apply(p.sequence, func(b inodestore.Batch) {
-				(&Machine{sessions: newSessionTable()}).applyEffects(b, p.effects)
+				(&StateMachine{sessions: newSessionTable()}).applyEffects(b, p.effects)
 			}); err != nil {
 				t.Fatal(err)
 			}

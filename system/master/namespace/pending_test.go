@@ -51,17 +51,17 @@ func (w *waiting) Done() <-chan struct{} {
 // TestClaimsHoldUpNobodyElse: while one waits for a claim, what lies beside it goes on.
 func TestClaimsHoldUpNobodyElse(t *testing.T) {
 	l := newLeader(t)
-	claim, err := l.e.Claim(background, "/a")
+	lock, err := l.e.LockPaths(background, "/a")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer claim.Release()
+	defer lock.Unlock()
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
 	w := &waiting{Context: ctx, reached: make(chan struct{})}
 	ended := make(chan error, 1)
 	go func() {
-		_, err := l.e.Claim(w, "/a/b")
+		_, err := l.e.LockPaths(w, "/a/b")
 		ended <- err
 	}()
 	<-w.reached

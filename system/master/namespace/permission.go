@@ -49,7 +49,7 @@ func (r *Request) opened(n *inodestore.Inode) bool {
 }
 
 // checkAccess returns PermissionDenied unless r has all permissions in want on n.
-func demand(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.Path) error {
+func checkAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.Path) error {
 	if allowed(r, n, want) {
 		return nil
 	}
@@ -61,14 +61,14 @@ func demand(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.Path)
 
 // Permissions for CheckAccess. They can be combined.
 const (
-	RightRead   = permRead
-	RightWrite  = permWrite
-	RightSearch = permExecute
+	PermRead   = permRead
+	PermWrite  = permWrite
+	PermSearch = permExecute
 )
 
 // CheckAccess returns PermissionDenied unless r has all permissions in perm on n.
-func Demand(r *Request, n *inodestore.Inode, rights uint32, op string, p dfs.Path) error {
-	return demand(r, n, rights, op, p)
+func CheckAccess(r *Request, n *inodestore.Inode, perm uint32, op string, p dfs.Path) error {
+	return checkAccess(r, n, perm, op, p)
 }
 
 // MayRead reports whether r may read the content of n. The status carries the result, because
@@ -76,7 +76,7 @@ func Demand(r *Request, n *inodestore.Inode, rights uint32, op string, p dfs.Pat
 func MayRead(r *Request, n *inodestore.Inode) bool { return allowed(r, n, permRead) }
 
 // checkOwner returns PermissionDenied unless r is n's owner or the superuser.
-func demandOwner(r *Request, n *inodestore.Inode, op string, p dfs.Path) error {
+func checkOwner(r *Request, n *inodestore.Inode, op string, p dfs.Path) error {
 	if r.super() || r.Identity.User == n.Owner {
 		return nil
 	}
@@ -85,8 +85,8 @@ func demandOwner(r *Request, n *inodestore.Inode, op string, p dfs.Path) error {
 
 // checkUnlink checks that r may remove or rename the entry n of the directory parent, taking the
 // sticky bit into account.
-func demandEntry(r *Request, parent, n *inodestore.Inode, op string, p dfs.Path) error {
-	if err := demand(r, parent, permWrite|permExecute, op, p); err != nil {
+func checkUnlink(r *Request, parent, n *inodestore.Inode, op string, p dfs.Path) error {
+	if err := checkAccess(r, parent, permWrite|permExecute, op, p); err != nil {
 		return err
 	}
 	if parent.Mode&modeSticky == 0 || r.super() || r.Identity.User == n.Owner || r.Identity.User == parent.Owner {

@@ -10,7 +10,7 @@ import (
 )
 
 // File is an inode and its path.
-type ToPersist struct {
+type File struct {
 	Path  dfs.Path
 	Inode *inodestore.Inode
 }
@@ -18,28 +18,28 @@ type ToPersist struct {
 // PersistQueue returns up to limit files that wait to be persisted, starting at inode ID from. A
 // shorter page is the last. It omits files in removed directories. An unreadable inode is an error,
 // because an unmount must not mistake it for the end of the queue.
-func (m *Machine) PersistQueue(from dfs.InodeID, limit int) ([]ToPersist, error) {
+func (m *StateMachine) PersistQueue(from dfs.InodeID, limit int) ([]File, error) {
 	return m.filesOf(inodestore.TablePersist, from, limit)
 }
 
 // Replicated returns the files that have replication bounds, paged like PersistQueue.
-func (m *Machine) Replicated(from dfs.InodeID, limit int) ([]ToPersist, error) {
+func (m *StateMachine) Replicated(from dfs.InodeID, limit int) ([]File, error) {
 	return m.filesOf(inodestore.TableReplicas, from, limit)
 }
 
 // filesOf returns a page of the files whose IDs are the keys of table.
-func (m *Machine) filesOf(table inodestore.Table, from dfs.InodeID, limit int) ([]ToPersist, error) {
-	var queue []ToPersist
+func (m *StateMachine) filesOf(table inodestore.Table, from dfs.InodeID, limit int) ([]File, error) {
+	var queue []File
 	err := m.View(func(r inodestore.Reader) error {
 		var fault error
 		err := r.Records(table, nil, idKey(uint64(from)), func(key, _ []byte) bool {
 			var n *inodestore.Inode
-			if n, fault = located(r, r.Record, dfs.InodeID(keyID(key))); n == nil {
+			if n, fault = inodeByID(r, r.Record, dfs.InodeID(keyID(key))); n == nil {
 				return fault == nil
 			}
 			p, err := pathOf(r, r.Record, n)
 			if err == nil {
-				queue = append(queue, ToPersist{p, n})
+				queue = append(queue, File{p, n})
 			} else if !dfs.IsKind(err, dfs.NotFound) {
 				fault = err
 			}
@@ -58,10 +58,10 @@ func (m *Machine) filesOf(table inodestore.Table, from dfs.InodeID, limit int) (
 // content.
 func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
 	return e.change(ctx, r, p, "persist", func(_ *txn, n *inodestore.Inode) error {
-		if err := demand(&r, n, permWrite, "persist", p); err != nil {
+		if err := checkAccess(&r, n, permWrite, "persist", p); err != nil {
 			return err
 		}
-		if n.IsDir() || n.Persist != dfs.NotPersisted || isLink(n) {
+		if n.IsDir() || n.Persist != dfs.NotPersisted || isContentless(n) {
 			return nil
 		}
 		if err := e.checkWritable("persist", p, dfs.WriteAsyncThrough); err != nil {
@@ -98,8 +98,8 @@ func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint32) (*ino
 // SetPersisted marks a version of the file at p, and its ancestors, as persisted, and waits until
 // that is applied. The caller holds lock on p. It returns Stale if the file was moved, removed or
 // overwritten. It is idempotent and checks no permissions.
-func (e *Evaluator) SetPersisted(ctx context.Context, claim *Claim, p dfs.Path, id dfs.InodeID, version uint32, stored ufs.Entry) error {
-	t, err := e.do(ctx, Request{Superuser: "", Claim: claim, Identity: dfs.Identity{User: "root"}}, []dfs.Path{p}, func(t *txn) error {
+func (e *Evaluator) SetPersisted(ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, version uint32, stored ufs.Entry) error {
+	t, err := e.do(ctx, Request{Superuser: "", Lock: lock, Identity: dfs.Identity{User: "root"}}, []dfs.Path{p}, func(t *txn) error {
 		n, err := e.persisting(p, id, version)
 		if err != nil {
 			return err
@@ -123,7 +123,7 @@ func (e *Evaluator) SetPersisted(ctx context.Context, claim *Claim, p dfs.Path, 
 
 // Unpersisted examines up to limit location records, starting at inode ID from, and returns the files
 // among them whose content only workers have. next is where to continue, or 0 at the end.
-func (m *Machine) Unpersisted(from dfs.InodeID, limit int) (files []ToPersist, next dfs.InodeID, err error) {
+func (m *StateMachine) Unpersisted(from dfs.InodeID, limit int) (files []File, next dfs.InodeID, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
 		err := r.Records(inodestore.TableLocation, nil, idKey(uint64(from)), func(key, _ []byte) bool {
@@ -133,11 +133,11 @@ func (m *Machine) Unpersisted(from dfs.InodeID, limit int) (files []ToPersist, n
 				return false
 			}
 			var n *inodestore.Inode
-			if n, fault = located(r, r.Record, id); n == nil || n.IsDir() || n.Persist == dfs.Persisted || n.Length == 0 {
+			if n, fault = inodeByID(r, r.Record, id); n == nil || n.IsDir() || n.Persist == dfs.Persisted || n.Length == 0 {
 				return fault == nil
 			}
 			if p, err := pathOf(r, r.Record, n); err == nil {
-				files = append(files, ToPersist{p, n})
+				files = append(files, File{p, n})
 			} else if !dfs.IsKind(err, dfs.NotFound) {
 				fault = err
 			}

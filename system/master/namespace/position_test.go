@@ -24,8 +24,8 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 		}
 		for i, out := range together {
 			done(t, out, nil)
-			at := out.Ticket.Position()
-			if at <= last || at>>placeBits != l.tee.AppliedIndex() {
+			at := out.Proposal.Position()
+			if at <= last || at>>offsetBits != l.tee.AppliedIndex() {
 				t.Errorf("change %d of entry %d is at %#x, after %#x", i, l.tee.AppliedIndex(), at, last)
 			}
 			last = at
@@ -41,11 +41,11 @@ func TestReplayHasNoPosition(t *testing.T) {
 	first, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	for _, when := range []string{"before", "after"} {
 		again, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
-		if done(t, again, err); again.Ticket.Position() != 0 {
-			t.Errorf("%s: it is at %#x", when, again.Ticket.Position())
+		if done(t, again, err); again.Proposal.Position() != 0 {
+			t.Errorf("%s: it is at %#x", when, again.Proposal.Position())
 		}
 	}
-	if done(t, first, err); first.Ticket.Position() == 0 {
+	if done(t, first, err); first.Proposal.Position() == 0 {
 		t.Error("the first has no position")
 	}
 }

@@ -12,34 +12,34 @@ import (
 
 // SetLeaseTable makes applied changes invalidate the cache leases in t, and makes Proposal.Wait
 // wait for the acknowledgments. It must be called before the first request.
-func (e *Evaluator) Promise(t *promise.Table) {
-	e.promises = t
-	e.m.promises.Store(t)
+func (e *Evaluator) SetLeaseTable(t *promise.Table) {
+	e.leases = t
+	e.m.leases.Store(t)
 }
 
 // invalidate passes the changes of an entry to t. The caller holds m.mu for writing, so no reader
 // has seen the new state yet.
-func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChanged bool) {
+func (m *StateMachine) invalidate(t *promise.Table, effects []effect, mountsChanged bool) {
 	if mountsChanged { // Every status depends on the mount table.
-		t.ChangedAll()
+		t.InvalidateAll()
 	}
 	changes := m.changes[:0]
 	for i := range effects {
 		e := &effects[i]
 		switch e.kind {
 		case effectPutInode, effectDeleteInode:
-			changes = append(changes, promise.Change{Place: e.place(), Dir: e.kind == effectPutInode && (e.inode == nil || e.inode.IsDir())})
+			changes = append(changes, promise.Change{Dentry: e.dentry(), Dir: e.kind == effectPutInode && (e.inode == nil || e.inode.IsDir())})
 		case effectPutRecord:
-			if at, ok := m.placeOf(e); ok {
-				changes = append(changes, promise.Change{Place: at, Count: true, Times: e.table == inodestore.TableDirTimes})
+			if at, ok := m.changedDirectory(e); ok {
+				changes = append(changes, promise.Change{Dentry: at, Count: true, Times: e.table == inodestore.TableDirTimes})
 			}
 		}
 		// Invalidate all dentries of an operation together, or a client could see half of a rename.
 		if e.last || i == len(effects)-1 {
-			if t.RecallingTrees() {
-				changes = m.appendAbove(changes)
+			if t.InvalidatingTrees() {
+				changes = m.appendAncestors(changes)
 			}
-			t.Changed(changes)
+			t.Invalidate(changes)
 			clear(changes) // Do not retain the names.
 			changes = changes[:0]
 		}
@@ -48,13 +48,13 @@ func (m *Machine) breakPromises(t *promise.Table, effects []effect, mountsChange
 }
 
 // appendAncestors adds the current ancestors of the changed dentries to changes.
-func (m *Machine) appendAbove(changes []promise.Change) []promise.Change {
+func (m *StateMachine) appendAncestors(changes []promise.Change) []promise.Change {
 	seen := map[dfs.InodeID]bool{0: true}
 	for i := 0; i < len(changes); i++ {
 		if dir := changes[i].Parent; !seen[dir] {
 			seen[dir] = true
-			if at, ok := m.placeOfDir(idKey(uint64(dir))); ok {
-				changes = append(changes, promise.Change{Place: at, Above: true})
+			if at, ok := m.directoryDentry(idKey(uint64(dir))); ok {
+				changes = append(changes, promise.Change{Dentry: at, Ancestor: true})
 			}
 		}
 	}
@@ -64,41 +64,41 @@ func (m *Machine) appendAbove(changes []promise.Change) []promise.Change {
 // awaitInvalidations blocks until no client can still use a cached status that the applied mutation
 // changed. A replayed mutation, or one without effects, waits for all pending invalidations,
 // because it is unknown which ones it depends on.
-func (t *Ticket) told(ctx context.Context) error {
-	if t.e == nil || t.e.promises == nil || !t.e.promises.Recalling() {
+func (t *Proposal) awaitInvalidations(ctx context.Context) error {
+	if t.e == nil || t.e.leases == nil || !t.e.leases.Invalidating() {
 		return nil
 	}
 	if t.Replayed || t.first == t.end {
-		return t.e.promises.All().Wait(ctx)
+		return t.e.leases.All().Wait(ctx)
 	}
-	var places []promise.Place
+	var dentries []promise.Dentry
 	for _, e := range t.batch.effects[t.first:t.end] {
 		switch e.kind {
 		case effectPutInode, effectDeleteInode:
-			places = append(places, e.place())
+			dentries = append(dentries, e.dentry())
 		case effectPutRecord:
 			if e.table == inodestore.TableDirTimes {
 				continue // The changed entry already covers its directory.
 			}
-			if at, ok := t.e.m.placeOf(&e); ok {
-				places = append(places, at)
+			if at, ok := t.e.m.changedDirectory(&e); ok {
+				dentries = append(dentries, at)
 			}
 		}
 	}
-	return t.e.promises.At(places, 0).Wait(ctx)
+	return t.e.leases.At(dentries, 0).Wait(ctx)
 }
 
 // Dentries returns the directory entries that p resolves through, from the root down to p or to the
 // first missing name.
-func Way(r inodestore.Reader, p dfs.Path) ([]promise.Place, error) {
-	way := make([]promise.Place, 1, 8)
+func Dentries(r inodestore.Reader, p dfs.Path) ([]promise.Dentry, error) {
+	way := make([]promise.Dentry, 1, 8)
 	names := strings.Split(strings.Trim(string(p), "/"), "/")
 	if names[0] == "" {
 		return way, nil
 	}
 	parent := dfs.RootID
 	for i, name := range names {
-		way = append(way, promise.Place{Parent: parent, Name: name})
+		way = append(way, promise.Dentry{Parent: parent, Name: name})
 		if i == len(names)-1 {
 			break
 		}
@@ -113,21 +113,21 @@ func Way(r inodestore.Reader, p dfs.Path) ([]promise.Place, error) {
 
 // metaCaching, followed by a session ID, marks a session that may hold cache leases, so that the
 // next leader waits for it.
-const metaWatched = "watched/"
+const metaCaching = "watched/"
 
-func watchedKey(id dfs.SessionID) []byte { return append([]byte(metaWatched), idKey(uint64(id))...) }
+func cachingKey(id dfs.SessionID) []byte { return append([]byte(metaCaching), idKey(uint64(id))...) }
 
 // MarkCaching sets a session's mark if caching returns true, clears it otherwise, and waits until
 // that is applied. It calls caching during the evaluation, because the client may open a new
 // callback stream at any time.
-func (e *Evaluator) Watched(ctx context.Context, id dfs.SessionID, still func() bool) error {
+func (e *Evaluator) MarkCaching(ctx context.Context, id dfs.SessionID, caching func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
-		key := watchedKey(id)
+		key := cachingKey(id)
 		value, err := e.view.record(inodestore.TableMeta, key)
 		if err != nil {
 			return err
 		}
-		switch wanted := still(); {
+		switch wanted := caching(); {
 		case wanted && value == nil:
 			t.putRecord(inodestore.TableMeta, key, []byte{1})
 		case !wanted && value != nil:
@@ -142,10 +142,10 @@ func (e *Evaluator) Watched(ctx context.Context, id dfs.SessionID, still func() 
 }
 
 // CachingSessions returns the marked sessions in ascending order.
-func (m *Machine) WatchedSessions() (ids []dfs.SessionID, err error) {
+func (m *StateMachine) CachingSessions() (ids []dfs.SessionID, err error) {
 	err = m.View(func(r inodestore.Reader) error {
-		return r.Records(inodestore.TableMeta, []byte(metaWatched), nil, func(key, _ []byte) bool {
-			ids = append(ids, dfs.SessionID(keyID(key[len(metaWatched):])))
+		return r.Records(inodestore.TableMeta, []byte(metaCaching), nil, func(key, _ []byte) bool {
+			ids = append(ids, dfs.SessionID(keyID(key[len(metaCaching):])))
 			return true
 		})
 	})

@@ -150,7 +150,7 @@ func (l listedNames) List(dir dfs.InodeID, _ string, yield func(*inodestore.Inod
 func TestAbsenceModel(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 4))
-		a, base := newAbsence(), listedNames{names: map[dfs.InodeID]map[string]bool{}}
+		a, base := newNameCache(), listedNames{names: map[dfs.InodeID]map[string]bool{}}
 		for dir := range dfs.InodeID(4) { // there from the beginning: nothing is known of them
 			base.names[dir] = map[string]bool{"0": true, "1": true}
 		}
@@ -163,7 +163,7 @@ func TestAbsenceModel(t *testing.T) {
 				a.drop(dir)
 				delete(base.names, dir)
 			case there == nil:
-				a.made(dir)
+				a.addEmpty(dir)
 				base.names[dir] = map[string]bool{}
 			case k < 5:
 				a.put(dir, name)

@@ -20,7 +20,7 @@ var asRoot = Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
 func done(t *testing.T, out Outcome, err error) *inodestore.Inode {
 	t.Helper()
 	if err == nil {
-		err = out.Ticket.Wait(background)
+		err = out.Proposal.Wait(background)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -54,8 +54,8 @@ func (l *leader) mount(t *testing.T, p dfs.Path, readOnly bool) {
 
 func (l *leader) session(t *testing.T, nonce uint64) dfs.SessionID {
 	t.Helper()
-	ticket, id, err := l.e.OpenSession(background, nonce, "test")
-	if err != nil || ticket.Wait(background) != nil {
+	proposal, id, err := l.e.OpenSession(background, nonce, "test")
+	if err != nil || proposal.Wait(background) != nil {
 		t.Fatal(err)
 	}
 	return id
@@ -73,7 +73,7 @@ func (l *leader) peek(t *testing.T, p dfs.Path) *inodestore.Inode {
 func (l *leader) collect(t *testing.T) {
 	t.Helper()
 	for {
-		n, err := l.e.CollectGarbage(background, 2, func(*inodestore.Inode) {})
+		n, err := l.e.Purge(background, 2, func(*inodestore.Inode) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestFullSessionGetsOut(t *testing.T) {
 	r.Session = l.session(t, 4)
 	l.mkdir(t, "/d")
 	var last Outcome
-	for i := range maxAnswersPerSession {
+	for i := range maxResultsPerSession {
 		r.Sequence = uint64(i + 1)
 		out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{Recursive: true}, false)
 		if err != nil {
@@ -101,15 +101,15 @@ func TestFullSessionGetsOut(t *testing.T) {
 	}
 	done(t, last, nil)
 	r.Sequence = 17
-	if out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{Recursive: true}, false); err != nil || !out.Ticket.Replayed {
-		t.Errorf("the answer of a full session: %+v, %v", out.Ticket, err)
+	if out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{Recursive: true}, false); err != nil || !out.Proposal.Replayed {
+		t.Errorf("the answer of a full session: %+v, %v", out.Proposal, err)
 	}
-	r.Sequence = maxAnswersPerSession + 1
+	r.Sequence = maxResultsPerSession + 1
 	_, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false)
 	if !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("one too many: %v", err)
 	}
-	r.AckedBelow = maxAnswersPerSession
+	r.AckedBelow = maxResultsPerSession
 	out, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false)
 	done(t, out, err)
 	r.Sequence = 17
@@ -126,7 +126,7 @@ func TestAcknowledgingTooMuch(t *testing.T) {
 	out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	done(t, out, err)
 	again, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
-	if err != nil || !again.Ticket.Replayed {
+	if err != nil || !again.Proposal.Replayed {
 		t.Errorf("the retry: %v", err)
 	}
 }
@@ -174,12 +174,12 @@ func TestRepliesNameTheInode(t *testing.T) {
 	d := l.mkdir(t, "/d")
 	out, err := l.e.MakeDirectory(background, asRoot, "/d", &proto.MakeDirectory{Recursive: true}, false)
 	done(t, out, err)
-	if id, _, _ := out.Ticket.Answer(); id != d.ID {
+	if id, _, _ := out.Proposal.Result(); id != d.ID {
 		t.Errorf("mkdir of what exists answers inode %d, want %d", id, d.ID)
 	}
 	out, err = l.e.Rename(background, asRoot, "/d", "/d", &proto.Rename{}, nil)
 	done(t, out, err)
-	if id, _, _ := out.Ticket.Answer(); id != d.ID {
+	if id, _, _ := out.Proposal.Result(); id != d.ID {
 		t.Errorf("renaming to itself answers inode %d, want %d", id, d.ID)
 	}
 }
@@ -208,7 +208,7 @@ func TestGarbageTakesLateRecords(t *testing.T) {
 		}
 	}
 	l.collect(t)
-	checkRecords(t, l.tee.Machine)
+	checkRecords(t, l.tee.StateMachine)
 	if queue, _ := l.tee.PersistQueue(0, 10); len(queue) > 0 {
 		t.Errorf("the queue holds %v of removed files", queue)
 	}
@@ -248,7 +248,7 @@ func TestCloseSessionTakesPendingWrites(t *testing.T) {
 	if left > 0 {
 		t.Errorf("%d writes of closed sessions go on for ever", left)
 	}
-	checkRecords(t, l.tee.Machine)
+	checkRecords(t, l.tee.StateMachine)
 }
 
 // TestWritesBelongToTheirSession: others can neither publish nor drop what a session is writing.
@@ -350,7 +350,7 @@ func TestTTLKeysSort(t *testing.T) {
 	if err != nil || len(more) != 1 || next != nil {
 		t.Errorf("second page %v, next %x, %v", more, next, err)
 	}
-	checkRecords(t, l.tee.Machine)
+	checkRecords(t, l.tee.StateMachine)
 }
 
 // TestOnlyIf: upkeep that decided on an old list does nothing to what has the path now.
@@ -423,23 +423,23 @@ func TestClosedEvaluatorProposesNothing(t *testing.T) {
 // TestClaimWaitersShareAnEvent: callers that give up leave nothing behind while a claim is held for long.
 func TestClaimWaitersShareAnEvent(t *testing.T) {
 	l := newLeader(t)
-	claim, err := l.e.Claim(background, "/a")
+	lock, err := l.e.LockPaths(background, "/a")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer claim.Release()
+	defer lock.Unlock()
 	gone, cancel := context.WithCancel(background)
 	cancel()
-	if _, err := l.e.Claim(gone, "/a"); err == nil {
+	if _, err := l.e.LockPaths(gone, "/a"); err == nil {
 		t.Fatal("claimed twice")
 	}
-	first := l.e.claimWait
+	first := l.e.lockWait
 	for range 100 {
-		if _, err := l.e.Claim(gone, "/a/b"); err == nil {
+		if _, err := l.e.LockPaths(gone, "/a/b"); err == nil {
 			t.Fatal("claimed twice")
 		}
 	}
-	if l.e.claimWait != first {
+	if l.e.lockWait != first {
 		t.Error("each waiter has its own event")
 	}
 }
@@ -467,9 +467,9 @@ func TestEntriesAreBoundedInBytes(t *testing.T) {
 
 // TestAbsenceIsBounded: directories with no names count too.
 func TestAbsenceIsBounded(t *testing.T) {
-	a := newAbsence()
+	a := newNameCache()
 	for i := range maxNames/dirWeight + 10 {
-		a.made(dfs.InodeID(i))
+		a.addEmpty(dfs.InodeID(i))
 		if i > 100 && i%1000 != 0 {
 			a.dirs[dfs.InodeID(i)].hashes = nil // as those that were only asked: cheaper for the test
 		}
@@ -478,7 +478,7 @@ func TestAbsenceIsBounded(t *testing.T) {
 		t.Errorf("%d directories, %d in all", len(a.dirs), a.total)
 	}
 	a.drop(5)
-	a.made(7)
+	a.addEmpty(7)
 	a.put(7, "x")
 	if a.absent(7, "x") || !a.absent(7, "y") {
 		t.Error("wrong after the bound was met")
@@ -505,7 +505,7 @@ func TestSizesFromStoresAreTamed(t *testing.T) {
 // TestApplyOfNothing: a journal may hand over an empty group.
 func TestApplyOfNothing(t *testing.T) {
 	l := newLeader(t)
-	if errs := l.tee.Machine.Apply(nil); len(errs) != 0 {
+	if errs := l.tee.StateMachine.Apply(nil); len(errs) != 0 {
 		t.Errorf("%v", errs)
 	}
 }
@@ -514,7 +514,7 @@ func TestApplyOfNothing(t *testing.T) {
 func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
 	f.Add(openWrite{location{7, "name"}, 2, 9, dfs.WriteThrough}.encode())
-	f.Add(appendAnswers(nil, &sessionAnswers{session: 1, ackedBelow: 3, answers: []answer{{1, 2, 3, -4}}}))
+	f.Add(appendResults(nil, &sessionResults{session: 1, ackedBelow: 3, results: []result{{1, 2, 3, -4}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if l, err := decodeLocation(b); err == nil {
 			if again, err := decodeLocation(l.encode()); err != nil || again != l {
@@ -526,9 +526,9 @@ func FuzzDecodeRecords(f *testing.F) {
 				t.Errorf("open write %+v became %+v, %v", w, again, err)
 			}
 		}
-		if a, err := decodeAnswers(1, b); err == nil {
-			again, err := decodeAnswers(1, appendAnswers(nil, a))
-			if err != nil || len(again.answers) != len(a.answers) || again.ackedBelow != a.ackedBelow {
+		if a, err := decodeResults(1, b); err == nil {
+			again, err := decodeResults(1, appendResults(nil, a))
+			if err != nil || len(again.results) != len(a.results) || again.ackedBelow != a.ackedBelow {
 				t.Errorf("answers %+v became %+v, %v", a, again, err)
 			}
 		}

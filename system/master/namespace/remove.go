@@ -26,12 +26,12 @@ func (e *Evaluator) CheckRemove(r Request, p dfs.Path, op *proto.Remove) (*inode
 func (e *Evaluator) Remove(ctx context.Context, r Request, p dfs.Path, op *proto.Remove, onRemoved Removed) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
 		n, err := e.planRemove(&r, p, op)
 		if err != nil {
 			return err
 		}
-		if err := e.demandUnstored(&r, n); err != nil {
+		if err := e.checkMetadataOnly(&r, n); err != nil {
 			return err
 		}
 		if op.CacheOnly {
@@ -39,10 +39,10 @@ func (e *Evaluator) Remove(ctx context.Context, r Request, p dfs.Path, op *proto
 				return err
 			}
 		}
-		t.answer.inode, t.answer.count = fileID(n), 1
+		t.result.inode, t.result.count = fileID(n), 1
 		t.touch(n.Parent)
-		if aliasOf(n) != 0 {
-			return t.removeAlias(n, &out)
+		if linkedFile(n) != 0 {
+			return t.removeLink(n, &out)
 		}
 		t.drop(n)
 		if onRemoved != nil && !n.IsDir() {
@@ -55,9 +55,9 @@ func (e *Evaluator) Remove(ctx context.Context, r Request, p dfs.Path, op *proto
 }
 
 // removeLink removes the secondary link n, and describes its file in out.
-func (t *txn) removeAlias(n *inodestore.Inode, out *Outcome) (err error) {
+func (t *txn) removeLink(n *inodestore.Inode, out *Outcome) (err error) {
 	t.drop(n)
-	if out.Inode = t.files[aliasOf(n)]; out.Inode == nil {
+	if out.Inode = t.files[linkedFile(n)]; out.Inode == nil {
 		out.Inode = n // The link was dangling.
 		return nil
 	}
@@ -104,23 +104,23 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 		return nil, dfs.Errorf(dfs.ReadOnly, what, string(p), "the mount at %s is read-only", mount.Path)
 	case op.Directory && !f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.NotDirectory, what, string(p), "it is a file")
-	case op.CacheOnly && aliases(f.inode)+int(aliasOf(f.inode)) > 0:
+	case op.CacheOnly && secondaryLinks(f.inode)+int(linkedFile(f.inode)) > 0:
 		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "it has hard links, which the under store does not have: remove those first, or run 'forebay fs free'")
 	case op.File && f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "it is a directory: remove it recursively")
 	}
-	file, err := e.orAlone(f.inode)
+	file, err := e.resolveOrSelf(f.inode)
 	if err == nil {
 		err = r.onlyIf(file, what, p)
 	}
 	if err == nil {
-		err = demandEntry(r, f.parent, file, what, p)
+		err = checkUnlink(r, f.parent, file, what, p)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if !f.inode.IsDir() {
-		return f.inode, e.demandLastName(f.inode, r.Leaving)
+		return f.inode, e.checkLastLink(f.inode, r.Removing)
 	}
 	if op.Recursive {
 		return f.inode, nil
@@ -137,12 +137,12 @@ func (t *txn) drop(n *inodestore.Inode) {
 	key := idKey(uint64(n.ID))
 	t.deleteInode(n)
 	switch {
-	case aliasOf(n) != 0:
-		t.dropAlias(n)
+	case linkedFile(n) != 0:
+		t.dropLink(n)
 	case everLinked(n):
-		t.counted(n.ID, nil)
+		t.trackLinked(n.ID, nil)
 		t.deleteRecord(inodestore.TablePrimarySwap, key)
-		if aliases(n) > 0 { // Purge deletes the remaining links.
+		if secondaryLinks(n) > 0 { // Purge deletes the remaining links.
 			t.putRecord(inodestore.TablePurgeQueue, key, []byte{})
 		}
 	}

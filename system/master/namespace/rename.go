@@ -15,21 +15,21 @@ import (
 func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op *proto.Rename, onReplaced Removed) (Outcome, error) {
 	var out Outcome
 	var err error
-	out.Ticket, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
 		plan, err := e.planRename(&r, from, to, op.NoReplace)
 		if err != nil {
 			return err
 		}
-		if err := e.demandUnstored(&r, plan.source, plan.replaced); err != nil {
+		if err := e.checkMetadataOnly(&r, plan.source, plan.replaced); err != nil {
 			return err
 		}
-		t.answer.inode, t.answer.version = fileID(plan.source), plan.source.Version
+		t.result.inode, t.result.version = fileID(plan.source), plan.source.Version
 		if out.Inode = plan.source; plan.same {
 			return nil
 		}
 		if plan.replaced != nil {
 			t.drop(plan.replaced)
-			if id := aliasOf(plan.replaced); id != 0 {
+			if id := linkedFile(plan.replaced); id != 0 {
 				if out.Left = t.files[id]; out.Left != nil {
 					if out.LeftPath, err = pathOf(e.view, e.view.record, out.Left); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 						return err
@@ -121,10 +121,10 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		err = src.mustExist(what, from)
 	}
 	if err == nil {
-		_, err = e.itself(src.inode)
+		_, err = e.resolve(src.inode)
 	}
 	if err == nil {
-		err = e.demandName(r, src.parent, src.inode, what, from)
+		err = e.checkUnlinkName(r, src.parent, src.inode, what, from)
 	}
 	if err != nil {
 		return plan, dfs.Wrap(err, what, string(from))
@@ -149,17 +149,17 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		return plan, dfs.Errorf(dfs.Stale, what, string(to), "the file to be replaced no longer exists")
 	}
 	if dst.inode == nil {
-		if err := demand(r, plan.parent, permWrite|permExecute, what, to); err != nil {
+		if err := checkAccess(r, plan.parent, permWrite|permExecute, what, to); err != nil {
 			return plan, err
 		}
-		if err := demandMove(r, &src, plan.parent, from); err != nil {
+		if err := checkMove(r, &src, plan.parent, from); err != nil {
 			return plan, err
 		}
-		return plan, e.demandLastName(src.inode, "")
+		return plan, e.checkLastLink(src.inode, "")
 	}
 	plan.replaced = dst.inode
 	if r.OnlyIf != nil {
-		file, err := e.orAlone(dst.inode)
+		file, err := e.resolveOrSelf(dst.inode)
 		if err == nil {
 			err = r.onlyIf(file, what, to)
 		}
@@ -170,38 +170,38 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	if noReplace {
 		return plan, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists, and replacing it was not requested")
 	}
-	if err := e.demandName(r, plan.parent, dst.inode, what, to); err != nil {
+	if err := e.checkUnlinkName(r, plan.parent, dst.inode, what, to); err != nil {
 		return plan, err
 	}
-	if err := demandMove(r, &src, plan.parent, from); err != nil {
+	if err := checkMove(r, &src, plan.parent, from); err != nil {
 		return plan, err
 	}
 	if err := e.checkReplace(src.inode, dst.inode, to); err != nil {
 		return plan, err
 	}
-	if err := e.demandLastName(dst.inode, ""); err != nil {
+	if err := e.checkLastLink(dst.inode, ""); err != nil {
 		return plan, err
 	}
-	return plan, e.demandLastName(src.inode, "")
+	return plan, e.checkLastLink(src.inode, "")
 }
 
 // checkUnlinkName is checkUnlink for an entry that may be a secondary link, in which case the
 // file's owner counts. The caller holds e.mu.
-func (e *Evaluator) demandName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
-	file, err := e.orAlone(n)
+func (e *Evaluator) checkUnlinkName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
+	file, err := e.resolveOrSelf(n)
 	if err != nil {
 		return err
 	}
-	return demandEntry(r, parent, file, what, p)
+	return checkUnlink(r, parent, file, what, p)
 }
 
 // checkMove checks that r may give a directory another parent, which needs write permission on the
 // directory itself (see EACCES in rename(2)).
-func demandMove(r *Request, src *found, to *inodestore.Inode, p dfs.Path) error {
+func checkMove(r *Request, src *found, to *inodestore.Inode, p dfs.Path) error {
 	if !src.inode.IsDir() || src.parent.ID == to.ID {
 		return nil
 	}
-	return demand(r, src.inode, permWrite, "rename", p)
+	return checkAccess(r, src.inode, permWrite, "rename", p)
 }
 
 // checkRenamePaths rejects a rename of the root, of a directory into itself, of a mount point or

@@ -23,22 +23,22 @@ type Rename struct {
 }
 
 // BeginRename logs r and waits until it is applied. The caller holds a lock on both paths.
-func (e *Evaluator) BeginRename(ctx context.Context, claim *Claim, r Rename) error {
+func (e *Evaluator) BeginRename(ctx context.Context, lock *PathLock, r Rename) error {
 	value, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	return e.logOwn(ctx, claim, func(t *txn) { t.putRecord(inodestore.TableRename, idKey(uint64(r.Directory)), value) })
+	return e.logOwn(ctx, lock, func(t *txn) { t.putRecord(inodestore.TableRename, idKey(uint64(r.Directory)), value) })
 }
 
 // CancelRename removes the record of a rename that left the store as it was.
-func (e *Evaluator) CancelRename(ctx context.Context, claim *Claim, r Rename) error {
-	return e.logOwn(ctx, claim, func(t *txn) { t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Directory))) })
+func (e *Evaluator) CancelRename(ctx context.Context, lock *PathLock, r Rename) error {
+	return e.logOwn(ctx, lock, func(t *txn) { t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Directory))) })
 }
 
 // logOwn logs unconditional effects of the leader and waits until they are applied.
-func (e *Evaluator) logOwn(ctx context.Context, claim *Claim, effects func(*txn)) error {
-	t, err := e.do(ctx, Request{Claim: claim}, nil, func(t *txn) error {
+func (e *Evaluator) logOwn(ctx context.Context, lock *PathLock, effects func(*txn)) error {
+	t, err := e.do(ctx, Request{Lock: lock}, nil, func(t *txn) error {
 		effects(t)
 		return nil
 	})
@@ -50,7 +50,7 @@ func (e *Evaluator) logOwn(ctx context.Context, claim *Claim, effects func(*txn)
 
 // Renames returns the unfinished directory renames. Each holds a slow-operation slot or was
 // inherited from a leader where it did, which bounds their number.
-func (m *Machine) Renames() (all []Rename, err error) {
+func (m *StateMachine) Renames() (all []Rename, err error) {
 	var decodeErr error
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableRename, nil, nil, func(_, value []byte) bool {

@@ -7,20 +7,20 @@ import (
 )
 
 var (
-	stateAnswered = host.NewProbe("a retried mutation gets its recorded result")
-	statePending  = host.NewProbe("a mutation is retried before its entry is applied")
+	probeReplayed        = host.NewProbe("a retried mutation gets its recorded result")
+	probeReplayedPending = host.NewProbe("a mutation is retried before its entry is applied")
 )
 
 // replay returns the proposal of a mutation that was evaluated before. It returns nil and no error
 // if the mutation is new and its session may run it. Recorded results are returned even if the
 // session is at its limit. The caller holds e.mu.
-func (e *Evaluator) replay(r Request) (*Ticket, error) {
+func (e *Evaluator) replay(r Request) (*Proposal, error) {
 	if r.Sequence == 0 && r.Session == 0 {
 		return nil, nil
 	}
 	if p, ok := e.pending[pendingKey{r.Session, r.Sequence}]; ok {
-		statePending.Reached(e.h)
-		return &Ticket{batch: p.batch, answer: p.answer, Replayed: true, e: e}, nil
+		probeReplayedPending.Reached(e.h)
+		return &Proposal{batch: p.batch, result: p.result, Replayed: true, e: e}, nil
 	}
 	e.m.mu.RLock()
 	defer e.m.mu.RUnlock()
@@ -32,15 +32,15 @@ func (e *Evaluator) replay(r Request) (*Ticket, error) {
 	if r.Sequence == 0 {
 		return nil, nil
 	}
-	if a, ok := s.answers[r.Sequence]; ok {
-		stateAnswered.Reached(e.h)
-		return &Ticket{answer: a, Replayed: true, e: e}, nil
+	if a, ok := s.results[r.Sequence]; ok {
+		probeReplayed.Reached(e.h)
+		return &Proposal{result: a, Replayed: true, e: e}, nil
 	}
 	if r.Sequence < s.ackedBelow {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "check session", "",
 			"sequence %d was acknowledged already (everything below %d)", r.Sequence, s.ackedBelow)
 	}
-	return nil, s.checkRoom(r.AckedBelow)
+	return nil, s.checkCapacity(r.AckedBelow)
 }
 
 // closing reports whether the end of a session is proposed but not yet applied.
@@ -51,17 +51,17 @@ func (e *Evaluator) closing(id dfs.SessionID) bool {
 
 // checkCapacity returns ResourceExhausted if the session has too many unacknowledged results. It
 // takes the request's own ackedBelow into account, or a full session could never recover.
-func (s *session) checkRoom(ackedBelow uint64) error {
-	if len(s.answers) < maxAnswersPerSession {
+func (s *session) checkCapacity(ackedBelow uint64) error {
+	if len(s.results) < maxResultsPerSession {
 		return nil
 	}
 	waiting := 0
-	for sequence := range s.answers {
+	for sequence := range s.results {
 		if sequence >= ackedBelow {
 			waiting++
 		}
 	}
-	if waiting < maxAnswersPerSession {
+	if waiting < maxResultsPerSession {
 		return nil
 	}
 	return dfs.Errorf(dfs.ResourceExhausted, "check session", "",
@@ -70,7 +70,7 @@ func (s *session) checkRoom(ackedBelow uint64) error {
 
 // Replay returns the proposal of a mutation that was evaluated before, or nil if it is new. The
 // proposal may still be pending. Callers use it before they contact an under store.
-func (e *Evaluator) Replay(r Request) (*Ticket, error) {
+func (e *Evaluator) Replay(r Request) (*Proposal, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.failed != nil {

@@ -23,7 +23,7 @@ import (
 
 // tee is a leader's machine that keeps every entry it applied, for replicas to apply after it.
 type tee struct {
-	*Machine
+	*StateMachine
 	mu      sync.Mutex
 	entries []journal.Entry
 }
@@ -34,7 +34,7 @@ func (t *tee) Apply(entries []journal.Entry) []error {
 		t.entries = append(t.entries, journal.Entry{Index: e.Index, Data: bytes.Clone(e.Data)})
 	}
 	t.mu.Unlock()
-	return t.Machine.Apply(entries)
+	return t.StateMachine.Apply(entries)
 }
 
 // leader is an evaluator on a fresh namespace.
@@ -47,8 +47,8 @@ type leader struct {
 func newLeader(t testing.TB) *leader {
 	t.Helper()
 	h := host.NewReal()
-	l := &leader{h: h, tee: &tee{Machine: newMachine(t, h)}}
-	e, err := NewEvaluator(h, l.tee.Machine, memjournal.Open(h, l.tee), nil)
+	l := &leader{h: h, tee: &tee{StateMachine: newMachine(t, h)}}
+	e, err := NewEvaluator(h, l.tee.StateMachine, memjournal.Open(h, l.tee), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,13 +60,13 @@ func newLeader(t testing.TB) *leader {
 	return l
 }
 
-func newMachine(t testing.TB, h host.Host) *Machine {
+func newMachine(t testing.TB, h host.Host) *StateMachine {
 	t.Helper()
 	store, err := inodestore.OpenHeap(h, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := NewMachine(h, store)
+	m, err := NewStateMachine(h, store)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func newMachine(t testing.TB, h host.Host) *Machine {
 }
 
 // dump is the whole state as text.
-func dump(t testing.TB, m *Machine) string {
+func dump(t testing.TB, m *StateMachine) string {
 	t.Helper()
 	var b strings.Builder
 	var walk func(id dfs.InodeID, path string)
@@ -125,7 +125,7 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		if err != nil {
 			break
 		}
-		id, v, _ := out.Ticket.Answer()
+		id, v, _ := out.Proposal.Result()
 		switch rng.IntN(6) {
 		case 0: // it goes on being written
 		case 1: // if it never had content all names go
@@ -147,14 +147,14 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		pinned := rng.IntN(2) == 0
 		out, err = l.e.SetAttribute(ctx, r, path(), &proto.SetAttribute{Ttl: &ttl, Pinned: &pinned}, nil)
 	case 7:
-		_, err = l.e.CollectGarbage(ctx, 3, func(*inodestore.Inode) {})
+		_, err = l.e.Purge(ctx, 3, func(*inodestore.Inode) {})
 		return err
 	}
 	if err != nil {
 		return nil // refused, which is fine
 	}
 	if rng.IntN(4) == 0 {
-		return out.Ticket.Wait(ctx)
+		return out.Proposal.Wait(ctx)
 	}
 	return nil // many proposals in flight is what the overlay is for
 }
@@ -165,8 +165,8 @@ func TestReplicasConverge(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		l := newLeader(t)
-		ticket, session, err := l.e.OpenSession(context.Background(), 1, "test")
-		if err != nil || ticket.Wait(context.Background()) != nil {
+		proposal, session, err := l.e.OpenSession(context.Background(), 1, "test")
+		if err != nil || proposal.Wait(context.Background()) != nil {
 			t.Fatal(err)
 		}
 		for i := range 400 {
@@ -175,7 +175,7 @@ func TestReplicasConverge(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %v", seed, i, err)
 			}
 		}
-		if err := l.e.Settle(context.Background()); err != nil {
+		if err := l.e.AwaitApplied(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 		for tries := 0; !l.e.idleNow(); tries++ { // applied is one thing, noticed by the task of each entry another
@@ -184,7 +184,7 @@ func TestReplicasConverge(t *testing.T) {
 			}
 			_ = l.h.Sleep(context.Background(), time.Millisecond)
 		}
-		want := dump(t, l.tee.Machine)
+		want := dump(t, l.tee.StateMachine)
 		follower := newMachine(t, l.h)
 		for entries := l.tee.entries; len(entries) > 0; {
 			n := 1 + rng.IntN(min(5, len(entries)))
@@ -195,7 +195,7 @@ func TestReplicasConverge(t *testing.T) {
 			}
 			entries = entries[n:]
 			if rng.IntN(10) == 0 { // a restart: everything in memory comes from the store
-				if follower, err = NewMachine(l.h, follower.store); err != nil {
+				if follower, err = NewStateMachine(l.h, follower.store); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -203,7 +203,7 @@ func TestReplicasConverge(t *testing.T) {
 		if got := dump(t, follower); got != want {
 			t.Fatalf("seed %d: the follower differs:\n%s", seed, firstDifference(got, want))
 		}
-		if got, want := len(follower.sessions.byID[session].answers), len(l.tee.sessions.byID[session].answers); got != want {
+		if got, want := len(follower.sessions.byID[session].results), len(l.tee.sessions.byID[session].results); got != want {
 			t.Errorf("seed %d: the follower remembers %d answers, the leader %d", seed, got, want)
 		}
 	}
@@ -264,7 +264,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	f.Add(appendEntry(nil, entryHeader{1, 2, 3}, []effect{
 		{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, parent: 3, name: "x"},
 		{kind: effectPutRecord, table: 'l', key: []byte("k"), value: []byte("v")}, {kind: effectDeleteRecord, table: 'l', key: []byte("k")},
-		{kind: effectAnswers, answers: &sessionAnswers{session: 9, ackedBelow: 4, answers: []answer{{5, 6, 7, 8}}}},
+		{kind: effectResults, results: &sessionResults{session: 9, ackedBelow: 4, results: []result{{5, 6, 7, 8}}}},
 	}))
 	f.Add([]byte{})
 	f.Add([]byte{entryFormat})
@@ -308,7 +308,7 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
 	must := func(out Outcome, err error) *inodestore.Inode {
 		t.Helper()
-		if err != nil || out.Ticket.Wait(ctx) != nil {
+		if err != nil || out.Proposal.Wait(ctx) != nil {
 			t.Fatal(err)
 		}
 		return out.Inode
@@ -318,7 +318,7 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 		must(l.e.Create(ctx, r, dfs.Path(fmt.Sprintf("/d/%d", i)), &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}))
 	}
 	l.e.mu.Lock()
-	*l.e.view.absent = *newAbsence() // as after a failover: nothing is known of the directory
+	*l.e.view.absent = *newNameCache() // as after a failover: nothing is known of the directory
 	l.e.mu.Unlock()
 	for i := range 300 {
 		name := dfs.Path(fmt.Sprintf("/d/%d", i%100))
@@ -355,7 +355,7 @@ func TestClaimsExclude(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
-	claim, err := l.e.Claim(ctx, "/a/b")
+	lock, err := l.e.LockPaths(ctx, "/a/b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -367,13 +367,13 @@ func TestClaimsExclude(t *testing.T) {
 		if _, err := l.e.MakeDirectory(short, r, p, &proto.MakeDirectory{}, false); err == nil {
 			t.Errorf("%s was changed under a claim of another", p)
 		}
-		if _, err := l.e.Claim(short, p, "/elsewhere"); err == nil {
+		if _, err := l.e.LockPaths(short, p, "/elsewhere"); err == nil {
 			t.Errorf("%s was claimed twice", p)
 		}
 		cancel()
 	}
 	own := r
-	own.Claim = claim
+	own.Lock = lock
 	if _, err := l.e.MakeDirectory(ctx, own, "/a", &proto.MakeDirectory{}, false); err != nil {
 		t.Errorf("the holder itself: %v", err)
 	}
@@ -382,7 +382,7 @@ func TestClaimsExclude(t *testing.T) {
 		_, err := l.e.MakeDirectory(ctx, r, "/a/b", &proto.MakeDirectory{}, false)
 		done <- err
 	}()
-	claim.Release()
+	lock.Unlock()
 	if err := <-done; err != nil {
 		t.Errorf("after the release: %v", err)
 	}
@@ -399,10 +399,10 @@ func TestFailedCommitEndsTheLeadership(t *testing.T) {
 	if !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "no space left") {
 		t.Errorf("after a lost entry: %v", err)
 	}
-	if _, err := l.e.Claim(ctx, "/x"); err == nil {
+	if _, err := l.e.LockPaths(ctx, "/x"); err == nil {
 		t.Error("a claim was given after the end")
 	}
-	if err := l.e.Settle(ctx); err == nil {
+	if err := l.e.AwaitApplied(ctx); err == nil {
 		t.Error("settled after the end")
 	}
 }
@@ -410,19 +410,19 @@ func TestFailedCommitEndsTheLeadership(t *testing.T) {
 func TestSessionBounds(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
-	ticket, id, err := l.e.OpenSession(ctx, 3, strings.Repeat("x", 1000))
-	if err != nil || ticket.Wait(ctx) != nil {
+	proposal, id, err := l.e.OpenSession(ctx, 3, strings.Repeat("x", 1000))
+	if err != nil || proposal.Wait(ctx) != nil {
 		t.Fatal(err)
 	}
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root", Session: id}
 	var last Outcome
-	for i := range maxAnswersPerSession + 1 {
+	for i := range maxResultsPerSession + 1 {
 		r.Sequence = uint64(i + 1)
 		if last, err = l.e.MakeDirectory(ctx, r, dfs.Path(fmt.Sprintf("/%d", i)), &proto.MakeDirectory{}, false); err != nil {
 			break
 		}
 		if i%512 == 511 {
-			if err := last.Ticket.Wait(ctx); err != nil {
+			if err := last.Proposal.Wait(ctx); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -433,7 +433,7 @@ func TestSessionBounds(t *testing.T) {
 	r.AckedBelow, r.Sequence = r.Sequence-1, r.Sequence-1
 	r.Sequence++
 	out, err := l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Superuser: "root"}, "/other", &proto.MakeDirectory{}, false)
-	if err != nil || out.Ticket.Wait(ctx) != nil {
+	if err != nil || out.Proposal.Wait(ctx) != nil {
 		t.Errorf("others go on: %v", err)
 	}
 	_, err = l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Session: 12345, Sequence: 1}, "/x", &proto.MakeDirectory{}, false)

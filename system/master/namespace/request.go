@@ -10,20 +10,20 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-var pathSmallBatch = host.NewBuggify("a journal entry is closed early")
+var buggifySmallBatch = host.NewBuggify("a journal entry is closed early")
 
 // Request holds the caller's identity and the options of one evaluation.
 type Request struct {
-	Identity   dfs.Identity
-	Superuser  string // the user that the master runs as
-	Session    dfs.SessionID
-	Sequence   uint64 // 0 for the master's own requests, which are not retried
-	AckedBelow uint64
-	Claim      *Claim      // the caller's path lock, which does not block this request
-	Intended   bool        // an intent is logged, and this mutation's entry deletes it
-	Unstored   bool        // fail with ErrNeedsStore if an under store may have the files
-	File       dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path is this file
-	Leaving    dfs.Path    // a directory that is being removed; hard links in it do not count
+	Identity     dfs.Identity
+	Superuser    string // the user that the master runs as
+	Session      dfs.SessionID
+	Sequence     uint64 // 0 for the master's own requests, which are not retried
+	AckedBelow   uint64
+	Lock         *PathLock   // the caller's path lock, which does not block this request
+	HasIntent    bool        // an intent is logged, and this mutation's entry deletes it
+	MetadataOnly bool        // fail with ErrNeedsStore if an under store may have the files
+	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path is this file
+	Removing     dfs.Path    // a directory that is being removed; hard links in it do not count
 	// Stored is the under store's entry for the inode after this mutation, if the caller has seen it.
 	Stored *ufs.Entry
 	// Operation is the client's operation, for the redo record of an intent.
@@ -53,7 +53,7 @@ func (r *Request) super() bool { return r.Identity.Superuser(r.Superuser) }
 //
 // If f fails, its effects are discarded. The error may depend on pending proposals, so call
 // AwaitApplied before returning it to a client.
-func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(t *txn) error) (*Ticket, error) {
+func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(t *txn) error) (*Proposal, error) {
 	for {
 		e.mu.Lock()
 		wait := e.obstacle(r, paths)
@@ -64,7 +64,7 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 			e.open.due.Set() // Do not hold back the batch while waiting.
 		}
 		e.mu.Unlock()
-		if r.Unstored { // A path lock can be held for minutes.
+		if r.MetadataOnly { // A path lock can be held for minutes.
 			return nil, ErrNeedsStore
 		}
 		if err := wait.Wait(ctx); err != nil {
@@ -76,7 +76,7 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 		return nil, e.failed
 	}
 	if t, err := e.replay(r); t != nil || err != nil {
-		r.Claim.hold(t)
+		r.Lock.track(t)
 		return t, err
 	}
 	if e.triedInStore(&r) {
@@ -88,7 +88,7 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 	nextID, reserved := e.nextID, e.reserved
 	err := f(t)
 	if err == nil {
-		err = t.fault
+		err = t.readErr
 	}
 	if err == nil && len(t.dirs) > 0 {
 		err = t.countSubdirs()
@@ -101,9 +101,9 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 		}
 		return nil, err
 	}
-	ticket := t.commit(r)
-	r.Claim.hold(ticket)
-	return ticket, nil
+	proposal := t.commit(r)
+	r.Lock.track(proposal)
+	return proposal, nil
 }
 
 // obstacle returns the event to wait for if the batch is full or a path lock conflicts. Otherwise,
@@ -112,11 +112,11 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 	if e.failed != nil {
 		return nil
 	}
-	if len(e.open.effects) >= maxBatchEffects || len(e.open.effects) > 0 && pathSmallBatch.Taken(e.h) || e.open.bytes >= maxBatchBytes {
+	if len(e.open.effects) >= maxBatchEffects || len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h) || e.open.bytes >= maxBatchBytes {
 		return e.open.done
 	}
-	if len(e.claims) == 0 {
+	if len(e.pathLocks) == 0 {
 		return nil
 	}
-	return e.conflict(r.Claim, paths)
+	return e.conflict(r.Lock, paths)
 }

@@ -20,7 +20,7 @@ type RosterEntry struct {
 }
 
 // Roster returns the applied entries, ordered by ID.
-func (m *Machine) Roster() (all []RosterEntry, err error) {
+func (m *StateMachine) Roster() (all []RosterEntry, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableMeta, []byte(metaWorker), nil, func(key, value []byte) bool {
 			e := RosterEntry{ID: dfs.WorkerID(key[len(metaWorker):]), Address: string(value[min(8, len(value)):])}

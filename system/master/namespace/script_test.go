@@ -56,7 +56,7 @@ func (s *script) checkClean(t *testing.T) {
 type script struct {
 	h        host.Host
 	store    inodestore.Store
-	m        *Machine
+	m        *StateMachine
 	e        *Evaluator
 	user     string
 	session  dfs.SessionID
@@ -79,7 +79,7 @@ func (s *script) ctx() context.Context { return context.Background() }
 
 // lead starts a machine on the store and a new leadership, as after a failover.
 func (s *script) lead() {
-	m, err := NewMachine(s.h, s.store)
+	m, err := NewStateMachine(s.h, s.store)
 	if err != nil {
 		panic(err)
 	}
@@ -157,7 +157,7 @@ func (s *script) wait(out Outcome, err error) (Outcome, error) {
 	if err != nil {
 		return out, err
 	}
-	return out, out.Ticket.Wait(s.ctx())
+	return out, out.Proposal.Wait(s.ctx())
 }
 
 func (s *script) forgotten(n *inodestore.Inode) { s.removed = append(s.removed, n.Name) }
@@ -193,13 +193,13 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 		s.e.Close()
 		s.lead()
 	case "garbage":
-		n, err := s.e.CollectGarbage(s.ctx(), int(number(opts, "limit")), s.forgotten)
+		n, err := s.e.Purge(s.ctx(), int(number(opts, "limit")), s.forgotten)
 		return fmt.Sprintf("%d steps, files freed: %s", n, s.freed()), err
 	case "due":
 		return s.due()
 	case "collect": // all of the garbage, and not what it frees
 		for {
-			if n, err := s.e.CollectGarbage(s.ctx(), 3, s.forgotten); n == 0 || err != nil {
+			if n, err := s.e.Purge(s.ctx(), 3, s.forgotten); n == 0 || err != nil {
 				s.removed = nil
 				return "", err
 			}
@@ -241,9 +241,9 @@ func (s *script) create(p dfs.Path, args []string, opts map[string]string) (stri
 	if err != nil {
 		return "", err
 	}
-	id, version, _ := out.Ticket.Answer()
+	id, version, _ := out.Proposal.Result()
 	replayed := ""
-	if out.Ticket.Replayed {
+	if out.Proposal.Replayed {
 		replayed = " (first answer)"
 	}
 	return fmt.Sprintf("inode %d version %d%s", id, version, replayed), nil
@@ -268,7 +268,7 @@ func (s *script) put(p dfs.Path, args []string, opts map[string]string) (string,
 	if err != nil {
 		return "", err
 	}
-	id, version, _ := out.Ticket.Answer()
+	id, version, _ := out.Proposal.Result()
 	_, err = s.wait(s.e.Complete(s.ctx(), s.request(), &proto.CompleteFile{Inode: uint64(id), Version: version, Length: number(opts, "length"),
 		Fingerprint: opts["fingerprint"]}, nil))
 	return "", err
@@ -277,7 +277,7 @@ func (s *script) put(p dfs.Path, args []string, opts map[string]string) (string,
 func (s *script) rm(p dfs.Path, args []string, _ map[string]string) (string, error) {
 	op := &proto.Remove{Recursive: flag(args, "-r"), Directory: flag(args, "-d"), File: flag(args, "file"), CacheOnly: flag(args, "cache-only")}
 	_, err := s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.forgotten))
-	if errors.Is(err, ErrFirstName) {
+	if errors.Is(err, ErrPrimaryLink) {
 		if err = giveWay(s.e, p, ""); err == nil {
 			_, err = s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.forgotten))
 		}
@@ -291,7 +291,7 @@ func (s *script) mv(p dfs.Path, args []string, _ map[string]string) (string, err
 		return err
 	}
 	err := rename()
-	if errors.Is(err, ErrFirstName) {
+	if errors.Is(err, ErrPrimaryLink) {
 		if err = errors.Join(giveWay(s.e, p, ""), giveWay(s.e, s.path(args, 1), "")); err == nil {
 			err = rename()
 		}
@@ -303,8 +303,8 @@ func (s *script) mv(p dfs.Path, args []string, _ map[string]string) (string, err
 }
 
 // giveWay does what a leader does before the name at which a file lies can go.
-func giveWay(e *Evaluator, p, leaving dfs.Path) error {
-	s, needed, err := e.PlanSwap(p, leaving)
+func giveWay(e *Evaluator, p, removing dfs.Path) error {
+	s, needed, err := e.PlanSwap(p, removing)
 	if err != nil || !needed {
 		return err
 	}
@@ -425,7 +425,7 @@ func (s *script) mount(p dfs.Path, args []string, opts map[string]string) (strin
 	if err != nil {
 		return "", err
 	}
-	_, _, id := out.Ticket.Answer()
+	_, _, id := out.Proposal.Result()
 	return fmt.Sprintf("mount %d", id), nil
 }
 
@@ -540,7 +540,7 @@ func (s *script) needsStore(_ dfs.Path, _ []string, opts map[string]string) (str
 
 // left asks whether a writer may take what it left at a path that its file no longer has.
 func (s *script) left(p dfs.Path, _ []string, _ map[string]string) (string, error) {
-	return "", s.e.CheckLeft(Request{Identity: dfs.Identity{User: s.user, Groups: []string{s.user}}, Superuser: "root"}, p, "complete")
+	return "", s.e.CheckOldPath(Request{Identity: dfs.Identity{User: s.user, Groups: []string{s.user}}, Superuser: "root"}, p, "complete")
 }
 
 func (s *script) due() (string, error) {

@@ -10,7 +10,7 @@ import (
 // Limits on the session table.
 const (
 	maxSessions          = 200_000
-	maxAnswersPerSession = 8192
+	maxResultsPerSession = 8192
 )
 
 // session is the replicated state of one client, which makes its mutations take effect exactly
@@ -20,12 +20,12 @@ type session struct {
 	nonce      uint64
 	client     string
 	ackedBelow uint64
-	answers    map[uint64]answer
-	records    []answerRecord // the stored records, oldest first
+	results    map[uint64]result
+	records    []resultRecord // the stored records, oldest first
 }
 
 // resultRecord identifies a stored record of results by its lowest and highest sequence numbers.
-type answerRecord struct{ key, last uint64 }
+type resultRecord struct{ key, last uint64 }
 
 // sessionTable holds all sessions. StateMachine.mu guards it.
 type sessionTable struct {
@@ -55,14 +55,14 @@ func (t *sessionTable) observe(key, value []byte) error {
 			return nil
 		}
 		nonce := keyID(value)
-		t.byID[id] = &session{id: id, nonce: nonce, client: string(value[min(8, len(value)):]), answers: map[uint64]answer{}}
+		t.byID[id] = &session{id: id, nonce: nonce, client: string(value[min(8, len(value)):]), results: map[uint64]result{}}
 		t.byNonce[nonce] = id
 		return nil
 	}
 	if value == nil || len(key) != 16 {
 		return nil
 	}
-	a, err := decodeAnswers(id, value)
+	a, err := decodeResults(id, value)
 	if err != nil {
 		return err
 	}
@@ -72,14 +72,14 @@ func (t *sessionTable) observe(key, value []byte) error {
 
 // remember adds one record of results to its session, and returns the session, or nil if it has
 // ended.
-func (t *sessionTable) remember(a *sessionAnswers) *session {
+func (t *sessionTable) remember(a *sessionResults) *session {
 	s := t.byID[a.session]
-	if s == nil || len(a.answers) == 0 {
+	if s == nil || len(a.results) == 0 {
 		return s
 	}
-	rec := answerRecord{key: a.answers[0].sequence}
-	for _, x := range a.answers {
-		s.answers[x.sequence] = x
+	rec := resultRecord{key: a.results[0].sequence}
+	for _, x := range a.results {
+		s.results[x.sequence] = x
 		rec.key = min(rec.key, x.sequence)
 		rec.last = max(rec.last, x.sequence)
 	}
@@ -94,14 +94,14 @@ func (t *sessionTable) remember(a *sessionAnswers) *session {
 
 // applyResults stores one entry's results for a session, and deletes those that the client has
 // acknowledged. The caller holds StateMachine.mu for writing.
-func (t *sessionTable) applyAnswers(b inodestore.Batch, a *sessionAnswers) {
+func (t *sessionTable) applyResults(b inodestore.Batch, a *sessionResults) {
 	s := t.remember(a)
 	if s == nil {
 		return
 	}
-	if len(a.answers) > 0 {
+	if len(a.results) > 0 {
 		last := s.records[len(s.records)-1]
-		b.PutRecord(inodestore.TableSession, answersKey(s.id, last.key), appendAnswers(nil, a))
+		b.PutRecord(inodestore.TableSession, resultsKey(s.id, last.key), appendResults(nil, a))
 	}
 	s.ackedBelow = max(s.ackedBelow, a.ackedBelow)
 	kept := s.records[:0]
@@ -110,7 +110,7 @@ func (t *sessionTable) applyAnswers(b inodestore.Batch, a *sessionAnswers) {
 			kept = append(kept, r)
 			continue
 		}
-		b.DeleteRecord(inodestore.TableSession, answersKey(s.id, r.key))
+		b.DeleteRecord(inodestore.TableSession, resultsKey(s.id, r.key))
 	}
 	s.records = kept
 	s.trim()
@@ -118,15 +118,15 @@ func (t *sessionTable) applyAnswers(b inodestore.Batch, a *sessionAnswers) {
 
 // trim drops acknowledged results from memory.
 func (s *session) trim() {
-	for sequence := range s.answers {
+	for sequence := range s.results {
 		if sequence < s.ackedBelow {
-			delete(s.answers, sequence)
+			delete(s.results, sequence)
 		}
 	}
 }
 
 // resultsKey returns the key of a record of results. It sorts after the session's head.
-func answersKey(id dfs.SessionID, first uint64) []byte {
+func resultsKey(id dfs.SessionID, first uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(id)), first)
 }
 

@@ -27,7 +27,7 @@ func listBytes(n *inodestore.Inode) int {
 
 // Status returns the inode at p and the path of its primary link. req needs search permission on
 // the ancestors, and none on the entry itself. Call it inside View.
-func (m *Machine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodestore.Inode, dfs.Path, error) {
+func (m *StateMachine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodestore.Inode, dfs.Path, error) {
 	f, err := lookup(r, req, p)
 	if err == nil {
 		err = f.mustExist("status", p)
@@ -35,7 +35,7 @@ func (m *Machine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodes
 	if err != nil {
 		return nil, p, dfs.Wrap(err, "status", string(p))
 	}
-	n, at, err := named(r, f.inode, p)
+	n, at, err := resolveLink(r, f.inode, p)
 	if err != nil {
 		return nil, p, dfs.Wrap(err, "status", string(p))
 	}
@@ -47,7 +47,7 @@ func (m *Machine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodes
 
 // Peek looks up p in the applied state without permission checks. n is nil if p does not exist.
 // known is the deepest existing directory in the path, and missing counts the components below it.
-func (m *Machine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
+func (m *StateMachine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.PeekLocked(p)
@@ -55,9 +55,9 @@ func (m *Machine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int, err
 
 // PathOf returns the path and inode of an ID that has a location record or an open write. It
 // returns NotFound otherwise, and for inodes in removed directories.
-func (m *Machine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err error) {
+func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err error) {
 	err = m.View(func(r inodestore.Reader) error {
-		if n, err = located(r, r.Record, id); err != nil {
+		if n, err = inodeByID(r, r.Record, id); err != nil {
 			return err
 		}
 		if n == nil {
@@ -72,7 +72,7 @@ func (m *Machine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err e
 // List returns one page of the directory at p, starting after the name after, which need not exist.
 // next is the start of the following page, or "" at the end. A file lists as itself. Call it inside
 // View.
-func (m *Machine) List(r inodestore.Reader, req *Request, p dfs.Path, after string, limit int) (entries []*inodestore.Inode, next string, err error) {
+func (m *StateMachine) List(r inodestore.Reader, req *Request, p dfs.Path, after string, limit int) (entries []*inodestore.Inode, next string, err error) {
 	const what = "list"
 	f, err := lookup(r, req, p)
 	if err == nil {
@@ -84,7 +84,7 @@ func (m *Machine) List(r inodestore.Reader, req *Request, p dfs.Path, after stri
 	if !f.inode.IsDir() {
 		return []*inodestore.Inode{f.inode}, "", nil
 	}
-	if err := demand(req, f.inode, permRead, what, p); err != nil {
+	if err := checkAccess(req, f.inode, permRead, what, p); err != nil {
 		return nil, "", err
 	}
 	if limit <= 0 {
@@ -119,7 +119,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		s.Target = []byte(n.Target)
 	}
 	if everLinked(n) {
-		s.Links, s.Xattr = uint32(1+aliases(n)), withoutAliases(n.Xattr)
+		s.Links, s.Xattr = uint32(1+secondaryLinks(n)), withoutLinkCount(n.Xattr)
 	}
 	if mount, rel := mounts.Resolve(p); mount != nil {
 		s.MountId, s.UfsPath = uint64(mount.ID), rel
@@ -136,7 +136,7 @@ func unixNanos(t time.Time) int64 {
 }
 
 // PeekLocked is Peek for a caller inside View, where locking again could deadlock.
-func (m *Machine) PeekLocked(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
+func (m *StateMachine) PeekLocked(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
 	f, err := lookup(m.store, &Request{Identity: dfs.Identity{User: "root"}}, p)
 	return f.inode, f.deepest, f.missing, err
 }

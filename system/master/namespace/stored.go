@@ -103,8 +103,8 @@ func AsStored(n *inodestore.Inode, e ufs.Entry) *inodestore.Inode {
 }
 
 // CheckRemoval returns PermissionDenied unless r may remove n from the directory parent.
-func DemandRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
-	return demandEntry(r, parent, n, "remove", p)
+func CheckRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
+	return checkUnlink(r, parent, n, "remove", p)
 }
 
 // NewAttributes returns the attributes that an entry created by r in parent gets in the under store.
@@ -123,8 +123,8 @@ func PlainAttributes(n *inodestore.Inode) ufs.Attributes {
 
 // SetDirectoryPersisted records that the caller has created the directory p in the under store,
 // where it has the entry stored. The caller's lock covers p or something below it.
-func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, claim *Claim, p dfs.Path, stored *ufs.Entry) error {
-	return e.update(ctx, claim, p, func(n *inodestore.Inode) bool {
+func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, lock *PathLock, p dfs.Path, stored *ufs.Entry) error {
+	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool {
 		if !n.IsDir() || n.Persist == dfs.Persisted {
 			return false
 		}
@@ -135,8 +135,8 @@ func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, claim *Claim, p d
 }
 
 // SyncAttributes adopts what has changed in the mode and ownership of the mount point p.
-func (e *Evaluator) SyncAttributes(ctx context.Context, claim *Claim, p dfs.Path, stored ufs.Entry) error {
-	return e.update(ctx, claim, p, func(n *inodestore.Inode) bool { return adoptAttributes(n, stored) })
+func (e *Evaluator) SyncAttributes(ctx context.Context, lock *PathLock, p dfs.Path, stored ufs.Entry) error {
+	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool { return adoptAttributes(n, stored) })
 }
 
 // replacement returns the Replaces field for the object at path. It includes the path because a
@@ -170,8 +170,8 @@ func replacedInStore(n *inodestore.Inode, e ufs.Entry) bool {
 }
 
 // SetUnpublished sets the Unpublished flag of the file id at p and clears its Replaces field.
-func (e *Evaluator) SetUnpublished(ctx context.Context, claim *Claim, p dfs.Path, id dfs.InodeID, unpublished bool) error {
-	return e.update(ctx, claim, p, func(n *inodestore.Inode) bool {
+func (e *Evaluator) SetUnpublished(ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, unpublished bool) error {
+	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool {
 		n.Unpublished, n.Replaces = unpublished, ""
 		return n.ID == id
 	})
@@ -179,9 +179,9 @@ func (e *Evaluator) SetUnpublished(ctx context.Context, claim *Claim, p dfs.Path
 
 // update logs the leader's own edit of the inode at p, if there is one and edit returns true, and
 // waits until it is applied. edit must not change a field that other records depend on.
-func (e *Evaluator) update(ctx context.Context, claim *Claim, p dfs.Path, edit func(*inodestore.Inode) bool) error {
-	r := Request{Identity: dfs.Identity{User: "root"}, Claim: claim}
-	t, err := e.do(ctx, r, claim.paths, func(t *txn) error {
+func (e *Evaluator) update(ctx context.Context, lock *PathLock, p dfs.Path, edit func(*inodestore.Inode) bool) error {
+	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
+	t, err := e.do(ctx, r, lock.paths, func(t *txn) error {
 		f, err := lookup(e.view, &r, p)
 		if err != nil || f.inode == nil {
 			return err

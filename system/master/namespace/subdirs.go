@@ -63,20 +63,20 @@ func Links(r inodestore.Reader, dir *inodestore.Inode) int {
 
 // changedDirectory returns the dentry of the directory whose link count or times e changes. It
 // returns false for other effects, and for directories that no longer exist.
-func (m *Machine) placeOf(e *effect) (at promise.Place, ok bool) {
+func (m *StateMachine) changedDirectory(e *effect) (at promise.Dentry, ok bool) {
 	if e.kind != effectPutRecord || e.table != inodestore.TableDirs && e.table != inodestore.TableDirTimes {
 		return at, false
 	}
-	return m.placeOfDir(e.key)
+	return m.directoryDentry(e.key)
 }
 
 // directoryDentry returns the dentry of the directory with the given ID key, or false if it is
 // gone.
-func (m *Machine) placeOfDir(key []byte) (at promise.Place, ok bool) {
+func (m *StateMachine) directoryDentry(key []byte) (at promise.Dentry, ok bool) {
 	value, err := m.store.Record(inodestore.TableLocation, key)
 	if err != nil || value == nil {
 		return at, dfs.InodeID(keyID(key)) == dfs.RootID // The root's dentry is the zero value.
 	}
 	l, err := decodeLocation(value)
-	return promise.Place{Parent: l.parent, Name: l.name}, err == nil
+	return promise.Dentry{Parent: l.parent, Name: l.name}, err == nil
 }

@@ -21,14 +21,14 @@ type SyncEntry struct {
 //
 // Open writes and unpersisted files are never changed. dir is created if it is missing, and
 // NotDirectory is returned if it is a file. No permissions are checked.
-func (e *Evaluator) SyncChildren(ctx context.Context, claim *Claim, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed) (int, error) {
-	r := Request{Identity: dfs.Identity{User: "root"}, Claim: claim}
+func (e *Evaluator) SyncChildren(ctx context.Context, lock *PathLock, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed) (int, error) {
+	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
 	changed := 0
 	// Check only the caller's own locked paths. Waiting for dir could deadlock with the holders of
 	// locks on its other entries.
 	paths := []dfs.Path{dir}
-	if claim != nil {
-		paths = claim.paths
+	if lock != nil {
+		paths = lock.paths
 	}
 	t, err := e.do(ctx, r, paths, func(t *txn) error {
 		f, err := lookup(e.view, &r, dir)
@@ -42,7 +42,7 @@ func (e *Evaluator) SyncChildren(ctx context.Context, claim *Claim, dir dfs.Path
 		if !parent.IsDir() {
 			return dfs.Errorf(dfs.NotDirectory, "sync", string(dir), "the namespace has a file here")
 		}
-		if t.settled, err = t.readOfLate(dir); err != nil {
+		if t.allRecentlyRead, err = t.recentlyRead(dir); err != nil {
 			return err
 		}
 		defer t.touchIfSynced(parent, e.nextID)

@@ -13,7 +13,7 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 	if err != nil {
 		return false, err
 	}
-	if n != nil && aliasOf(n) != 0 && t.gone(aliasOf(n)) { // The file may have been moved here in the store.
+	if n != nil && linkedFile(n) != 0 && t.fileRemoved(linkedFile(n)) { // The file may have been moved here in the store.
 		t.drop(n)
 		n = nil
 	}
@@ -86,7 +86,7 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) (bool, error) {
 	after.Length, after.ModTime, after.Fingerprint = entry.Size, entry.ModTime, entry.Fingerprint
 	t.putInode(&after)
 	t.reindex(n, &after)
-	return true, t.found(&after)
+	return true, t.discovered(&after)
 }
 
 // addFromStore creates an inode for an entry of the under store. If the store has no owners, it
@@ -126,14 +126,14 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	}
 	n.Version, n.LastVersion = 1, 1
 	t.putInode(n)
-	return t.found(n)
+	return t.discovered(n)
 }
 
 // discovered treats a file that a sync has found as accessed now. It may have been moved or copied
 // with an old modification time while in use.
-func (t *txn) found(n *inodestore.Inode) error {
-	if t.settled {
+func (t *txn) discovered(n *inodestore.Inode) error {
+	if t.allRecentlyRead {
 		return nil
 	}
-	return t.inUse(n, t.e.now())
+	return t.keepAccessTime(n, t.e.now())
 }

@@ -13,15 +13,15 @@ import (
 // Evaluator.mu is held throughout. Reads of e.view do not see the transaction's own effects, so an
 // operation that changes an inode twice must carry the modified copy.
 type txn struct {
-	e       *Evaluator
-	effects []effect
-	after   []func()
-	answer  answer
-	files   map[dfs.InodeID]*inodestore.Inode // changed files with hard links; nil means removed
-	dirs    map[dfs.InodeID]int               // changes to subdirectory counts
-	touched []*proto.DirectoryTime            // directories whose entries change
-	fault   error                             // a failed read, which aborts the operation
-	settled bool                              // all files being synced already count as recently read
+	e               *Evaluator
+	effects         []effect
+	after           []func()
+	result          result
+	files           map[dfs.InodeID]*inodestore.Inode // changed files with hard links; nil means removed
+	dirs            map[dfs.InodeID]int               // changes to subdirectory counts
+	touched         []*proto.DirectoryTime            // directories whose entries change
+	readErr         error                             // a failed read, which aborts the operation
+	allRecentlyRead bool                              // all files being synced already count as recently read
 }
 
 // putInode writes n, which must not be modified afterwards.
@@ -64,10 +64,10 @@ func (t *txn) newID() uint64 {
 
 // commit adds the transaction to the open batch and cannot fail. An operation without effects is
 // still logged if it has a result to record. The caller holds Evaluator.mu.
-func (t *txn) commit(r Request) *Ticket {
+func (t *txn) commit(r Request) *Proposal {
 	e := t.e
 	b := e.open
-	if r.Intended {
+	if r.HasIntent {
 		t.deleteRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 	}
 	if n := len(t.effects); n > 0 {
@@ -88,27 +88,27 @@ func (t *txn) commit(r Request) *Ticket {
 	b.effects = append(b.effects, t.effects...)
 	end := len(b.effects)
 	b.after = append(b.after, t.after...)
-	t.answer.sequence = r.Sequence
+	t.result.sequence = r.Sequence
 	if r.Session != 0 && r.Sequence != 0 {
-		s := b.answers[r.Session]
+		s := b.results[r.Session]
 		if s == nil {
-			s = &sessionAnswers{session: r.Session, answers: make([]answer, 0, 1+r.More)}
-			b.answers[r.Session] = s
+			s = &sessionResults{session: r.Session, results: make([]result, 0, 1+r.More)}
+			b.results[r.Session] = s
 		}
 		// A client cannot acknowledge the request that it is sending. Accepting that would drop
 		// this result from memory but not from the store.
 		s.ackedBelow = max(s.ackedBelow, min(r.AckedBelow, r.Sequence))
-		s.answers = append(s.answers, t.answer)
-		e.pending[pendingKey{r.Session, r.Sequence}] = pendingAnswer{t.answer, b}
+		s.results = append(s.results, t.result)
+		e.pending[pendingKey{r.Session, r.Sequence}] = pendingResult{t.result, b}
 	}
 	if b.empty() {
 		if e.idleLocked() {
-			return &Ticket{answer: t.answer, e: e} // There is nothing to log or to wait for.
+			return &Proposal{result: t.result, e: e} // There is nothing to log or to wait for.
 		}
-		b.effects = append(b.effects, e.markEffect())
+		b.effects = append(b.effects, e.noopEffect())
 	}
 	if r.More == 0 {
 		b.due.Set()
 	}
-	return &Ticket{batch: b, answer: t.answer, e: e, first: first, end: end, touched: t.touched}
+	return &Proposal{batch: b, result: t.result, e: e, first: first, end: end, touched: t.touched}
 }

@@ -38,7 +38,7 @@ func (u *UnmappableList) Add(e ufs.Entry) {
 
 // SetUnmappable records what a complete listing of dir could not map, replacing the previous
 // record. The caller holds a lock on dir.
-func (e *Evaluator) SetUnmappable(ctx context.Context, claim *Claim, dir dfs.Path, u *UnmappableList) error {
+func (e *Evaluator) SetUnmappable(ctx context.Context, lock *PathLock, dir dfs.Path, u *UnmappableList) error {
 	value, err := u.list.MarshalVT()
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (e *Evaluator) SetUnmappable(ctx context.Context, claim *Claim, dir dfs.Pat
 	if err != nil || bytes.Equal(recorded, value) {
 		return err
 	}
-	r := Request{Identity: dfs.Identity{User: "root"}, Claim: claim}
+	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
 	t, err := e.do(ctx, r, []dfs.Path{dir}, func(t *txn) error {
 		f, err := lookup(e.view, &r, dir)
 		if err != nil {
@@ -91,7 +91,7 @@ func UnmappableIn(r inodestore.Reader, dir dfs.InodeID) (*proto.Unmappable, erro
 }
 
 // EachUnmappable calls visit for every directory that has unmappable entries.
-func (m *Machine) EachUnmappable(visit func(dfs.Path, *proto.Unmappable)) error {
+func (m *StateMachine) EachUnmappable(visit func(dfs.Path, *proto.Unmappable)) error {
 	const page = 256
 	for from := dfs.InodeID(0); ; {
 		dirs, err := m.filesOf(inodestore.TableUnmappable, from, page)

@@ -20,37 +20,37 @@ import (
 var ErrNeedsStore = errors.New("the under store has to be changed first")
 
 // maxPublishing limits the files for which Publishing was called without a following SetPersisted.
-const maxDoubts = 10_000
+const maxPublishing = 10_000
 
 // Publishing records that a file is about to be renamed into place in its under store, so that
 // later renames and removals involve the store. The caller holds a lock on its path.
 func (e *Evaluator) Publishing(id dfs.InodeID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if len(e.doubts) >= maxDoubts { // Disable the optimization for the rest of the epoch.
-		e.doubts, e.firstNew = nil, math.MaxUint64
+	if len(e.publishing) >= maxPublishing { // Disable the optimization for the rest of the epoch.
+		e.publishing, e.firstNew = nil, math.MaxUint64
 	}
 	if uint64(id) >= e.firstNew {
-		e.doubts[id] = true
+		e.publishing[id] = true
 	}
 }
 
 // published forgets a file that is now Persisted. The caller holds e.mu.
-func (e *Evaluator) published(id dfs.InodeID) { delete(e.doubts, id) }
+func (e *Evaluator) published(id dfs.InodeID) { delete(e.publishing, id) }
 
 // neverStored reports whether the under store definitely has nothing of n. The caller holds e.mu.
-func (e *Evaluator) unstored(n *inodestore.Inode) bool {
-	if aliasOf(n) != 0 { // The store has a file only at its primary link.
+func (e *Evaluator) neverStored(n *inodestore.Inode) bool {
+	if linkedFile(n) != 0 { // The store has a file only at its primary link.
 		return true
 	}
-	return uint64(n.ID) >= e.firstNew && !n.IsDir() && n.LastVersion == 1 && !n.Writing && n.Persist == dfs.ToBePersisted && !e.doubts[n.ID]
+	return uint64(n.ID) >= e.firstNew && !n.IsDir() && n.LastVersion == 1 && !n.Writing && n.Persist == dfs.ToBePersisted && !e.publishing[n.ID]
 }
 
 // checkMetadataOnly returns ErrNeedsStore if r is MetadataOnly and the under store may have any of
 // files, which can be nil. The caller holds e.mu.
-func (e *Evaluator) demandUnstored(r *Request, files ...*inodestore.Inode) error {
+func (e *Evaluator) checkMetadataOnly(r *Request, files ...*inodestore.Inode) error {
 	for _, n := range files {
-		if r.Unstored && n != nil && !e.unstored(n) {
+		if r.MetadataOnly && n != nil && !e.neverStored(n) {
 			return ErrNeedsStore
 		}
 	}
@@ -60,7 +60,7 @@ func (e *Evaluator) demandUnstored(r *Request, files ...*inodestore.Inode) error
 // triedInStore reports whether r is MetadataOnly but an earlier attempt logged an intent. The retry
 // must then go through the under store too. The caller holds e.mu.
 func (e *Evaluator) triedInStore(r *Request) bool {
-	if !r.Unstored || r.Session == 0 || r.Sequence == 0 {
+	if !r.MetadataOnly || r.Session == 0 || r.Sequence == 0 {
 		return false
 	}
 	intent, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))

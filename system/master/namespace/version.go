@@ -33,12 +33,12 @@ func CheckVersion(v Version) error {
 }
 
 // Version returns the applied cluster version.
-func (m *Machine) Version() Version { return Version(m.version.Load()) }
+func (m *StateMachine) Version() Version { return Version(m.version.Load()) }
 
 // observeVersion updates the cached version if e changes it. It panics on an unsupported version
 // before the entry reaches the store, so that a newer build can continue from there. Skipping the
 // entry instead would let this replica diverge.
-func (m *Machine) observeVersion(e *effect) {
+func (m *StateMachine) observeVersion(e *effect) {
 	if e.table != inodestore.TableMeta || !bytes.Equal(e.key, metaClusterVersion) {
 		return
 	}
@@ -51,7 +51,7 @@ func (m *Machine) observeVersion(e *effect) {
 
 // RequireVersion returns UnsupportedFeature if the cluster version is below v. It needs no lock,
 // because the version never decreases.
-func (m *Machine) DemandVersion(v Version, op string, p dfs.Path) error {
+func (m *StateMachine) RequireVersion(v Version, op string, p dfs.Path) error {
 	if m.Version() >= v {
 		return nil
 	}

@@ -14,7 +14,7 @@ func TestVersionTooNew(t *testing.T) {
 	l := newLeader(t)
 	m := newMachine(t, l.h)
 	m.Apply(l.tee.entries)
-	if again, err := NewMachine(l.h, m.store); err != nil || m.Version() != LatestVersion || again.Version() != LatestVersion {
+	if again, err := NewStateMachine(l.h, m.store); err != nil || m.Version() != LatestVersion || again.Version() != LatestVersion {
 		t.Fatalf("the replica has version %d, and %d after a restart: %v", m.Version(), again.Version(), err)
 	}
 	var newer txn
@@ -32,7 +32,7 @@ func TestVersionTooNew(t *testing.T) {
 	if err := store.Apply(1, func(b inodestore.Batch) { b.PutRecord(e.table, e.key, e.value) }); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := NewMachine(l.h, store); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+	if _, err := NewStateMachine(l.h, store); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("a newer state was opened with %v", err)
 	}
 }

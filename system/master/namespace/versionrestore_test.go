@@ -13,12 +13,12 @@ import (
 // TestVersionComesWithASnapshot: a replica that never sees the upgrade's entry has the snapshot's version, and refuses one that is too new.
 func TestVersionComesWithASnapshot(t *testing.T) {
 	h := disk(vfs.NewMem())
-	open := func(dir string) *Machine {
+	open := func(dir string) *StateMachine {
 		s, err := inodestore.OpenHeap(h, dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, err := NewMachine(h, s)
+		m, err := NewStateMachine(h, s)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func TestVersionComesWithASnapshot(t *testing.T) {
 			if !dfs.IsKind(err, dfs.UnsupportedFeature) {
 				t.Errorf("version %d was restored with %v", v, err)
 			}
-		case err != nil || to.DemandVersion(v, "do", "/") != nil || to.DemandVersion(v+1, "do", "/") == nil:
+		case err != nil || to.RequireVersion(v, "do", "/") != nil || to.RequireVersion(v+1, "do", "/") == nil:
 			t.Errorf("version %d was restored as %d, %v", v, to.Version(), err)
 		}
 	}

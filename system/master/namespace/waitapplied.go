@@ -13,7 +13,7 @@ type applyWaiter struct {
 }
 
 // WaitApplied blocks until index is applied or ctx ends.
-func (m *Machine) WaitApplied(ctx context.Context, index uint64) error {
+func (m *StateMachine) WaitApplied(ctx context.Context, index uint64) error {
 	if m.store.AppliedIndex() >= index {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (m *Machine) WaitApplied(ctx context.Context, index uint64) error {
 }
 
 // forgetWaiter removes a waiter whose context has ended.
-func (m *Machine) forgetWaiter(e host.Event) {
+func (m *StateMachine) forgetWaiter(e host.Event) {
 	m.waitMu.Lock()
 	defer m.waitMu.Unlock()
 	for i := range m.waiting {
@@ -46,7 +46,7 @@ func (m *Machine) forgetWaiter(e host.Event) {
 
 // wakeApplied wakes the waiters for all indexes up to index. The list is short, because reads share
 // their waits.
-func (m *Machine) wakeApplied(index uint64) {
+func (m *StateMachine) wakeApplied(index uint64) {
 	m.waitMu.Lock()
 	defer m.waitMu.Unlock()
 	kept := m.waiting[:0]

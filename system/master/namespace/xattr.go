@@ -25,14 +25,14 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		if op.Name == dfs.ACLXattr || op.Name == dfs.DefaultACLXattr {
 			return e.setACL(&r, n, op, p)
 		}
-		if err := demand(&r, n, permWrite, what, p); err != nil {
+		if err := checkAccess(&r, n, permWrite, what, p); err != nil {
 			return err
 		}
 		_, exists := n.Xattr[op.Name]
 		switch {
 		case op.Name == "" || len(op.Name) > dfs.MaxNameBytes:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "attribute name of %d bytes: want 1 to %d", len(op.Name), dfs.MaxNameBytes)
-		case op.Name == aliasXattr || op.Name == aliasesXattr:
+		case op.Name == linkXattr || op.Name == linkCountXattr:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "the attribute %q is reserved", op.Name)
 		case !mayMark(&r, n, op):
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may set %q, because tiering policies rely on it", op.Name)

@@ -16,38 +16,38 @@ import (
 
 // Limits on name filters.
 const (
-	maxFiltersOfWatch = 64      // beyond this, a stream's oldest filter is invalidated
-	maxFilters        = 1 << 14 // in total, which is 64 MiB; beyond this, none are granted
+	maxFiltersPerStream = 64      // beyond this, a stream's oldest filter is invalidated
+	maxFilters          = 1 << 14 // in total, which is 64 MiB; beyond this, none are granted
 )
 
 // filter is the name filter of one directory for one stream.
 type filter struct {
-	id    uint64 // chosen at random by the client
-	watch *Watch
-	dir   dfs.InodeID
-	names dfs.NameFilter
+	id     uint64 // chosen at random by the client
+	stream *Stream
+	dir    dfs.InodeID
+	names  dfs.NameFilter
 }
 
 // filterDentry returns the pseudo-dentry under which the invalidation of a directory's filter is
 // tracked.
-func below(dir dfs.InodeID) Place { return Place{Parent: dir} }
+func filterDentry(dir dfs.InodeID) Dentry { return Dentry{Parent: dir} }
 
 // GrantNames grants a lease on the name filter of dir, and reports whether it did. Call it like
 // Grant, after granting a lease on dir itself.
-func (t *Table) PromiseNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameFilter) bool {
+func (t *Table) GrantNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameFilter) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w := t.watches[watch]
+	w := t.streams[watch]
 	if w == nil || w.closed || w.flush != 0 || t.filters[id] != nil { // A known ID means a duplicate request.
 		return false
 	}
-	if len(w.filters) >= maxFiltersOfWatch {
-		t.breakLocked(w.filters[0])
+	if len(w.filters) >= maxFiltersPerStream {
+		t.invalidateFilterLocked(w.filters[0])
 	}
 	if len(t.filters) >= maxFilters || w.flush != 0 {
 		return false
 	}
-	f := &filter{id: id, watch: w, dir: dir, names: *names}
+	f := &filter{id: id, stream: w, dir: dir, names: *names}
 	t.filters[id], t.filtered[dir], w.filters = f, append(t.filtered[dir], f), append(w.filters, f)
 	t.busy.Add(1)
 	return true
@@ -55,7 +55,7 @@ func (t *Table) PromiseNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameF
 
 // AddName adds a client's hint to the table's copy of a filter. Call it before evaluating the
 // mutation that creates the name.
-func (t *Table) Foretell(id uint64, name dfs.NameHash) {
+func (t *Table) AddName(id uint64, name dfs.NameHash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if f := t.filters[id]; f != nil {
@@ -64,7 +64,7 @@ func (t *Table) Foretell(id uint64, name dfs.NameHash) {
 }
 
 // invalidateFiltersLocked invalidates the filters that lack the name of a changed dentry.
-func (t *Table) namedLocked(at Place) {
+func (t *Table) invalidateFiltersLocked(at Dentry) {
 	all := t.filtered[at.Parent]
 	if len(all) == 0 {
 		return
@@ -72,29 +72,29 @@ func (t *Table) namedLocked(at Place) {
 	name := dfs.HashName(at.Name)
 	for _, f := range slices.Clone(all) {
 		if !f.names.MayHave(name) {
-			t.breakLocked(f)
+			t.invalidateFilterLocked(f)
 		}
 	}
 }
 
 // invalidateFilterLocked invalidates a filter. Changes in its directory wait until the client
 // acknowledges that.
-func (t *Table) breakLocked(f *filter) {
+func (t *Table) invalidateFilterLocked(f *filter) {
 	t.dropFilterLocked(f)
-	t.count.Broken.Add(1)
-	w := f.watch
-	if w.hasRoomLocked() {
+	t.count.Invalidations.Add(1)
+	w := f.stream
+	if w.hasSpaceLocked() {
 		w.out.Filters = append(w.out.Filters, f.id)
 	}
 	if w.leases > 0 {
-		t.standLocked(w.recallLocked(), []Change{{Place: below(f.dir)}})
+		t.blockLocked(w.invalidationLocked(), []Change{{Dentry: filterDentry(f.dir)}})
 	}
 }
 
 func (t *Table) dropFilterLocked(f *filter) {
 	it := func(o *filter) bool { return o == f }
 	delete(t.filters, f.id)
-	f.watch.filters = slices.DeleteFunc(f.watch.filters, it)
+	f.stream.filters = slices.DeleteFunc(f.stream.filters, it)
 	if t.filtered[f.dir] = slices.DeleteFunc(t.filtered[f.dir], it); len(t.filtered[f.dir]) == 0 {
 		delete(t.filtered, f.dir)
 	}

@@ -31,14 +31,14 @@ func TestNobodyMissesAName(t *testing.T) {
 					for _, name := range names {
 						f.Add(dfs.HashName(name))
 					}
-					if table.PromiseNames(k.w.ID, id, dfs.RootID, f) {
+					if table.GrantNames(k.w.ID, id, dfs.RootID, f) {
 						ids[i], filters[i] = id, f
 					}
 				case 2:
 					names = append(names, fmt.Sprint(step))
 					if hash := dfs.HashName(fmt.Sprint(step)); filters[i] != nil {
 						filters[i].Add(hash)
-						table.Foretell(ids[i], hash)
+						table.AddName(ids[i], hash)
 					}
 					table.change(fmt.Sprint(step))
 				case 3, 4:
@@ -60,7 +60,7 @@ func TestNobodyMissesAName(t *testing.T) {
 					_ = v.Sleep(context.Background(), time.Duration(rng.IntN(300))*time.Millisecond)
 				}
 				for _, name := range names {
-					if len(table.At([]Place{at(name)}, 0).under) > 0 {
+					if len(table.At([]Dentry{at(name)}, 0).pending) > 0 {
 						waited++
 						continue
 					}
@@ -77,7 +77,7 @@ func TestNobodyMissesAName(t *testing.T) {
 			for _, k := range keepers {
 				k.w.Close()
 			}
-			if _ = v.Sleep(context.Background(), 2*lease); len(table.filters)+len(table.filtered)+len(table.recalled) != 0 || table.Busy() {
+			if _ = v.Sleep(context.Background(), 2*lease); len(table.filters)+len(table.filtered)+len(table.blocked) != 0 || table.Busy() {
 				panic(fmt.Sprintf("seed %d: something is left: %+v", seed, table))
 			}
 		})
@@ -92,18 +92,18 @@ func TestFiltersAreBounded(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		w, none := table.Open(1), new(dfs.NameFilter)
 		w.Renew(1)
-		for i := range uint64(maxFiltersOfWatch + 1) {
-			table.PromiseNames(w.ID, i+1, dfs.RootID+dfs.InodeID(i), none)
+		for i := range uint64(maxFiltersPerStream + 1) {
+			table.GrantNames(w.ID, i+1, dfs.RootID+dfs.InodeID(i), none)
 		}
 		table.change("new")
-		if r, _ := w.next(); !slices.Equal(r.Filters, []uint64{1}) || len(table.filters) != maxFiltersOfWatch || len(table.At([]Place{at("new")}, 0).under) != 1 {
+		if r, _ := w.next(); !slices.Equal(r.Filters, []uint64{1}) || len(table.filters) != maxFiltersPerStream || len(table.At([]Dentry{at("new")}, 0).pending) != 1 {
 			t.Errorf("%d filters, and broken are %v", len(table.filters), r.Filters)
 		}
-		if table.PromiseNames(w.ID, 2, dfs.RootID, none) {
+		if table.GrantNames(w.ID, 2, dfs.RootID, none) {
 			t.Error("a number is given twice")
 		}
 		for i := range uint64(maxFilters) {
-			table.PromiseNames(table.Open(dfs.SessionID(i+2)).ID, i+1000, dfs.InodeID(i), none)
+			table.GrantNames(table.Open(dfs.SessionID(i+2)).ID, i+1000, dfs.InodeID(i), none)
 		}
 		if len(table.filters) != maxFilters {
 			t.Errorf("%d filters", len(table.filters))
@@ -117,7 +117,7 @@ func TestCountLeavesTheTree(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		w := table.Open(1)
 		told := func(c Change) string {
-			table.Changed([]Change{c})
+			table.Invalidate([]Change{c})
 			r, _ := w.next()
 			return fmt.Sprint(r.GetPaths(), r.GetTrees())
 		}
@@ -125,7 +125,7 @@ func TestCountLeavesTheTree(t *testing.T) {
 		if got := told(Change{Count: true}); got != "[] []" {
 			t.Errorf("who has only gone through the directory is told %s", got)
 		}
-		table.Promise(w.ID, dfs.Root, []Place{{}}, true)
+		table.Grant(w.ID, dfs.Root, []Dentry{{}}, true)
 		table.ask(w, "file")
 		if got := told(Change{Count: true}); got != "[/] []" {
 			t.Errorf("who has its status is told %s", got)

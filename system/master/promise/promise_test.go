@@ -20,28 +20,28 @@ const lease = time.Second
 func onVirtualTime(t *testing.T, seed uint64, body func(*hosttest.Virtual, *Table)) {
 	t.Helper()
 	v := hosttest.NewVirtual(seed)
-	if err := v.Run(func() { body(v, New(v, lease, &Counts{})) }); err != nil {
+	if err := v.Run(func() { body(v, New(v, lease, &Counters{})) }); err != nil {
 		t.Error(err)
 	}
 }
 
 // at is where the file of that name lies in the root, and the way there.
-func at(name string) Place { return Place{dfs.RootID, name} }
+func at(name string) Dentry { return Dentry{dfs.RootID, name} }
 
-func (t *Table) ask(w *Watch, name string) bool {
-	return t.Promise(w.ID, dfs.Path("/"+name), []Place{{}, at(name)}, false)
+func (t *Table) ask(w *Stream, name string) bool {
+	return t.Grant(w.ID, dfs.Path("/"+name), []Dentry{{}, at(name)}, false)
 }
 
 func (t *Table) change(names ...string) {
 	var changes []Change
 	for _, name := range names {
-		changes = append(changes, Change{Place: at(name)})
+		changes = append(changes, Change{Dentry: at(name)})
 	}
-	t.Changed(changes)
+	t.Invalidate(changes)
 }
 
 // next is what is to be sent now; Canceled: nothing.
-func (w *Watch) next() (*proto.CallbackResponse, error) {
+func (w *Stream) next() (*proto.CallbackResponse, error) {
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
 	return w.Next(now)
@@ -49,7 +49,7 @@ func (w *Watch) next() (*proto.CallbackResponse, error) {
 
 // keeper is a client as simple as it can be. It takes its responses when the test says so, and acknowledges them some time later.
 type keeper struct {
-	w       *Watch
+	w       *Stream
 	known   map[string]int // versions
 	arrived []*proto.CallbackResponse
 	pinged  time.Time
@@ -123,7 +123,7 @@ func TestNobodyGoesByWhatHasChanged(t *testing.T) {
 					}
 				}
 				for _, name := range names {
-					if len(table.At([]Place{at(name)}, 0).under) > 0 {
+					if len(table.At([]Dentry{at(name)}, 0).pending) > 0 {
 						waited++
 						continue
 					}
@@ -142,7 +142,7 @@ func TestNobodyGoesByWhatHasChanged(t *testing.T) {
 				k.w.Close()
 			}
 			_ = v.Sleep(context.Background(), 2*lease)
-			if p, w := table.Len(); p != 0 || w != 0 || len(table.held)+len(table.recalled)+len(table.recalls)+len(table.sessions) != 0 || table.Busy() {
+			if p, w := table.Len(); p != 0 || w != 0 || len(table.held)+len(table.blocked)+len(table.pending)+len(table.sessions) != 0 || table.Busy() {
 				panic(fmt.Sprintf("seed %d: %d promises and %d watches are left: %+v", seed, p, w, table))
 			}
 		})
@@ -155,15 +155,15 @@ func TestNobodyGoesByWhatHasChanged(t *testing.T) {
 // TestBounds: a watch with too many promises, or too many words that it has not taken, forgets everything; until it has, changes are
 // recalled, and no promises given.
 func TestBounds(t *testing.T) {
-	for what, fill := range map[string]func(*Table, *Watch){
-		"promises": func(table *Table, w *Watch) {
+	for what, fill := range map[string]func(*Table, *Stream){
+		"promises": func(table *Table, w *Stream) {
 			for i := 0; table.ask(w, fmt.Sprint(i)); i++ {
 			}
 			for range maxRefused {
 				table.ask(w, "another")
 			}
 		},
-		"backlog": func(table *Table, w *Watch) {
+		"backlog": func(table *Table, w *Stream) {
 			for i := range maxBacklog + 1 {
 				table.ask(w, fmt.Sprint(i))
 			}
@@ -185,7 +185,7 @@ func TestBounds(t *testing.T) {
 				if table.ask(w, "another") {
 					t.Error("it gets a promise before it has forgotten the others")
 				}
-				if table.change("first"); len(table.At([]Place{at("first")}, 0).under) != 1 {
+				if table.change("first"); len(table.At([]Dentry{at("first")}, 0).pending) != 1 {
 					t.Error("a change before that is not recalled")
 				}
 				w.Acknowledge(r.Number)
@@ -201,14 +201,14 @@ func TestBounds(t *testing.T) {
 // TestPrintAffected: a word about locks comes once for each file, to the session's last watch, and needs no lease; beyond the bound, and without a watch, it is lost.
 func TestTell(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
-		table.Tell(1, 7) // nobody hears it
+		table.NotifyLocks(1, 7) // nobody hears it
 		old, w := table.Open(1), table.Open(1)
 		if _, err := w.next(); err != nil {
 			t.Error(err)
 		}
 		for i := range dfs.InodeID(2 * maxBacklog) {
-			table.Tell(1, i)
-			table.Tell(1, i)
+			table.NotifyLocks(1, i)
+			table.NotifyLocks(1, i)
 		}
 		if r, err := w.next(); err != nil || len(r.Locks) != maxBacklog || r.Number != 0 || r.Locks[5] != 5 {
 			t.Errorf("%d words with number %d: %v", len(r.GetLocks()), r.GetNumber(), err)
@@ -217,7 +217,7 @@ func TestTell(t *testing.T) {
 			t.Errorf("the former watch hears %v", r)
 		}
 		w.Close()
-		table.Tell(1, 7)
+		table.NotifyLocks(1, 7)
 		if table.Busy() {
 			t.Error("somebody waits for a word about locks")
 		}

@@ -14,39 +14,39 @@ import (
 // Leases are timed with sleeps, because the clock can jump. They can overlap, and the stream has a
 // lease while leases is not 0. A closed stream stays in the table until its last lease expires,
 // because the client may still be using its cache.
-type Watch struct {
+type Stream struct {
 	ID      uint64 // the client passes it in GetStatus
 	Session dfs.SessionID
 	t       *Table
 	opened  int64 // the number of streams opened before it
-	gone    host.Event
+	removed host.Event
 
-	held    map[Place]*promise
-	filters []*filter // oldest first
-	leases  int
-	owed    uint64 // the ping to respond to once nothing is pending, or 0
-	closed  bool   // it gets no more grants or leases
-	refused int    // grants refused for lack of space since the last flush
-	flush   uint64 // the number of a pending response that invalidates everything, or 0
-	number  uint64 // of the last response with invalidations
-	out     *proto.CallbackResponse
-	open    *recall    // the invalidation of out, or nil
-	recalls []*recall  // unacknowledged, in order
-	wake    host.Event // set when out is ready to send
-	news    func()     // see OnReady; may be nil
+	held        map[Dentry]*grant
+	filters     []*filter // oldest first
+	leases      int
+	pendingPing uint64 // the ping to respond to once nothing is pending, or 0
+	closed      bool   // it gets no more grants or leases
+	refused     int    // grants refused for lack of space since the last flush
+	flush       uint64 // the number of a pending response that invalidates everything, or 0
+	number      uint64 // of the last response with invalidations
+	out         *proto.CallbackResponse
+	open        *invalidation   // the invalidation of out, or nil
+	pending     []*invalidation // unacknowledged, in order
+	wake        host.Event      // set when out is ready to send
+	onReady     func()          // see OnReady; may be nil
 }
 
 // Open opens a stream for session and closes its previous one. The caller must close the stream.
 // Its ID is random and not 0, so a request with an ID from another epoch gets no lease.
-func (t *Table) Open(session dfs.SessionID) *Watch {
+func (t *Table) Open(session dfs.SessionID) *Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w := &Watch{
-		ID: t.h.Rand().Uint64() | 1, Session: session, t: t, opened: t.opened, gone: t.h.NewEvent(), held: map[Place]*promise{},
+	w := &Stream{
+		ID: t.h.Rand().Uint64() | 1, Session: session, t: t, opened: t.opened, removed: t.h.NewEvent(), held: map[Dentry]*grant{},
 		out: &proto.CallbackResponse{}, wake: t.h.NewEvent(), closed: t.ended,
 	}
 	t.opened++
-	t.watches[w.ID] = w
+	t.streams[w.ID] = w
 	for _, before := range t.sessions[session] {
 		before.closeLocked()
 	}
@@ -57,7 +57,7 @@ func (t *Table) Open(session dfs.SessionID) *Watch {
 }
 
 // HasStream reports whether a session has a stream that is open or still has a lease.
-func (t *Table) Watched(session dfs.SessionID) bool {
+func (t *Table) HasStream(session dfs.SessionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.sessions[session]) > 0
@@ -67,14 +67,14 @@ func (t *Table) Watched(session dfs.SessionID) bool {
 func (t *Table) Leased(watch uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w := t.watches[watch]
+	w := t.streams[watch]
 	return w != nil && !w.closed && w.leases > 0
 }
 
 // Next blocks until there is a response to send, and returns everything that has accumulated since
 // the last one. It returns NotLeader if the epoch has ended, and DeadlineExceeded if the stream was
 // closed or failed to acknowledge in time.
-func (w *Watch) Next(ctx context.Context) (*proto.CallbackResponse, error) {
+func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 	for {
 		w.t.mu.Lock()
 		wake := w.wake
@@ -100,24 +100,24 @@ func (w *Watch) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 
 // OnReady registers a function that is called once each time Next stops blocking. It is called with
 // the table's lock held.
-func (w *Watch) OnNews(news func()) {
+func (w *Stream) OnReady(news func()) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
-	if w.news = news; w.wake.IsSet() {
+	if w.onReady = news; w.wake.IsSet() {
 		news()
 	}
 }
 
-func (w *Watch) wakeLocked() {
-	if w.news != nil && !w.wake.IsSet() {
-		w.news()
+func (w *Stream) wakeLocked() {
+	if w.onReady != nil && !w.wake.IsSet() {
+		w.onReady()
 	}
 	w.wake.Set()
 }
 
 // NotifyLocks notifies a session's client that it should reexamine its locks on a file. Delivery is
 // best effort, because waiting clients also poll.
-func (t *Table) Tell(session dfs.SessionID, locks dfs.InodeID) {
+func (t *Table) NotifyLocks(session dfs.SessionID, locks dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	all := t.sessions[session]
@@ -134,9 +134,9 @@ func (t *Table) Tell(session dfs.SessionID, locks dfs.InodeID) {
 
 // invalidateLocked queues the invalidation of a path. It returns the invalidation to wait for, or
 // nil if the stream has no lease.
-func (w *Watch) tellLocked(path string, tree bool) *recall {
+func (w *Stream) invalidateLocked(path string, tree bool) *invalidation {
 	switch {
-	case !w.hasRoomLocked():
+	case !w.hasSpaceLocked():
 	case tree:
 		w.out.Trees = append(w.out.Trees, path)
 	default:
@@ -145,12 +145,12 @@ func (w *Watch) tellLocked(path string, tree bool) *recall {
 	if w.leases == 0 {
 		return nil
 	}
-	return w.recallLocked()
+	return w.invalidationLocked()
 }
 
 // hasSpaceLocked reports whether the next response can hold another invalidation. If not, it
 // replaces the response's list with an invalidation of everything.
-func (w *Watch) hasRoomLocked() bool {
+func (w *Stream) hasSpaceLocked() bool {
 	if w.numberLocked(); len(w.out.Paths)+len(w.out.Trees)+len(w.out.Filters) < maxBacklog {
 		return true
 	}
@@ -159,7 +159,7 @@ func (w *Watch) hasRoomLocked() bool {
 }
 
 // numberLocked gives the next response a number, so that the client acknowledges it.
-func (w *Watch) numberLocked() {
+func (w *Stream) numberLocked() {
 	if w.out.Number == 0 {
 		w.number++
 		w.out.Number = w.number
@@ -169,73 +169,73 @@ func (w *Watch) numberLocked() {
 
 // flushLocked invalidates the client's whole cache. The grants stay in the table until the client
 // acknowledges that.
-func (w *Watch) flushLocked() {
+func (w *Stream) flushLocked() {
 	w.numberLocked()
 	w.out.Paths, w.out.Filters, w.out.Trees = nil, nil, []string{string(dfs.Root)}
 	w.flush, w.refused = w.out.Number, 0
 }
 
 // invalidationLocked returns the invalidation that the next response will carry.
-func (w *Watch) recallLocked() *recall {
+func (w *Stream) invalidationLocked() *invalidation {
 	if w.open == nil {
-		w.open = &recall{number: w.out.Number, settled: w.t.h.NewEvent()}
-		w.recalls = append(w.recalls, w.open)
-		w.t.recalls = append(w.t.recalls, w.open)
+		w.open = &invalidation{number: w.out.Number, settled: w.t.h.NewEvent()}
+		w.pending = append(w.pending, w.open)
+		w.t.pending = append(w.t.pending, w.open)
 		w.t.waits.Add(1)
 	}
 	return w.open
 }
 
 // Acknowledge completes the invalidations of all responses up to number.
-func (w *Watch) Acknowledge(number uint64) {
+func (w *Stream) Acknowledge(number uint64) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
-	for len(w.recalls) > 0 && w.recalls[0].number <= number {
-		w.t.settleLocked(w.recalls[0])
-		w.recalls = w.recalls[1:]
+	for len(w.pending) > 0 && w.pending[0].number <= number {
+		w.t.completeLocked(w.pending[0])
+		w.pending = w.pending[1:]
 	}
 	if w.flush != 0 && w.flush <= number {
 		w.flush = 0
 		w.dropAllLocked()
 	}
-	w.grantLocked()
+	w.grantLeaseLocked()
 }
 
 // Renew responds to a ping with a new lease. The caller must have confirmed leadership after
 // receiving the ping. The lease is withheld while invalidations are unacknowledged, or a client
 // could block a change forever.
-func (w *Watch) Renew(ping uint64) {
+func (w *Stream) Renew(ping uint64) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
-	w.owed = ping
-	w.grantLocked()
+	w.pendingPing = ping
+	w.grantLeaseLocked()
 }
 
 // grantLeaseLocked responds to the pending ping, if there is one and nothing is unacknowledged.
-func (w *Watch) grantLocked() {
-	if w.owed == 0 || len(w.recalls) > 0 || w.closed {
+func (w *Stream) grantLeaseLocked() {
+	if w.pendingPing == 0 || len(w.pending) > 0 || w.closed {
 		return
 	}
-	w.out.Pong, w.owed = w.owed, 0
+	w.out.Pong, w.pendingPing = w.pendingPing, 0
 	w.leases++
 	w.wakeLocked()
 	w.t.h.Go("promise-lease", func() {
 		_ = w.t.h.Sleep(context.Background(), w.t.lease)
-		w.lapse()
+		w.expireLease()
 	})
 }
 
 // expireLease ends one lease. If it was the last and invalidations are unacknowledged, the client
 // is presumed dead and the stream is closed.
-func (w *Watch) lapse() {
+func (w *Stream) expireLease() {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
 	if w.leases--; w.leases > 0 {
 		return
 	}
-	if len(w.recalls) > 0 && !w.closed {
+	if len(w.pending) > 0 && !w.closed {
 		w.closed = true
-		w.t.count.Lapsed.Add(1)
+		w.t.count.Expired.Add(1)
 		w.wakeLocked()
 	}
 	if w.closed {
@@ -244,13 +244,13 @@ func (w *Watch) lapse() {
 }
 
 // Close closes the stream. Its grants stay in force until its last lease expires.
-func (w *Watch) Close() {
+func (w *Stream) Close() {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
 	w.closeLocked()
 }
 
-func (w *Watch) closeLocked() {
+func (w *Stream) closeLocked() {
 	w.closed = true
 	w.wakeLocked()
 	if w.leases == 0 {
@@ -259,28 +259,28 @@ func (w *Watch) closeLocked() {
 }
 
 // WaitRemoved blocks until a closed stream's last lease has expired.
-func (w *Watch) Gone(ctx context.Context) error { return w.gone.Wait(ctx) }
+func (w *Stream) WaitRemoved(ctx context.Context) error { return w.removed.Wait(ctx) }
 
 // removeLocked removes a stream without a lease from the table, and completes its invalidations.
-func (w *Watch) removeLocked() {
-	if w.gone.IsSet() {
+func (w *Stream) removeLocked() {
+	if w.removed.IsSet() {
 		return
 	}
 	w.dropAllLocked()
-	for _, r := range w.recalls {
-		w.t.settleLocked(r)
+	for _, r := range w.pending {
+		w.t.completeLocked(r)
 	}
-	w.recalls = nil
-	delete(w.t.watches, w.ID)
-	left := slices.DeleteFunc(slices.Clone(w.t.sessions[w.Session]), func(o *Watch) bool { return o == w })
+	w.pending = nil
+	delete(w.t.streams, w.ID)
+	left := slices.DeleteFunc(slices.Clone(w.t.sessions[w.Session]), func(o *Stream) bool { return o == w })
 	if w.t.sessions[w.Session] = left; len(left) == 0 {
 		delete(w.t.sessions, w.Session)
 	}
-	w.gone.Set()
+	w.removed.Set()
 }
 
 // dropAllLocked drops the stream's grants and filters without notifying the client.
-func (w *Watch) dropAllLocked() {
+func (w *Stream) dropAllLocked() {
 	for _, p := range w.held {
 		w.t.dropLocked(p)
 	}
